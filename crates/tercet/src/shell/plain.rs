@@ -26,7 +26,7 @@ use crate::dev::give_way_to_signal;
 use crate::output::{self, Failure, api_failure};
 
 /// How long `restart` waits for an answer of the node.
-const START: Duration = Duration::from_secs(10);
+const START: Duration = Duration::from_secs(20);
 /// How long the prompt waits for the nodes' statuses.
 const GLANCE: Duration = Duration::from_millis(50);
 /// The most values that `read` prints on a terminal. If there are more, it prints the last ones.

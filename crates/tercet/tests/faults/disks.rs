@@ -53,6 +53,11 @@ fn fail_a_sync() {
             {
                 std::thread::sleep(Duration::from_millis(20));
             }
+            // A slow machine takes long for so many syncs, so the limit is one of submits.
+            let enough = load.acknowledged() + 20 * at;
+            while cluster.is_running(id) && load.acknowledged() < enough {
+                load.await_progress(1, PATIENCE);
+            }
             let status = cluster.await_end(id, PATIENCE)?;
             let said = cluster.last_words(id);
             ensure!(
@@ -200,6 +205,8 @@ fn slow_a_disk() {
         // With one request at a time, all syncs are made by the same thread. This matters because
         // strace counts the calls of each thread separately.
         let load = Load::start(cluster.addresses(), 1, run.seed);
+        // On a slow machine these syncs alone take longer than one wait may.
+        (0..30).for_each(|_| load.await_progress(10, PATIENCE));
         cluster.await_statuses("n1 says that its disk is slow, and another leads", |statuses| {
             let slow = statuses[0].as_ref().is_some_and(|status| {
                 status.role != "leader"
@@ -272,7 +279,13 @@ fn fill_a_disk() {
         let mut history = History::default();
         while run.again() {
             let round = run.begun - 1;
-            let options = LoadOptions { clients: 4, first: round * 4, readers: 0, seed: run.seed };
+            let options = LoadOptions {
+                clients: 4,
+                first: round * 4,
+                readers: 0,
+                seed: run.seed,
+                access: None,
+            };
             let load = Load::start_with(cluster.addresses(), &options);
             load.await_progress(10, PATIENCE);
             let leader = cluster.await_leader()?;
