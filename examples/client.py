@@ -10,11 +10,17 @@ A NODE is the client address of a node, such as 127.0.0.1:7101; all nodes should
 is, they are those of `tercet dev`: 127.0.0.1:7101, :7102 and :7103. Any node takes any call; this
 client asks the next one if one is down.
 
+For a cluster with a secret, set TERCET_URL to what `tercet token` prints (Python 3.10 or newer).
+
 Exit codes: 0 done; 1 refused, or no node answers; 2 the arguments are wrong.
 """
 
+import hashlib
 import http.client
 import os
+import re
+import socket
+import ssl
 import sys
 import time
 import uuid
@@ -48,12 +54,57 @@ class Unreachable(Failed):
     """A node gave no answer. Whether it did what it was asked is not known."""
 
 
+def connect(node, context, name):
+    """Opens a connection with TLS to a node, and asks for the certificate with this name."""
+    host, port = node.rsplit(":", 1)
+    plain = socket.create_connection((host.strip("[]"), int(port)), TIMEOUT_S)
+    return context.wrap_socket(plain, server_hostname=name)
+
+
+class Access:
+    """The content of TERCET_URL: a token, the nodes, and the fingerprint of their authority."""
+
+    def __init__(self, url):
+        parts = re.fullmatch(r"tercet://(.+)@(.+)/([0-9a-f]{32})", url.strip())
+        if not parts:
+            raise Failed("TERCET_URL is not what `tercet token` prints")
+        self.token, self.nodes, self.fingerprint = parts[1], parts[2].split(","), parts[3]
+        self.name = f"node.{self.fingerprint}.tercet"
+        self.trusted = None
+
+    def connect(self, node):
+        """Connects to a node, which must have a certificate of the authority."""
+        self.trusted = self.trusted or ssl.create_default_context(cadata=self.authority(node))
+        return connect(node, self.trusted, self.name)
+
+    def authority(self, node):
+        """Returns the certificate of the authority. This connection carries nothing else."""
+        anybody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        anybody.check_hostname = False
+        anybody.verify_mode = ssl.CERT_NONE
+        with connect(node, anybody, self.name) as tls:
+            # Before Python 3.13 only this inner object has the method.
+            last = tls._sslobj.get_unverified_chain()[-1]
+        certificate = ssl.PEM_cert_to_DER_cert(last.public_bytes())
+        if not hashlib.sha256(certificate).hexdigest().startswith(self.fingerprint):
+            raise Unreachable(f"{node} has another secret than TERCET_URL is for")
+        return certificate
+
+
 class Transport(xmlrpc.client.Transport):
-    """The standard one, which waits for ever, with a limit."""
+    """The standard one, with a time limit, and with TLS and a token if there is an access."""
+
+    def __init__(self, access, headers):
+        token = [("Authorization", f"Bearer {access.token}")] if access else []
+        super().__init__(headers=[*headers, *token])
+        self.access = access
 
     def make_connection(self, host):
         connection = super().make_connection(host)
         connection.timeout = TIMEOUT_S
+        if self.access and not connection.sock:
+            connection.auto_open = False  # It would open a connection without TLS.
+            connection.sock = self.access.connect(host)
         return connection
 
 
@@ -61,12 +112,15 @@ class Cluster:
     """The nodes, by their addresses."""
 
     def __init__(self, nodes):
+        url = os.environ.get("TERCET_URL")
+        self.access = Access(url) if url else None
+        nodes = nodes or (self.access.nodes if url else NODES)
         self.nodes = [node.removeprefix("http://").rstrip("/") for node in nodes]
         self.silent = []  # Nodes whose replication fails, and was left so.
 
     def ask(self, node, method, *params, headers=()):
         """Calls a method of one node. A refusal comes as an xmlrpc.client.Fault."""
-        transport = Transport(headers=headers)
+        transport = Transport(self.access, headers)
         proxy = xmlrpc.client.ServerProxy(f"http://{node}", transport=transport)
         try:
             with proxy:
@@ -110,7 +164,8 @@ class Cluster:
     def lab(self, node, method, *params):
         """Calls a method that breaks something on purpose."""
         try:
-            return self.ask(node, method, *params, headers=[("lab-token", lab_token())])
+            headers = [] if self.access else [("lab-token", lab_token())]
+            return self.ask(node, method, *params, headers=headers)
         except xmlrpc.client.Fault as fault:
             if fault.faultCode != UNKNOWN_METHOD:
                 raise
@@ -348,8 +403,8 @@ def main(arguments):
         print(f"{wrong[0]} is no address" if wrong else "wrong arguments", file=sys.stderr)
         print(__doc__, file=sys.stderr)
         return 2
-    cluster = Cluster(nodes or NODES)
     try:
+        cluster = Cluster(nodes)
         if command == ["submit"]:
             submit(cluster, values)
         elif command == ["status"]:

@@ -69,6 +69,8 @@ export function bar({ scenarios, chosen, title, seed, note, theme, hasLive, visi
         ),
       ),
     ),
+    visit?.isInsecure &&
+      h('strong', { title: 'Anyone who reaches this node can read and change the log' }, 'insecure'),
     h(
       'span',
       { class: 'origin', role: 'status' },

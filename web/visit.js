@@ -23,6 +23,8 @@ export class Visit {
   title = ''
   /** The node that answers this page. */
   host = ''
+  /** Whether that node lets anybody on the network in. */
+  isInsecure = false
   #live
   #watch
 
@@ -52,6 +54,7 @@ export class Visit {
           if (!visit) setTimeout(() => resolve(visit ?? null), FIRST_WORDS)
           visit ??= new Visit(welcome, watch)
           visit.#greet(welcome, host)
+          visit.isInsecure = welcome.insecure === true
           onChange()
         },
         receive(item) {

@@ -7,6 +7,7 @@ import { timeOfDay } from './words.js'
  * The first line of a stream: what the cluster is, and what this page may do to it.
  * @typedef {{
  *   at: number, cluster: string, node?: number, nodes: number, addresses: Record<string, string>, hands: string[],
+ *   insecure?: boolean,
  * }} Welcome
  */
 

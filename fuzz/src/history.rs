@@ -6,7 +6,7 @@ use std::thread_local;
 use bytes::Bytes;
 use tercet_raft::NodeId;
 use tercet_replica::prepare::{identities, prepare};
-use tercet_replica::{Identity, LoggedContent, LoggedEntry, records_body};
+use tercet_replica::{ClientName, Identity, LoggedContent, LoggedEntry, records_body};
 use tercet_wal::{
     Batch, CrashSurvival, Disk, DiskFile, Entry, EntryHeader, HardState, MemDisk, Wal, WalOptions,
 };
@@ -241,7 +241,7 @@ pub(crate) fn entry(
         Vec::new()
     } else {
         let number = u128::from(term) << 64 | u128::from(index);
-        records_body(0, &number.into(), &values)
+        records_body(0, &ClientName::ANONYMOUS, &number.into(), &values)
     };
     let header = EntryHeader {
         term,

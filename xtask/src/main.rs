@@ -166,6 +166,7 @@ fn check_tools() -> anyhow::Result<()> {
         ("chromium", "the test of the page in a browser"),
         ("ip", "the test with three network namespaces"),
         ("curl", "the test with a foreign HTTP client"),
+        ("openssl", "the tests with foreign certificates"),
         ("script", "the test of the shell in a terminal"),
         ("mkfs.ext4", "the test with power cuts"),
         ("python3", "the test with power cuts"),

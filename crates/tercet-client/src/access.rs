@@ -3,6 +3,8 @@
 //! `tercet token` prints both with the addresses of the nodes as one string, a [`ClusterUrl`]. No
 //! certificate has to be copied: the nodes show that of their own authority, and the client knows its
 //! fingerprint.
+//!
+//! A cluster with a PKI of its own takes a client's certificate instead.
 
 use std::error::Error;
 use std::fmt;
@@ -29,23 +31,40 @@ use tonic::transport::{self, Endpoint};
 use tower::{Service, service_fn};
 
 use crate::connection;
+use crate::pki::{Pki, host_name, tls_advice, tls_error};
 
 /// How a [`ClusterUrl`] begins.
 const SCHEME: &str = "tercet://";
 
 /// The addresses of a cluster with a secret, and the access to it, as one string:
 /// `tercet://TOKEN@HOST:PORT,HOST:PORT/FINGERPRINT`. Anyone who has it can do what the token allows.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct ClusterUrl {
     /// The client addresses of the nodes, each as `host:port`.
     pub addresses: Vec<String>,
-    /// The requirements of the nodes.
-    pub access: Access,
+    /// The token, which says who the client is and what it may do.
+    pub token: String,
+    /// The [`fingerprint`] of the cluster's certificate authority.
+    pub authority: String,
+}
+
+impl ClusterUrl {
+    /// Returns the access to the nodes.
+    pub fn access(&self) -> Access {
+        Access::Token { token: self.token.clone(), authority: self.authority.clone() }
+    }
+}
+
+impl fmt::Debug for ClusterUrl {
+    /// Logs and error messages must not contain the token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterUrl").field("addresses", &self.addresses).finish_non_exhaustive()
+    }
 }
 
 impl fmt::Display for ClusterUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Access { token, authority } = &self.access;
+        let Self { token, authority, .. } = self;
         write!(f, "{SCHEME}{token}@{}/{authority}", self.addresses.join(","))
     }
 }
@@ -63,24 +82,29 @@ impl FromStr for ClusterUrl {
         let is_whole = authority.len() == 32
             && HeaderValue::from_str(token).is_ok()
             && addresses.iter().all(|address| address.contains(':'));
-        let access = Access { token: token.to_owned(), authority: authority.to_owned() };
-        is_whole.then_some(Self { addresses, access }).ok_or_else(bad)
+        let (token, authority) = (token.to_owned(), authority.to_owned());
+        is_whole.then_some(Self { addresses, token, authority }).ok_or_else(bad)
     }
 }
 
-/// The access of a client to a cluster with a secret: its token, and the authority that it trusts.
+/// The way in which a client proves who it is, and recognises the nodes of its cluster.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Access {
-    /// The token, which says who the client is and what it may do.
-    pub token: String,
-    /// The [`fingerprint`] of the cluster's certificate authority.
-    pub authority: String,
+pub enum Access {
+    /// The cluster has a secret.
+    Token {
+        /// See [`ClusterUrl::token`].
+        token: String,
+        /// See [`ClusterUrl::authority`].
+        authority: String,
+    },
+    /// The cluster has a PKI of its own, which has issued this certificate.
+    Certificate(Pki),
 }
 
 impl fmt::Debug for Access {
     /// Logs and error messages must not contain the token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Access").field("authority", &self.authority).finish_non_exhaustive()
+        f.debug_struct("Access").finish_non_exhaustive()
     }
 }
 
@@ -137,10 +161,7 @@ impl Channel {
             return Ok(Self { inner: connection::connect_lazy(&endpoint), bearer: None });
         };
         let origin: Uri = format!("https://{address}").parse().map_err(|error| bad(&error))?;
-        let mut bearer = HeaderValue::from_str(&format!("Bearer {}", access.token))
-            .map_err(|_| "the token has characters that no token has".to_owned())?;
-        bearer.set_sensitive(true);
-        let door = Door { tls: access.tls().into(), authority: access.authority.clone() };
+        let door = Door::new(access, address)?;
         let address: Arc<str> = address.into();
         let connect = service_fn(move |_: Uri| {
             let (address, door) = (Arc::clone(&address), door.clone());
@@ -148,7 +169,7 @@ impl Channel {
         });
         let inner =
             connection::tuned(&endpoint.origin(origin)).connect_with_connector_lazy(connect);
-        Ok(Self { inner, bearer: Some(bearer) })
+        Ok(Self { inner, bearer: access.bearer()? })
     }
 }
 
@@ -178,29 +199,42 @@ pub(crate) struct NotOfCluster(String);
 #[derive(Clone)]
 struct Door {
     tls: TlsConnector,
-    authority: String,
+    /// The name that the certificate of the node must have.
+    name: ServerName<'static>,
+    /// The fingerprint of the secret; `None` for a cluster with its own PKI.
+    authority: Option<String>,
 }
 
 impl Door {
+    fn new(access: &Access, address: &str) -> Result<Self, String> {
+        let (mut config, name, authority) = match access {
+            Access::Token { authority, .. } => {
+                (pinned(authority), any_node(authority), Some(authority.clone()))
+            }
+            Access::Certificate(pki) => (pki.client_config()?, address.to_owned(), None),
+        };
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Self { tls: Arc::new(config).into(), name: host_name(&name)?, authority })
+    }
+
     async fn connect(
         &self,
         address: &str,
     ) -> Result<TlsStream<TcpStream>, Box<dyn Error + Send + Sync>> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let name = ServerName::try_from(any_node(&self.authority))?;
-        self.tls.connect(name, stream).await.map_err(|error| {
-            let why = match error.get_ref().and_then(|error| error.downcast_ref()) {
-                Some(rustls::Error::InvalidCertificate(_)) => format!(
+        self.tls.connect(self.name.clone(), stream).await.map_err(|error| {
+            let why = match (tls_error(&error), &self.authority) {
+                (Some(rustls::Error::InvalidCertificate(_)), Some(authority)) => format!(
                     "{address} has another secret than this access is for, which has the fingerprint \
-                     {}: make a new one with `tercet token`",
-                    self.authority
+                     {authority}: make a new one with `tercet token`"
                 ),
-                Some(rustls::Error::InvalidMessage(_)) => format!(
+                (Some(rustls::Error::InvalidMessage(_)), Some(_)) => format!(
                     "{address} answers without TLS: a cluster without a secret needs no token, so \
                      unset TERCET_URL"
                 ),
-                _ => return error.into(),
+                (Some(error), _) => format!("{address} is not used, because {}", tls_advice(error)),
+                (None, _) => return error.into(),
             };
             NotOfCluster(why).into()
         })
@@ -208,20 +242,25 @@ impl Door {
 }
 
 impl Access {
-    /// Returns how to connect to the nodes of this cluster, and to nobody else.
-    fn tls(&self) -> Arc<ClientConfig> {
-        let provider = tls_provider();
-        let verifier =
-            PinnedAuthority { authority: self.authority.clone(), provider: Arc::clone(&provider) };
-        let mut config = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .expect("the provider knows TLS 1.3")
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_no_client_auth();
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Arc::new(config)
+    /// Returns the value of the header `authorization`, if requests need one.
+    fn bearer(&self) -> Result<Option<HeaderValue>, String> {
+        let Self::Token { token, .. } = self else { return Ok(None) };
+        let mut bearer = HeaderValue::from_str(&format!("Bearer {token}"))
+            .map_err(|_| "the token has characters that no token has".to_owned())?;
+        bearer.set_sensitive(true);
+        Ok(Some(bearer))
     }
+}
+
+/// Returns how to connect to the nodes of the authority with this fingerprint, and to nobody else.
+fn pinned(authority: &str) -> ClientConfig {
+    let verifier = PinnedAuthority { authority: authority.to_owned(), provider: tls_provider() };
+    ClientConfig::builder_with_provider(tls_provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .expect("the provider knows TLS 1.3")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth()
 }
 
 /// Accepts the nodes whose certificate is of the authority with this fingerprint. They send the
@@ -286,9 +325,12 @@ mod tests {
             "tercet://a.b-c_d.e@10.0.0.1:7101,log2.example:7101/171e96a6f9886c36d9cde4fab58ab802";
         let url: ClusterUrl = text.parse().unwrap();
         assert_eq!(url.addresses, ["10.0.0.1:7101", "log2.example:7101"]);
-        assert_eq!(url.access.token, "a.b-c_d.e");
+        assert_eq!(url.token, "a.b-c_d.e");
         assert_eq!(url.to_string(), text);
-        assert!(!format!("{url:?}").contains("a.b-c_d.e"), "a log shows no token");
+        assert!(
+            !format!("{url:?} {:?}", url.access()).contains("a.b-c_d.e"),
+            "a log shows no token"
+        );
         for cut in [0, 5, 12, 30, text.len() - 1] {
             let error = text[..cut].parse::<ClusterUrl>().unwrap_err();
             assert!(error.contains("`tercet token`") && !error.contains("a.b-c_d"), "{error}");

@@ -51,8 +51,8 @@ pub struct Submitted {
 #[derive(Clone, Debug)]
 pub struct SubmitOptions {
     /// An id for the request, of 1 to 64 bytes. Another request with the same key, from any
-    /// process, gets the result of the first one. The log remembers the key for at least ten
-    /// minutes.
+    /// process with the same name in its token, gets the result of the first one. The log remembers
+    /// the key for at least ten minutes.
     pub key: Option<String>,
     /// The sequence number that the first record must get. Otherwise nothing is appended.
     pub expect_next: Option<u64>,
@@ -118,13 +118,13 @@ impl Client {
     /// # Errors
     /// Returns [`Reason::Invalid`] if the text is something else.
     pub fn from_url(url: &str) -> Result<Self, ApiError> {
-        let ClusterUrl { addresses, access } =
+        let url: ClusterUrl =
             url.parse().map_err(|why: String| ApiError::new(Reason::Invalid, why))?;
-        Self::with_access(addresses, Some(&access))
+        Self::with_access(&url.addresses, Some(&url.access()))
     }
 
-    /// Creates a client that uses these addresses of a cluster, with the access to it if it has a
-    /// secret.
+    /// Creates a client that uses these addresses of a cluster, with the access to it if it has
+    /// TLS.
     ///
     /// # Errors
     /// Returns [`Reason::Invalid`] if an address is not valid or if there are no addresses.
@@ -156,7 +156,7 @@ impl Client {
         })
     }
 
-    /// Returns the access to the cluster, if it has a secret.
+    /// Returns the access to the cluster, if it has TLS.
     pub fn access(&self) -> Option<&Access> {
         self.access.as_deref()
     }
@@ -456,6 +456,20 @@ impl Client {
             async move { cluster.change_member(call).await }
         });
         changed.await.map(drop)
+    }
+
+    /// Revokes all tokens and certificates with this name, on all nodes and for good.
+    ///
+    /// # Errors
+    /// [`ApiError::reason`] is the reason of the failure. The call can be repeated.
+    pub async fn revoke(&self, name: &str) -> Result<(), ApiError> {
+        let revoked = self.retry_read(|node, left| {
+            let mut call = Request::new(v1::RevokeRequest { name: name.to_owned() });
+            call.set_timeout(left);
+            let mut cluster = ClusterClient::new(node.channel.clone());
+            async move { cluster.revoke(call).await }
+        });
+        revoked.await.map(drop)
     }
 
     /// Transfers leadership to the node in slot `to`, or to the most up-to-date peer. Returns the

@@ -14,6 +14,7 @@ mod client;
 mod connection;
 mod error;
 pub mod explain;
+mod pki;
 mod read_response;
 mod replicated;
 mod session;
@@ -24,6 +25,7 @@ pub use access::{Access, Channel, ClusterUrl, any_node, fingerprint, tls_provide
 pub use client::{Client, SubmitOptions, Submitted, random_u64};
 pub use connection::connect_lazy;
 pub use error::{ApiError, Outcome, Reason};
+pub use pki::{Pki, host_name, tls_advice, tls_error};
 pub use replicated::{Apply, Replicated};
 pub use session::{NumberedRequest, Sessions};
 pub use status::{code_of, from_detail, from_status, to_detail, to_status};

@@ -6,8 +6,9 @@ use tercet_raft::{
 };
 use tercet_wal::{Entry, EntryHeader};
 
+use crate::client::revoked_by;
 use crate::log_head::{LogHead, head_message};
-use crate::record::{RecordsError, check_records, records_of};
+use crate::record::{Records, RecordsError, check_records, records_of};
 use crate::request::RequestId;
 
 /// The kind of a no-op, the first entry of a leader.
@@ -20,6 +21,8 @@ pub(crate) const KIND_READMIT: u8 = 3;
 pub(crate) const KIND_MEMBER: u8 = 4;
 /// The kind of an entry that trims the log.
 pub(crate) const KIND_TRIM: u8 = 5;
+/// The kind of an entry that revokes the name of a client.
+pub(crate) const KIND_REVOKE: u8 = 6;
 
 /// An entry of the log, decoded for people and tools.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,7 +76,7 @@ pub(crate) fn kind_of(entry: &Entry) -> EntryKind {
             (Some(node), Some(state)) => EntryKind::Member { node, state, fresh: *fresh == 1 },
             _ => EntryKind::Noop,
         },
-        (KIND_RECORDS | KIND_TRIM, _) => EntryKind::Payload,
+        (KIND_RECORDS | KIND_TRIM | KIND_REVOKE, _) => EntryKind::Payload,
         _ => EntryKind::Noop,
     }
 }
@@ -111,18 +114,11 @@ pub(crate) fn logged_entry(entry: &Entry) -> Result<LoggedEntry, RecordsError> {
             let first_seq = LogHead::of(entry).map_or(1, |head| head.next_seq);
             LoggedContent::Trim { first_seq }
         }
-        EntryKind::Payload => {
-            let records = records_of(entry)?;
-            match records.request {
-                RequestId::OpenSession { .. } => LoggedContent::Session,
-                request @ (RequestId::Numbered(_)
-                | RequestId::Key(_)
-                | RequestId::Trim { .. }
-                | RequestId::Member(_)) => {
-                    LoggedContent::Records { request, values: records.values }
-                }
-            }
-        }
+        EntryKind::Payload if entry.header.kind == KIND_REVOKE => LoggedContent::Noop,
+        EntryKind::Payload => match records_of(entry)? {
+            Records { request: RequestId::OpenSession { .. }, .. } => LoggedContent::Session,
+            Records { request, values, .. } => LoggedContent::Records { request, values },
+        },
     };
     Ok(LoggedEntry { index: entry.header.index, term: entry.header.term, content })
 }
@@ -179,6 +175,9 @@ pub(crate) fn metas_match(envelope: &Envelope, entries: &[Entry]) -> bool {
 fn can_be_applied(entry: &Entry) -> bool {
     if entry.header.kind == KIND_TRIM {
         return LogHead::of(entry).is_some();
+    }
+    if entry.header.kind == KIND_REVOKE {
+        return revoked_by(entry).is_some();
     }
     let has_records = entry.header.record_count > 0 || kind_of(entry) == EntryKind::Payload;
     !has_records || check_records(entry).is_ok()

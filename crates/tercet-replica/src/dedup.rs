@@ -4,6 +4,8 @@
 //! entry of a request, the leader does not append the request again, but waits for that entry. So
 //! no log holds a remembered request twice, whichever node leads.
 //!
+//! Each client has its own sessions and keys, so that no client can use or block those of another.
+//!
 //! All times in this file are log time, which passes only while a node runs. A session is forgotten
 //! when it has not been used for [`KEPT_MS`]. A key is forgotten when its entry is older than that.
 
@@ -13,6 +15,7 @@ use std::sync::Arc;
 
 use tercet_wal::{Disk, DiskFile, Entry, EntryHeader};
 
+use crate::client::ClientName;
 use crate::content::KIND_RECORDS;
 use crate::record::request_of;
 use crate::request::{Numbered, RequestId, session_id};
@@ -47,14 +50,24 @@ impl RequestRecord {
         let EntryHeader { index, first_seq, record_count, time_ms, .. } = *header;
         Self { index, first_seq, record_count, digest, time_ms }
     }
+}
 
+/// A request that is in the log.
+#[derive(Debug)]
+pub(crate) struct LoggedRequest {
+    pub(crate) client: ClientName,
+    pub(crate) id: RequestId,
+    pub(crate) record: RequestRecord,
+}
+
+impl LoggedRequest {
     /// Returns the request that an entry holds, or `None` if it holds none.
-    pub(crate) fn of(entry: &Entry) -> Option<(RequestId, Self)> {
+    pub(crate) fn of(entry: &Entry) -> Option<Self> {
         if entry.header.kind != KIND_RECORDS {
             return None;
         }
-        let (id, digest) = request_of(entry).ok()?;
-        Some((id, Self::new(digest, &entry.header)))
+        let (client, id, digest) = request_of(entry).ok()?;
+        Some(Self { client, id, record: RequestRecord::new(digest, &entry.header) })
     }
 }
 
@@ -72,9 +85,84 @@ pub(crate) enum LookupResult {
     Forgotten,
 }
 
-/// The requests that the log holds: those of sessions by number, and the others by key.
+/// The requests that the log holds, by client.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DedupTable {
+    clients: BTreeMap<ClientName, ClientRequests>,
+    /// The approximate memory that all clients use, in bytes.
+    bytes: usize,
+    /// The log time of the next search for idle sessions and clients.
+    sweep_at_ms: u64,
+}
+
+impl DedupTable {
+    /// Looks up a request at this log time. `bytes_max` is the maximum size of the whole table. A
+    /// client with a name gets at most half of the room that the others leave.
+    pub(crate) fn find(
+        &self,
+        client: &ClientName,
+        id: &RequestId,
+        now_ms: u64,
+        bytes_max: usize,
+    ) -> LookupResult {
+        let none = ClientRequests::default();
+        let own = self.clients.get(client).unwrap_or(&none);
+        // Only a new entry makes the table forget. So a full table takes one when a sweep is due.
+        if now_ms >= self.sweep_at_ms {
+            return own.find(id, usize::MAX);
+        }
+        let left = bytes_max.saturating_sub(self.bytes - own.bytes());
+        own.find(id, if client.is_anonymous() { left } else { left / 2 })
+    }
+
+    /// Adds a request whose entry is in the log.
+    pub(crate) fn insert(&mut self, request: LoggedRequest) {
+        let LoggedRequest { client, id, record } = request;
+        let own = self.clients.entry(client).or_default();
+        self.bytes -= own.bytes();
+        own.insert(&id, record);
+        self.bytes += own.bytes();
+        if record.time_ms >= self.sweep_at_ms {
+            self.sweep_at_ms = record.time_ms + SWEEP_MS;
+            self.clients.values_mut().for_each(|requests| requests.sweep(record.time_ms));
+            self.count();
+        }
+    }
+
+    /// Removes the requests whose entries are truncated from the log: those from `from` on.
+    pub(crate) fn truncate(&mut self, from: u64) {
+        self.clients.values_mut().for_each(|requests| requests.truncate(from));
+        self.count();
+    }
+
+    /// Adds the requests of another table that this one lacks.
+    pub(crate) fn merge(&mut self, other: Self) {
+        for (client, theirs) in other.clients {
+            self.clients.entry(client).or_default().merge(theirs);
+        }
+        self.count();
+    }
+
+    /// Calculates the total again, and forgets the clients of which nothing is left.
+    fn count(&mut self) {
+        self.clients.retain(|_, requests| requests.bytes() > 0);
+        self.bytes = self.clients.values().map(ClientRequests::bytes).sum();
+    }
+
+    /// Returns the approximate memory that the table uses, in bytes.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the number of remembered requests.
+    pub(crate) fn len(&self) -> usize {
+        self.clients.values().map(ClientRequests::len).sum()
+    }
+}
+
+/// The requests of one client: those of sessions by number, and the others by key.
+#[derive(Clone, Debug, Default)]
+struct ClientRequests {
     sessions: BTreeMap<u128, Session>,
     keys: BTreeMap<Arc<str>, RequestRecord>,
     /// The keys with the log time of their entries, in ascending order.
@@ -83,8 +171,6 @@ pub(crate) struct DedupTable {
     request_count: usize,
     /// The total length of all keys, in bytes.
     key_text_bytes: usize,
-    /// The log time of the next search for idle sessions.
-    sweep_at_ms: u64,
 }
 
 /// The requests of a session that its client may repeat.
@@ -109,15 +195,16 @@ impl Session {
     }
 }
 
-impl DedupTable {
-    /// Looks up a request. `bytes_max` is the maximum size of the whole table, in bytes.
-    pub(crate) fn find(&self, id: &RequestId, bytes_max: usize) -> LookupResult {
+impl ClientRequests {
+    /// Looks up a request. `bytes_max` is the memory that this client may use.
+    fn find(&self, id: &RequestId, bytes_max: usize) -> LookupResult {
         let is_full = || self.bytes() >= bytes_max;
         match id {
             RequestId::OpenSession { .. } if is_full() => LookupResult::Full,
-            RequestId::OpenSession { .. } | RequestId::Trim { .. } | RequestId::Member(_) => {
-                LookupResult::New
-            }
+            RequestId::OpenSession { .. }
+            | RequestId::Trim { .. }
+            | RequestId::Member(_)
+            | RequestId::Revoke(_) => LookupResult::New,
             RequestId::Numbered(Numbered { session, number, .. }) => {
                 let Some(session) = self.sessions.get(session) else {
                     return LookupResult::Forgotten;
@@ -142,7 +229,9 @@ impl DedupTable {
     }
 
     /// Adds a request whose entry is in the log.
-    pub(crate) fn insert(&mut self, id: &RequestId, record: RequestRecord) {
+    fn insert(&mut self, id: &RequestId, record: RequestRecord) {
+        // The request may use a key again that is too old now.
+        self.forget_keys(record.time_ms);
         match id {
             RequestId::OpenSession { nonce } => {
                 let used_ms = record.time_ms;
@@ -150,8 +239,8 @@ impl DedupTable {
                 self.sessions.entry(session_id(*nonce, record.index)).or_insert(session);
             }
             RequestId::Numbered(request) => self.insert_numbered(*request, record),
-            // The head of the log remembers what was trimmed, and the table of members the changes.
-            RequestId::Trim { .. } | RequestId::Member(_) => return,
+            // These requests can be repeated without harm.
+            RequestId::Trim { .. } | RequestId::Member(_) | RequestId::Revoke(_) => {}
             RequestId::Key(key) => {
                 if !self.keys.contains_key(key) {
                     self.keys.insert(Arc::clone(key), record);
@@ -161,7 +250,6 @@ impl DedupTable {
                 }
             }
         }
-        self.forget(record.time_ms);
     }
 
     fn insert_numbered(&mut self, request: Numbered, record: RequestRecord) {
@@ -188,22 +276,25 @@ impl DedupTable {
         }
     }
 
-    /// Forgets all requests that are too old at this log time.
-    fn forget(&mut self, now_ms: u64) {
-        let is_old = |time_ms: u64| time_ms + KEPT_MS < now_ms;
-        while let Some((_, key)) = self.keys_by_age.pop_front_if(|(time, _)| is_old(*time)) {
+    /// Forgets the keys that are too old at this log time.
+    fn forget_keys(&mut self, now_ms: u64) {
+        while let Some((_, key)) =
+            self.keys_by_age.pop_front_if(|(time, _)| *time + KEPT_MS < now_ms)
+        {
             self.keys.remove(&key);
             self.key_text_bytes -= key.len();
         }
-        if now_ms >= self.sweep_at_ms {
-            self.sweep_at_ms = now_ms + SWEEP_MS;
-            self.sessions.retain(|_, session| !is_old(session.used_ms));
-            self.count();
-        }
+    }
+
+    /// Forgets the keys and the sessions that are too old at this log time.
+    fn sweep(&mut self, now_ms: u64) {
+        self.forget_keys(now_ms);
+        self.sessions.retain(|_, session| session.used_ms + KEPT_MS >= now_ms);
+        self.count();
     }
 
     /// Removes the requests whose entries are truncated from the log: those from `from` on.
-    pub(crate) fn truncate(&mut self, from: u64) {
+    fn truncate(&mut self, from: u64) {
         let is_kept = |record: &RequestRecord| record.index < from;
         self.sessions.retain(|id, _| opened_at(*id) < from);
         for session in self.sessions.values_mut() {
@@ -215,7 +306,7 @@ impl DedupTable {
     }
 
     /// Adds the requests of another table that this one lacks.
-    pub(crate) fn merge(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         for (id, theirs) in other.sessions {
             let own = self.sessions.entry(id).or_insert_with(|| Session {
                 answered_below: theirs.answered_below,
@@ -243,7 +334,7 @@ impl DedupTable {
     }
 
     /// Returns the approximate memory that the table uses, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.sessions.len() * SESSION_BYTES
             + self.request_count * REQUEST_BYTES
             + self.keys.len() * KEY_BYTES
@@ -251,7 +342,7 @@ impl DedupTable {
     }
 
     /// Returns the number of remembered requests.
-    pub(crate) fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.request_count + self.keys.len()
     }
 }
@@ -272,6 +363,9 @@ const fn opened_at(session: u128) -> u64 {
 /// │ u32     │ u64      │ u64      │ the count of each before them                │
 /// └─────────┴──────────┴──────────┴──────────────────────────────────────────────┘
 /// ```
+/// These are the requests of anonymous clients. Each other client follows with its name and its
+/// requests.
+///
 /// Numbers are little-endian. The copy is made from the log up to `index`, a committed entry of
 /// `term`. The file is never synced. If it is missing or corrupt, the node reads the log instead.
 const FILE: &str = "requests";
@@ -328,24 +422,11 @@ impl Checkpoint {
         let rest = &mut rest;
         let (index, term) = (take(rest)?, take(rest)?);
         let mut table = DedupTable::default();
-        for _ in 0..take(rest)? {
-            let id = u128::from(take(rest)?) | u128::from(take(rest)?) << 64;
-            let mut session = Session {
-                answered_below: take(rest)?,
-                used_ms: take(rest)?,
-                requests: VecDeque::new(),
-            };
-            for _ in 0..take(rest)? {
-                session.requests.push_back((take(rest)?, RequestRecord::decode(rest)?));
-            }
-            table.sessions.insert(id, session);
-        }
-        for _ in 0..take(rest)? {
-            let (RequestId::Key(key), after) = RequestId::decode(rest)? else { return None };
+        table.clients.insert(ClientName::ANONYMOUS, ClientRequests::decode(rest)?);
+        while !rest.is_empty() {
+            let (client, after) = ClientName::decode_named(rest)?;
             *rest = after;
-            let record = RequestRecord::decode(rest)?;
-            table.keys_by_age.push_back((record.time_ms, Arc::clone(&key)));
-            table.keys.insert(key, record);
+            table.clients.insert(client, ClientRequests::decode(rest)?);
         }
         table.count();
         Some(Self { index, term, table })
@@ -377,36 +458,76 @@ impl RequestRecord {
 }
 
 impl DedupTable {
-    #[expect(clippy::cast_possible_truncation, reason = "the two halves of a number")]
+    /// Returns a [`Checkpoint`] for the log up to `index`, an entry of `term`.
     pub(crate) fn encode(&self, index: u64, term: u64) -> Vec<u8> {
-        let is_kept = |record: &RequestRecord| record.index <= index;
         let mut out = vec![0; 4];
-        let put = |out: &mut Vec<u8>, number: u64| out.extend_from_slice(&number.to_le_bytes());
         put(&mut out, index);
         put(&mut out, term);
-        let sessions = || self.sessions.iter().filter(|(id, _)| opened_at(**id) <= index);
-        put(&mut out, sessions().count() as u64);
-        for (id, session) in sessions() {
-            let requests = || session.requests.iter().filter(|(_, record)| is_kept(record));
-            for number in [*id as u64, (*id >> 64) as u64, session.answered_below, session.used_ms]
-            {
-                put(&mut out, number);
-            }
-            put(&mut out, requests().count() as u64);
-            for (number, record) in requests() {
-                put(&mut out, *number);
-                record.encode(&mut out);
-            }
-        }
-        let keys = || self.keys_by_age.iter().map(|(_, key)| (key, &self.keys[key]));
-        put(&mut out, keys().filter(|(_, record)| is_kept(record)).count() as u64);
-        for (key, record) in keys().filter(|(_, record)| is_kept(record)) {
-            RequestId::Key(Arc::clone(key)).encode(&mut out);
-            record.encode(&mut out);
+        let none = ClientRequests::default();
+        self.clients.get(&ClientName::ANONYMOUS).unwrap_or(&none).encode(index, &mut out);
+        for (client, requests) in self.clients.iter().filter(|(name, _)| !name.is_anonymous()) {
+            client.encode(&mut out);
+            requests.encode(index, &mut out);
         }
         let crc = crc32c::crc32c(&out[4..]);
         out[..4].copy_from_slice(&crc.to_le_bytes());
         out
+    }
+}
+
+fn put(out: &mut Vec<u8>, number: u64) {
+    out.extend_from_slice(&number.to_le_bytes());
+}
+
+impl ClientRequests {
+    #[expect(clippy::cast_possible_truncation, reason = "the two halves of a number")]
+    fn encode(&self, index: u64, out: &mut Vec<u8>) {
+        let is_kept = |record: &RequestRecord| record.index <= index;
+        let sessions = || self.sessions.iter().filter(|(id, _)| opened_at(**id) <= index);
+        put(out, sessions().count() as u64);
+        for (id, session) in sessions() {
+            let requests = || session.requests.iter().filter(|(_, record)| is_kept(record));
+            for number in [*id as u64, (*id >> 64) as u64, session.answered_below, session.used_ms]
+            {
+                put(out, number);
+            }
+            put(out, requests().count() as u64);
+            for (number, record) in requests() {
+                put(out, *number);
+                record.encode(out);
+            }
+        }
+        let keys = || self.keys_by_age.iter().map(|(_, key)| (key, &self.keys[key]));
+        put(out, keys().filter(|(_, record)| is_kept(record)).count() as u64);
+        for (key, record) in keys().filter(|(_, record)| is_kept(record)) {
+            RequestId::Key(Arc::clone(key)).encode(out);
+            record.encode(out);
+        }
+    }
+
+    fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let mut table = Self::default();
+        for _ in 0..take(rest)? {
+            let id = u128::from(take(rest)?) | u128::from(take(rest)?) << 64;
+            let mut session = Session {
+                answered_below: take(rest)?,
+                used_ms: take(rest)?,
+                requests: VecDeque::new(),
+            };
+            for _ in 0..take(rest)? {
+                session.requests.push_back((take(rest)?, RequestRecord::decode(rest)?));
+            }
+            table.sessions.insert(id, session);
+        }
+        for _ in 0..take(rest)? {
+            let (RequestId::Key(key), after) = RequestId::decode(rest)? else { return None };
+            *rest = after;
+            let record = RequestRecord::decode(rest)?;
+            table.keys_by_age.push_back((record.time_ms, Arc::clone(&key)));
+            table.keys.insert(key, record);
+        }
+        table.count();
+        Some(table)
     }
 }
 
@@ -431,9 +552,20 @@ mod tests {
         RequestId::Numbered(Numbered { session, number, answered_below })
     }
 
+    /// Shorthands for an anonymous client.
+    impl DedupTable {
+        fn add(&mut self, id: &RequestId, record: RequestRecord) {
+            self.insert(LoggedRequest { client: ClientName::ANONYMOUS, id: id.clone(), record });
+        }
+
+        fn look_up(&self, id: &RequestId, bytes_max: usize) -> LookupResult {
+            self.find(&ClientName::ANONYMOUS, id, 0, bytes_max)
+        }
+    }
+
     fn with_session() -> (DedupTable, u128) {
         let mut table = DedupTable::default();
-        table.insert(&RequestId::OpenSession { nonce: 5 }, record(1, 0));
+        table.add(&RequestId::OpenSession { nonce: 5 }, record(1, 0));
         (table, session_id(5, 1))
     }
 
@@ -442,57 +574,93 @@ mod tests {
         let (mut table, id) = with_session();
         for number in 1..=100_000 {
             let request = numbered(id, number, number.saturating_sub(2).max(1));
-            assert_eq!(table.find(&request, 1 << 20), LookupResult::New);
-            table.insert(&request, record(number + 1, 0));
-            assert_eq!(table.find(&request, 1 << 20), LookupResult::Known(record(number + 1, 0)));
+            assert_eq!(table.look_up(&request, 1 << 20), LookupResult::New);
+            table.add(&request, record(number + 1, 0));
+            assert_eq!(
+                table.look_up(&request, 1 << 20),
+                LookupResult::Known(record(number + 1, 0))
+            );
         }
         assert_eq!(table.len(), 3, "the last three are not answered");
-        assert_eq!(table.find(&numbered(id, 7, 1), NO_LIMIT), LookupResult::Forgotten);
-        assert_eq!(table.find(&numbered(id + 1, 1, 1), NO_LIMIT), LookupResult::Forgotten);
+        assert_eq!(table.look_up(&numbered(id, 7, 1), NO_LIMIT), LookupResult::Forgotten);
+        assert_eq!(table.look_up(&numbered(id + 1, 1, 1), NO_LIMIT), LookupResult::Forgotten);
     }
 
     #[test]
     fn requests_of_a_session_may_overtake_each_other() {
         let (mut table, id) = with_session();
         for (number, index) in [(3, 2), (1, 3), (2, 4)] {
-            assert_eq!(table.find(&numbered(id, number, 1), NO_LIMIT), LookupResult::New);
-            table.insert(&numbered(id, number, 1), record(index, 0));
+            assert_eq!(table.look_up(&numbered(id, number, 1), NO_LIMIT), LookupResult::New);
+            table.add(&numbered(id, number, 1), record(index, 0));
         }
-        let found = [1, 2, 3].map(|number| table.find(&numbered(id, number, 1), NO_LIMIT));
+        let found = [1, 2, 3].map(|number| table.look_up(&numbered(id, number, 1), NO_LIMIT));
         assert_eq!(found, [3, 4, 2].map(|index| LookupResult::Known(record(index, 0))));
     }
 
     #[test]
     fn keys_are_kept_for_ten_minutes_of_log_time_and_no_longer() {
         let mut table = DedupTable::default();
-        table.insert(&key(1), record(1, 1000));
-        table.insert(&key(2), record(2, 1000 + KEPT_MS));
-        assert_eq!(table.find(&key(1), NO_LIMIT), LookupResult::Known(record(1, 1000)));
-        table.insert(&key(3), record(3, 1001 + KEPT_MS));
-        assert_eq!(table.find(&key(1), NO_LIMIT), LookupResult::New);
+        table.add(&key(1), record(1, 1000));
+        table.add(&key(2), record(2, 1000 + KEPT_MS));
+        assert_eq!(table.look_up(&key(1), NO_LIMIT), LookupResult::Known(record(1, 1000)));
+        table.add(&key(3), record(3, 1001 + KEPT_MS));
+        assert_eq!(table.look_up(&key(1), NO_LIMIT), LookupResult::New);
         assert_eq!(table.len(), 2);
     }
 
     #[test]
     fn a_full_table_refuses_new_keys_and_sessions_and_keeps_the_old() {
         let (mut table, id) = with_session();
-        table.insert(&key(1), record(2, 0));
+        table.add(&key(1), record(2, 0));
         let full = table.bytes();
-        assert_eq!(table.find(&key(2), full), LookupResult::Full);
-        assert_eq!(table.find(&RequestId::OpenSession { nonce: 1 }, full), LookupResult::Full);
-        assert_eq!(table.find(&key(1), full), LookupResult::Known(record(2, 0)));
-        assert_eq!(table.find(&numbered(id, 1, 1), full), LookupResult::New);
+        assert_eq!(table.look_up(&key(2), full), LookupResult::Full);
+        assert_eq!(table.look_up(&RequestId::OpenSession { nonce: 1 }, full), LookupResult::Full);
+        assert_eq!(table.look_up(&key(1), full), LookupResult::Known(record(2, 0)));
+        assert_eq!(table.look_up(&numbered(id, 1, 1), full), LookupResult::New);
+    }
+
+    /// If all clients use keys, no other request comes that would make the table forget.
+    #[test]
+    fn a_full_table_has_room_again_when_its_keys_are_old() {
+        let mut table = DedupTable::default();
+        (1..=10).for_each(|number| table.add(&key(number), record(number, 0)));
+        let (full, later) = (table.bytes(), KEPT_MS + 1);
+        assert_eq!(table.look_up(&key(11), full), LookupResult::Full);
+        for number in 11..=15 {
+            let found = table.find(&ClientName::ANONYMOUS, &key(number), later, full);
+            assert_eq!(found, LookupResult::New);
+            table.add(&key(number), record(number, later));
+        }
+    }
+
+    #[test]
+    fn a_client_can_neither_use_nor_block_the_requests_of_another() {
+        let (mut table, session) = with_session();
+        let [greedy, other] = ["greedy", "other"].map(|name| name.parse::<ClientName>().unwrap());
+        let bytes_max = 100 * KEY_BYTES;
+        for index in 2..200 {
+            if table.find(&greedy, &key(index), 0, bytes_max) == LookupResult::New {
+                let (id, record) = (key(index), record(index, 0));
+                table.insert(LoggedRequest { client: greedy.clone(), id, record });
+            }
+        }
+        assert_eq!(table.len(), 49, "half of the room that the session leaves");
+        let table = Checkpoint::decode(&table.encode(200, 1)).unwrap().table;
+        assert_eq!(table.find(&greedy, &key(2), 0, bytes_max), LookupResult::Known(record(2, 0)));
+        assert_eq!(table.find(&other, &key(2), 0, bytes_max), LookupResult::New);
+        let foreign = numbered(session, 1, 1);
+        assert_eq!(table.find(&other, &foreign, 0, bytes_max), LookupResult::Forgotten);
     }
 
     #[test]
     fn idle_sessions_are_forgotten() {
         let (mut table, id) = with_session();
-        table.insert(&numbered(id, 1, 1), record(2, 5 * 60_000));
-        table.insert(&key(1), record(3, 5 * 60_000 + KEPT_MS));
-        assert_eq!(table.find(&numbered(id, 2, 1), NO_LIMIT), LookupResult::New);
-        table.insert(&key(1), record(4, 7 * 60_000 + KEPT_MS));
-        assert_eq!(table.find(&numbered(id, 2, 1), NO_LIMIT), LookupResult::Forgotten);
-        assert_eq!(table.sessions.len(), 0);
+        table.add(&numbered(id, 1, 1), record(2, 5 * 60_000));
+        table.add(&key(1), record(3, 5 * 60_000 + KEPT_MS));
+        assert_eq!(table.look_up(&numbered(id, 2, 1), NO_LIMIT), LookupResult::New);
+        table.add(&key(1), record(4, 7 * 60_000 + KEPT_MS));
+        assert_eq!(table.look_up(&numbered(id, 2, 1), NO_LIMIT), LookupResult::Forgotten);
+        assert_eq!(table.clients[&ClientName::ANONYMOUS].sessions.len(), 0);
     }
 
     proptest! {
@@ -510,8 +678,8 @@ mod tests {
                         1 => numbered(id, *number, 1),
                         _ => RequestId::OpenSession { nonce: *number },
                     };
-                    if table.find(&request, NO_LIMIT) == LookupResult::New {
-                        table.insert(&request, record(index, 0));
+                    if table.look_up(&request, NO_LIMIT) == LookupResult::New {
+                        table.add(&request, record(index, 0));
                     }
                 }
                 table

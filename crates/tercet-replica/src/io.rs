@@ -8,6 +8,7 @@ use tercet_raft::{
 };
 use tercet_wal::{Entry, WalError};
 
+use crate::client::ClientName;
 use crate::forming::FormMessage;
 use crate::health::SlowDisk;
 use crate::identity::Identity;
@@ -46,6 +47,8 @@ pub struct Submit {
     /// The values, in order. The list is empty in two cases: the request opens a session, or it
     /// asks for the result of an earlier request with the same name.
     pub records: Vec<Bytes>,
+    /// The client that asks.
+    pub client: ClientName,
     /// The name by which the log recognises a repeated request.
     pub request: RequestId,
     /// If set, the records are appended only if the first one gets this sequence number.
@@ -87,6 +90,8 @@ pub enum SubmitError {
     Overloaded,
     /// The table of requests has no room for one more. Nothing was appended.
     TooManyRequests,
+    /// The name of the client is revoked. This attempt appended nothing.
+    Revoked,
     /// The disk is full. Nothing was appended.
     DiskFull,
     /// Some entries of this node's log are corrupt and are being fetched from the others. One of

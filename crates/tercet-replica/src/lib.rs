@@ -17,6 +17,7 @@
 //! The crate uses no sockets, threads, clocks or random generators: the driver passes in the time
 //! and the random numbers.
 
+mod client;
 mod config;
 mod content;
 mod dedup;
@@ -39,6 +40,7 @@ mod request;
 mod search;
 mod values;
 
+pub use client::{ClientName, Revoked};
 pub use config::{ReplicaConfig, Retention};
 pub use content::{LoggedContent, LoggedEntry, meta_of};
 pub use error::{Fatal, OpenError};

@@ -3,14 +3,14 @@
 //! whose logs end before the trimmed ones.
 //!
 //! ```text
-//! ┌──────────┬──────────┬───────────────────┬───────────────────┬──────────────────────────┐
-//! │ next seq │ log time │ disks that are    │ members: count u8,│ the last entry that goes │
-//! │ u64      │ u64, ms  │ out: count, u128… │ and each of them  │ and the known requests   │
-//! └──────────┴──────────┴───────────────────┴───────────────────┴──────────────────────────┘
+//! ┌──────────┬──────────┬───────────────────┬─────────────────┬────────────────────┬──────────┐
+//! │ next seq │ log time │ disks that are    │ revoked names:  │ members: count u8, │ requests │
+//! │ u64      │ u64, ms  │ out: count, u128… │ count, and each │ and each of them   │          │
+//! └──────────┴──────────┴───────────────────┴─────────────────┴────────────────────┴──────────┘
 //!   a member: slot, state, whether a disk fills it, length of the address (u8 each), disk u128, address
 //! ```
 //! Numbers are little-endian. The last part is a checkpoint of the table of requests (`dedup.rs`):
-//! all requests of the trimmed entries that may still be repeated.
+//! the last entry that goes, and all requests up to there that may still be repeated.
 //!
 //! A state machine that a user's program computes from the log would need its own snapshot here.
 //! There is none yet: such a program must read the records before they are trimmed.
@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use tercet_raft::{Incarnation, Index, LogPos, Message, NodeId, Slot, Table};
 use tercet_wal::{Disk, Entry, Wal, WalError};
 
+use crate::client::ClientName;
 use crate::content::{KIND_TRIM, slot_state, slot_state_number};
 use crate::dedup::{Checkpoint, take};
 
@@ -37,6 +38,8 @@ pub(crate) struct LogHead {
     pub(crate) table: Table,
     /// The peer addresses that the entries up to there gave.
     pub(crate) addresses: BTreeMap<NodeId, String>,
+    /// The names that the entries up to there revoked.
+    pub(crate) revoked: Vec<ClientName>,
     /// The last entry that goes, and the requests up to there.
     pub(crate) requests: Checkpoint,
 }
@@ -53,6 +56,7 @@ impl LogHead {
         time_ms: u64,
         table: &Table,
         addresses: &BTreeMap<NodeId, String>,
+        revoked: &[ClientName],
         requests: &[u8],
     ) -> Vec<u8> {
         let mut out = Vec::new();
@@ -61,6 +65,10 @@ impl LogHead {
         }
         for disk in &table.out {
             out.extend_from_slice(&disk.0.to_le_bytes());
+        }
+        out.extend_from_slice(&(revoked.len() as u64).to_le_bytes());
+        for name in revoked {
+            name.encode(&mut out);
         }
         out.push(u8::try_from(table.slots.len()).expect("there are at most 63 slots"));
         for (node, slot) in &table.slots {
@@ -87,6 +95,12 @@ impl LogHead {
         for _ in 0..take(rest)? {
             table.out.insert(take_disk(rest)?);
         }
+        let mut revoked = Vec::new();
+        for _ in 0..take(rest)? {
+            let (name, after) = ClientName::decode_named(rest)?;
+            revoked.push(name);
+            *rest = after;
+        }
         let (count, mut slots) = rest.split_first()?;
         for _ in 0..*count {
             let ([slot, state, is_filled, length], after) = slots.split_first_chunk()?;
@@ -101,7 +115,7 @@ impl LogHead {
             }
         }
         let requests = Checkpoint::decode(slots)?;
-        let head = Self { next_seq, time_ms, table, addresses, requests };
+        let head = Self { next_seq, time_ms, table, addresses, revoked, requests };
         let to = head.to();
         let is_possible = to.index > Index::ZERO
             && to.index.0 < entry.header.index
@@ -175,10 +189,11 @@ mod tests {
         };
         let addresses = [(node(9), "h9:7201".to_owned())].into();
         let requests = DedupTable::default().encode(8, 3);
-        let body = LogHead::encode(21, 77, &table, &addresses, &requests);
+        let revoked = vec!["billing".parse().unwrap()];
+        let body = LogHead::encode(21, 77, &table, &addresses, &revoked, &requests);
         let head = LogHead::of(&entry(KIND_TRIM, 30, 25, &body)).unwrap();
         assert_eq!((head.next_seq, head.time_ms, head.to()), (21, 77, LogPos::new(3, 8)));
-        assert_eq!((head.table, head.addresses), (table, addresses));
+        assert_eq!((head.table, head.addresses, head.revoked), (table, addresses, revoked));
         for (why, other) in [
             ("another kind", entry(1, 30, 25, &body)),
             ("it trims itself", entry(KIND_TRIM, 8, 25, &body)),

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId};
 use tercet_wal::{Batch, Disk, DiskFile, Entry, EntryHeader, HardState, Wal, WalError, WalOptions};
 
+use crate::client::ClientName;
 use crate::content::{KIND_NOOP, KIND_RECORDS};
 use crate::identity::{Generation, Identity, IdentityError, IdentityState};
 use crate::record::records_body;
@@ -86,7 +87,12 @@ pub fn prepare<D: Disk>(
         };
         let pieces = prepared.value.as_ref().map_or(Vec::new(), |value| {
             let number = u128::from(prepared.term) << 64 | u128::from(index);
-            records_body(0, &RequestId::from(number), std::slice::from_ref(value))
+            records_body(
+                0,
+                &ClientName::ANONYMOUS,
+                &RequestId::from(number),
+                std::slice::from_ref(value),
+            )
         });
         let pieces: Vec<&[u8]> = pieces.iter().map(|piece| &piece[..]).collect();
         entries.push(Entry::new(&header, &pieces));

@@ -1,18 +1,21 @@
-//! The body of an entry that holds records: the time of day at which they were submitted, the name
-//! of the request, the length of each value, and the values.
+//! The body of an entry that holds records: the time of day at which they were submitted, the names
+//! of the client and of the request, the length of each value, and the values.
 //!
 //! ```text
-//! ┌─────────────┬─────────┬──────────────┬──────────────┬───┬─────────┬─────────┬───┐
-//! │ time of day │ request │ length 1 u32 │ length 2 u32 │ … │ value 1 │ value 2 │ … │
-//! │ u64         │         │              │              │   │         │         │   │
-//! └─────────────┴─────────┴──────────────┴──────────────┴───┴─────────┴─────────┴───┘
+//! ┌─────────────┬────────┬─────────┬──────────────┬──────────────┬───┬─────────┬─────────┬───┐
+//! │ time of day │ client │ request │ length 1 u32 │ length 2 u32 │ … │ value 1 │ value 2 │ … │
+//! │ u64         │        │         │              │              │   │         │         │   │
+//! └─────────────┴────────┴─────────┴──────────────┴──────────────┴───┴─────────┴─────────┴───┘
 //! ```
-//! Numbers are little-endian. [`RequestId`] defines how the request is encoded. The entry's header
-//! has the number of records (`record_count`). An entry that opens a session has none.
+//! Numbers are little-endian. [`ClientName`] and [`RequestId`] define how the names are encoded. The
+//! entry's header has the number of records (`record_count`).
+//! An entry that opens a session has none.
 
 use bytes::Bytes;
 use tercet_wal::Entry;
 
+use crate::client::ClientName;
+use crate::io::Submit;
 use crate::request::RequestId;
 
 const TIME_BYTES: usize = 8;
@@ -23,6 +26,8 @@ pub struct Records {
     /// The leader's time of day when the records were submitted, in milliseconds since 1970. It is
     /// a label for people, and no decision depends on it.
     pub time_of_day_ms: u64,
+    /// The client that submitted the records.
+    pub client: ClientName,
     /// The name of the request that submitted the records.
     pub request: RequestId,
     /// The values, in order. They are slices of the entry's bytes.
@@ -42,12 +47,14 @@ pub struct RecordsError {
 /// Replaces the contents of `head` with the part of the body that precedes the values.
 pub(crate) fn records_head(
     time_of_day_ms: u64,
+    client: &ClientName,
     request: &RequestId,
     values: &[Bytes],
     head: &mut Vec<u8>,
 ) {
     head.clear();
     head.extend_from_slice(&time_of_day_ms.to_le_bytes());
+    client.encode(head);
     request.encode(head);
     for value in values {
         head.extend_from_slice(&length_of(value).to_le_bytes());
@@ -67,21 +74,28 @@ pub(crate) fn digest_of(values: &[Bytes]) -> u32 {
     values.iter().fold(lengths, |digest, value| crc32c::crc32c_append(digest, value))
 }
 
-/// Returns the size of the body for these values, in bytes.
-pub(crate) fn records_bytes(request: &RequestId, values: &[Bytes]) -> usize {
-    TIME_BYTES + request.bytes() + values.iter().map(|value| 4 + value.len()).sum::<usize>()
+/// Returns the size of the body for a submit, in bytes.
+pub(crate) fn records_bytes(submit: &Submit) -> usize {
+    let values: usize = submit.records.iter().map(|value| 4 + value.len()).sum();
+    TIME_BYTES + submit.client.bytes() + submit.request.bytes() + values
 }
 
 /// Returns the body for these values in pieces: first the part that precedes the values, then each
 /// value.
-pub fn records_body(time_of_day_ms: u64, request: &RequestId, values: &[Bytes]) -> Vec<Bytes> {
+pub fn records_body(
+    time_of_day_ms: u64,
+    client: &ClientName,
+    request: &RequestId,
+    values: &[Bytes],
+) -> Vec<Bytes> {
     let mut head = Vec::new();
-    records_head(time_of_day_ms, request, values, &mut head);
+    records_head(time_of_day_ms, client, request, values, &mut head);
     std::iter::once(Bytes::from(head)).chain(values.iter().cloned()).collect()
 }
 
 /// The parts of a body that matches its header.
 struct Parts<'a> {
+    client: ClientName,
     request: RequestId,
     /// The lengths, 4 bytes each, followed by the values.
     lengths_and_values: &'a [u8],
@@ -91,13 +105,14 @@ struct Parts<'a> {
 fn parts_of(entry: &Entry) -> Result<Parts<'_>, RecordsError> {
     let body = entry.body();
     let error = RecordsError { index: entry.header.index, body_bytes: body.len() };
-    let (request, rest) = body.get(TIME_BYTES..).and_then(RequestId::decode).ok_or(error)?;
+    let (client, rest) = body.get(TIME_BYTES..).and_then(ClientName::decode).ok_or(error)?;
+    let (request, rest) = RequestId::decode(rest).ok_or(error)?;
     let opens_session = matches!(request, RequestId::OpenSession { .. });
     let head_bytes = (entry.header.record_count as usize).checked_mul(4).ok_or(error)?;
     let lengths = rest.get(..head_bytes).ok_or(error)?;
     let total = lengths_in(lengths).try_fold(head_bytes, usize::checked_add).ok_or(error)?;
     if total == rest.len() && opens_session == lengths.is_empty() {
-        Ok(Parts { request, lengths_and_values: rest, lengths })
+        Ok(Parts { client, request, lengths_and_values: rest, lengths })
     } else {
         Err(error)
     }
@@ -113,10 +128,10 @@ pub(crate) fn check_records(entry: &Entry) -> Result<(), RecordsError> {
     parts_of(entry).map(|_| ())
 }
 
-/// Returns the request that submitted the records of an entry, and the digest of the records.
-pub(crate) fn request_of(entry: &Entry) -> Result<(RequestId, u32), RecordsError> {
+/// Returns the client and the request of an entry with records, and the digest of the records.
+pub(crate) fn request_of(entry: &Entry) -> Result<(ClientName, RequestId, u32), RecordsError> {
     let parts = parts_of(entry)?;
-    Ok((parts.request, crc32c::crc32c(parts.lengths_and_values)))
+    Ok((parts.client, parts.request, crc32c::crc32c(parts.lengths_and_values)))
 }
 
 /// Returns the values of an entry with records, as slices of the entry's bytes.
@@ -134,8 +149,8 @@ pub(crate) fn values_of(entry: &Entry) -> Result<impl Iterator<Item = &[u8]>, Re
 /// # Errors
 /// Returns [`RecordsError`] if the body does not match the header. No leader makes such an entry.
 pub fn records_of(entry: &Entry) -> Result<Records, RecordsError> {
-    let (request, _) = request_of(entry)?;
+    let Parts { client, request, .. } = parts_of(entry)?;
     let time = entry.body()[..TIME_BYTES].try_into().expect("checked with the request");
     let values = values_of(entry)?.map(|value| entry.frame.slice_ref(value)).collect();
-    Ok(Records { time_of_day_ms: u64::from_le_bytes(time), request, values })
+    Ok(Records { time_of_day_ms: u64::from_le_bytes(time), client, request, values })
 }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tercet_raft::NodeId;
 
+use crate::client::ClientName;
+
 /// The maximum length of a key that a user chooses, in bytes.
 pub const KEY_BYTES_MAX: usize = 64;
 
@@ -35,6 +37,8 @@ pub enum RequestId {
     /// Changes a member. The request has no records. It can be repeated without a name, because it
     /// succeeds if the member is as requested already.
     Member(MemberRequest),
+    /// Revokes the name of a client for good. The request has no records, and can be repeated.
+    Revoke(ClientName),
 }
 
 /// A change of a member that an operator asks for.
@@ -148,6 +152,7 @@ const NUMBERED: u8 = 1;
 const KEY: u8 = 2;
 const TRIM: u8 = 3;
 const MEMBER: u8 = 4;
+const REVOKE: u8 = 5;
 
 /// Makes a key from a number, for simulated clients. All these keys have the same length.
 impl From<u128> for RequestId {
@@ -159,12 +164,8 @@ impl From<u128> for RequestId {
 impl RequestId {
     /// Returns the number that a key consists of, or `None` if the name is not such a key.
     pub fn number(&self) -> Option<u128> {
-        match self {
-            Self::Key(key) => key.parse().ok(),
-            Self::OpenSession { .. } | Self::Numbered(_) | Self::Trim { .. } | Self::Member(_) => {
-                None
-            }
-        }
+        let Self::Key(key) = self else { return None };
+        key.parse().ok()
     }
 
     /// Returns the name for a key that a user chose.
@@ -198,6 +199,7 @@ impl RequestId {
             Self::Numbered(_) => 1 + 16 + 8 + 8,
             Self::Key(key) => 1 + 1 + key.len(),
             Self::Member(request) => 1 + 3 + request.address().len(),
+            Self::Revoke(name) => 1 + name.bytes(),
         }
     }
 
@@ -227,6 +229,10 @@ impl RequestId {
             Self::Member(request) => {
                 out.push(MEMBER);
                 request.encode(out);
+            }
+            Self::Revoke(name) => {
+                out.push(REVOKE);
+                name.encode(out);
             }
         }
     }
@@ -264,6 +270,7 @@ impl RequestId {
                 let (request, rest) = MemberRequest::decode(rest)?;
                 Some((Self::Member(request), rest))
             }
+            REVOKE => ClientName::decode_named(rest).map(|(name, rest)| (Self::Revoke(name), rest)),
             _ => None,
         }
     }
@@ -281,6 +288,7 @@ mod tests {
             RequestId::OpenSession { nonce: u64::MAX },
             RequestId::Numbered(numbered),
             RequestId::Trim { before: 901 },
+            RequestId::Revoke("billing".parse().unwrap()),
             RequestId::Member(MemberRequest::Add {
                 node,
                 address: "h4:7".into(),

@@ -4,27 +4,61 @@
 //!
 //! A request that does not fit is refused, or waits and tries again. While nothing else is counted,
 //! a request is admitted whatever its size.
+//!
+//! A client with a name gets at most half of the room that the others leave. So it cannot use up the
+//! budget, and nobody has to configure a quota.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use tercet_client::{ApiError, Reason};
+use tercet_replica::ClientName;
 
 /// How long to wait before trying again to get room.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 
+type Count = Gauge<u64, AtomicU64>;
+
 /// The bytes that clients use, and their limit. Clones share the count.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
-    taken: Gauge<u64, AtomicU64>,
+    taken: Count,
     bytes_max: u64,
+    /// The part of `taken` that one client uses, if this budget is the share of a client.
+    own: Option<Count>,
+    /// The parts of all clients that have made a request since the start.
+    shares: Arc<Mutex<BTreeMap<ClientName, Count>>>,
 }
 
 impl Budget {
     /// Creates a budget of `bytes_max` bytes that is counted in a metric.
-    pub(crate) fn new(taken: Gauge<u64, AtomicU64>, bytes_max: usize) -> Self {
-        Self { taken, bytes_max: bytes_max as u64 }
+    pub(crate) fn new(taken: Count, bytes_max: usize) -> Self {
+        Self { taken, bytes_max: bytes_max as u64, own: None, shares: Arc::default() }
+    }
+
+    /// Returns the share of a client. Anonymous clients have the whole budget.
+    pub(crate) fn share_of(&self, client: &ClientName) -> Self {
+        let own = (!client.is_anonymous()).then(|| {
+            let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+            shares.entry(client.clone()).or_default().clone()
+        });
+        Self { own, ..self.clone() }
+    }
+
+    /// Counts more bytes. Returns how many all clients use then, and how many this one uses.
+    fn add(&self, bytes: u64) -> (u64, u64) {
+        let add = |count: &Count| count.inc_by(bytes) + bytes;
+        (add(&self.taken), self.own.as_ref().map_or(0, add))
+    }
+
+    fn release(&self, bytes: u64) {
+        self.taken.dec_by(bytes);
+        if let Some(own) = &self.own {
+            own.dec_by(bytes);
+        }
     }
 
     /// Reserves room for this many bytes.
@@ -39,7 +73,7 @@ impl Budget {
 
     /// Counts bytes that are already in memory, even if that exceeds the limit.
     pub(crate) fn take_anyway(&self, bytes: usize) -> Reservation {
-        self.taken.inc_by(bytes as u64);
+        self.add(bytes as u64);
         Reservation { budget: self.clone(), bytes: bytes as u64 }
     }
 
@@ -64,16 +98,15 @@ impl Reservation {
     /// # Errors
     /// `OVERLOADED` if there is no room for more. The reservation then keeps its size.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), ApiError> {
-        let Budget { taken, bytes_max } = &self.budget;
-        let (before, bytes) = (self.bytes, bytes as u64);
+        let (budget, before, bytes) = (&self.budget, self.bytes, bytes as u64);
         if bytes <= before {
-            taken.dec_by(before - bytes);
+            budget.release(before - bytes);
         } else {
-            let all = taken.inc_by(bytes - before);
-            // `all` is the count before this change. While nothing else is counted, any size is
-            // admitted.
-            if all > before && all - before + bytes > *bytes_max {
-                taken.dec_by(bytes - before);
+            let (all, own) = budget.add(bytes - before);
+            // A client must leave as much free as it uses, unless this is its only reservation.
+            let kept_free = if own > bytes { own } else { 0 };
+            if all > bytes && all + kept_free > budget.bytes_max {
+                budget.release(bytes - before);
                 return Err(no_room());
             }
         }
@@ -92,13 +125,25 @@ pub(crate) fn no_room() -> ApiError {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.taken.dec_by(self.bytes);
+        self.budget.release(self.bytes);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_leaves_room_for_the_next() {
+        let budget = Budget::new(Gauge::default(), 1000);
+        let fill = |name: &str| -> Vec<Reservation> {
+            std::iter::from_fn(|| budget.share_of(&name.parse().unwrap()).take(10).ok()).collect()
+        };
+        let taken = ["a", "b", "c", "a"].map(fill);
+        assert_eq!(taken.each_ref().map(Vec::len), [50, 25, 12, 0]);
+        drop(taken);
+        assert_eq!(fill("c").len(), 50);
+    }
 
     #[test]
     fn nobody_takes_what_others_have() {

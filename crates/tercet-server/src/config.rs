@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use axum::http::uri::Authority;
 use tercet_replica::Retention;
+use tokio::sync::watch;
 
 use crate::lab::LabConfig;
 use crate::peer::frame::FRAME_BYTES_MAX;
-use crate::secret::Secret;
+use crate::security::{Security, Trust};
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -33,11 +34,12 @@ pub struct ServerConfig {
     pub advertise: Option<String>,
     /// The address on which this node listens for peers; by default its own address in `members`.
     pub peer_listen: Option<SocketAddr>,
-    /// Whether to allow addresses other than loopback without a secret.
+    /// Whether to allow addresses other than loopback without TLS.
     pub insecure: bool,
-    /// The secret of the cluster, which all nodes must have. With it, nodes and clients use TLS. The
-    /// nodes accept nobody else as a peer, and clients need a token.
-    pub secret: Option<Secret>,
+    /// The secrets and certificates. With them, nodes and clients use TLS and must prove who they are.
+    pub security: Security,
+    /// A channel on which the running node gets new secrets and certificates.
+    pub security_changes: Option<watch::Receiver<Security>>,
     /// The timing of the protocol.
     pub timing: Timing,
     /// The limits on what clients may ask for.
@@ -160,7 +162,8 @@ impl ServerConfig {
             advertise: None,
             peer_listen: None,
             insecure: false,
-            secret: None,
+            security: Security::default(),
+            security_changes: None,
             timing: Timing::default(),
             limits: Limits::default(),
             busy_poll: Duration::from_micros(50),
@@ -179,9 +182,20 @@ impl ServerConfig {
         self.advertise.clone().unwrap_or_else(|| self.listen.to_string())
     }
 
+    /// Returns the address on which this node listens for peers, unless it is a host name.
+    fn peer_socket(&self) -> Option<SocketAddr> {
+        self.peer_listen.or_else(|| self.members.get(&self.node)?.parse().ok())
+    }
+
+    /// Returns whether only this machine can reach the peer port.
+    pub(crate) fn has_local_peers(&self) -> bool {
+        self.peer_socket().is_some_and(|address| address.ip().is_loopback())
+    }
+
     /// Returns why this node must not listen for peers on this address, if there is a reason.
     pub(crate) fn check_peer_address(&self, address: SocketAddr) -> Option<String> {
-        let is_open = !address.ip().is_loopback() && self.secret.is_none() && !self.insecure;
+        let is_open =
+            !address.ip().is_loopback() && !self.security.covers_peers() && !self.insecure;
         is_open.then(|| {
             format!(
                 "listening for peers on {address} lets anyone who can reach it pretend to be a node: \
@@ -269,7 +283,7 @@ impl ServerConfig {
             );
             found(&["api.origins"], why);
         }
-        if !self.listen.ip().is_loopback() && self.secret.is_none() && !self.insecure {
+        if !self.listen.ip().is_loopback() && !self.security.covers_clients() && !self.insecure {
             let why = format!(
                 "listening on {} lets anyone who can reach it read and append: give all nodes one \
                  secret (`tercet init` writes a file with it), listen on 127.0.0.1, or say --insecure \
@@ -278,13 +292,21 @@ impl ServerConfig {
             );
             found(&["node.insecure", "cluster.secret", "node.listen"], why);
         }
-        if self.insecure && self.secret.is_some() {
-            let why = "with a secret, everybody needs TLS: take insecure = true or --insecure away, or \
-                       the secret";
+        let security = &self.security;
+        if security.secrets.len() > 2 {
+            let why = "there are at most two secrets: the new one, and the one that it replaces";
+            found(&["cluster.secret"], why.to_owned());
+        }
+        if let Err(why) = Trust::new(self) {
+            found(&["tls.cert"], why);
+        }
+        let has_tls = security.covers_clients() && security.covers_peers();
+        if self.insecure && has_tls && !security.accept_plain {
+            let why = "with a secret or certificates, everybody needs TLS: take insecure = true or \
+                       --insecure away, or say accept_plain = true under [tls] while the cluster changes";
             found(&["node.insecure", "cluster.secret"], why.to_owned());
         }
-        let peer_listen = self.peer_listen.or_else(|| own_peer_address?.parse().ok());
-        if let Some(why) = peer_listen.and_then(|address| self.check_peer_address(address)) {
+        if let Some(why) = self.peer_socket().and_then(|address| self.check_peer_address(address)) {
             found(&["node.insecure", "cluster.secret", "cluster.node", "node.id"], why);
         }
         let client_address = self.client_address();
@@ -367,7 +389,13 @@ mod tests {
                 never_forward: false,
                 deadline: Instant::now(),
             };
-            frame::encode(Kind::Forward, &encode_submit(u64::MAX, &submit), &[], &mut Vec::new());
+            let client = "c".repeat(64).parse().unwrap();
+            frame::encode(
+                Kind::Forward,
+                &encode_submit(u64::MAX, &client, &submit),
+                &[],
+                &mut Vec::new(),
+            );
             config.limits.request_bytes_max += 1;
             assert!(config.check()[0].why.contains("does not fit"));
         }

@@ -3,9 +3,9 @@
 use tercet_client::{Access, Client};
 use tokio::sync::oneshot;
 
-use crate::access::Right;
 use crate::config::ServerConfig;
 use crate::run::{Listening, ServeError, run};
+use crate::security::Right;
 
 /// A node that runs in this process, on threads of its own.
 ///
@@ -30,7 +30,9 @@ impl Node {
         let (ready, is_ready) = oneshot::channel();
         let (stop, stopped) = oneshot::channel::<()>();
         let (end, ended) = oneshot::channel();
-        let secret = config.secret.clone();
+        let access = config.security.accesses("embedded", &[Right::Operate]).remove(0);
+        let is_by_name = matches!(access, Some(Access::Certificate(_)));
+        let name = config.advertise.clone().filter(|_| is_by_name);
         let serve = move || {
             let shutdown = async {
                 let _ = stopped.await;
@@ -44,11 +46,8 @@ impl Node {
             let why = || ServeError::Internal("the node ended before it was ready".to_owned());
             return Err(ended.await.ok().and_then(Result::err).unwrap_or_else(why));
         };
-        let access = secret.map(|secret| Access {
-            token: secret.token("embedded", &[Right::Operate], None),
-            authority: secret.fingerprint(),
-        });
-        let client = Client::with_access([listening.client.to_string()], access.as_ref())
+        let address = name.unwrap_or_else(|| listening.client.to_string());
+        let client = Client::with_access([address], access.as_ref())
             .map_err(|error| ServeError::Internal(error.to_string()))?;
         Ok(Self { listening, client, stop, ended })
     }
@@ -58,7 +57,8 @@ impl Node {
         &self.listening
     }
 
-    /// Returns a client that uses this node. The node passes requests on to the leader.
+    /// Returns a client that uses this node. The node passes requests on to the leader. The client
+    /// has the secret or the certificate with which the node was started.
     pub fn client(&self) -> Client {
         self.client.clone()
     }

@@ -180,6 +180,7 @@ pub(crate) fn answer(command: Command) {
             };
             let _ = reply.send(result.into());
         }
+        Command::Audit { .. } => {}
         Command::FirstSince { reply, .. } => drop(reply.send(Ok(1))),
         Command::Barrier { reply } => drop(reply.send(Ok(()))),
         Command::Read { range: Range { from_seq, limit, .. }, reply, .. } => {
@@ -252,7 +253,7 @@ fn local(node: u8) -> Local {
         incarnation: Incarnation(u128::from(node)),
         origin: RefCell::new(Some(9)),
         client_address: format!("h{node}:8"),
-        tls: None,
+        guard: crate::security::Guard::default(),
     }
 }
 
@@ -311,7 +312,7 @@ pub fn peer_forwards() -> [Vec<u8>; 2] {
     };
     let error = ApiError::new(Reason::Conflict, "no").with_leader(Some("h3:8".to_owned()));
     [
-        frame_of(Kind::Forward, &forward::encode_submit(1, &submit)),
+        frame_of(Kind::Forward, &forward::encode_submit(1, &crate::ClientName::ANONYMOUS, &submit)),
         frame_of(Kind::ForwardReply, &forward::encode_reply(1, &Err(error))),
     ]
 }

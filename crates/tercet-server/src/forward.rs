@@ -9,7 +9,7 @@ use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::v1::{SubmitResponse, SubmitStreamResponse};
 use tercet_client::{ApiError, from_detail, to_detail};
 use tercet_raft::NodeId;
-use tercet_replica::{RequestId, Submitted};
+use tercet_replica::{ClientName, RequestId, Submitted};
 
 use crate::node::Submit;
 
@@ -31,6 +31,9 @@ pub(crate) struct WireSubmit {
     /// How long the caller still waits, in milliseconds.
     #[prost(uint64, tag = "6")]
     deadline_ms: u64,
+    /// The name of the client; empty if it is anonymous.
+    #[prost(string, tag = "7")]
+    client: String,
 }
 
 /// The answer to a forwarded submit. `id` is the number that this node gave it.
@@ -40,10 +43,11 @@ pub(crate) struct ForwardReply {
     pub(crate) result: Result<Submitted, ApiError>,
 }
 
-pub(crate) fn encode_submit(id: u64, submit: &Submit) -> WireSubmit {
+pub(crate) fn encode_submit(id: u64, client: &ClientName, submit: &Submit) -> WireSubmit {
     let left = submit.deadline.saturating_duration_since(Instant::now());
     WireSubmit {
         id,
+        client: client.to_string(),
         records: submit.records.clone(),
         request: submit.request.as_ref().expect("a node names what it forwards").to_bytes(),
         expect_next: submit.expect_next,
@@ -52,14 +56,15 @@ pub(crate) fn encode_submit(id: u64, submit: &Submit) -> WireSubmit {
     }
 }
 
-pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, Submit), String> {
+pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, ClientName, Submit), String> {
     let wire = WireSubmit::decode(message).map_err(|error| error.to_string())?;
     let request = RequestId::from_bytes(&wire.request).ok_or("its name cannot be read")?;
-    let needs_none = matches!(
-        request,
-        RequestId::OpenSession { .. } | RequestId::Trim { .. } | RequestId::Member(_)
-    );
-    if wire.records.is_empty() && !needs_none && !wire.wait_all {
+    let client = match &*wire.client {
+        "" => ClientName::ANONYMOUS,
+        name => ClientName::new(name).ok_or("the name of its client is not valid")?,
+    };
+    let needs_records = matches!(request, RequestId::Numbered(_) | RequestId::Key(_));
+    if wire.records.is_empty() && needs_records && !wire.wait_all {
         return Err("it has no records".to_owned());
     }
     let submit = Submit {
@@ -70,7 +75,7 @@ pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, Submit), String> {
         never_forward: true,
         deadline: Instant::now() + Duration::from_millis(wire.deadline_ms.min(3_600_000)),
     };
-    Ok((wire.id, submit))
+    Ok((wire.id, client, submit))
 }
 
 /// Returns the answer as clients of a stream get it, too.
@@ -151,9 +156,10 @@ mod tests {
             never_forward: false,
             deadline: Instant::now() + Duration::from_secs(5),
         };
-        let message = Bytes::from(encode_submit(8, &submit).encode_to_vec());
-        let (id, back) = decode_submit(message).unwrap();
-        assert_eq!(id, 8);
+        let message =
+            Bytes::from(encode_submit(8, &"billing".parse().unwrap(), &submit).encode_to_vec());
+        let (id, client, back) = decode_submit(message).unwrap();
+        assert_eq!((id, client.as_str()), (8, "billing"));
         assert_eq!((back.records, back.request), (submit.records, submit.request));
         assert_eq!((back.expect_next, back.wait_all, back.never_forward), (Some(3), true, true));
     }

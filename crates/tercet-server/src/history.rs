@@ -13,7 +13,7 @@ use tercet_replica::gate::MessageKind;
 use tercet_replica::report::{
     Entry, Event, Message, Micros, Peer, State, is_worth_telling, micros,
 };
-use tercet_replica::{LoggedEntry, PeerMessage};
+use tercet_replica::{ClientName, LoggedEntry, PeerMessage};
 use tokio::sync::Notify;
 
 /// How long reports are kept.
@@ -271,6 +271,11 @@ impl Reporter {
     pub(crate) fn notice(&mut self, term: u64, kind: &str, text: String) {
         self.count += 1;
         self.push_event(term, kind, Vec::new(), text);
+    }
+
+    /// Reports what a client did, or that it was refused.
+    pub(crate) fn audit(&mut self, term: u64, client: &ClientName, text: String) {
+        self.push_event(term, "audit", vec![("client".to_owned(), client.to_string())], text);
     }
 
     fn push_event(&mut self, term: u64, kind: &str, fields: Vec<(String, String)>, text: String) {

@@ -21,7 +21,6 @@
 //! The driver owns the state of the node. It has links to the peers, and the client API sends
 //! commands to it. This is a node's only async crate.
 
-mod access;
 mod api;
 mod budget;
 mod busy_poll;
@@ -39,19 +38,18 @@ pub mod node;
 mod page;
 mod peer;
 mod run;
-mod secret;
+mod security;
 mod submit;
 mod syncer;
 mod timing;
 pub mod watch;
 mod worker;
 
-pub use access::Right;
 pub use config::{ClassicOutput, Limits, ServerConfig, Timing};
 pub use embedded::Node;
 pub use lab::{LabConfig, broken_rules};
 pub use node::NodeHandle;
 pub use page::page_service;
 pub use run::{Listening, ServeError, random_u128, run};
-pub use secret::Secret;
-pub use tercet_replica::Retention;
+pub use security::{Right, Secret, Security};
+pub use tercet_replica::{ClientName, Retention};

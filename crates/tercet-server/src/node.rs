@@ -4,21 +4,22 @@
 //! for the answers. Requests that may need several attempts, because the leader changes or is
 //! another node, are handled by `submit.rs`.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tercet_client::v1;
 use tercet_client::{ApiError, Outcome, Reason, Sessions};
-use tercet_replica::{MemberRequest, Record, RequestId, Submitted};
+use tercet_replica::{ClientName, MemberRequest, Record, RequestId, Submitted};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::access::Guard;
 use crate::api::Origins;
 use crate::budget::{self, Budget, Reservation};
 use crate::config::Limits;
 use crate::history::History;
 use crate::metrics::Metrics;
+use crate::security::Guard;
 
 /// No further attempt is started when less than this is left until the deadline. If the deadline
 /// passed before the driver answered, the outcome of that attempt would be unknown. The error of
@@ -138,9 +139,14 @@ pub struct Progress {
 #[derive(Debug)]
 pub(crate) enum Command {
     /// Append records, if this node leads. `handed_over` is when the command was sent.
-    Submit { submit: Submit, handed_over: Instant, reply: oneshot::Sender<Answered> },
+    Submit {
+        client: ClientName,
+        submit: Submit,
+        handed_over: Instant,
+        reply: oneshot::Sender<Answered>,
+    },
     /// Forward a submit to this peer, which is believed to lead.
-    Forward { to: u8, submit: Submit, reply: oneshot::Sender<Answered> },
+    Forward { to: u8, client: ClientName, submit: Submit, reply: oneshot::Sender<Answered> },
     /// Answer as soon as a read of the applied records is linearizable.
     Barrier { reply: oneshot::Sender<Result<(), ApiError>> },
     /// Read committed records, after a read barrier if the read is to be linearizable.
@@ -155,6 +161,8 @@ pub(crate) enum Command {
     Look { events_from: u64, reply: oneshot::Sender<Result<v1::LookResponse, ApiError>> },
     /// Carry out an action of the lab.
     Interfere { action: crate::lab::Action, reply: oneshot::Sender<Result<(), ApiError>> },
+    /// Report what a client did, or that it was refused. There is no answer.
+    Audit { client: ClientName, text: String },
     /// Transfer leadership to this peer, or to the most up-to-date one. Answers with the new
     /// leader's slot.
     Transfer { to: Option<u8>, reply: oneshot::Sender<Result<u8, ApiError>> },
@@ -173,11 +181,10 @@ pub struct NodeHandle {
     /// What happened on this node lately.
     pub(crate) history: Arc<History>,
     pub(crate) metrics: Arc<Metrics>,
-    /// The sessions in which this node numbers requests that have no name. The first is for
-    /// requests that wait for a majority, the second for those that wait for every member. The
-    /// second kind may wait for long. In a shared session, the log would have to remember all later
-    /// requests meanwhile.
-    pub(crate) sessions: Arc<[Sessions; 2]>,
+    /// The client for which this handle makes requests.
+    pub(crate) client: ClientName,
+    /// See [`Self::sessions`].
+    pub(crate) sessions: Arc<Mutex<BTreeMap<ClientName, Arc<[Sessions; 2]>>>>,
     pub(crate) budget: Budget,
     /// This node's slot.
     pub(crate) id: u8,
@@ -185,8 +192,8 @@ pub struct NodeHandle {
     pub(crate) lab: Option<LabAccess>,
     /// The web pages that may use this node.
     pub(crate) origins: Arc<Origins>,
-    /// The check of clients; `None` without a secret.
-    pub(crate) guard: Option<Arc<Guard>>,
+    /// The check of clients.
+    pub(crate) guard: Guard,
 }
 
 /// The secret that a caller of the lab must present.
@@ -225,8 +232,58 @@ impl NodeHandle {
             id: 1,
             lab: None,
             origins: Arc::default(),
-            guard: None,
+            guard: Guard::default(),
+            client: ClientName::ANONYMOUS,
         }
+    }
+
+    /// Returns a handle that makes requests in the name of a client, within that client's share of the
+    /// memory.
+    pub(crate) fn for_client(mut self, client: &ClientName) -> Self {
+        (self.client, self.budget) = (client.clone(), self.budget.share_of(client));
+        self
+    }
+
+    /// Returns the sessions in which this node numbers the client's requests that have no name. The
+    /// first is for requests that wait for a majority, the second for those that wait for every
+    /// member. The second kind may wait for long. In a shared session, the log would have to remember
+    /// all later requests meanwhile.
+    pub(crate) fn sessions(&self) -> Arc<[Sessions; 2]> {
+        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(sessions.entry(self.client.clone()).or_default())
+    }
+
+    /// Writes an audit event to the node's output, and reports it to those who watch the node.
+    pub(crate) fn audit(&self, client: &ClientName, text: String) {
+        tracing::info!(target: "audit", client = client.as_str(), "{text}");
+        // A node that stops has nobody who watches it.
+        let _ = self.commands.send(Command::Audit { client: client.clone(), text });
+    }
+
+    /// Carries out the request of an operator. If the operator has a name, the request is an audit
+    /// event before it begins, so that a client cannot hide it by hanging up. Its failure is another.
+    pub(crate) async fn operate<T>(
+        &self,
+        what: String,
+        request: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        let client = &self.client;
+        if client.is_anonymous() {
+            return request.await;
+        }
+        self.audit(client, format!("\"{client}\" asks to {what}"));
+        request.await.inspect_err(|error| {
+            self.audit(client, format!("\"{client}\" failed to {what}: {}", error.message));
+        })
+    }
+
+    /// Revokes the name of a client on all nodes, for good. The call can be repeated.
+    ///
+    /// # Errors
+    /// `NO_LEADER`, `LEADERSHIP_LOST` or `DEADLINE` if no leader did it in time.
+    pub async fn revoke(&self, name: ClientName, deadline: Instant) -> Result<(), ApiError> {
+        self.operate(format!("revoke \"{name}\""), crate::submit::revoke(self, name, deadline))
+            .await
     }
 
     /// Returns this node's slot.
@@ -262,7 +319,12 @@ impl NodeHandle {
     ///   requests of the last ten minutes: try again later.
     /// - `NO_LEADER`, `LEADERSHIP_LOST` or `DEADLINE` if no leader did it in time.
     pub async fn trim(&self, what: v1::Trim, deadline: Instant) -> Result<u64, ApiError> {
-        crate::submit::trim(self, what, deadline).await
+        let which = match what {
+            v1::Trim::Before(seq) => format!("the records before {seq}"),
+            v1::Trim::Keep(count) => format!("all records but {count}"),
+            v1::Trim::OlderThanMs(ms) => format!("the records that are older than {} s", ms / 1000),
+        };
+        self.operate(format!("delete {which}"), crate::submit::trim(self, what, deadline)).await
     }
 
     /// Returns a handle to the same node for a stream of reads that are answered in order.
@@ -402,7 +464,13 @@ impl NodeHandle {
         request: MemberRequest,
         deadline: Instant,
     ) -> Result<(), ApiError> {
-        crate::submit::change_member(self, request, deadline).await
+        let what = match &request {
+            MemberRequest::Add { node, address, .. } => format!("add {node} at {address}"),
+            MemberRequest::Replace { node, address, .. } => format!("replace {node} by {address}"),
+            MemberRequest::Move { node, address } => format!("move {node} to {address}"),
+            MemberRequest::Remove { node } => format!("remove {node}"),
+        };
+        self.operate(what, crate::submit::change_member(self, request, deadline)).await
     }
 
     /// Transfers leadership to `to`, or to the most up-to-date peer, and returns the new leader's
@@ -415,8 +483,10 @@ impl NodeHandle {
     /// - `OVERLOADED` if another transfer is running.
     /// - `DEADLINE` if the target did not take over in time.
     pub async fn transfer(&self, to: Option<u8>) -> Result<u8, ApiError> {
-        self.ask(Instant::now() + Duration::from_secs(10), |reply| Command::Transfer { to, reply })
-            .await?
+        let deadline = Instant::now() + Duration::from_secs(10);
+        let transfer = async { self.ask(deadline, |reply| Command::Transfer { to, reply }).await? };
+        let target = to.map_or("another node".to_owned(), |to| format!("n{to}"));
+        self.operate(format!("transfer leadership to {target}"), transfer).await
     }
 
     /// Returns the node's metrics.

@@ -9,12 +9,11 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tercet_raft::NodeId;
-use tercet_replica::OpenError;
+use tercet_replica::{ClientName, OpenError};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
-use crate::access::Guard;
 use crate::api::{self, Intake};
 use crate::config::ServerConfig;
 use crate::driver::{self, DriverChannels, DriverError, Ended};
@@ -22,6 +21,7 @@ use crate::history::{History, Reporter};
 use crate::lab::Lab;
 use crate::metrics::Metrics;
 use crate::node::{LabAccess, NodeHandle, Progress};
+use crate::security::{Guard, Trust};
 
 /// How often a node may lose its state within [`LOSSES_IN`]. After that it gives up, because
 /// something keeps deleting its files.
@@ -157,6 +157,8 @@ pub fn run(
     let budget = metrics.budget(config.limits.inflight_bytes_max);
     let intake = Arc::new(Intake::new(config.limits, Arc::clone(&metrics)));
     let (stop_tx, stop) = watch::channel(false);
+    let guard = Guard::new(Trust::new(&config).map_err(ServeError::Config)?);
+    api_runtime.spawn(guard.clone().follow_changes(config.clone()));
     let handle = NodeHandle {
         commands: commands_tx,
         progress: progress_rx.clone(),
@@ -169,7 +171,8 @@ pub fn run(
         id: config.node,
         lab: config.lab.as_ref().map(|lab| LabAccess { token: lab.token.as_str().into() }),
         origins: Arc::new(api::Origins::new(&config)),
-        guard: config.secret.as_ref().map(|secret| Arc::new(Guard::new(secret, &config))),
+        guard: guard.clone(),
+        client: ClientName::ANONYMOUS,
     };
     let mut desk = DriverChannels {
         commands,
@@ -177,6 +180,7 @@ pub fn run(
         serves,
         intake: Arc::clone(&intake),
         budget,
+        guard,
         metrics,
         stop,
         started,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::v1::Trim;
 use tercet_client::{ApiError, Outcome, Reason, random_u64};
-use tercet_replica::{MemberRequest, Numbered, RequestId, Submitted, session_id};
+use tercet_replica::{ClientName, MemberRequest, Numbered, RequestId, Submitted, session_id};
 use tokio::sync::watch;
 
 use crate::budget::Reservation;
@@ -31,7 +31,7 @@ pub(crate) async fn run(
     if submit.request.is_some() {
         return run_named(node, submit, begun, taken, &mut false).await;
     }
-    let sessions = &node.sessions[usize::from(submit.wait_all)];
+    let sessions = &node.sessions()[usize::from(submit.wait_all)];
     loop {
         let open = async || Box::pin(open_session(node, submit.deadline)).await;
         let numbered = sessions.next(open).await?;
@@ -78,17 +78,32 @@ async fn run_named(
     }
 }
 
-/// Opens a session of the log and returns its id.
-pub(crate) async fn open_session(node: &NodeHandle, deadline: Instant) -> Result<u128, ApiError> {
-    let nonce = random_u64();
-    let submit = Submit {
+/// Returns a request that changes the log, but appends no records.
+const fn without_records(request: RequestId, deadline: Instant) -> Submit {
+    Submit {
         records: Vec::new(),
-        request: Some(RequestId::OpenSession { nonce }),
+        request: Some(request),
         expect_next: None,
         wait_all: false,
         never_forward: false,
         deadline,
-    };
+    }
+}
+
+/// Revokes the name of a client.
+pub(crate) async fn revoke(
+    node: &NodeHandle,
+    name: ClientName,
+    deadline: Instant,
+) -> Result<(), ApiError> {
+    let submit = without_records(RequestId::Revoke(name), deadline);
+    repeat(node, &submit, Instant::now(), &mut false).await.map(drop)
+}
+
+/// Opens a session of the log and returns its id.
+pub(crate) async fn open_session(node: &NodeHandle, deadline: Instant) -> Result<u128, ApiError> {
+    let nonce = random_u64();
+    let submit = without_records(RequestId::OpenSession { nonce }, deadline);
     match repeat(node, &submit, Instant::now(), &mut false).await {
         Ok(done) => Ok(session_id(nonce, done.index)),
         // The session may have been opened, but no record was submitted.
@@ -114,14 +129,7 @@ pub(crate) async fn trim(
             node.ask(deadline, |reply| Command::FirstSince { age, reply }).await??
         }
     };
-    let submit = Submit {
-        records: Vec::new(),
-        request: Some(RequestId::Trim { before }),
-        expect_next: None,
-        wait_all: false,
-        never_forward: false,
-        deadline,
-    };
+    let submit = without_records(RequestId::Trim { before }, deadline);
     match repeat(node, &submit, Instant::now(), &mut false).await {
         Ok(done) => Ok(done.first_seq),
         Err(mut error) if error.reason == Reason::Conflict => {
@@ -139,14 +147,7 @@ pub(crate) async fn change_member(
     deadline: Instant,
 ) -> Result<(), ApiError> {
     let removes = matches!(request, MemberRequest::Remove { .. });
-    let submit = Submit {
-        records: Vec::new(),
-        request: Some(RequestId::Member(request)),
-        expect_next: None,
-        wait_all: false,
-        never_forward: false,
-        deadline,
-    };
+    let submit = without_records(RequestId::Member(request), deadline);
     let mut maybe_done = false;
     loop {
         match repeat(node, &submit, Instant::now(), &mut maybe_done).await {
@@ -182,15 +183,21 @@ async fn repeat(
             Some(progress) => progress.borrow_and_update().leader,
             None => node.progress.borrow().leader,
         };
+        let client = node.client.clone();
         let attempt = match leader {
             Some(leader) if leader != node.id && !submit.never_forward => {
                 let submit = submit.clone();
-                node.ask(submit.deadline, |reply| Command::Forward { to: leader, submit, reply })
-                    .await
+                node.ask(submit.deadline, |reply| Command::Forward {
+                    to: leader,
+                    client,
+                    submit,
+                    reply,
+                })
+                .await
             }
             Some(_) | None => {
                 let submit = submit.clone();
-                let command = |reply| Command::Submit { submit, handed_over, reply };
+                let command = |reply| Command::Submit { client, submit, handed_over, reply };
                 node.ask(deadline, command).await
             }
         };

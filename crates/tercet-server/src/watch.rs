@@ -119,8 +119,15 @@ pub(crate) async fn reports_of_peer(
     let peer = status.peers.into_iter().find(|peer| peer.id == u32::from(slot));
     match peer.map(|peer| peer.client_address).filter(|address| !address.is_empty()) {
         Some(address) => {
-            let access = node.guard.as_ref().map(|guard| &guard.own);
-            reports_of(&address, access, wanted).await
+            // While secrets are being replaced, the other node may accept only one of them.
+            let mut reports = Err(String::new());
+            for access in &node.guard.trust().accesses {
+                reports = reports_of(&address, access.as_ref(), wanted.clone()).await;
+                if reports.is_ok() {
+                    break;
+                }
+            }
+            reports
         }
         None => Err("it was not seen yet".to_owned()),
     }

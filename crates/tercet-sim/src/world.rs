@@ -9,9 +9,9 @@ use bytes::Bytes;
 use tercet_raft::{Event, Message, NodeId, NodeSet, Profile, Random, Rules, Status, Time};
 use tercet_replica::gate::{Gate, GateChange, ReleasedMessage};
 use tercet_replica::{
-    Effect, Fatal, Identity, LabInput, LoggedContent, LoggedEntry, MemberRequest, Notice,
-    PeerMessage, PendingRead, ReadError, Replica, ReplicaConfig, RequestId, Retention, Submit,
-    SubmitError, Submitted, escape_value, lines_from,
+    ClientName, Effect, Fatal, Identity, LabInput, LoggedContent, LoggedEntry, MemberRequest,
+    Notice, PeerMessage, PendingRead, ReadError, Replica, ReplicaConfig, RequestId, Retention,
+    Submit, SubmitError, Submitted, escape_value, lines_from,
 };
 use tercet_wal::{CrashSurvival, Entry, MemDisk, MemFile, PendingSync, WalOptions};
 
@@ -643,20 +643,22 @@ impl World {
         request: impl Into<RequestId>,
         records: Vec<Bytes>,
     ) -> OpId {
-        self.submit_if_next(at, request, records, None)
+        self.submit_as(ClientName::ANONYMOUS, at, request, records, None)
     }
 
-    /// Does the same as [`Self::submit`], on condition that the first record gets the sequence
-    /// number `expect_next`.
-    pub fn submit_if_next(
+    /// Does the same as [`Self::submit`] for this client, on condition that the first record gets
+    /// the sequence number `expect_next`.
+    pub fn submit_as(
         &mut self,
+        client: ClientName,
         at: NodeId,
         request: impl Into<RequestId>,
         records: Vec<Bytes>,
         expect_next: Option<u64>,
     ) -> OpId {
         let (id, tag) = self.new_op(at, None);
-        let submit = Submit { tag, records, request: request.into(), expect_next, wait_all: false };
+        let request = request.into();
+        let submit = Submit { tag, records, client, request, expect_next, wait_all: false };
         self.happen(at, Due::Submit(submit));
         id
     }

@@ -8,7 +8,7 @@ use crate::support::{
 use bytes::Bytes;
 use tercet_raft::{NodeId, Profile};
 use tercet_replica::gate::{GateChange, MessageKind};
-use tercet_replica::{Numbered, RequestId, SubmitError, Submitted, session_id};
+use tercet_replica::{ClientName, Numbered, RequestId, SubmitError, Submitted, session_id};
 use tercet_sim::{Answer, World, WorldConfig};
 use tercet_wal::CrashSurvival;
 
@@ -223,7 +223,13 @@ fn an_expected_number_that_is_not_the_next_is_refused() {
         let mut world = world(seed);
         let at = await_leader(&mut world);
         let mut ask = |id: u128, text: &str, expect_next: u64| {
-            let op = world.submit_if_next(at, id, vec![value(text)], Some(expect_next));
+            let op = world.submit_as(
+                ClientName::ANONYMOUS,
+                at,
+                id,
+                vec![value(text)],
+                Some(expect_next),
+            );
             await_answer(&mut world, op)
         };
         let conflict = |next_seq| Some(SubmitError::Conflict { next_seq });
@@ -235,8 +241,8 @@ fn an_expected_number_that_is_not_the_next_is_refused() {
         let again = acknowledged(ask(1, "a", 1));
         assert_eq!((again.first_seq, again.duplicate), (1, true), "a retry is no conflict");
         // Two requests expect the same number at once: one of them gets it.
-        let op = world.submit_if_next(at, 3, vec![value("c")], Some(3));
-        let other = world.submit_if_next(at, 4, vec![value("d")], Some(3));
+        let op = world.submit_as(ClientName::ANONYMOUS, at, 3, vec![value("c")], Some(3));
+        let other = world.submit_as(ClientName::ANONYMOUS, at, 4, vec![value("d")], Some(3));
         assert_eq!(acknowledged(await_answer(&mut world, op)).first_seq, 3);
         assert_eq!(refusal(&await_answer(&mut world, other)), conflict(4));
         Ok(())

@@ -178,6 +178,16 @@ impl Cluster {
         &self.client
     }
 
+    /// Lets [`Self::client`] use this access from now on.
+    ///
+    /// # Errors
+    /// Fails if the access is not valid.
+    pub fn use_access(&mut self, access: Option<&Access>) -> anyhow::Result<()> {
+        let _inside = self.runtime.enter();
+        self.client = Client::with_access(self.addresses(), access)?;
+        Ok(())
+    }
+
     /// Runs a future, such as a client's request, until it completes.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(future)
@@ -480,7 +490,7 @@ fn access_of(program: &Path, options: &Options) -> anyhow::Result<Option<Access>
     let made = Command::new(program).args(arguments).output()?;
     ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let url: ClusterUrl = String::from_utf8(made.stdout)?.parse().map_err(anyhow::Error::msg)?;
-    Ok(Some(url.access))
+    Ok(Some(url.access()))
 }
 
 fn summary(statuses: &[Option<v1::StatusResponse>]) -> String {

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tercet_client::{Client, SubmitOptions};
+use tercet_client::{Access, Client, SubmitOptions};
 
 use crate::checker::{History, Outcome, ReadOp, SubmitOp};
 use crate::random::Random;
@@ -31,6 +31,8 @@ pub struct LoadOptions {
     pub readers: u64,
     /// The seed of the clients' random choices.
     pub seed: u64,
+    /// The access of the clients, if the cluster has TLS.
+    pub access: Option<Access>,
 }
 
 /// The state that all clients of a load share.
@@ -58,7 +60,10 @@ impl Load {
     /// # Panics
     /// If there are no addresses, or if no thread can be started.
     pub fn start(addresses: Vec<String>, clients: u64, seed: u64) -> Self {
-        Self::start_with(addresses, &LoadOptions { clients, first: 0, readers: 0, seed })
+        Self::start_with(
+            addresses,
+            &LoadOptions { clients, first: 0, readers: 0, seed, access: None },
+        )
     }
 
     /// Starts the clients of the options.
@@ -74,9 +79,10 @@ impl Load {
                 .build()
                 .expect("a runtime can be made");
             runtime.block_on(async {
-                let LoadOptions { clients, first, readers, seed } = options;
+                let LoadOptions { clients, first, readers, seed, access } = options;
                 let worker = |number: u64, nodes: &[String]| Worker {
-                    client: Client::new(nodes).expect("the addresses are ones"),
+                    client: Client::with_access(nodes, access.as_ref())
+                        .expect("the addresses are ones"),
                     number,
                     random: Random::new(seed ^ (number << 32)),
                     shared: Arc::clone(&all),

@@ -10,9 +10,9 @@ use std::time::Duration;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args as ClapArgs, Parser, Subcommand};
 use clap_complete::Shell;
-use tercet_client::{Access, ClusterUrl};
+use tercet_client::{Access, ClusterUrl, Pki};
 use tercet_lab::diagram::Format;
-use tercet_server::Right;
+use tercet_server::{ClientName, Right};
 
 use crate::config::{parse_cluster, parse_listen, parse_range, parse_size, parse_time};
 use crate::output::Failure;
@@ -84,7 +84,10 @@ Anyone who has the file can act as any of the nodes.")]
 TERCET_URL=tercet://… tercet submit paid   (on any machine)\n\n\
 Anyone who has the token can use it. The file is needed only here: all nodes with the same secret accept the token."
     )]
+    #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
     Token(TokenArgs),
+    /// Print a random secret, to replace that of a cluster (docs/security.md)
+    Secret,
     /// Print the certificate by which other programs know the nodes of a cluster with a secret
     #[command(after_help = "Example:\n  tercet ca --config demo.toml > ca.pem\n  \
 curl --cacert ca.pem -H \"Authorization: Bearer $TOKEN\" https://10.0.0.1:7101/v1/records")]
@@ -250,12 +253,14 @@ pub(crate) struct InitArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct TokenArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<TokenCommand>,
     /// Configuration file of the cluster
-    #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
-    pub(crate) config: PathBuf,
-    /// Name of the client, for the logs of the nodes
-    #[arg(long)]
-    pub(crate) name: String,
+    #[arg(long, required = true, env = "TERCET_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Name of the client. Its entries, keys and audit events have it
+    #[arg(long, required = true)]
+    pub(crate) name: Option<ClientName>,
     /// Rights of the client: read, append, or operate, which is everything
     #[arg(long, required = true, value_delimiter = ',', value_name = "RIGHT,…")]
     pub(crate) may: Vec<Right>,
@@ -265,6 +270,20 @@ pub(crate) struct TokenArgs {
     /// Print only the token, for the header \"Authorization: Bearer TOKEN\" and for passwords
     #[arg(long)]
     pub(crate) bearer: bool,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum TokenCommand {
+    /// Revoke all tokens and certificates with a name, on all nodes and for good
+    Revoke {
+        /// Name of the client
+        name: ClientName,
+        /// Configuration file of the cluster [default: TERCET_URL must have the right to operate]
+        #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
+        config: Option<PathBuf>,
+        #[command(flatten)]
+        nodes: Nodes,
+    },
 }
 
 #[derive(Subcommand, Debug)]
@@ -400,6 +419,21 @@ const URL: &str = "TERCET_URL";
 fn cluster_url() -> Result<Option<ClusterUrl>, String> {
     let url = std::env::var(URL).ok().filter(|url| !url.is_empty());
     url.map(|url| url.parse()).transpose().map_err(|why: String| format!("{URL}: {why}"))
+}
+
+/// Returns the access to a cluster with its own PKI, if the environment names the files for it.
+fn certificate() -> Result<Option<Access>, String> {
+    let path = |name| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
+    match ["TERCET_CERT", "TERCET_KEY", "TERCET_CA"].map(path) {
+        [None, None, None] => Ok(None),
+        [Some(cert), Some(key), Some(ca)] => {
+            Ok(Some(Access::Certificate(Pki::load(&cert, &key, Some(&ca))?)))
+        }
+        _ => {
+            Err("a client with a certificate needs TERCET_CERT, TERCET_KEY and TERCET_CA"
+                .to_owned())
+        }
+    }
 }
 
 /// Parses the address of a node: `host:port`, or the name of a node whose address is known.
@@ -682,7 +716,7 @@ pub(crate) struct NodeArgs {
     pub(crate) show_heartbeats: bool,
 }
 
-#[derive(ClapArgs, Debug, Default)]
+#[derive(ClapArgs, Clone, Debug, Default)]
 pub(crate) struct ServeArgs {
     /// Configuration file
     #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
@@ -801,16 +835,33 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Returns the addresses of the nodes, and the access to them if `TERCET_URL` has one.
+    /// Returns the addresses of the nodes, and the access to them if the environment has one.
     ///
     /// # Errors
-    /// Says what is wrong with `TERCET_URL`.
+    /// Says what is wrong with the environment.
     pub(crate) fn resolve(&self) -> Result<(Vec<String>, Option<Access>), Failure> {
         let url = cluster_url().map_err(|why| Failure::new(2, why))?;
-        let (known, access) = url.map(|url| (url.addresses, url.access)).unzip();
+        let (access, known) = match url {
+            Some(url) => (Some(url.access()), Some(url.addresses)),
+            None => (certificate().map_err(|why| Failure::new(2, why))?, None),
+        };
         let default = || DEFAULT_NODES.split(',').map(str::to_owned).collect();
         let given = Some(self.nodes.clone()).filter(|nodes| !nodes.is_empty());
         Ok((given.or(known).unwrap_or_else(default), access))
+    }
+
+    /// Does the same as [`Self::resolve`], unless there is a configuration file. Its secret then gives
+    /// this `part` of the program these rights.
+    pub(crate) fn resolve_with(
+        &self,
+        config: Option<&std::path::Path>,
+        part: &'static str,
+        may: &[Right],
+    ) -> Result<(Vec<String>, Option<Access>), Failure> {
+        let Some(config) = config else { return self.resolve() };
+        let (secrets, known) = crate::config::secrets_of(config)?;
+        let addresses = if self.nodes.is_empty() { known } else { self.nodes.clone() };
+        Ok((addresses, Some(secrets[0].access(part, may))))
     }
 }
 

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::{self, Deserializer};
+use tercet_client::Pki;
 use tercet_raft::Profile;
-use tercet_server::{LabConfig, Retention, Secret, ServerConfig};
+use tercet_server::{LabConfig, Retention, Secret, Security, ServerConfig};
 use toml::Spanned;
 
 use crate::args::ServeArgs;
@@ -38,14 +39,16 @@ struct File {
     retention: RetentionSection,
     #[serde(default)]
     api: ApiSection,
+    #[serde(default)]
+    tls: TlsSection,
 }
 
 #[derive(Deserialize, Debug, Default)]
 #[serde(deny_unknown_fields)]
 struct ClusterSection {
     name: Option<String>,
-    #[serde(default, deserialize_with = "secret")]
-    secret: Option<Secret>,
+    #[serde(default, deserialize_with = "secrets")]
+    secret: Vec<Secret>,
     #[serde(default)]
     node: Vec<Member>,
 }
@@ -126,6 +129,49 @@ struct ApiSection {
     origins: Vec<String>,
 }
 
+#[derive(Deserialize, Debug, Default)]
+#[serde(deny_unknown_fields)]
+struct TlsSection {
+    cert: Option<PathBuf>,
+    key: Option<PathBuf>,
+    ca: Option<PathBuf>,
+    #[serde(default)]
+    ports: Ports,
+    #[serde(default)]
+    accept_plain: bool,
+}
+
+/// The ports that use the certificates of [`TlsSection`].
+#[derive(Deserialize, PartialEq, Debug, Default)]
+#[serde(rename_all = "lowercase")]
+enum Ports {
+    Client,
+    Peer,
+    #[default]
+    Both,
+}
+
+impl TlsSection {
+    /// Returns the paths of the certificate, the key and the authorities. A relative one begins at
+    /// the directory of the configuration file.
+    fn paths(&self, config: Option<&Path>) -> [Option<PathBuf>; 3] {
+        let dir = config.and_then(Path::parent).unwrap_or(Path::new(""));
+        [&self.cert, &self.key, &self.ca].map(|path| Some(dir.join(path.as_ref()?)))
+    }
+
+    fn pki(&self, config: Option<&Path>) -> Result<Option<Pki>, String> {
+        match self.paths(config) {
+            [None, None, None] => Ok(None),
+            // Services often share their keys by a group.
+            [_, Some(key), _] if has_permissions(&key, 0o007) => {
+                Err(format!("all users can read this key: chmod o= {}", key.display()))
+            }
+            [Some(cert), Some(key), ca] => Pki::load(&cert, &key, ca.as_deref()).map(Some),
+            _ => Err("[tls] needs both cert and key, which name PEM files".to_owned()),
+        }
+    }
+}
+
 fn text<'de, D: Deserializer<'de>, T>(
     from: D,
     parse: impl FnOnce(&str) -> Result<T, String>,
@@ -146,8 +192,21 @@ fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     text(from, parse_size)
 }
 
-fn secret<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Secret>, D::Error> {
-    text(from, str::parse)
+fn secrets<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Secret>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(
+        untagged,
+        expecting = "the secret is a text, or a list of two: the new and the old one"
+    )]
+    enum Texts {
+        One(String),
+        Several(Vec<String>),
+    }
+    let texts = match Texts::deserialize(from)? {
+        Texts::One(text) => vec![text],
+        Texts::Several(texts) => texts,
+    };
+    texts.iter().map(|text| text.parse().map_err(de::Error::custom)).collect()
 }
 
 fn listen<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::Error> {
@@ -289,8 +348,8 @@ fn text_of(path: &Path) -> Result<String, Failure> {
 /// Parses the text of a configuration file. The report has everything that is wrong with it.
 fn parse<'a>(content: &'a str, path: Option<&Path>) -> (File, Report<'a>) {
     let (file, mut report) = Report::of::<File>(content);
-    if let Some(path) = path.filter(|_| file.cluster.secret.is_some())
-        && is_readable_by_others(path)
+    if let Some(path) = path.filter(|_| !file.cluster.secret.is_empty())
+        && has_permissions(path, 0o077)
     {
         let why = format!("other users can read this secret: chmod 600 {}", path.display());
         report.add(&["cluster.secret"], why);
@@ -314,40 +373,61 @@ pub(crate) fn server_config(args: &ServeArgs) -> anyhow::Result<ServerConfig> {
     Ok(config)
 }
 
-/// Returns the secret of a cluster and the client addresses of its nodes, from its configuration file.
-/// No node has to be on this machine.
+/// Returns the secrets of a cluster and the client addresses of its nodes, from its configuration file.
+/// There is at least one of each. No node has to be on this machine.
 ///
 /// # Errors
 /// Says what is wrong or missing in the file.
-pub(crate) fn secret_of(path: &Path) -> Result<(Secret, Vec<String>), Failure> {
+pub(crate) fn secrets_of(path: &Path) -> Result<(Vec<Secret>, Vec<String>), Failure> {
     let content = text_of(path)?;
     let (file, mut report) = parse(&content, Some(path));
     let ClusterSection { secret, node, .. } = file.cluster;
     let addresses: Vec<String> = node.into_iter().filter_map(|member| member.client).collect();
-    if secret.is_none() {
-        report
-            .missing("cluster.secret", "this cluster has no secret, so that nobody needs a token");
+    if secret.is_empty() {
+        report.missing("cluster.secret", "this cluster has no secret, and so no tokens");
     }
     if addresses.is_empty() {
         report.missing("cluster.node", "where are the nodes? Each needs a client = \"HOST:PORT\"");
     }
     report.finish(Some(path)).map_err(|why| Failure::new(2, why))?;
-    Ok((secret.expect("the report has no error"), addresses))
+    Ok((secret, addresses))
 }
 
-fn is_readable_by_others(path: &Path) -> bool {
-    std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.mode() & 0o077 != 0)
+/// Returns the contents of a configuration file and of the files that it names, to notice a change.
+pub(crate) fn contents(path: &Path) -> Vec<Vec<u8>> {
+    let content = text_of(path).unwrap_or_default();
+    let named = parse(&content, None).0.tls.paths(Some(path)).into_iter().flatten();
+    named
+        .map(|path| std::fs::read(path).unwrap_or_default())
+        .chain([content.into_bytes()])
+        .collect()
+}
+
+/// Returns whether a file has one of these permission bits.
+fn has_permissions(path: &Path, bits: u32) -> bool {
+    std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.mode() & bits != 0)
 }
 
 /// Puts the flags, the file and the defaults together. Adds to the report what is missing.
 fn combine(args: &ServeArgs, file: File, report: &mut Report<'_>) -> ServerConfig {
+    let tls = file.tls;
+    let pki = tls.pki(args.config.as_deref()).unwrap_or_else(|why| {
+        report.add(&["tls.cert", "tls.key", "tls.ca"], why);
+        None
+    });
+    let security = Security {
+        secrets: file.cluster.secret,
+        client_pki: pki.clone().filter(|_| tls.ports != Ports::Peer),
+        peer_pki: pki.filter(|_| tls.ports != Ports::Client),
+        accept_plain: tls.accept_plain,
+    };
     let mut origins = if args.origins.is_empty() { file.api.origins } else { args.origins.clone() };
     let (mut members, mut clients) = (BTreeMap::new(), BTreeMap::new());
     let listed = if args.cluster.is_none() { file.cluster.node } else { Vec::new() };
     for Member { id, peer, client } in listed {
         if let Some(client) = client {
             // The web page of each node may send requests to the other nodes.
-            let scheme = if file.cluster.secret.is_some() { "https" } else { "http" };
+            let scheme = if security.covers_clients() { "https" } else { "http" };
             origins.push(format!("{scheme}://{client}"));
             clients.insert(*id.get_ref(), client);
         }
@@ -378,7 +458,7 @@ fn combine(args: &ServeArgs, file: File, report: &mut Report<'_>) -> ServerConfi
     });
     let insecure = args.insecure || file.node.insecure.unwrap_or(false);
     // Without one of these, the port is open to this machine only.
-    let is_guarded = insecure || file.cluster.secret.is_some();
+    let is_guarded = insecure || security.covers_clients();
     let advertised = clients.remove(&id);
     let listen = report.pick("node.listen", args.listen, file.node.listen).unwrap_or_else(|| {
         let client = advertised.as_deref().and_then(|client| parse_listen(client).ok());
@@ -396,7 +476,7 @@ fn combine(args: &ServeArgs, file: File, report: &mut Report<'_>) -> ServerConfi
         report.pick("node.advertise", args.advertise.clone(), file.node.advertise).or(advertised);
     config.peer_listen = args.peer_listen.or(file.node.peer_listen);
     config.insecure = insecure;
-    config.secret = file.cluster.secret;
+    config.security = security;
     config.origins = origins;
     if let Some(time) = report.pick("node.busy_poll", args.busy_poll, file.node.busy_poll) {
         config.busy_poll = time;
@@ -525,7 +605,7 @@ size = "10GiB"
         assert_eq!(config.listen, ([192, 0, 2, 1], 7101).into());
         assert_eq!(config.origins, ["https://192.0.2.1:7101", "https://localhost:7102"]);
         let both = with_file(&guarded, ServeArgs { insecure: true, ..first() }).unwrap_err();
-        assert!(both.to_string().contains("with a secret, everybody needs TLS"), "{both}");
+        assert!(both.to_string().contains("everybody needs TLS"), "{both}");
     }
 
     #[test]
@@ -544,7 +624,7 @@ size = "10GiB"
             .replace("id = 1\npeer = \"127.0.0.1", "id = 1\npeer = \"192.0.2.1");
         std::fs::write(file.path(), &content).unwrap();
         let args = ServeArgs { config: Some(file.path().to_owned()), ..ServeArgs::default() };
-        assert_eq!(server_config(&args).unwrap().secret, Some(secret));
+        assert_eq!(server_config(&args).unwrap().security.secrets, [secret]);
         let open = content.lines().filter(|line| !line.starts_with("secret"));
         let open = errors(&open.collect::<Vec<_>>().join("\n"));
         assert!(

@@ -2,7 +2,7 @@
 //! `values.log`.
 
 use bytes::Bytes;
-use tercet_replica::{escape_value, meta_of, records_body, records_of, unescape_value};
+use tercet_replica::{ClientName, escape_value, meta_of, records_body, records_of, unescape_value};
 use tercet_wal::{ENTRY_HEADER_BYTES, Entry};
 
 use super::{KIB, MIB, no_words};
@@ -50,7 +50,12 @@ fn check(entry: &Entry) {
     assert_eq!(entry.frame.len(), ENTRY_HEADER_BYTES + entry.body().len());
     if let Ok(records) = records_of(entry) {
         assert_eq!(records.values.len(), entry.header.record_count as usize);
-        let pieces = records_body(records.time_of_day_ms, &records.request, &records.values);
+        let pieces = records_body(
+            records.time_of_day_ms,
+            &records.client,
+            &records.request,
+            &records.values,
+        );
         assert_eq!(pieces.concat(), entry.body());
     }
 }
@@ -68,8 +73,12 @@ fn seeds() -> Vec<Vec<u8>> {
         mend_entries(&mut bytes, 1);
         bytes
     };
-    let pieces =
-        records_body(0, &5.into(), &[Bytes::from_static(b"a\nb"), Bytes::from_static(b"\xff")]);
+    let pieces = records_body(
+        0,
+        &ClientName::ANONYMOUS,
+        &5.into(),
+        &[Bytes::from_static(b"a\nb"), Bytes::from_static(b"\xff")],
+    );
     let readmit = [&[2][..], &[7; 16]].concat();
     vec![
         entry(1, 0, b""),

@@ -10,8 +10,8 @@ use tercet_raft::{
 };
 use tercet_replica::prepare::{PreparedEntry, identities, prepare};
 use tercet_replica::{
-    Consent, Fatal, FormMessage, Generation, PeerMessage, Replica, ReplicaConfig, Standing,
-    UnconfirmedGenesis, records_body,
+    ClientName, Consent, Fatal, FormMessage, Generation, PeerMessage, Replica, ReplicaConfig,
+    Standing, UnconfirmedGenesis, records_body,
 };
 use tercet_server::for_fuzzing::{
     PEER_INCARNATION, Said, accept, dial, peer_forwards, peer_frame, peer_hello, peer_hello_reply,
@@ -168,7 +168,7 @@ fn every_message() -> Vec<PeerMessage> {
     .map(|message| raft(4, message, vec![]))
     .collect();
     let values = [Bytes::from_static(b"44"), Bytes::from_static(b"x\ny")];
-    let pieces = records_body(0, &9.into(), &values);
+    let pieces = records_body(0, &ClientName::ANONYMOUS, &9.into(), &values);
     let pieces: Vec<&[u8]> = pieces.iter().map(|piece| &piece[..]).collect();
     let readmit = [&[3][..], &77_u128.to_le_bytes()].concat();
     let entries = vec![

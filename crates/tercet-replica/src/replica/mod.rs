@@ -38,6 +38,7 @@ use self::retention::RetentionTimer;
 use self::submit::SubmitDecision;
 pub use self::values::UNKNOWN_VALUES_ADVICE;
 use self::values::unknown_values;
+use crate::client::{Revocations, Revoked};
 use crate::config::ReplicaConfig;
 use crate::content::{LoggedContent, LoggedEntry, logged_entry, metas_match};
 use crate::dedup::{DedupTable, RequestRecord};
@@ -130,6 +131,7 @@ struct Log<D: Disk> {
     /// The requests that the log holds.
     requests: DedupTable,
     request_bytes_max: usize,
+    revocations: Revocations,
     /// The applied index at which the next checkpoint of `requests` is due.
     checkpoint_at: u64,
     log_clock: LogClock,
@@ -223,6 +225,11 @@ impl<D: Disk> Replica<D> {
         homes.extend(members.map(|member| (member.node, member.address)));
         homes.retain(|node, address| *node != self.config.node && !address.is_empty());
         homes
+    }
+
+    /// Returns the names that the log has revoked, or `None` until the cluster is formed.
+    pub fn revoked(&self) -> Option<&Revoked> {
+        self.log().map(|log| &log.revocations.names)
     }
 
     /// Returns the next action or report for the driver, if there is one.
@@ -500,7 +507,7 @@ impl<D: Disk> Replica<D> {
                 }
                 SubmitDecision::Attach(pending) => log.attach(pending),
                 SubmitDecision::Propose => {
-                    let body = records_bytes(&submit.request, &submit.records);
+                    let body = records_bytes(&submit);
                     next_seq += submit.records.len() as u64;
                     in_batch.insert(submit.request.clone());
                     sizes.push((ENTRY_HEADER_BYTES + body) as u64);
@@ -514,7 +521,7 @@ impl<D: Disk> Replica<D> {
                     let change = Incoming { proposals, ..Incoming::default() };
                     self.step(now, Input::ChangeMember { node, state, fresh }, change)?;
                 }
-                SubmitDecision::Trim(body) => {
+                SubmitDecision::ProposeBody(body) => {
                     sizes.push((ENTRY_HEADER_BYTES + body.len()) as u64);
                     let submit = Submit { records: vec![body], ..submit };
                     incoming.proposals.push_back(ProposedSubmit { submit, digest });
@@ -714,6 +721,9 @@ impl<D: Disk> Replica<D> {
     /// Returns the same errors as [`Self::read`].
     pub fn find(&self, reading: Reading) -> Result<FoundRecords<D::File>, ReadError> {
         let Some(log) = self.log() else { return Ok(FoundRecords::All(Vec::new())) };
+        if let Some(index) = log.revocations.unread.first() {
+            return Err(ReadError::Damaged { index: *index });
+        }
         let found = log.find_records(reading);
         if let Err(ReadError::Damaged { index }) = found {
             log.suspect.set(Some(index));

@@ -12,9 +12,10 @@ use super::repair::{Scrub, entries};
 use super::retention::RetentionTimer;
 use super::values::unknown_values;
 use super::{FILES_INTERVAL, Log, Phase, Replica};
+use crate::client::Revocations;
 use crate::config::ReplicaConfig;
-use crate::content::{KIND_MEMBER, KIND_READMIT, KIND_TRIM, kind_of};
-use crate::dedup::{Checkpoint, DedupTable, KEPT_MS, RequestRecord};
+use crate::content::{KIND_MEMBER, KIND_READMIT, KIND_REVOKE, KIND_TRIM, kind_of};
+use crate::dedup::{Checkpoint, DedupTable, KEPT_MS, LoggedRequest};
 use crate::error::{Fatal, OpenError, io};
 use crate::forming::{FormStep, Forming};
 use crate::generations::OtherGenerations;
@@ -268,6 +269,7 @@ impl<D: Disk> Replica<D> {
             values_error: None,
             requests: DedupTable::default(),
             request_bytes_max: self.config.request_bytes_max,
+            revocations: Revocations::default(),
             checkpoint_at: 0,
             log_clock: LogClock::new(now),
             log_time_ms: 0,
@@ -385,7 +387,14 @@ impl<D: Disk> Log<D> {
         if let Some(head) = head {
             self.log_clock.note(head.time_ms, now);
             self.homes.trim(head.to().index.0, &head.addresses);
+            self.revocations.trim(head.to().index.0, head.revoked);
             trimmed = Some(head.requests.table);
+        }
+        for (index, _) in marks.iter().copied().filter(|(_, kind)| *kind == KIND_REVOKE) {
+            self.revocations.unread.insert(index);
+            for entry in self.read_around(index, index)? {
+                self.revocations.note(&entry);
+            }
         }
         let unknown_from = match checkpoint {
             Some(checkpoint) if self.holds(checkpoint.index, checkpoint.term)? => {
@@ -423,9 +432,9 @@ impl<D: Disk> Log<D> {
                 self.note_appended(&entry, now);
                 if entry.header.index >= unknown_from
                     && !has(Bug::ForgetIdsOnStart)
-                    && let Some((request, record)) = RequestRecord::of(&entry)
+                    && let Some(request) = LoggedRequest::of(&entry)
                 {
-                    self.requests.insert(&request, record);
+                    self.requests.insert(request);
                 }
             }
         }

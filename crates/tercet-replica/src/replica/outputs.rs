@@ -12,7 +12,7 @@ use tercet_wal::{Batch, Disk, Entry, EntryHeader, HardState, StoredEntries, WalE
 
 use super::{CompletedRead, Incoming, Log, PendingRead, Phase, Replica};
 use crate::content::{KIND_MEMBER, KIND_NOOP, KIND_READMIT, KIND_TRIM, member_body, meta_of};
-use crate::dedup::RequestRecord;
+use crate::dedup::LoggedRequest;
 use crate::error::{Fatal, fatal};
 use crate::identity::IdentityState;
 use crate::io::{Effect, MemberError, PeerMessage, SubmitError};
@@ -163,7 +163,7 @@ impl<D: Disk> Log<D> {
             let entry = match received {
                 Some(entry) => {
                     if !has(Bug::ForgetIdsOnFollowers) {
-                        requests.extend(RequestRecord::of(&entry));
+                        requests.extend(LoggedRequest::of(&entry));
                     }
                     entry
                 }
@@ -173,8 +173,8 @@ impl<D: Disk> Log<D> {
                 }
                 None if is_accepted => {
                     let (_, proposing) = incoming.accepted.pop_front().expect("looked at above");
-                    let (entry, request, record) = self.make_records(*meta, index, proposing);
-                    requests.push((request, record));
+                    let (entry, request) = self.make_records(*meta, index, proposing);
+                    requests.extend(request);
                     entry
                 }
                 None => self.make_own(*meta, index),
@@ -186,13 +186,14 @@ impl<D: Disk> Log<D> {
             );
             self.note_appended(&entry, now);
             self.homes.note(&entry);
+            self.revocations.note(&entry);
             if entry.header.kind == KIND_TRIM {
                 self.trims.insert(index);
             }
             entries.push(entry);
         }
-        for (request, record) in &requests {
-            self.requests.insert(request, *record);
+        for request in requests {
+            self.requests.insert(request);
         }
         let hard_state = write
             .hard_state
@@ -218,6 +219,7 @@ impl<D: Disk> Log<D> {
             format!("entry {from} is to be truncated, and {} is applied", self.applied)
         });
         self.requests.truncate(from);
+        self.revocations.truncate(from);
         self.values.note_truncated(from);
         self.unknown_requests.split_off(&from);
         self.trims.split_off(&from);

@@ -8,7 +8,7 @@ use tercet_wal::{Disk, EntryHeader, StoredEntries, WalError};
 
 use super::{FILES_INTERVAL, Incoming, Log, Phase, Replica};
 use crate::content::{KIND_RECORDS, kind_of, meta_of};
-use crate::dedup::RequestRecord;
+use crate::dedup::LoggedRequest;
 use crate::error::{Fatal, fatal};
 use crate::io::{Effect, PeerMessage};
 
@@ -99,10 +99,11 @@ impl<D: Disk> Replica<D> {
             };
             log.log_clock.note(time_ms, now);
             log.homes.note(entry);
+            log.revocations.note(entry);
             if log.unknown_requests.remove(&index)
-                && let Some((request, record)) = RequestRecord::of(entry)
+                && let Some(request) = LoggedRequest::of(entry)
             {
-                log.requests.insert(&request, record);
+                log.requests.insert(request);
             }
             let input = Input::Repaired { index: Index(index), kind: kind_of(entry) };
             self.step(now, input, Incoming::default())?;

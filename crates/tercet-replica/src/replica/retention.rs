@@ -7,6 +7,7 @@ use tercet_raft::{Index, NodeSet, RoleKind, Time};
 use tercet_wal::{Disk, SegmentEnd};
 
 use super::{Log, Phase, Replica};
+use crate::client::ClientName;
 use crate::config::Retention;
 use crate::dedup::KEPT_MS;
 use crate::error::Fatal;
@@ -71,6 +72,7 @@ impl<D: Disk> Replica<D> {
         let submit = Submit {
             tag: OWN_TAG,
             records: Vec::new(),
+            client: ClientName::ANONYMOUS,
             request: RequestId::Trim { before },
             expect_next: None,
             wait_all: false,

@@ -7,8 +7,8 @@ use tercet_raft::{EntryMeta, Index, NodeId, RoleKind, SlotState};
 use tercet_wal::{Disk, ENTRY_HEADER_BYTES, Entry};
 
 use super::{Log, PendingSubmit, ProposedSubmit};
-use crate::content::{KIND_RECORDS, KIND_TRIM};
-use crate::dedup::{KEPT_MS, LookupResult, RequestRecord};
+use crate::content::{KIND_RECORDS, KIND_REVOKE, KIND_TRIM};
+use crate::dedup::{KEPT_MS, LoggedRequest, LookupResult, RequestRecord};
 use crate::io::{Effect, Submit, SubmitError, Submitted};
 use crate::log_head::LogHead;
 use crate::record::{records_bytes, records_head};
@@ -25,8 +25,8 @@ pub(super) enum SubmitDecision {
     Attach(PendingSubmit),
     /// Propose its records to the core.
     Propose,
-    /// Propose an entry with this body, which trims the log.
-    Trim(Bytes),
+    /// Propose an entry with this body, which trims the log or revokes a name.
+    ProposeBody(Bytes),
     /// Ask the core to change a member.
     Change { node: NodeId, state: SlotState, fresh: bool },
 }
@@ -42,13 +42,24 @@ impl<D: Disk> Log<D> {
                 return SubmitDecision::Answer(Err(SubmitError::NotLeader));
             }
         }
+        // The node that took the request may be behind, and not know of a revocation.
+        if self.revocations.names.contains_key(&submit.client) {
+            return SubmitDecision::Answer(Err(SubmitError::Revoked));
+        }
+        if !self.revocations.unread.is_empty() {
+            return SubmitDecision::Answer(Err(SubmitError::Repairing));
+        }
+        if let RequestId::Revoke(name) = &submit.request {
+            return SubmitDecision::ProposeBody(name.to_string().into());
+        }
         if let RequestId::Trim { before } = submit.request {
             return self.consider_trim(before);
         }
         if let RequestId::Member(request) = &submit.request {
             return self.consider_member(submit, request);
         }
-        let lookup = self.requests.find(&submit.request, self.request_bytes_max);
+        let Submit { client, request, .. } = submit;
+        let lookup = self.requests.find(client, request, self.log_time_ms, self.request_bytes_max);
         if let LookupResult::Known(record) = lookup {
             return self.consider_again(submit, digest, record);
         }
@@ -128,18 +139,22 @@ impl<D: Disk> Log<D> {
         meta: EntryMeta,
         index: u64,
         proposing: ProposedSubmit,
-    ) -> (Entry, RequestId, RequestRecord) {
+    ) -> (Entry, Option<LoggedRequest>) {
         let ProposedSubmit { submit, digest } = proposing;
         if let RequestId::Trim { .. } = submit.request {
-            return self.make_trim(meta, index, submit);
+            return (self.make_with_body(meta, index, KIND_TRIM, &submit), None);
+        }
+        if let RequestId::Revoke(_) = submit.request {
+            return (self.make_with_body(meta, index, KIND_REVOKE, &submit), None);
         }
         let record_count = u32::try_from(submit.records.len()).expect("far below 4 billion");
         let header = self.header(meta, index, KIND_RECORDS, record_count);
-        let bytes = ENTRY_HEADER_BYTES + records_bytes(&submit.request, &submit.records);
+        let bytes = ENTRY_HEADER_BYTES + records_bytes(&submit);
         if self.arena.capacity() < bytes {
             self.arena.reserve(bytes.max(ARENA_BYTES));
         }
-        records_head(self.time_of_day_ms, &submit.request, &submit.records, &mut self.head);
+        let Submit { client, request, records, .. } = &submit;
+        records_head(self.time_of_day_ms, client, request, records, &mut self.head);
         let values = submit.records.iter().map(|value| &value[..]);
         let body = std::iter::once(&self.head[..]).chain(values);
         let entry = Entry::new_in(&mut self.arena, &header, body);
@@ -153,20 +168,15 @@ impl<D: Disk> Log<D> {
             has_key: matches!(submit.request, RequestId::Key(_)),
         };
         self.pending.push_back(pending);
-        (entry, submit.request, record)
+        (entry, Some(LoggedRequest { client: submit.client, id: submit.request, record }))
     }
 
-    /// Encodes the entry of an accepted request to trim the log. Its answer names the first record
-    /// that is left.
-    fn make_trim(
-        &mut self,
-        meta: EntryMeta,
-        index: u64,
-        submit: Submit,
-    ) -> (Entry, RequestId, RequestRecord) {
-        let header = self.header(meta, index, KIND_TRIM, 0);
+    /// Encodes the entry of [`SubmitDecision::ProposeBody`]. Its answer names the first record that
+    /// is left in the log.
+    fn make_with_body(&mut self, meta: EntryMeta, index: u64, kind: u8, submit: &Submit) -> Entry {
+        let header = self.header(meta, index, kind, 0);
         let entry = Entry::new(&header, &[&submit.records[0]]);
-        let first_seq = LogHead::of(&entry).expect("this node made it").next_seq;
+        let first_seq = LogHead::of(&entry).map_or(self.first_seq, |head| head.next_seq);
         let record = RequestRecord { first_seq, ..RequestRecord::new(0, &header) };
         self.pending.push_back(PendingSubmit {
             tag: submit.tag,
@@ -176,7 +186,7 @@ impl<D: Disk> Log<D> {
             wait_all: false,
             has_key: false,
         });
-        (entry, submit.request, record)
+        entry
     }
 
     /// Answers the submits whose records are durable on a majority. This node need not be part of

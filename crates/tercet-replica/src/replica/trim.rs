@@ -53,12 +53,13 @@ impl<D: Disk> Log<D> {
             header.time_ms,
             &table,
             &self.homes.logged_at(to),
+            &self.revocations.up_to(to),
             &self.requests.encode(to, header.term),
         );
         if body.len() > HEAD_BYTES_MAX {
             return refuse(SubmitError::TooManyRequests);
         }
-        SubmitDecision::Trim(body.into())
+        SubmitDecision::ProposeBody(body.into())
     }
 
     /// Returns the sequence number after the last record up to an entry. The entry may be the last
@@ -85,6 +86,8 @@ impl<D: Disk> Log<D> {
         self.log_clock.note(head.time_ms, now);
         self.homes.truncate(0);
         self.homes.trim(to.index.0, &head.addresses);
+        self.revocations.truncate(0);
+        self.revocations.trim(to.index.0, head.revoked);
         self.requests = head.requests.table;
         self.unknown_requests.clear();
         self.repairs.clear();
@@ -141,6 +144,7 @@ impl<D: Disk> Replica<D> {
             log.first_seq = head.next_seq;
             // The head knows the requests of entries that were corrupt here.
             log.requests.merge(head.requests.table);
+            log.revocations.trim(to.index.0, head.revoked);
             log.unknown_requests = log.unknown_requests.split_off(&(to.index.0 + 1));
             if !keeps_lines {
                 log.rebuild_values(&mut self.disk);

@@ -4,8 +4,8 @@
 //! The bodies of all requests and answers pass through here, whatever the protocol.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,14 +14,22 @@ use axum::body::Body;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tercet_client::{ApiError, to_status};
-use tokio::sync::Notify;
+use tercet_replica::ClientName;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::budget::{Budget, Reservation};
 
 /// The state that all requests and answers of a client connection share.
 #[derive(Debug)]
 pub(super) struct Connection {
+    /// The memory that the connection may use until it has an owner.
     budget: Budget,
+    /// The number of connections that clients with names may have.
+    shares: Budget,
+    /// The memory of the first client that proved its name here, and this connection in its share.
+    owner: OnceLock<(Budget, Reservation)>,
+    /// The place of the connection; `None` beyond the limit.
+    place: Mutex<Option<OwnedSemaphorePermit>>,
     /// How many bodies wait for the client to send or to receive data.
     awaited: AtomicUsize,
     /// Increases whenever the client sends or receives something.
@@ -31,9 +39,50 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(budget: Budget) -> Arc<Self> {
-        let displaced = Notify::new();
-        Arc::new(Self { budget, awaited: 0.into(), moves: 0.into(), displaced })
+    pub(super) fn new(budget: Budget, shares: Budget) -> Arc<Self> {
+        Arc::new(Self {
+            budget,
+            shares,
+            owner: OnceLock::new(),
+            place: Mutex::default(),
+            awaited: 0.into(),
+            moves: 0.into(),
+            displaced: Notify::new(),
+        })
+    }
+
+    pub(super) fn hold(&self, place: OwnedSemaphorePermit) {
+        *self.place.lock().unwrap_or_else(PoisonError::into_inner) = Some(place);
+    }
+
+    /// Closes the connection, and returns its place.
+    pub(super) fn displace(&self) -> Option<OwnedSemaphorePermit> {
+        self.displaced.notify_one();
+        self.place.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    pub(super) fn has_owner(&self) -> bool {
+        self.owner.get().is_some()
+    }
+
+    /// Counts the connection and its data for this client, unless it has an owner already.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if the client has its share of the connections.
+    pub(super) fn assign(&self, client: &ClientName) -> Result<(), ApiError> {
+        if !self.has_owner() && !client.is_anonymous() {
+            let counted = self.shares.share_of(client).take(1).map_err(|mut error| {
+                error.message =
+                    format!("\"{client}\" has its share of limits.connections: close some");
+                error
+            })?;
+            self.owner.get_or_init(|| (self.budget.share_of(client), counted));
+        }
+        Ok(())
+    }
+
+    fn budget(&self) -> &Budget {
+        self.owner.get().map_or(&self.budget, |(budget, _)| budget)
     }
 
     fn note_move(&self) {
@@ -65,8 +114,7 @@ impl Connection {
         // By convention, a gRPC method that takes a stream of messages has a name that ends in
         // `Stream`.
         let messages = request.uri().path().ends_with("Stream").then(Messages::default);
-        let (connection, taken) = (Arc::clone(self), self.budget.take_anyway(0));
-        let bytes = 0;
+        let (connection, bytes, taken) = (Arc::clone(self), 0, None);
         request.map(|body| RequestBody { body, connection, bytes, taken, awaited: None, messages })
     }
 
@@ -107,7 +155,8 @@ pub(super) struct RequestBody {
     connection: Arc<Connection>,
     /// How many bytes are counted.
     bytes: usize,
-    taken: Reservation,
+    /// `None` before the first bytes: only then is it known whose they are.
+    taken: Option<Reservation>,
     /// Set while this node waits for the client to send more.
     awaited: Option<PeerWait>,
     /// Finds the ends of messages if the body is a stream of them.
@@ -121,7 +170,7 @@ impl RequestBody {
             None => self.bytes + data.len(),
             Some(messages) => messages.unfinished_after(data),
         };
-        self.taken.resize(self.bytes)
+        self.taken.get_or_insert_with(|| self.connection.budget().take_anyway(0)).resize(self.bytes)
     }
 }
 
@@ -217,7 +266,7 @@ impl ResponseBody {
             return data;
         }
         // The bytes are already in memory. The handler that made them has checked the budget.
-        let _taken = self.connection.budget.take_anyway(data.len());
+        let _taken = self.connection.budget().take_anyway(data.len());
         Bytes::from_owner(CountedBytes { data, _taken, _awaited: PeerWait::new(&self.connection) })
     }
 }
@@ -267,7 +316,7 @@ mod tests {
     async fn a_client_that_does_not_move_is_noticed() {
         let patience = Duration::from_millis(1);
         let budget = crate::metrics::Metrics::default().budget(1000);
-        let connection = Connection::new(budget);
+        let connection = Connection::new(budget.clone(), budget);
         connection.stalled(patience).await;
         // The client has sent a request, and does not have to do more.
         connection.note_move();

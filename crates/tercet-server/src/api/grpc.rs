@@ -107,7 +107,7 @@ impl v1::log_server::Log for LogService {
         &self,
         request: Request<v1::SubmitRequest>,
     ) -> Result<Response<v1::SubmitResponse>, Status> {
-        let Context { node, intake, .. } = &self.context;
+        let Context { node, intake, .. } = &self.context.of(request.extensions());
         let begun = Instant::now();
         let deadline = intake.deadline(begun, timeout_of(&request));
         let submit = submit_of(request.into_inner(), deadline).map_err(status)?;
@@ -119,7 +119,7 @@ impl v1::log_server::Log for LogService {
         &self,
         request: Request<v1::OpenSessionRequest>,
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
-        let Context { node, intake, .. } = &self.context;
+        let Context { node, intake, .. } = &self.context.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request));
         let session = node.open_session(deadline).await.map_err(status)?;
         let session = Bytes::copy_from_slice(&session.to_be_bytes());
@@ -133,7 +133,8 @@ impl v1::log_server::Log for LogService {
         request: Request<Streaming<v1::SubmitRequest>>,
     ) -> Result<Response<Self::SubmitStreamStream>, Status> {
         let of_stream = timeout_of(&request);
-        let (context, stopping) = (self.context.clone(), stopping(&self.context.node));
+        let (context, stopping) =
+            (self.context.of(request.extensions()), stopping(&self.context.node));
         let submit = move |request: Result<v1::SubmitRequest, Status>| {
             let context = context.clone();
             async move {
@@ -163,7 +164,7 @@ impl v1::log_server::Log for LogService {
         &self,
         request: Request<v1::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
-        let Context { node, intake, .. } = &self.context;
+        let Context { node, intake, .. } = &self.context.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request));
         let mut reading = Reading::new(request.into_inner(), &self.context.node);
         let page = reading.first(node, deadline).await.map_err(status)?;
@@ -187,7 +188,7 @@ impl v1::log_server::Log for LogService {
         &self,
         request: Request<Streaming<v1::ReadRequest>>,
     ) -> Result<Response<Self::ReadStreamStream>, Status> {
-        let node = self.context.node.pipelined();
+        let node = self.context.of(request.extensions()).node.pipelined();
         let (context, timeout) = (Context { node, ..self.context.clone() }, timeout_of(&request));
         let read = move |request: Result<v1::ReadRequest, Status>| {
             let context = context.clone();
@@ -209,7 +210,7 @@ impl v1::log_server::Log for LogService {
         &self,
         request: Request<v1::TailRequest>,
     ) -> Result<Response<v1::TailResponse>, Status> {
-        let Context { node, intake, .. } = &self.context;
+        let Context { node, intake, .. } = &self.context.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request));
         if request.into_inner().consistency() == v1::Consistency::Linearizable {
             node.read_barrier(deadline).await.map_err(status)?;
@@ -226,7 +227,7 @@ impl v1::log_server::Log for LogService {
         &self,
         request: Request<v1::TrimRequest>,
     ) -> Result<Response<v1::TrimResponse>, Status> {
-        let Context { node, intake, .. } = &self.context;
+        let Context { node, intake, .. } = &self.context.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request));
         // A request without a field is the number 0 of an early client: it removes nothing.
         let what = request.into_inner().what.unwrap_or(v1::Trim::Before(0));
@@ -474,24 +475,37 @@ impl v1::cluster_server::Cluster for ClusterService {
         &self,
         request: Request<v1::ChangeMemberRequest>,
     ) -> Result<Response<v1::ChangeMemberResponse>, Status> {
-        let Context { node, intake, .. } = &self.context;
+        let Context { node, intake, .. } = &self.context.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request));
         let wanted = member_request(request.into_inner()).map_err(status)?;
         node.change_member(wanted, deadline).await.map_err(status)?;
         Ok(Response::new(v1::ChangeMemberResponse {}))
     }
 
+    async fn revoke(
+        &self,
+        request: Request<v1::RevokeRequest>,
+    ) -> Result<Response<v1::RevokeResponse>, Status> {
+        let Context { node, intake, .. } = &self.context.of(request.extensions());
+        let deadline = intake.deadline(Instant::now(), timeout_of(&request));
+        let name = request.into_inner().name.parse();
+        let name = name.map_err(|why: String| status(ApiError::new(Reason::Invalid, why)))?;
+        node.revoke(name, deadline).await.map_err(status)?;
+        Ok(Response::new(v1::RevokeResponse {}))
+    }
+
     async fn transfer_leadership(
         &self,
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Result<Response<v1::TransferLeadershipResponse>, Status> {
+        let node = self.context.of(request.extensions()).node;
         let to = match request.into_inner().to {
             0 => None,
             slot => Some(u8::try_from(slot).map_err(|_| {
                 status(ApiError::new(Reason::Invalid, format!("there is no node {slot}")))
             })?),
         };
-        let leader = self.context.node.transfer(to).await.map_err(status)?;
+        let leader = node.transfer(to).await.map_err(status)?;
         Ok(Response::new(v1::TransferLeadershipResponse { leader: u32::from(leader) }))
     }
 }

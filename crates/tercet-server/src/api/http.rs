@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -48,6 +48,7 @@ pub(super) fn router(context: Context) -> Router {
         .route("/v1/tail", get(tail))
         .route("/v1/members", get(members).post(change_member))
         .route("/v1/transfer", post(transfer))
+        .route("/v1/revoke", post(revoke))
         .route("/v1/watch", get(watch_all))
         .with_state(context.clone())
         .merge(router_for_operators(context))
@@ -209,7 +210,7 @@ fn duration(params: &Params, name: &str) -> Result<Option<Duration>, ApiError> {
 }
 
 async fn submit(
-    State(context): State<Context>,
+    context: Context,
     Query(params): Query<Params>,
     headers: HeaderMap,
     body: Body,
@@ -296,7 +297,7 @@ fn refusal(error: &(dyn Error + 'static)) -> Option<ApiError> {
 }
 
 async fn read(
-    State(context): State<Context>,
+    context: Context,
     Query(params): Query<Params>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -399,10 +400,7 @@ async fn next_events(
 }
 
 /// Trims the log.
-async fn trim(
-    State(context): State<Context>,
-    Query(params): Query<Params>,
-) -> Result<Response, Problem> {
+async fn trim(context: Context, Query(params): Query<Params>) -> Result<Response, Problem> {
     known(&params, &["before", "keep", "older-than", "timeout"])?;
     let age = duration(&params, "older-than")?;
     let age_ms = age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
@@ -421,7 +419,7 @@ async fn trim(
     Ok(axum::Json(serde_json::json!({ "first_seq": first_seq })).into_response())
 }
 
-async fn tail(State(context): State<Context>) -> Result<Response, Problem> {
+async fn tail(context: Context) -> Result<Response, Problem> {
     context.node.read_barrier(context.intake.deadline(Instant::now(), None)).await?;
     let progress = *context.node.progress().borrow();
     let tail = v1::TailResponse {
@@ -432,15 +430,14 @@ async fn tail(State(context): State<Context>) -> Result<Response, Problem> {
     Ok(axum::Json(tail).into_response())
 }
 
-async fn status(State(context): State<Context>) -> Result<Response, Problem> {
+async fn status(context: Context) -> Result<Response, Problem> {
     Ok(axum::Json(context.node.status().await?).into_response())
 }
 
-async fn explain(State(context): State<Context>) -> Result<Response, Problem> {
+async fn explain(context: Context) -> Result<Response, Problem> {
     Ok(axum::Json(explained(&context.node).await?).into_response())
 }
 
-/// Transfers leadership to the node in `to`, or to the most up-to-date one.
 /// Returns the slot in a text such as `n4` or `4`.
 fn slot_in(text: &str) -> Result<u8, ApiError> {
     let number = text.strip_prefix('n').unwrap_or(text);
@@ -448,13 +445,13 @@ fn slot_in(text: &str) -> Result<u8, ApiError> {
 }
 
 /// Describes the members.
-async fn members(State(context): State<Context>) -> Result<Response, Problem> {
+async fn members(context: Context) -> Result<Response, Problem> {
     Ok(axum::Json(context.node.members().await?).into_response())
 }
 
 /// Changes a member.
 async fn change_member(
-    State(context): State<Context>,
+    context: Context,
     Query(params): Query<Params>,
 ) -> Result<Response, Problem> {
     known(&params, &["add", "replace", "move", "remove", "peer", "learner", "alive", "timeout"])?;
@@ -476,13 +473,20 @@ async fn change_member(
     };
     let deadline = context.intake.deadline(Instant::now(), duration(&params, "timeout")?);
     context.node.change_member(member_request(wanted)?, deadline).await?;
-    members(State(context)).await
+    members(context).await
 }
 
-async fn transfer(
-    State(context): State<Context>,
-    Query(params): Query<Params>,
-) -> Result<Response, Problem> {
+/// Revokes the name of a client.
+async fn revoke(context: Context, Query(params): Query<Params>) -> Result<Response, Problem> {
+    known(&params, &["name"])?;
+    let name = params.get("name").map_or("", String::as_str);
+    let deadline = context.intake.deadline(Instant::now(), None);
+    context.node.revoke(name.parse().map_err(invalid)?, deadline).await?;
+    Ok(axum::Json(json!({"revoked": name})).into_response())
+}
+
+/// Transfers leadership to the node in `to`, or to the most up-to-date one.
+async fn transfer(context: Context, Query(params): Query<Params>) -> Result<Response, Problem> {
     known(&params, &["to"])?;
     let slot = |text: &String| {
         let slot = text.trim_start_matches('n').parse();
@@ -507,10 +511,7 @@ pub fn wanted(params: &BTreeMap<String, String>) -> Result<v1::WatchRequest, Api
 }
 
 /// Streams what happens on all nodes, as lines of a trace.
-async fn watch_all(
-    State(context): State<Context>,
-    Query(params): Query<Params>,
-) -> Result<Response, Problem> {
+async fn watch_all(context: Context, Query(params): Query<Params>) -> Result<Response, Problem> {
     let node = context.node;
     let wanted = wanted(&params)?;
     let status = node.status().await?;
@@ -528,6 +529,7 @@ async fn watch_all(
         "addresses": addresses,
         "hands": ["submit", "transfer"],
         "version": status.version,
+        "insecure": status.insecure,
     });
     let mut stopping = node.progress();
     let lines = watch::watch_cluster(&about, nodes, &wanted, move |slot, wanted| {
@@ -541,7 +543,7 @@ async fn watch_all(
     Ok(watch::answer(lines))
 }
 
-async fn ready(State(context): State<Context>) -> Response {
+async fn ready(context: Context) -> Response {
     let progress = *context.node.progress().borrow();
     let reason = if progress.stopping {
         "this node is shutting down"
@@ -557,7 +559,7 @@ async fn ready(State(context): State<Context>) -> Response {
     Problem(error).into_response()
 }
 
-async fn metrics(State(context): State<Context>) -> Response {
+async fn metrics(context: Context) -> Response {
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(header::CONTENT_TYPE, kind)], context.node.metrics().encode()).into_response()
 }

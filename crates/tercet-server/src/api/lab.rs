@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use tercet_client::{ApiError, Reason, to_status, v1};
 use tonic::{Request, Response, Status};
 
+use super::Context;
 use crate::lab::Action;
 use crate::node::{Command, LabAccess, NodeHandle};
 
@@ -16,22 +17,23 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub(crate) struct LabService {
-    node: NodeHandle,
+    context: Context,
     access: LabAccess,
 }
 
 impl LabService {
-    pub(crate) const fn new(node: NodeHandle, access: LabAccess) -> Self {
-        Self { node, access }
+    pub(crate) const fn new(context: Context, access: LabAccess) -> Self {
+        Self { context, access }
     }
 
-    fn check<T>(&self, request: Request<T>) -> Result<T, Status> {
+    fn check<T>(&self, request: Request<T>) -> Result<(NodeHandle, T), Status> {
+        let node = self.context.of(request.extensions()).node;
         let given = request.metadata().get(TOKEN).map_or(&[][..], |value| value.as_bytes());
-        // In a cluster with a secret, the caller's own token has shown that it may.
-        if self.node.guard.is_none() && !self.access.allows(given) {
+        // The rights of a client with a name have been checked.
+        if node.client.is_anonymous() && !self.access.allows(given) {
             return Err(Status::unauthenticated("the lab's token is missing or wrong"));
         }
-        Ok(request.into_inner())
+        Ok((node, request.into_inner()))
     }
 }
 
@@ -45,9 +47,9 @@ impl v1::lab_server::Lab for LabService {
         &self,
         request: Request<v1::LookRequest>,
     ) -> Result<Response<v1::LookResponse>, Status> {
-        let v1::LookRequest { events_from } = self.check(request)?;
+        let (node, v1::LookRequest { events_from }) = self.check(request)?;
         let deadline = Instant::now() + PATIENCE;
-        let look = self.node.ask(deadline, |reply| Command::Look { events_from, reply }).await;
+        let look = node.ask(deadline, |reply| Command::Look { events_from, reply }).await;
         look.and_then(|answer| answer).map(Response::new).map_err(status)
     }
 
@@ -55,8 +57,9 @@ impl v1::lab_server::Lab for LabService {
         &self,
         request: Request<v1::InterfereRequest>,
     ) -> Result<Response<v1::InterfereResponse>, Status> {
-        let action = Action::of(self.check(request)?).map_err(status)?;
-        interfere(&self.node, action).await.map_err(status)?;
+        let (node, asked) = self.check(request)?;
+        let action = Action::of(asked).map_err(status)?;
+        interfere(&node, action).await.map_err(status)?;
         Ok(Response::new(v1::InterfereResponse {}))
     }
 }
@@ -70,5 +73,7 @@ pub(crate) async fn interfere(node: &NodeHandle, action: Action) -> Result<(), A
         return Err(ApiError::new(Reason::Invalid, "this node runs without --lab"));
     }
     let deadline = Instant::now() + PATIENCE;
-    node.ask(deadline, |reply| Command::Interfere { action, reply }).await?
+    let what = format!("use the lab: {action:?}");
+    let done = node.ask(deadline, |reply| Command::Interfere { action, reply });
+    node.operate(what, async { done.await? }).await
 }

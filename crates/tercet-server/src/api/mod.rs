@@ -11,39 +11,49 @@ mod json;
 mod lab;
 mod openapi;
 mod origin;
+mod places;
 mod rights;
 mod tail;
 #[cfg(test)]
 mod tests;
 mod xmlrpc;
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::BoxError;
+use axum::extract::FromRequestParts;
+use axum::http::Extensions;
+use axum::http::request::Parts;
 use axum::middleware::from_fn_with_state;
 use futures_util::TryFutureExt as _;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
-use tercet_client::v1;
+use prometheus_client::metrics::gauge::Gauge;
 use tercet_client::v1::cluster_server::ClusterServer;
+use tercet_client::{tls_advice, tls_error, v1};
+use tercet_replica::ClientName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tower::Service as _;
 
-use crate::access::Guard;
+use crate::budget::Budget;
 use crate::config::Limits;
 use crate::metrics::Metrics;
 use crate::node::NodeHandle;
+use crate::peer::transport::TLS_HANDSHAKE;
+use crate::security::{Principal, Proof};
 use connection::Connection;
 pub use http::wanted;
 pub(crate) use intake::Intake;
 pub(crate) use origin::{Origins, own_pages_only};
+pub(crate) use places::OPERATORS;
+use places::Places;
+use rights::Arrival;
 use tail::TailBroadcaster;
 
 /// How long a client may take to send the headers of a request.
@@ -51,10 +61,6 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may stall: it sends no more of a request, or receives no more of an answer.
 /// Its connection is closed after this time, or after up to twice as long.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// How many connections are served beyond `limits.connections`. They can use only what operators
-/// need. Such a connection is closed when this many newer ones have arrived, even if some of these
-/// have ended.
-pub(crate) const OPERATORS: usize = 32;
 /// How many bytes a client may send on an HTTP/2 stream or connection before the node has read
 /// them.
 const WINDOW_BYTES: u32 = 512 << 10;
@@ -67,8 +73,6 @@ const HTTP1_BYTES: usize = 32 << 10;
 const MESSAGE_BYTES_MIN: usize = 1 << 20;
 /// The interval between HTTP/2 pings, and how long a client may take to answer one.
 const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(10));
-/// The first byte of a client that uses TLS.
-const TLS_HANDSHAKE: u8 = 0x16;
 /// The answer to a client that uses TLS where there is none. It recognises that this is no TLS.
 const NO_TLS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\nThere is no TLS here.\n";
@@ -88,6 +92,24 @@ impl Context {
         let feed = TailBroadcaster::start(node.clone());
         Self { node, intake, feed }
     }
+
+    /// Returns the context for the client of a request. A handler that asks the node for something
+    /// must use it.
+    fn of(&self, request: &Extensions) -> Self {
+        let mut context = self.clone();
+        if let Some(Principal { name, .. }) = request.get() {
+            context.node = context.node.for_client(name);
+        }
+        context
+    }
+}
+
+impl FromRequestParts<Self> for Context {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, shared: &Self) -> Result<Self, Infallible> {
+        Ok(shared.of(&request.extensions))
+    }
 }
 
 /// Serves clients until `shutdown` completes, then finishes the requests in flight.
@@ -102,9 +124,10 @@ pub(crate) async fn serve(
     let health = health(&context);
     let for_operators = router_for_operators(&context, health.clone());
     let for_all = router(&context, health)?;
-    let places = Arc::new(Semaphore::new(connections_max));
-    // The open connections beyond the limit, the oldest first.
-    let mut operators: VecDeque<Weak<Connection>> = VecDeque::new();
+    let mut places = Places::new(connections_max);
+    let shares = Budget::new(Gauge::default(), connections_max);
+    // All who have not proved a name share the memory of one client.
+    let of_strangers = context.node.budget.share_of(&ClientName::own("strangers"));
     let graceful = GracefulShutdown::new();
     let builder = builder();
     tokio::pin!(shutdown);
@@ -124,39 +147,25 @@ pub(crate) async fn serve(
         if stream.set_nodelay(true).is_err() {
             continue;
         }
-        let connection = Connection::new(context.node.budget.clone());
-        let permit = Arc::clone(&places).try_acquire_owned().ok();
-        // Without a free place, a connection gets only what operators need.
-        let router = if permit.is_some() { &for_all } else { &for_operators }.clone();
-        if permit.is_none() {
-            operators.retain(|operator| operator.strong_count() > 0);
-            if operators.is_empty() {
-                tracing::warn!(
-                    "{} clients are connected (limits.connections): others can only ask for the state of this node",
-                    connections_max
-                );
-            }
-            operators.push_back(Arc::downgrade(&connection));
-            if operators.len() > OPERATORS
-                && let Some(oldest) = operators.pop_front().and_then(|oldest| oldest.upgrade())
-            {
-                oldest.displaced.notify_one();
-            }
-        }
-        let place = ClientSlot::new(permit, Arc::clone(context.node.metrics()));
+        let node = context.node.clone();
+        let needs_proof = node.guard.trust().clients.requires_tls;
+        let budget = if needs_proof { &of_strangers } else { &node.budget };
+        let connection = Connection::new(budget.clone(), shares.clone());
+        let router =
+            if places.admit(&connection, needs_proof) { &for_all } else { &for_operators }.clone();
+        let counted = CountedConnection::new(Arc::clone(node.metrics()));
         let served = Served {
             builder: builder.clone(),
             router,
             connection: Arc::clone(&connection),
             stop: graceful.watcher(),
         };
-        let guard = context.node.guard.clone();
         let mut serving = tokio::spawn(async move {
             // An error on a connection is usually the client's, so it is logged only for debugging.
-            if let Err(error) = greet(stream, guard.as_deref(), served).await {
+            if let Err(error) = greet(stream, &node, served).await {
                 tracing::debug!("a client connection ended: {error}");
             }
-            drop(place);
+            drop(counted);
         });
         // A separate task watches the client, because the connection's own task runs for every
         // request.
@@ -173,29 +182,34 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-/// Finds out whether a client uses TLS, and serves it if it uses what this node expects.
-async fn greet(
-    mut stream: TcpStream,
-    guard: Option<&Guard>,
-    mut served: Served,
-) -> Result<(), BoxError> {
-    let mut first = [0];
-    let uses_tls = stream.peek(&mut first).await? == 1 && first[0] == TLS_HANDSHAKE;
-    match guard {
-        Some(guard) if uses_tls => served.serve(guard.accept(stream).await?).await,
-        Some(_) => {
-            served.router = axum::Router::new().fallback(rights::refuse_plain);
-            served.serve(stream).await
-        }
-        None if uses_tls => {
-            rights::log_refusal(format_args!(
-                "a client uses TLS, but this node has no secret: the client needs http:// and no \
-                 TERCET_URL, or this node the configuration file of the others"
-            ));
-            Ok(stream.write_all(NO_TLS).await?)
-        }
-        None => served.serve(stream).await,
+/// Begins TLS if the client asks for it, and serves the client.
+async fn greet(mut stream: TcpStream, node: &NodeHandle, served: Served) -> Result<(), BoxError> {
+    let (mut first, from) = ([0], stream.peer_addr()?.ip());
+    let connection = Arc::clone(&served.connection);
+    if stream.peek(&mut first).await? == 0 || first != [TLS_HANDSHAKE] {
+        return served.serve(stream, Arrival { connection, from, proof: Proof::Plain }).await;
     }
+    let refuse = |why: &str| {
+        rights::audit_refusal(
+            node,
+            &ClientName::ANONYMOUS,
+            format_args!("{from} is refused: {why}"),
+        );
+    };
+    let trust = node.guard.trust();
+    if !trust.clients.has_tls() {
+        refuse(
+            "a client uses TLS, but this node has no secret: the client needs http:// and no \
+             TERCET_URL, or this node the configuration file of the others",
+        );
+        return Ok(stream.write_all(NO_TLS).await?);
+    }
+    let (stream, proof) = trust.clients.accept(stream).await.inspect_err(|error| {
+        if let Some(error) = tls_error(error) {
+            refuse(&tls_advice(error));
+        }
+    })?;
+    served.serve(stream, Arrival { connection, from, proof }).await
 }
 
 /// Everything that serves a client but its socket.
@@ -207,14 +221,16 @@ struct Served {
 }
 
 impl Served {
-    async fn serve<S>(self, stream: S) -> Result<(), BoxError>
+    async fn serve<S>(self, stream: S, arrival: Arrival) -> Result<(), BoxError>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let Self { builder, router, connection, stop } = self;
         let service = service_fn(move |request| {
             let of = Arc::clone(&connection);
-            let answer = router.clone().call(of.receive(request));
+            let mut request = of.receive(request);
+            request.extensions_mut().insert(arrival.clone());
+            let answer = router.clone().call(request);
             answer.map_ok(|answer| of.send(answer))
         });
         let served = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
@@ -243,20 +259,19 @@ fn builder() -> auto::Builder<TokioExecutor> {
     builder
 }
 
-/// A client connection that is counted in the metrics. It may hold one of the places for clients.
-struct ClientSlot {
-    _permit: Option<OwnedSemaphorePermit>,
+/// A client connection that is counted in the metrics.
+struct CountedConnection {
     metrics: Arc<Metrics>,
 }
 
-impl ClientSlot {
-    fn new(permit: Option<OwnedSemaphorePermit>, metrics: Arc<Metrics>) -> Self {
+impl CountedConnection {
+    fn new(metrics: Arc<Metrics>) -> Self {
         metrics.note_connections(1);
-        Self { _permit: permit, metrics }
+        Self { metrics }
     }
 }
 
-impl Drop for ClientSlot {
+impl Drop for CountedConnection {
     fn drop(&mut self) {
         self.metrics.note_connections(-1);
     }
@@ -287,7 +302,7 @@ fn router(
         .max_decoding_message_size(bytes_max)
         .max_encoding_message_size(usize::MAX);
     let lab = context.node.lab.clone().map(|access| {
-        v1::lab_server::LabServer::new(lab::LabService::new(context.node.clone(), access))
+        v1::lab_server::LabServer::new(lab::LabService::new(context.clone(), access))
             .max_encoding_message_size(usize::MAX)
     });
     let reflection = || {

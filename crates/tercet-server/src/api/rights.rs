@@ -4,28 +4,36 @@
 //! forgotten here.
 
 use std::fmt;
+use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use axum::body::to_bytes;
+use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use tercet_client::{ApiError, Reason, to_status};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use hyper::body::{Body as HttpBody, Frame};
+use tercet_client::{ApiError, Outcome, Reason, to_status};
+use tercet_replica::ClientName;
 
+use super::connection::Connection;
 use super::http::{self, Problem, is_grpc};
-use crate::access::{Guard, Principal, Right};
 use crate::node::NodeHandle;
 use crate::page;
+use crate::security::{Principal, Proof, Right, token_of};
 
-/// The requirement of a request in a cluster with a secret.
+/// The requirement of a request on a port with TLS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Need {
     /// Nothing: it reveals only whether the node is well.
     Nothing,
-    /// A token. The handler asks for the right, because the path does not say what is called.
-    Token,
+    /// A name. The handler asks for the right, because the path does not say what is called.
+    Name,
     Right(Right),
 }
 
@@ -34,11 +42,11 @@ const APPEND: Need = Need::Right(Right::Append);
 const OPERATE: Need = Need::Right(Right::Operate);
 
 /// All requests that have a handler, by method and path. The files of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 36] = [
+const ROUTES: [(&str, &str, Need); 38] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
-    ("POST", "/", Need::Token),
-    ("POST", "/RPC2", Need::Token),
+    ("POST", "/", Need::Name),
+    ("POST", "/RPC2", Need::Name),
     ("GET", "/livez", Need::Nothing),
     ("GET", "/readyz", Need::Nothing),
     ("GET", "/metrics", READ),
@@ -52,6 +60,7 @@ const ROUTES: [(&str, &str, Need); 36] = [
     ("GET", "/v1/members", READ),
     ("POST", "/v1/members", OPERATE),
     ("POST", "/v1/transfer", OPERATE),
+    ("POST", "/v1/revoke", OPERATE),
     ("GET", "/v1/watch", READ),
     ("POST", "/tercet.v1.Log/Submit", APPEND),
     ("POST", "/tercet.v1.Log/SubmitStream", APPEND),
@@ -66,6 +75,7 @@ const ROUTES: [(&str, &str, Need); 36] = [
     ("POST", "/tercet.v1.Cluster/Members", READ),
     ("POST", "/tercet.v1.Cluster/ChangeMember", OPERATE),
     ("POST", "/tercet.v1.Cluster/TransferLeadership", OPERATE),
+    ("POST", "/tercet.v1.Cluster/Revoke", OPERATE),
     ("POST", "/tercet.v1.Lab/Look", READ),
     ("POST", "/tercet.v1.Lab/Interfere", OPERATE),
     ("POST", "/grpc.health.v1.Health/Check", Need::Nothing),
@@ -85,6 +95,15 @@ fn need_of(method: &Method, path: &str) -> Option<Need> {
 /// How many bytes of a refused request are read before the answer.
 const UNREAD_MAX: usize = 64 << 10;
 
+/// The way by which a request came. Each request of a socket has it among its extensions.
+#[derive(Clone)]
+pub(super) struct Arrival {
+    pub(super) connection: Arc<Connection>,
+    pub(super) from: IpAddr,
+    /// The proof that counts if the request has no token.
+    pub(super) proof: Proof,
+}
+
 /// Finds out who makes a request, and passes it on if they may. Handlers find the [`Principal`] among its
 /// extensions.
 pub(super) async fn check(
@@ -95,61 +114,113 @@ pub(super) async fn check(
     let Some(need) = need_of(request.method(), request.uri().path()) else {
         return without_handler(&request);
     };
-    if let Some(guard) = node.guard.as_ref().filter(|_| need != Need::Nothing) {
-        match admit(guard, need, &request) {
-            Ok(principal) => drop(request.extensions_mut().insert(principal)),
-            Err(error) => {
-                let answer = refuse(&request, error);
-                if !is_grpc(request.headers()) {
-                    // If the body of a short request is left unread, some clients report a broken
-                    // HTTP/2 stream, and not the refusal.
-                    let rest = to_bytes(request.into_body(), UNREAD_MAX);
-                    let _ = tokio::time::timeout(Duration::from_secs(1), rest).await;
-                }
-                return answer;
+    let arrival = request.extensions_mut().remove::<Arrival>();
+    let proof = match arrival.as_ref().map(|arrival| &arrival.proof) {
+        None | Some(Proof::Plain) => Proof::Plain,
+        Some(_) if need == Need::Nothing => return next.run(request).await,
+        Some(shown) => token_of(request.headers()).map_or_else(|| shown.clone(), Proof::Token),
+    };
+    let is_grpc = is_grpc(request.headers());
+    match admit(&node, need, &request, &proof, arrival.as_ref()) {
+        Ok(principal) => drop(request.extensions_mut().insert(principal)),
+        Err(error) => {
+            if !is_grpc {
+                // If the body of a short request is left unread, some clients report a broken
+                // HTTP/2 stream, and not the refusal.
+                let rest = to_bytes(request.into_body(), UNREAD_MAX);
+                let _ = tokio::time::timeout(Duration::from_secs(1), rest).await;
             }
+            return refuse(is_grpc, &proof, error);
         }
     }
-    next.run(request).await
+    // Reads and streams may last longer than the proof of their client.
+    let may_last = need == READ || request.uri().path().ends_with("Stream");
+    let response = next.run(request).await;
+    if !may_last {
+        return response;
+    }
+    if response.body().size_hint().exact().is_some() {
+        let principal = node.guard.principal(&proof);
+        return principal.map_or_else(|error| refuse(is_grpc, &proof, error), |_| response);
+    }
+    let refused = Box::pin(node.guard.clone().until_refused(proof));
+    response.map(|body| Body::new(GuardedBody { body, is_grpc, refused: Some(refused) }))
 }
 
 /// Returns who makes a request, if they may.
-fn admit(guard: &Guard, need: Need, request: &Request) -> Result<Principal, ApiError> {
-    let (method, path) = (request.method(), request.uri().path());
-    let principal = guard.principal(request.headers()).inspect_err(|error| {
-        log_refusal(format_args!("{method} {path} is refused: {}", error.message));
+fn admit(
+    node: &NodeHandle,
+    need: Need,
+    request: &Request,
+    proof: &Proof,
+    arrival: Option<&Arrival>,
+) -> Result<Principal, ApiError> {
+    let what = fmt::from_fn(|f| {
+        write!(f, "{} {}", request.method(), request.uri().path())?;
+        arrival.map_or(Ok(()), |arrival| write!(f, " from {}", arrival.from))
+    });
+    let principal = node.guard.principal(proof).inspect_err(|error| {
+        let why = &error.message;
+        audit_refusal(node, &ClientName::ANONYMOUS, format_args!("{what} is refused: {why}"));
     })?;
     if let Need::Right(right) = need {
-        allow(&principal, right, format_args!("{method} {path}"))?;
+        allow(node, &principal, right, format_args!("{what}"))?;
     }
+    let assigned = arrival.map_or(Ok(()), |arrival| arrival.connection.assign(&principal.name));
+    // An operator must get in to revoke those who take all connections.
+    assigned.or_else(|full| principal.check(Right::Operate).map_err(|_| full))?;
     Ok(principal)
 }
 
-/// Checks that a client has a right. Logs what is refused, and what operators do.
+/// Checks that a client has a right. A refusal is an audit event.
 ///
 /// # Errors
 /// `FORBIDDEN` if the client has not.
 pub(super) fn allow(
+    node: &NodeHandle,
     principal: &Principal,
     right: Right,
     what: fmt::Arguments<'_>,
 ) -> Result<(), ApiError> {
-    let checked = principal.check(right);
-    match &checked {
-        Ok(()) if right == Right::Operate => {
-            tracing::info!("\"{}\" operates: {what}", principal.name);
-        }
-        Ok(()) => {}
-        Err(error) => log_refusal(format_args!("{what} is refused: {}", error.message)),
+    principal.check(right).inspect_err(|error| {
+        audit_refusal(node, &principal.name, format_args!("{what} is refused: {}", error.message));
+    })
+}
+
+/// An answer that ends as soon as the proof of its client is not valid any more.
+struct GuardedBody {
+    body: Body,
+    is_grpc: bool,
+    /// Completes at that moment; `None` after it.
+    refused: Option<BoxFuture<'static, ApiError>>,
+}
+
+impl HttpBody for GuardedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        task: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Some(refused) = &mut self.refused else { return Poll::Ready(None) };
+        let Poll::Ready(error) = refused.as_mut().poll(task) else {
+            return Pin::new(&mut self.body).poll_frame(task);
+        };
+        self.refused = None;
+        // A stream may have submits in flight.
+        let status = to_status(&error.with_outcome(Outcome::Unknown));
+        let mut trailers = HeaderMap::new();
+        let has_status = self.is_grpc && status.add_header(&mut trailers).is_ok();
+        Poll::Ready(has_status.then(|| Ok(Frame::trailers(trailers))))
     }
-    checked
 }
 
 /// The most refusals that are logged in a second.
 const LOGGED_MAX: u32 = 5;
 
-/// Logs a refusal, unless there are many: strangers must not fill the disk.
-pub(super) fn log_refusal(what: fmt::Arguments<'_>) {
+/// Makes a refusal an audit event, unless there are many: strangers must not fill the disk.
+pub(super) fn audit_refusal(node: &NodeHandle, client: &ClientName, what: fmt::Arguments<'_>) {
     /// The start of the current second, and the refusals since.
     static LATEST: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
     let mut latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
@@ -159,8 +230,10 @@ pub(super) fn log_refusal(what: fmt::Arguments<'_>) {
     *latest = Some((begun, before + 1));
     drop(latest);
     match before {
-        0..LOGGED_MAX => tracing::info!("{what}"),
-        LOGGED_MAX => tracing::info!("further refusals in this second are not logged"),
+        0..LOGGED_MAX => node.audit(client, what.to_string()),
+        LOGGED_MAX => {
+            tracing::info!(target: "audit", "further refusals in this second are not logged");
+        }
         _ => {}
     }
 }
@@ -180,9 +253,13 @@ fn without_handler(request: &Request) -> Response {
 }
 
 /// Refuses a request, in the protocol of the request.
-fn refuse(request: &Request, error: ApiError) -> Response {
-    if is_grpc(request.headers()) {
+fn refuse(is_grpc: bool, proof: &Proof, error: ApiError) -> Response {
+    if is_grpc {
         return to_status(&error).into_http();
+    }
+    if matches!(proof, Proof::Plain) {
+        // A browser must not ask for a token that it would send without TLS.
+        return Problem(error).with_status(StatusCode::BAD_REQUEST);
     }
     let asks_for_token = error.reason == Reason::Unauthenticated;
     let mut response = Problem(error).into_response();
@@ -194,17 +271,6 @@ fn refuse(request: &Request, error: ApiError) -> Response {
     response
 }
 
-/// Refuses a request that came without TLS to a node with a secret.
-pub(super) async fn refuse_plain(request: Request) -> Response {
-    let why = "this node takes requests with TLS only: say https:// instead of http://, or set \
-               TERCET_URL to what `tercet token` prints";
-    let error = ApiError::new(Reason::Unauthenticated, why);
-    if is_grpc(request.headers()) {
-        return to_status(&error).into_http();
-    }
-    Problem(error).with_status(StatusCode::BAD_REQUEST)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -212,9 +278,62 @@ mod tests {
     use prost::Message as _;
     use prost_types::FileDescriptorSet;
     use tercet_client::v1;
+    use tokio::sync::{mpsc, watch};
+    use tower::ServiceExt as _;
 
     use super::super::openapi::OPENAPI;
     use super::*;
+    use crate::node::Progress;
+    use crate::security::{Guard, Trust};
+    use crate::{Secret, ServerConfig};
+
+    /// Asks for every route with every proof that is not enough for it.
+    #[tokio::test]
+    async fn no_refusal_lets_anything_through() {
+        let secret = Secret::random();
+        let mut config = ServerConfig::new(1, [(1, "h:7")], "", ([127, 0, 0, 1], 8));
+        config.security.secrets.push(secret.clone());
+        let progress = watch::channel(Progress::default()).1;
+        let mut node = NodeHandle::of_stand_in(mpsc::unbounded_channel().0, progress);
+        node.guard = Guard::new(Trust::new(&config).unwrap());
+        node.guard.note_revoked(&Arc::new([("gone".parse().unwrap(), 1)].into()));
+        let connection = Connection::new(node.budget.clone(), node.budget.clone());
+        let router = axum::Router::new()
+            .fallback(|| async { StatusCode::IM_A_TEAPOT })
+            .layer(axum::middleware::from_fn_with_state(Arc::new(node), check));
+        let token = |secret: &Secret, name: &str, right| {
+            secret.token(&name.parse().unwrap(), &[right], None)
+        };
+        let (open, named) = (Need::Nothing, Need::Name);
+        for (proof, token, enough_for) in [
+            (Proof::Plain, token(&secret, "a", Right::Operate), vec![]),
+            (Proof::Missing, String::new(), vec![open]),
+            (Proof::Missing, token(&Secret::random(), "a", Right::Operate), vec![open]),
+            (Proof::Missing, token(&secret, "gone", Right::Operate), vec![open]),
+            (Proof::Missing, token(&secret, "a", Right::Read), vec![open, named, READ]),
+            (Proof::Missing, token(&secret, "a", Right::Append), vec![open, named, APPEND]),
+            (
+                Proof::Missing,
+                token(&secret, "a", Right::Operate),
+                vec![open, named, READ, APPEND, OPERATE],
+            ),
+        ] {
+            let arrival =
+                Arrival { connection: Arc::clone(&connection), from: [127, 0, 0, 1].into(), proof };
+            for (method, path, need) in ROUTES {
+                let request =
+                    Request::builder().method(method).uri(path).extension(arrival.clone());
+                let request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+                let answer = router.clone().oneshot(request.body(Body::empty()).unwrap()).await;
+                let is_through = answer.unwrap().status() == StatusCode::IM_A_TEAPOT;
+                assert_eq!(
+                    is_through,
+                    enough_for.contains(&need),
+                    "{method} {path} {enough_for:?}"
+                );
+            }
+        }
+    }
 
     /// Without a right, nobody could use a route: not even in a cluster without a secret.
     #[test]

@@ -113,6 +113,7 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         }
         Command::Status { reply } => drop(reply.send(v1::StatusResponse::default())),
         Command::Submit { .. } => drop(unanswered.send(command)),
+        Command::Audit { .. } => {}
         Command::Forward { .. }
         | Command::Members { .. }
         | Command::FirstSince { .. }

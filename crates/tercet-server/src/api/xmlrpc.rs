@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -26,9 +25,9 @@ use super::http::{Problem, whole_body};
 use super::intake;
 use super::lab::{self, TOKEN};
 use super::rights::allow;
-use crate::access::{Principal, Right};
 use crate::lab::Action;
 use crate::node::Submit;
+use crate::security::{Principal, Right};
 
 /// The result of `SubmitValue`. Clients compare it letter by letter.
 const SUCCESS: &str = "Success: Value logged and distributed.";
@@ -183,8 +182,8 @@ static METHODS: [Method; 11] = [
 
 /// Answers `POST /RPC2` and `POST /`.
 pub(super) async fn call(
-    State(context): State<Context>,
-    caller: Option<Extension<Principal>>,
+    context: Context,
+    Extension(caller): Extension<Principal>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
@@ -205,7 +204,7 @@ pub(super) async fn call(
         })
     };
     let answer = match called {
-        Ok((name, params)) => match called_method(&context, caller.as_deref(), &headers, &name) {
+        Ok((name, params)) => match called_method(&context, &caller, &headers, &name) {
             Ok(method) => (method.call)(context.clone(), params).await,
             Err(fault) => Err(fault),
         },
@@ -254,14 +253,14 @@ fn find(has_lab: bool, name: &str) -> Result<&'static Method, Fault> {
 /// Returns the method with this name, if the caller may call it.
 fn called_method(
     context: &Context,
-    caller: Option<&Principal>,
+    caller: &Principal,
     headers: &HeaderMap,
     name: &str,
 ) -> Result<&'static Method, Fault> {
     let method = find(has_lab(context), name)?;
-    if context.node.guard.is_some() {
-        let caller = caller.expect("rights.rs lets nobody else call");
-        allow(caller, method.right, format_args!("{name}")).map_err(|error| fault_of(&error))?;
+    if !caller.name.is_anonymous() {
+        allow(&context.node, caller, method.right, format_args!("{name}"))
+            .map_err(|error| fault_of(&error))?;
         return Ok(method);
     }
     let given = headers.get(TOKEN).map_or(&[][..], |value| value.as_bytes());

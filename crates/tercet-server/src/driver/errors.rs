@@ -81,11 +81,13 @@ impl Driver<'_> {
             }
             SubmitError::TooManyRequests => {
                 let why = "the keys and sessions of the last ten minutes fill the memory that is meant \
-                           for them: try again later, or raise limits.keys on all nodes";
+                           for them, or this client's share of it: try again later, or raise \
+                           limits.keys on all nodes";
                 let mut error = ApiError::new(Reason::Overloaded, why);
                 error.retry_after_ms = Some(1000);
                 error
             }
+            SubmitError::Revoked => crate::security::revoked(None),
             SubmitError::KeyReused => ApiError::new(
                 Reason::KeyReused,
                 "this key was used before with other records: take a new one",

@@ -31,8 +31,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tercet_client::{ApiError, Reason};
 use tercet_raft::{Index, NodeId, NodeSet, RoleKind, Term, Time};
 use tercet_replica::{
-    CompletedRead, Effect, Fatal, IdentityState, Notice, OpenError, PeerMessage, PendingRead,
-    PendingRecords, Reading, Replica, ReplicaConfig,
+    ClientName, CompletedRead, Effect, Fatal, IdentityState, Notice, OpenError, PeerMessage,
+    PendingRead, PendingRecords, Reading, Replica, ReplicaConfig,
 };
 use tercet_wal::{FileDisk, WalOptions};
 use tokio::net::TcpListener;
@@ -53,7 +53,7 @@ use crate::metrics::Metrics;
 use crate::node::{Answered, Command, Progress, ReadReply, Submit};
 use crate::peer::hello::Local;
 use crate::peer::link::{Links, Mailbox};
-use crate::peer::transport::Tls;
+use crate::security::Guard;
 use crate::syncer::{Synced, Syncer};
 use crate::timing::Timing;
 use crate::worker::Worker;
@@ -89,6 +89,7 @@ pub(crate) struct DriverChannels {
     /// The limits on what clients may submit.
     pub(crate) intake: Arc<Intake>,
     pub(crate) budget: Budget,
+    pub(crate) guard: Guard,
     /// Becomes true when the node must stop.
     pub(crate) stop: watch::Receiver<bool>,
     /// When the node was started. The replica's clock counts from here.
@@ -196,6 +197,9 @@ pub(crate) async fn run(
     let now = clock(desk.started);
     let replica = Replica::open(disk, replica_config(config), lost, random, now)
         .map_err(|source| DriverError::Open { data: data(), source })?;
+    if let Some(revoked) = replica.revoked() {
+        desk.guard.note_revoked(revoked);
+    }
     on_open();
     let node = NodeId::new(config.node).expect("the config was checked");
     let local = Rc::new(Local {
@@ -209,7 +213,7 @@ pub(crate) async fn run(
         incarnation: replica.identity().incarnation,
         origin: RefCell::new(None),
         client_address: config.client_address(),
-        tls: config.secret.as_ref().map(|secret| Tls::new(secret, node)),
+        guard: desk.guard.clone(),
     });
     let (mut links, mailbox) = Links::start(&local, listener);
     let homes = replica.homes();
@@ -546,12 +550,13 @@ impl Driver<'_> {
         self.next_tag
     }
 
-    fn enqueue(&mut self, submit: Submit, reply: ReplyTo) {
+    fn enqueue(&mut self, client: ClientName, submit: Submit, reply: ReplyTo) {
         let tag = self.tag();
         self.replies.insert(tag, reply);
         self.submits.push(tercet_replica::Submit {
             tag,
             records: submit.records,
+            client,
             request: submit.request.expect("a submit has a name when it reaches the driver"),
             expect_next: submit.expect_next,
             wait_all: submit.wait_all,
@@ -560,11 +565,14 @@ impl Driver<'_> {
 
     fn on_command(&mut self, command: Command) -> Result<(), Fatal> {
         match command {
-            Command::Submit { submit, handed_over, reply } => {
+            Command::Submit { client, submit, handed_over, reply } => {
                 self.timing.queued.get_or_insert((self.next_tag + 1, handed_over));
-                self.enqueue(submit, ReplyTo::Here(reply));
+                self.enqueue(client, submit, ReplyTo::Here(reply));
             }
-            Command::Forward { to, submit, reply } => self.forward(to, &submit, reply),
+            Command::Forward { to, client, submit, reply } => {
+                self.forward(to, &client, &submit, reply);
+            }
+            Command::Audit { client, text } => self.desk.reporter.audit(self.term(), &client, text),
             Command::Barrier { reply } => self.read_barrier(BarrierWaiter::Barrier(reply))?,
             Command::Read { range, linearizable: true, reply } => {
                 self.read_barrier(BarrierWaiter::Read(range, reply))?;

@@ -95,6 +95,9 @@ impl Driver<'_> {
 
     /// Publishes the node's progress, role and metrics.
     pub(super) fn publish(&mut self) {
+        if let Some(revoked) = self.replica.revoked() {
+            self.desk.guard.note_revoked(revoked);
+        }
         let next = {
             let raft = self.replica.raft();
             Progress {

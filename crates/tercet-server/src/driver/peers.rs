@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason};
 use tercet_raft::NodeId;
-use tercet_replica::{Fatal, Submitted};
+use tercet_replica::{ClientName, Fatal, Submitted};
 use tokio::sync::oneshot;
 
 use super::{Driver, ReplyTo};
@@ -100,10 +100,13 @@ impl Driver<'_> {
     fn on_forward(&mut self, from: NodeId, frame: Frame) {
         match frame.kind {
             Kind::Forward => match forward::decode_submit(frame.message) {
-                Ok((id, submit)) => match self.desk.intake.take(&self.desk.budget, &submit.records)
+                Ok((id, client, submit)) => match self
+                    .desk
+                    .intake
+                    .take(&self.desk.budget.share_of(&client), &submit.records)
                 {
                     Ok(_taken) => {
-                        self.enqueue(submit, ReplyTo::Peer { node: from, id, _taken });
+                        self.enqueue(client, submit, ReplyTo::Peer { node: from, id, _taken });
                     }
                     Err(error) => self.answer_forwarded(from, id, &Err(error)),
                 },
@@ -125,13 +128,19 @@ impl Driver<'_> {
         }
     }
 
-    pub(super) fn forward(&mut self, to: u8, submit: &Submit, reply: oneshot::Sender<Answered>) {
+    pub(super) fn forward(
+        &mut self,
+        to: u8,
+        client: &ClientName,
+        submit: &Submit,
+        reply: oneshot::Sender<Answered>,
+    ) {
         let Some(peer) = NodeId::new(to).filter(|peer| self.peers.contains_key(peer)) else {
             let _ = reply.send(Err(self.no_leader()).into());
             return;
         };
         let id = self.tag();
-        let message = forward::encode_submit(id, submit);
+        let message = forward::encode_submit(id, client, submit);
         // Forwarded submits do not pass the lab's gate, so a cut link must be checked here.
         let is_cut = self.desk.lab.as_ref().is_some_and(|lab| lab.is_cut(peer));
         if !is_cut && self.links.send_frame(peer, Kind::Forward, &message) {

@@ -118,9 +118,12 @@ impl Driver<'_> {
                 peer_address: homes.get(node).cloned().unwrap_or_default(),
                 client_address: link.client_address.clone(),
                 error: link.error.clone(),
+                plain: self.links.is_plain(*node),
             }
         };
         let voters = raft.map_or(self.config.members.len(), |raft| raft.table.voters().len());
+        let trust = self.desk.guard.trust();
+        let revoked = self.replica.revoked().into_iter().flat_map(|names| names.keys());
         v1::StatusResponse {
             node: u32::from(self.local.node.slot()),
             role: match status.identity.state {
@@ -150,6 +153,9 @@ impl Driver<'_> {
                 .map(|vote| u32::from(vote.slot())),
             sync_p99_us: self.desk.metrics.sync_p99_us(),
             problems,
+            cautions: trust.cautions(),
+            insecure: trust.is_open,
+            revoked: revoked.map(ToString::to_string).collect(),
             pid: std::process::id(),
             data: self.config.data.display().to_string(),
             generation: status.identity.generation.number,

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId};
 
-use super::transport::Tls;
 use super::wire::{id_bytes, id_of};
+use crate::security::Guard;
 
 /// The oldest version of the peer protocol that this program speaks.
 pub(crate) const PROTOCOL_MIN: u32 = 4;
@@ -112,8 +112,7 @@ pub(crate) struct Local {
     /// The id of the cluster's first generation; `None` until the cluster is formed or found.
     pub(crate) origin: RefCell<Option<u128>>,
     pub(crate) client_address: String,
-    /// `None` if the cluster has no secret.
-    pub(crate) tls: Option<Tls>,
+    pub(crate) guard: Guard,
 }
 
 impl Local {
@@ -158,7 +157,7 @@ impl Local {
         let remote = match certified {
             Some(certified) if u32::from(certified.slot()) != hello.node => Err(format!(
                 "it says that it is node {}, but has the certificate of node {}. Whoever does that \
-                 has the secret of the cluster: give all nodes a new one",
+                 has the secret of the cluster, or the key of that node: replace it",
                 hello.node,
                 certified.slot()
             )),
@@ -290,7 +289,7 @@ pub(super) mod tests {
             incarnation: Incarnation(u128::from(slot)),
             origin: RefCell::new(None),
             client_address: format!("h{slot}:8"),
-            tls: None,
+            guard: Guard::default(),
         }
     }
 

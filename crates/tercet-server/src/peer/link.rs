@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::frame::{self, Frame, FrameReader, Kind, Received};
 use super::hello::{Channel, HELLO_BYTES_MAX, Hello, HelloReply, Local, Remote};
-use super::transport::{Stream, Transport};
+use super::transport::{Stream, Tls, Transport};
 use super::wire;
 use tercet_replica::PeerMessage;
 
@@ -43,6 +43,8 @@ const STRANGERS_MAX: usize = 64;
 const OF_ONE_LINK_MAX: usize = 2;
 /// How long a connection may hold an incomplete frame without receiving more of it.
 const STALL: Duration = if cfg!(test) { Duration::from_millis(50) } else { SILENCE };
+/// The time between the ends of the links to two peers, when the trust of this node was replaced.
+const RENEWAL_STEP: Duration = Duration::from_millis(100);
 /// How many messages may wait for the driver before the links stop reading.
 const INBOX: usize = 64;
 
@@ -295,6 +297,14 @@ impl Links {
         self.outgoing.get(&(peer, Channel::Control))?.address.borrow().clone()
     }
 
+    /// Returns whether a link to this peer is up without TLS.
+    pub(crate) fn is_plain(&self, peer: NodeId) -> bool {
+        let mut links =
+            Channel::ALL.iter().filter_map(|channel| self.outgoing.get(&(peer, *channel)));
+        links
+            .any(|link| link.state.borrow().stream.as_ref().is_some_and(|stream| !stream.has_tls()))
+    }
+
     /// Closes the links to all peers but these.
     pub(crate) fn keep_only(&mut self, peers: impl Fn(NodeId) -> bool) {
         self.outgoing.retain(|(peer, _), link| {
@@ -315,7 +325,7 @@ impl Links {
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn_local(async move {
             // The node asks again, so it does not matter if the message is lost.
-            let _ = timeout(HELLO_TIMEOUT, send_once(to, &address, pieces, &local)).await;
+            send_once(to, &address, pieces, &local).await;
         });
     }
 
@@ -390,6 +400,7 @@ async fn dial(
     let mut pause = RETRY.0;
     loop {
         let Some(address) = link.address.borrow().clone() else { return };
+        let replaced = local.guard.replaced();
         let attempt = tokio::select! {
             attempt = connect(peer, channel, &address, &local) => attempt,
             // The peer has another address now.
@@ -403,7 +414,12 @@ async fn dial(
                 if events.send(LinkEvent::Up(remote)).is_err() {
                     return;
                 }
-                let error = keep(&link, stream.socket()).await;
+                let error = tokio::select! {
+                    error = keep(&link, stream.socket()) => error,
+                    () = outdated(replaced, local.node, peer) => {
+                        io::Error::other("this node has new secrets or certificates")
+                    }
+                };
                 link.install(None);
                 (true, format!("the connection to {address} ended: {error}"))
             }
@@ -417,62 +433,55 @@ async fn dial(
     }
 }
 
+/// Completes when a link must end, because the trust with which it was made is `replaced`. Each pair
+/// of a node has its own delay. If a leader lost all links at once, the others would elect another.
+async fn outdated(replaced: impl Future<Output = ()>, node: NodeId, peer: NodeId) {
+    replaced.await;
+    sleep(RENEWAL_STEP * u32::from(node.slot() + peer.slot())).await;
+}
+
+/// Connects to a peer in the first way that both accept.
 async fn connect(
     peer: NodeId,
     channel: Channel,
     address: &str,
     local: &Local,
 ) -> Result<(Transport, Remote), String> {
-    let attempt = async {
-        let stream = TcpStream::connect(address)
-            .await
-            .map_err(|error| format!("{address} cannot be reached: {error}"))?;
-        set_options(&stream).map_err(|error| format!("{address}: {error}"))?;
-        Ok(match &local.tls {
-            Some(tls) => {
-                let stream = tls.connect(stream, peer, address).await?;
-                let (stream, remote) = say_hello(stream, peer, channel, address, local).await?;
-                (stream.into(), remote)
-            }
-            None => {
-                let (stream, remote) = say_hello(stream, peer, channel, address, local).await?;
-                (stream.into(), remote)
-            }
-        })
+    let begin = async |stream: TcpStream, tls: Option<&Tls>| -> Result<_, String> {
+        let Some(tls) = tls else {
+            let (stream, remote) = say_hello(stream, peer, channel, address, local).await?;
+            return Ok((stream.into(), remote));
+        };
+        let stream = tls.connect(stream, peer, address).await?;
+        let (stream, remote) = say_hello(stream, peer, channel, address, local).await?;
+        Ok((stream.into(), remote))
     };
-    match timeout(HELLO_TIMEOUT, attempt).await {
-        Ok(result) => result,
-        Err(_) => Err(format!("{address} does not answer")),
-    }
-}
-
-/// Sends a frame on a connection of its own.
-async fn send_once(
-    to: NodeId,
-    address: &str,
-    pieces: Vec<Bytes>,
-    local: &Local,
-) -> Result<(), String> {
-    let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
-    match &local.tls {
-        Some(tls) => {
-            let stream = tls.connect(stream, to, address).await?;
-            send_after_hello(stream, to, address, pieces, local).await
+    let attempts = async {
+        let mut refusals = Vec::new();
+        for tls in local.guard.trust().peers.ways() {
+            let stream = TcpStream::connect(address)
+                .await
+                .map_err(|error| format!("{address} cannot be reached: {error}"))?;
+            set_options(&stream).map_err(|error| format!("{address}: {error}"))?;
+            match begin(stream, tls).await {
+                Ok(link) => return Ok(link),
+                Err(why) => refusals.push(why),
+            }
         }
-        None => send_after_hello(stream, to, address, pieces, local).await,
-    }
+        refusals.dedup();
+        Err(refusals.join("; "))
+    };
+    timeout(HELLO_TIMEOUT, attempts).await.map_err(|_| format!("{address} does not answer"))?
 }
 
-async fn send_after_hello<S: Stream>(
-    stream: S,
-    to: NodeId,
-    address: &str,
-    pieces: Vec<Bytes>,
-    local: &Local,
-) -> Result<(), String> {
-    let (mut stream, _) = say_hello(stream, to, Channel::Control, address, local).await?;
-    write(&mut stream, pieces).await.map_err(|error| error.to_string())?;
-    stream.shutdown().await.map_err(|error| error.to_string())
+/// Sends a short frame on a connection of its own. A new socket takes it at once.
+async fn send_once(to: NodeId, address: &str, pieces: Vec<Bytes>, local: &Local) {
+    if let Ok((stream, _)) = connect(to, Channel::Control, address, local).await {
+        let link = DialledLink::new(address);
+        link.install(Some(Rc::new(stream)));
+        link.send(pieces);
+        link.pump();
+    }
 }
 
 /// Sends the HELLO on a dialled connection and checks the answer.
@@ -562,6 +571,8 @@ async fn accept(
                 let _ = inbox.events.send(event);
             }
         });
+        // Handshakes run on the driver's thread. With one for each turn, many cannot delay a heartbeat.
+        tokio::task::yield_now().await;
     }
 }
 
@@ -576,6 +587,7 @@ async fn receive(
 ) -> Option<LinkEvent> {
     let refused = |why: String| LinkEvent::Refused { address, why };
     let received = Rc::default();
+    let replaced = local.guard.replaced();
     let (mut reader, remote) = match meet(stream, Rc::clone(&received), local, accepted).await {
         Ok(met) => met,
         Err(why) => return why.map(refused),
@@ -593,6 +605,7 @@ async fn receive(
         biased;
         why = hand_on(&mut reader, &remote, sender) => why,
         why = end_early(&place) => Some(why.to_owned()),
+        () = outdated(replaced, local.node, peer) => None,
     };
     // Free the memory of an incomplete frame before waiting for the driver.
     drop(reader);
@@ -613,14 +626,7 @@ async fn meet<'a>(
 ) -> Result<(FrameReader<Box<dyn Stream + 'a>>, Remote), Option<String>> {
     let place = accepted.borrow_mut().enter(None, Rc::clone(&received));
     let handshakes = async {
-        let (stream, certified): (Box<dyn Stream + 'a>, _) = match &local.tls {
-            Some(tls) => {
-                let (stream, node) =
-                    tls.accept(stream, (1..=NodeId::MAX).filter_map(NodeId::new)).await?;
-                (Box::new(stream), Some(node))
-            }
-            None => (Box::new(stream), None),
-        };
+        let (stream, certified) = local.guard.trust().peers.accept(stream).await?;
         let mut reader = FrameReader::new(stream, HELLO_BYTES_MAX);
         reader.count_in(received);
         let remote = greet(&mut reader, certified, local).await?;
@@ -749,8 +755,9 @@ mod tests {
     use tokio::task::{JoinHandle, LocalSet};
 
     use super::super::hello::tests::local;
-    use super::super::transport::Tls;
     use super::*;
+    use crate::security::{Guard, Trust};
+    use crate::{Secret, ServerConfig};
 
     /// Node 1. The test plays its peers.
     struct Host {
@@ -849,12 +856,16 @@ mod tests {
     #[test]
     fn a_full_socket_loses_nothing() {
         run(async {
-            let secret = crate::secret::Secret::random();
+            let secret = Secret::random();
             for secret in [None, Some(secret)] {
                 let [one, two] = [1, 2].map(|slot| {
-                    let node = NodeId::new(slot).unwrap();
-                    let tls = secret.as_ref().map(|secret| Tls::new(secret, node));
-                    Rc::new(Local { tls, ..local(slot) })
+                    let mut config =
+                        ServerConfig::new(slot, [(slot, "h:7")], "", ([127, 0, 0, 1], 8));
+                    config.security.secrets.extend(secret.clone());
+                    Rc::new(Local {
+                        guard: Guard::new(Trust::new(&config).unwrap()),
+                        ..local(slot)
+                    })
                 });
                 let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
                 let address = listener.local_addr().unwrap().to_string();

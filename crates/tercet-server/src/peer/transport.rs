@@ -1,75 +1,128 @@
-//! The layer between the queue of a link and its socket. It adds TLS if the cluster has a secret.
+//! The layer between the queue of a link and its socket. It adds TLS if the node has a secret or a
+//! certificate.
 //!
-//! With TLS, both sides of a link show a certificate, and accept only those of the cluster's own authority.
+//! With TLS, both sides of a link show a certificate of the same authority, which names their node.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice, Write as _};
 use std::sync::Arc;
 
 use rustls::client::{Resumption, verify_server_name};
-use rustls::pki_types::ServerName;
-use rustls::server::{Acceptor, ParsedCertificate, WebPkiClientVerifier};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{Acceptor, ParsedCertificate};
 use rustls::version::TLS13;
-use rustls::{CertificateError, ClientConfig, ClientConnection, RootCertStore, ServerConfig};
-use tercet_client::tls_provider;
+use rustls::{CertificateError, ClientConfig, ClientConnection, ServerConfig};
+use tercet_client::{Pki, host_name, tls_advice, tls_error, tls_provider};
 use tercet_raft::NodeId;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
-use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client};
 
-use crate::secret::{Secret, node_name};
+use crate::security::Security;
+use crate::security::certificate::{Subject, verifier};
+use crate::security::secret::{fingerprint_in, node_name};
 
 /// A connection, with TLS or without.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
-/// TLS between the nodes of a cluster that has a secret.
+/// The first byte on a connection with TLS.
+pub(crate) const TLS_HANDSHAKE: u8 = 0x16;
+
+/// The keys and certificates of the peer port. The default has none, and accepts everybody.
+#[derive(Debug, Default)]
+pub(crate) struct PeerTrust {
+    /// One for each authority, the preferred one first.
+    tls: Vec<Tls>,
+    pub(crate) requires_tls: bool,
+}
+
+impl PeerTrust {
+    pub(crate) fn new(security: &Security, node: u8) -> Result<Self, String> {
+        let of_pki = security.peer_pki.iter().map(|pki| Tls::new(pki, None));
+        let of_secrets = (security.secrets.iter())
+            .map(|secret| Tls::new(&secret.issue(node, &[]), Some(secret.fingerprint())));
+        let tls = of_pki.chain(of_secrets).collect::<Result<_, _>>()?;
+        Ok(Self { tls, requires_tls: security.covers_peers() && !security.accept_plain })
+    }
+
+    /// Returns the ways to dial a peer, in the order in which to try them. `None` is the way without
+    /// TLS.
+    pub(crate) fn ways(&self) -> impl Iterator<Item = Option<&Tls>> {
+        self.tls.iter().map(Some).chain((!self.requires_tls).then_some(None))
+    }
+
+    /// Secures an accepted connection. Returns it, and the node whose certificate the other side has,
+    /// or `None` without TLS.
+    ///
+    /// # Errors
+    /// Returns the reason for a refusal, or `None` if it is not worth reporting.
+    pub(crate) async fn accept<'a>(
+        &self,
+        stream: impl Stream + 'a,
+    ) -> Result<(Box<dyn Stream + 'a>, Option<NodeId>), Option<String>> {
+        let Some(preferred) = self.tls.first() else { return Ok((Box::new(stream), None)) };
+        // Reads of more than this one byte go past the buffer.
+        let mut stream = BufReader::with_capacity(1, stream);
+        if !self.requires_tls && stream.fill_buf().await.map_err(|_| None)? != [TLS_HANDSHAKE] {
+            return Ok((Box::new(stream), None));
+        }
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(|error| {
+            let why = "it does not use TLS. If it is a node, start it with the same configuration \
+                       file as this one";
+            // Otherwise somebody only checked whether the port is open.
+            tls_error(&error).map(|_| why.to_owned())
+        })?;
+        // The name that the other side asks for contains the fingerprint of its own secret.
+        let theirs = begun.client_hello().server_name().and_then(fingerprint_in).map(str::to_owned);
+        let tls = self.tls.iter().find(|tls| tls.fingerprint == theirs).unwrap_or(preferred);
+        let stream = begun.into_stream(Arc::clone(&tls.accepting)).await.map_err(|error| {
+            let why = tls_error(&error).map_or_else(|| error.to_string(), tls_advice);
+            match (&theirs, &tls.fingerprint) {
+                (Some(theirs), Some(ours)) if theirs != ours => format!(
+                    "it has another secret, with the fingerprint {theirs}; that of this node has \
+                     {ours}: copy the same configuration file to both"
+                ),
+                _ => format!("it is not known as a node of this cluster, because {why}"),
+            }
+        })?;
+        let node = tls.node_of(stream.get_ref().1.peer_certificates()).ok_or_else(|| {
+            "its certificate is not that of a node: the subject needs OU=tercet-node-N".to_owned()
+        })?;
+        Ok((Box::new(stream), Some(node)))
+    }
+}
+
+/// TLS between nodes that have certificates of one authority.
 #[derive(Debug)]
 pub(crate) struct Tls {
     dialling: Arc<ClientConfig>,
     accepting: Arc<ServerConfig>,
-    /// See [`Secret::fingerprint`].
-    fingerprint: String,
+    /// The fingerprint of the secret; `None` for a user's own PKI.
+    fingerprint: Option<String>,
 }
 
 impl Tls {
-    /// Issues a certificate for this node.
-    pub(crate) fn new(secret: &Secret, node: NodeId) -> Self {
-        const VALID: &str = "the certificates were made for this";
-        let own = secret.issue(node.slot(), &[]);
-        let mut roots = RootCertStore::empty();
-        roots.add(own.authority).expect(VALID);
-        let roots = Arc::new(roots);
-        let provider = tls_provider();
-        let peers =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
-                .build()
-                .expect(VALID);
-        let mut accepting = ServerConfig::builder_with_provider(Arc::clone(&provider))
+    fn new(own: &Pki, fingerprint: Option<String>) -> Result<Self, String> {
+        let mut accepting = ServerConfig::builder_with_provider(tls_provider())
             .with_protocol_versions(&[&TLS13])
             .expect("the provider knows TLS 1.3")
-            .with_client_cert_verifier(peers)
-            .with_single_cert(vec![own.certificate.clone()], own.key.clone_key())
-            .expect(VALID);
+            .with_client_cert_verifier(verifier(own, true)?)
+            .with_single_cert(own.chain.clone(), own.key.clone_key())
+            .map_err(|error| error.to_string())?;
         // After the handshake, nothing may arrive at the side that dialled.
         accepting.send_tls13_tickets = 0;
-        let mut dialling = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])
-            .expect("the provider knows TLS 1.3")
-            .with_root_certificates(roots)
-            .with_client_auth_cert(vec![own.certificate], own.key)
-            .expect(VALID);
+        let mut dialling = own.client_config()?;
         dialling.resumption = Resumption::disabled();
-        Self {
-            dialling: Arc::new(dialling),
-            accepting: Arc::new(accepting),
-            fingerprint: own.fingerprint,
-        }
+        Ok(Self { dialling: Arc::new(dialling), accepting: Arc::new(accepting), fingerprint })
     }
 
-    fn name_of(&self, node: NodeId) -> ServerName<'static> {
-        let name = node_name(node.slot(), &self.fingerprint);
-        name.try_into().expect("letters, digits and points are a name")
+    /// Returns the node that a verified chain of certificates is for.
+    fn node_of(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<NodeId> {
+        let Some(fingerprint) = &self.fingerprint else { return Subject::of(chain?).ok()?.node() };
+        let certificate = ParsedCertificate::try_from(chain?.first()?).ok()?;
+        let mut nodes = (1..=NodeId::MAX).filter_map(NodeId::new);
+        nodes.find(|node| verify_server_name(&certificate, &name_of(*node, fingerprint)).is_ok())
     }
 
     /// Secures a dialled connection.
@@ -82,84 +135,35 @@ impl Tls {
         peer: NodeId,
         address: &str,
     ) -> Result<client::TlsStream<S>, String> {
+        let other =
+            || format!("{address} is not {peer}, but another node: correct the list of members");
+        let name = match &self.fingerprint {
+            Some(fingerprint) => name_of(peer, fingerprint),
+            None => host_name(address)?,
+        };
         let connector = TlsConnector::from(Arc::clone(&self.dialling));
-        connector.connect(self.name_of(peer), stream).await.map_err(|error| {
-            match tls_error(&error) {
-                Some(rustls::Error::InvalidCertificate(
-                    CertificateError::NotValidForName
-                    | CertificateError::NotValidForNameContext { .. },
-                )) => format!("{address} is not {peer}, but another node: correct the list of members"),
-                Some(rustls::Error::InvalidCertificate(_)) => format!(
+        let stream = connector.connect(name, stream).await.map_err(|error| {
+            use rustls::Error::InvalidCertificate;
+            match (tls_error(&error), &self.fingerprint) {
+                (Some(InvalidCertificate(CertificateError::NotValidForNameContext { .. })), Some(_)) => other(),
+                (Some(InvalidCertificate(_)), Some(ours)) => format!(
                     "{peer} at {address} has another secret than this node, whose secret has the \
-                     fingerprint {}: copy the same configuration file to both",
-                    self.fingerprint
+                     fingerprint {ours}: copy the same configuration file to both"
                 ),
-                Some(rustls::Error::InvalidMessage(_)) => {
-                    format!("{address} answers without TLS: it is no node with this secret")
-                }
-                _ => format!(
+                (Some(error), _) => format!("{peer} at {address} is refused, because {}", tls_advice(error)),
+                (None, _) => format!(
                     "{address} ended the TLS handshake ({error}). If that node has no secret, start \
                      it with the same configuration file as this one"
                 ),
             }
-        })
-    }
-
-    /// Secures an accepted connection. Returns it, and the one of `members` whose certificate the
-    /// other side has.
-    ///
-    /// # Errors
-    /// Returns the reason for a refusal, or `None` if it is not worth reporting.
-    pub(crate) async fn accept<S: Stream>(
-        &self,
-        stream: S,
-        mut members: impl Iterator<Item = NodeId>,
-    ) -> Result<(server::TlsStream<S>, NodeId), Option<String>> {
-        let begun = match LazyConfigAcceptor::new(Acceptor::default(), stream).await {
-            Ok(begun) => begun,
-            Err(error) if tls_error(&error).is_some() => {
-                return Err(Some(
-                    "it does not use TLS. If it is a node, start it with the same configuration \
-                     file as this one"
-                        .to_owned(),
-                ));
-            }
-            // Somebody only checked whether the port is open.
-            Err(_) => return Err(None),
-        };
-        // The name that the other side asks for contains the fingerprint of its own secret.
-        let hello = begun.client_hello();
-        let asked = hello.server_name().and_then(|name| name.split('.').nth(1));
-        let theirs = asked.filter(|theirs| *theirs != self.fingerprint).map(str::to_owned);
-        let stream = begun.into_stream(Arc::clone(&self.accepting)).await.map_err(|error| {
-            Some(theirs.map_or_else(
-                || format!("it has no certificate of this cluster: {error}"),
-                |theirs| {
-                    format!(
-                        "it has another secret, with the fingerprint {theirs}; that of this node has \
-                         {}: copy the same configuration file to both",
-                        self.fingerprint
-                    )
-                },
-            ))
         })?;
-        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let certificate = certificate.and_then(|first| ParsedCertificate::try_from(first).ok());
-        let is_of = |member: &NodeId| {
-            certificate.as_ref().is_some_and(|certificate| {
-                verify_server_name(certificate, &self.name_of(*member)).is_ok()
-            })
-        };
-        let node = members
-            .find(is_of)
-            .ok_or_else(|| Some("its certificate is of no member".to_owned()))?;
-        Ok((stream, node))
+        let is_peer = self.node_of(stream.get_ref().1.peer_certificates()) == Some(peer);
+        is_peer.then_some(stream).ok_or_else(other)
     }
 }
 
-/// Returns the error of the TLS protocol, unless the connection itself failed.
-fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
-    error.get_ref()?.downcast_ref()
+fn name_of(node: NodeId, fingerprint: &str) -> ServerName<'static> {
+    node_name(node.slot(), fingerprint).try_into().expect("letters, digits and points are a name")
 }
 
 /// A dialled connection after its handshake. The driver writes to it without waiting.
@@ -186,6 +190,10 @@ impl Transport {
     /// Returns the socket, to wait for it and to notice its end.
     pub(crate) const fn socket(&self) -> &TcpStream {
         &self.socket
+    }
+
+    pub(crate) const fn has_tls(&self) -> bool {
+        self.tls.is_some()
     }
 
     /// Takes as many of these bytes as possible without waiting, and returns how many. With TLS, the
@@ -233,6 +241,12 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     use super::*;
+    use crate::Secret;
+
+    fn trust(secret: &Secret, node: u8) -> PeerTrust {
+        let security = Security { secrets: vec![secret.clone()], ..Security::default() };
+        PeerTrust::new(&security, node).unwrap()
+    }
 
     fn node(slot: u8) -> NodeId {
         NodeId::new(slot).unwrap()
@@ -241,24 +255,23 @@ mod tests {
     /// Lets node 1 dial an address that should be that of `peer`. Returns what it finds, and whom the
     /// other side accepts.
     async fn meet(
-        dialling: &Tls,
+        dialling: &PeerTrust,
         peer: u8,
-        accepting: &Tls,
+        accepting: &PeerTrust,
     ) -> (Result<(), String>, Result<NodeId, Option<String>>) {
         let (ours, theirs) = duplex(1 << 16);
-        let members = (1..=3).map(node);
-        let dialled = async { dialling.connect(ours, node(peer), "h2:7").await.map(drop) };
-        let accepted = async { accepting.accept(theirs, members).await.map(|(_, node)| node) };
+        let dialled = async { dialling.tls[0].connect(ours, node(peer), "h2:7").await.map(drop) };
+        let accepted = async { accepting.accept(theirs).await.map(|(_, node)| node.unwrap()) };
         tokio::join!(dialled, accepted)
     }
 
     #[tokio::test]
     async fn peers_need_the_same_secret() {
         let (secret, other) = (Secret::random(), Secret::random());
-        let (one, two) = (Tls::new(&secret, node(1)), Tls::new(&secret, node(2)));
+        let (one, two) = (trust(&secret, 1), trust(&secret, 2));
         assert_eq!(meet(&one, 2, &two).await, (Ok(()), Ok(node(1))));
 
-        let (dialled, accepted) = meet(&one, 2, &Tls::new(&other, node(2))).await;
+        let (dialled, accepted) = meet(&one, 2, &trust(&other, 2)).await;
         let dialled = dialled.unwrap_err();
         assert!(dialled.starts_with("n2 at h2:7 has another secret"), "{dialled}");
         assert!(dialled.contains(&secret.fingerprint()), "{dialled}");
@@ -277,11 +290,11 @@ mod tests {
 
     #[tokio::test]
     async fn plain_text_is_recognised() {
-        let tls = Tls::new(&Secret::random(), node(1));
+        let tls = trust(&Secret::random(), 1);
         for first in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"CT\x01\x01and so on, as a HELLO"] {
             let (mut ours, theirs) = duplex(1 << 16);
             ours.write_all(first).await.unwrap();
-            let refused = tls.accept(theirs, (1..=3).map(node)).await.unwrap_err().unwrap();
+            let refused = tls.accept(theirs).await.map(drop).unwrap_err().unwrap();
             assert!(refused.starts_with("it does not use TLS"), "{refused}");
             let mut answer = Vec::new();
             ours.read_to_end(&mut answer).await.unwrap();
@@ -289,7 +302,7 @@ mod tests {
         }
         let (ours, theirs) = duplex(1 << 16);
         drop(theirs);
-        let closed = tls.connect(ours, node(2), "h2:7").await.unwrap_err();
+        let closed = tls.tls[0].connect(ours, node(2), "h2:7").await.unwrap_err();
         assert!(closed.contains("If that node has no secret"), "{closed}");
     }
 }

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -15,8 +16,7 @@ use rcgen::{
 };
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use ring::rand::SystemRandom;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tercet_client::{any_node, fingerprint};
+use tercet_client::{Pki, any_node, fingerprint};
 
 /// The fewest characters of a secret. Anyone who connects to a node sees its certificate, and could
 /// test guesses of a short secret with it.
@@ -75,7 +75,7 @@ impl Secret {
 
     /// Issues a certificate for a node. `names` are the host names and IP addresses under which
     /// clients reach it.
-    pub(crate) fn issue(&self, node: u8, names: &[String]) -> Credentials {
+    pub(crate) fn issue(&self, node: u8, names: &[String]) -> Pki {
         let authority = self.authority();
         let fingerprint = fingerprint(authority.as_ref().der());
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
@@ -93,11 +93,12 @@ impl Secret {
         params.use_authority_key_identifier_extension = true;
         let certificate =
             params.signed_by(&key, &authority).expect("the parameters are valid for every key");
-        Credentials {
-            authority: authority.as_ref().der().clone(),
-            fingerprint,
-            certificate: certificate.der().clone(),
-            key: key.into(),
+        let authority = authority.as_ref().der().clone();
+        Pki {
+            // A client with `TERCET_URL` knows only the fingerprint of the authority.
+            chain: vec![certificate.der().clone(), authority.clone()],
+            key: Arc::new(key.into()),
+            authorities: vec![authority],
         }
     }
 }
@@ -124,22 +125,15 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A node's proof that it has the secret, and the certificate for checking the proofs of others.
-#[derive(Debug)]
-pub(crate) struct Credentials {
-    /// The certificate of the cluster's authority.
-    pub(crate) authority: CertificateDer<'static>,
-    /// See [`Secret::fingerprint`].
-    pub(crate) fingerprint: String,
-    /// The certificate of this node, and its key.
-    pub(crate) certificate: CertificateDer<'static>,
-    pub(crate) key: PrivateKeyDer<'static>,
-}
-
 /// Returns the name of a node in its certificate. A node that connects to another one asks for this
 /// name, so that the other side can tell whether both have the same secret.
 pub(crate) fn node_name(node: u8, fingerprint: &str) -> String {
     format!("n{node}.{fingerprint}.tercet")
+}
+
+/// Returns the fingerprint in the name that a node or a client asks for, if there is one.
+pub(crate) fn fingerprint_in(name: &str) -> Option<&str> {
+    Some(name.strip_suffix(".tercet")?.split_once('.')?.1)
 }
 
 /// Returns parameters for a certificate that is valid at all times, so that no clock matters.
@@ -210,10 +204,10 @@ mod tests {
         let secret = Secret::random();
         let copy: Secret = secret.expose().parse().unwrap();
         let (one, two) = (secret.issue(1, &[]), copy.issue(2, &[]));
-        assert_eq!(one.authority, two.authority);
-        assert_ne!(one.certificate, two.certificate);
-        assert_eq!(one.fingerprint, copy.fingerprint());
-        assert_ne!(one.fingerprint, Secret::random().fingerprint());
+        assert_eq!(one.authorities, two.authorities);
+        assert_ne!(one.chain, two.chain);
+        assert_eq!(fingerprint(&one.authorities[0]), copy.fingerprint());
+        assert_ne!(fingerprint(&one.authorities[0]), Secret::random().fingerprint());
     }
 
     /// Nodes with different versions of the program must derive the same authority. Another

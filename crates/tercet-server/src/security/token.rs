@@ -1,10 +1,8 @@
-//! Access to the client port of a cluster with a secret: tokens, their rights, and TLS.
+//! The rights of clients, and the tokens that give them.
 
 use std::fmt;
-use std::net::IpAddr;
 use std::str::FromStr;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
 use base64::Engine as _;
@@ -14,15 +12,11 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::signature::{Error as SignatureError, Signer, Verifier};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use ring::hmac::{self, HMAC_SHA256};
-use rustls::ServerConfig as TlsConfig;
-use rustls::version::{TLS12, TLS13};
 use serde::{Deserialize, Serialize};
-use tercet_client::{Access, ApiError, Reason, tls_provider};
-use tokio::net::TcpStream;
-use tokio_rustls::{Accept, TlsAcceptor};
+use tercet_client::{Access, ApiError, Reason};
+use tercet_replica::ClientName;
 
-use crate::config::ServerConfig;
-use crate::secret::Secret;
+use super::{Secret, since_1970};
 
 /// A right of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -32,8 +26,8 @@ pub enum Right {
     Read,
     /// Append records.
     Append,
-    /// Change the cluster: transfer leadership, delete the oldest records, use the lab. It includes
-    /// the other rights.
+    /// Change the cluster: transfer leadership, change members, delete the oldest records, revoke
+    /// names, use the lab. It includes the other rights.
     Operate,
 }
 
@@ -66,11 +60,20 @@ impl FromStr for Right {
     }
 }
 
-/// The client that makes a request, as its token names it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// The client that makes a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Principal {
+    pub(crate) name: ClientName,
+    pub(super) may: Vec<Right>,
+    /// When its token or its certificate expires, since 1970.
+    pub(super) expires: Option<Duration>,
+}
+
+/// The content of a token.
+#[derive(Serialize, Deserialize)]
+struct Claims {
     #[serde(rename = "sub")]
-    pub(crate) name: String,
+    name: String,
     may: Vec<Right>,
     /// When the token expires, in seconds since 1970.
     #[serde(rename = "exp", skip_serializing_if = "Option::is_none", default)]
@@ -88,8 +91,8 @@ impl Principal {
         }
         let may: Vec<&str> = self.may.iter().map(|right| right.as_str()).collect();
         let why = format!(
-            "the token \"{}\" may {}, but this needs the right to {right}: make another one with \
-             `tercet token --may {right}`",
+            "\"{}\" may {}, but this needs the right to {right}: use a token from `tercet token --may \
+             {right}`, or a certificate with OU=tercet-{right}",
             self.name,
             may.join(" and "),
         );
@@ -99,106 +102,76 @@ impl Principal {
 
 impl Secret {
     /// Makes a token with these rights, which all nodes with this secret accept. It is a JSON Web
-    /// Token (HS256). `name` says in logs who has it.
+    /// Token (HS256). `name` says who has it.
     ///
     /// # Panics
     /// If the time is beyond the reach of the system's clock.
-    pub fn token(&self, name: &str, may: &[Right], valid_for: Option<Duration>) -> String {
-        let expires = valid_for.map(|valid_for| {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            now.saturating_add(valid_for).as_secs()
-        });
-        let claims = Principal { name: name.to_owned(), may: may.to_vec(), expires };
+    pub fn token(&self, name: &ClientName, may: &[Right], valid_for: Option<Duration>) -> String {
+        let expires = valid_for.map(|valid_for| since_1970().saturating_add(valid_for).as_secs());
+        let claims = Claims { name: name.to_string(), may: may.to_vec(), expires };
         install_hmac();
         let key = EncodingKey::from_secret(&self.token_key()).expect("the key is not empty");
         jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key)
             .expect("text and numbers can be signed")
     }
+
+    /// Returns the access for a part of this program.
+    pub fn access(&self, part: &'static str, may: &[Right]) -> Access {
+        let token = self.token(&ClientName::own(part), may, None);
+        Access::Token { token, authority: self.fingerprint() }
+    }
 }
 
 /// Checks the tokens of clients.
-#[derive(Debug)]
-struct Tokens {
-    key: DecodingKey,
+#[derive(Debug, Default)]
+pub(super) struct Tokens {
+    /// One key for each secret.
+    keys: Vec<DecodingKey>,
     validation: Validation,
 }
 
 impl Tokens {
-    fn new(secret: &Secret) -> Self {
-        install_hmac();
+    pub(super) fn new(secrets: &[Secret]) -> Self {
         let mut validation = Validation::new(Algorithm::HS256);
         // A token may have no end. If it has one, it is checked.
         validation.required_spec_claims.clear();
-        let key = DecodingKey::from_secret(&secret.token_key()).expect("the key is not empty");
-        Self { key, validation }
+        validation.leeway = 0;
+        let key = |secret: &Secret| {
+            install_hmac();
+            DecodingKey::from_secret(&secret.token_key()).expect("the key is not empty")
+        };
+        Self { keys: secrets.iter().map(key).collect(), validation }
     }
 
-    fn check(&self, token: &str) -> Result<Principal, ApiError> {
-        let decoded = jsonwebtoken::decode(token, &self.key, &self.validation);
-        decoded.map(|decoded| decoded.claims).map_err(|error| {
-            #[allow(clippy::wildcard_enum_match_arm, reason = "the others mean that it is broken")]
-            let why = match error.kind() {
-                ErrorKind::ExpiredSignature => "the token has expired",
-                ErrorKind::InvalidSignature => "the token is not of this cluster's secret",
-                _ => "this is no whole token",
+    /// Returns who has a token, or the reason why it is refused.
+    pub(super) fn check(&self, token: &str) -> Result<Principal, String> {
+        let refuse = |why| format!("{why}: {MAKE_ONE}");
+        for key in &self.keys {
+            let claims: Claims = match jsonwebtoken::decode(token, key, &self.validation) {
+                Ok(decoded) => decoded.claims,
+                Err(error) if *error.kind() == ErrorKind::InvalidSignature => continue,
+                Err(error) if *error.kind() == ErrorKind::ExpiredSignature => {
+                    return Err(refuse("the token has expired"));
+                }
+                Err(_) => return Err(refuse("this is no whole token")),
             };
-            ApiError::new(Reason::Unauthenticated, format!("{why}: {MAKE_ONE}"))
-        })
+            return Ok(Principal {
+                name: ClientName::new(&claims.name)
+                    .ok_or_else(|| refuse("the token has no name"))?,
+                may: claims.may,
+                expires: claims.expires.map(Duration::from_secs),
+            });
+        }
+        Err(refuse("the token is not of this cluster's secret"))
     }
 }
 
-const MAKE_ONE: &str = "make one with `tercet token` and the cluster's configuration file";
-
-/// The keys and certificates by which a node with a secret recognises its clients.
-#[derive(Debug)]
-pub(crate) struct Guard {
-    tokens: Tokens,
-    tls: Arc<TlsConfig>,
-    /// The access with which this node reads from the client ports of the others.
-    pub(crate) own: Access,
-}
-
-impl Guard {
-    pub(crate) fn new(secret: &Secret, config: &ServerConfig) -> Self {
-        const VALID: &str = "the certificates were made for this";
-        let credentials = secret.issue(config.node, &names(config));
-        let chain = vec![credentials.certificate, credentials.authority];
-        let mut tls = TlsConfig::builder_with_provider(tls_provider())
-            .with_protocol_versions(&[&TLS13, &TLS12])
-            .expect("the provider knows both versions")
-            .with_no_client_auth()
-            .with_single_cert(chain, credentials.key)
-            .expect(VALID);
-        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let token = secret.token(&format!("n{}", config.node), &[Right::Read], None);
-        let own = Access { token, authority: credentials.fingerprint };
-        Self { tokens: Tokens::new(secret), tls: Arc::new(tls), own }
-    }
-
-    /// Begins TLS with a client.
-    pub(crate) fn accept(&self, stream: TcpStream) -> Accept<TcpStream> {
-        TlsAcceptor::from(Arc::clone(&self.tls)).accept(stream)
-    }
-
-    /// Returns who makes a request.
-    ///
-    /// # Errors
-    /// `UNAUTHENTICATED` if it has no valid token.
-    pub(crate) fn principal(&self, headers: &HeaderMap) -> Result<Principal, ApiError> {
-        let token = token_of(headers).ok_or_else(|| {
-            let why = format!(
-                "this cluster asks for a token, as \"Authorization: Bearer TOKEN\" or as a password: \
-                 {MAKE_ONE}"
-            );
-            ApiError::new(Reason::Unauthenticated, why)
-        })?;
-        self.tokens.check(&token)
-    }
-}
+pub(super) const MAKE_ONE: &str =
+    "make one with `tercet token` and the cluster's configuration file";
 
 /// Returns the token of a request. Programs that only know names and passwords, such as browsers, send
 /// it as the password.
-fn token_of(headers: &HeaderMap) -> Option<String> {
+pub(crate) fn token_of(headers: &HeaderMap) -> Option<String> {
     let (kind, value) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let value = value.trim();
     if kind.eq_ignore_ascii_case("bearer") {
@@ -209,20 +182,6 @@ fn token_of(headers: &HeaderMap) -> Option<String> {
     }
     let pair = String::from_utf8(BASE64_STANDARD.decode(value).ok()?).ok()?;
     Some(pair.split_once(':')?.1.to_owned())
-}
-
-/// Returns the names and addresses under which clients reach a node.
-fn names(config: &ServerConfig) -> Vec<String> {
-    let own = config.members.get(&config.node).into_iter().chain(&config.advertise);
-    let hosts = own.filter_map(|address| Some(address.rsplit_once(':')?.0));
-    let hosts = hosts.map(|host| host.trim_matches(['[', ']']).to_owned());
-    let mut names: Vec<String> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
-    names.extend(hosts);
-    names.push(config.listen.ip().to_string());
-    names.retain(|name| !name.parse().is_ok_and(|address: IpAddr| address.is_unspecified()));
-    names.sort_unstable();
-    names.dedup();
-    names
 }
 
 /// HMAC with SHA-256, by the library that also does TLS.
@@ -278,8 +237,9 @@ mod tests {
 
     use super::*;
 
-    fn guard(secret: &Secret) -> Guard {
-        Guard::new(secret, &ServerConfig::new(1, [(1, "10.0.0.1:7201")], "", ([0, 0, 0, 0], 7101)))
+    fn principal(secret: &Secret, headers: &HeaderMap) -> Result<Principal, String> {
+        let token = token_of(headers).expect("there is a token");
+        Tokens::new(&[Secret::random(), secret.clone()]).check(&token)
     }
 
     fn with(authorization: &str) -> HeaderMap {
@@ -290,37 +250,38 @@ mod tests {
     #[test]
     fn a_token_says_who_asks_and_what_they_may_do() {
         let secret = Secret::random();
-        let guard = guard(&secret);
-        let token = secret.token("billing", &[Right::Append], Some(Duration::from_secs(60)));
+        let token = secret.token(
+            &"billing".parse().unwrap(),
+            &[Right::Append],
+            Some(Duration::from_secs(60)),
+        );
         let password = BASE64_STANDARD.encode(format!("anybody:{token}"));
         for given in [format!("Bearer {token}"), format!("basic {password}")] {
-            let principal = guard.principal(&with(&given)).unwrap();
-            assert_eq!(principal.name, "billing");
+            let principal = principal(&secret, &with(&given)).unwrap();
+            assert_eq!(principal.name.as_str(), "billing");
             assert_eq!(principal.check(Right::Append), Ok(()));
             let refused = principal.check(Right::Read).unwrap_err();
             assert_eq!(refused.reason, Reason::Forbidden);
             assert!(refused.message.contains("\"billing\" may append"), "{refused}");
         }
-        let operator = secret.token("ops", &[Right::Operate], None);
-        let operator = guard.principal(&with(&format!("Bearer {operator}"))).unwrap();
+        let operator = secret.token(&"ops".parse().unwrap(), &[Right::Operate], None);
+        let operator = principal(&secret, &with(&format!("Bearer {operator}"))).unwrap();
         assert_eq!(Right::ALL.map(|right| operator.check(right)), [Ok(()), Ok(()), Ok(())]);
     }
 
     #[test]
     fn other_tokens_are_refused_with_the_reason() {
         let secret = Secret::random();
-        let guard = guard(&secret);
         let refused = |headers: &HeaderMap| {
-            let error = guard.principal(headers).unwrap_err();
-            assert_eq!(error.reason, Reason::Unauthenticated);
-            assert!(error.message.contains("`tercet token`"), "{error}");
-            error.message
+            let error = principal(&secret, headers).unwrap_err();
+            assert!(error.contains("`tercet token`"), "{error}");
+            error
         };
-        let token = |secret: &Secret| secret.token("x", &[Right::Operate], None);
+        let token = |secret: &Secret| secret.token(&"x".parse().unwrap(), &[Right::Operate], None);
         let own = token(&secret);
-        assert!(refused(&HeaderMap::new()).contains("asks for a token"));
-        assert!(refused(&with("Bearer")).contains("asks for a token"));
-        assert!(refused(&with("Digest x")).contains("asks for a token"));
+        assert_eq!(token_of(&HeaderMap::new()), None);
+        assert_eq!(token_of(&with("Bearer")), None);
+        assert_eq!(token_of(&with("Digest x")), None);
         assert!(refused(&with("Bearer x")).contains("no whole token"));
         assert!(refused(&with(&format!("Bearer {}", token(&Secret::random())))).contains("not of"));
         let [head, claims, signature] = own.split('.').collect::<Vec<_>>()[..] else {
@@ -339,18 +300,9 @@ mod tests {
         ] {
             refused(&with(&format!("Bearer {forged}")));
         }
-        // The library allows for clocks that differ by a minute.
-        let past = Principal { name: "x".into(), may: vec![Right::Read], expires: Some(1) };
+        let past = Claims { name: "x".into(), may: vec![Right::Read], expires: Some(1) };
         let key = EncodingKey::from_secret(&secret.token_key()).unwrap();
         let past = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &past, &key).unwrap();
         assert!(refused(&with(&format!("Bearer {past}"))).contains("has expired"));
-    }
-
-    #[test]
-    fn a_certificate_has_the_names_that_clients_use() {
-        let mut config = ServerConfig::new(1, [(1, "[fd00::1]:7201")], "", ([0, 0, 0, 0], 7101));
-        config.advertise = Some("log1.example:7101".to_owned());
-        let expected = ["127.0.0.1", "::1", "fd00::1", "localhost", "log1.example"];
-        assert_eq!(names(&config), expected);
     }
 }

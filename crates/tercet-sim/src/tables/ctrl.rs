@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{Event, NodeId, Random};
 use tercet_replica::prepare::PreparedEntry;
-use tercet_replica::{RequestId, records_body};
+use tercet_replica::{ClientName, RequestId, records_body};
 use tercet_wal::{ENTRY_HEADER_BYTES, HardState};
 
 use super::Suite;
@@ -54,7 +54,12 @@ impl Site {
 /// Returns a value whose entry and frame take `bytes` bytes together.
 fn sized(index: u64, bytes: usize) -> Bytes {
     let overhead = |value: &Bytes| {
-        let pieces = records_body(0, &RequestId::from(0), std::slice::from_ref(value));
+        let pieces = records_body(
+            0,
+            &ClientName::ANONYMOUS,
+            &RequestId::from(0),
+            std::slice::from_ref(value),
+        );
         pieces.iter().map(Bytes::len).sum::<usize>() - value.len()
     };
     let around = overhead(&value(index, bytes)) + ENTRY_HEADER_BYTES + 64;

@@ -36,7 +36,7 @@ pub(crate) fn run(args: &InitArgs, json: bool) -> anyhow::Result<u8> {
     }
     let mut config = ServerConfig::new(1, members, "", ([127, 0, 0, 1], 7101));
     config.cluster_name.clone_from(name);
-    config.secret = Some(secret.clone());
+    config.security.secrets.push(secret.clone());
     if let Some(mistake) = config.check().into_iter().next() {
         return Err(Failure::new(2, mistake.why).into());
     }

@@ -233,9 +233,11 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
     let summary = read(dir, |entry| {
         if entries {
             let header = entry.header;
+            let client = records_of(entry).ok().map(|records| records.client.to_string());
             listed.push(json!({
                 "index": header.index, "term": header.term, "kind": kind(&header), "first_seq": header.first_seq,
                 "records": header.record_count, "bytes": entry.frame.len(), "time_ms": header.time_ms,
+                "client": client.filter(|client| !client.is_empty()),
             }));
         }
     })?;
@@ -280,8 +282,9 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
         output::line(format!("torn tail    {torn}: cut short by a crash, never acknowledged"))?;
     }
     for entry in listed {
+        let by = entry["client"].as_str().map_or(String::new(), |name| format!(", by {name}"));
         output::line(format!(
-            "  {:>8}@{:<5} {:<8} {} records from {}, {} bytes",
+            "  {:>8}@{:<5} {:<8} {} records from {}, {} bytes{by}",
             entry["index"],
             entry["term"],
             entry["kind"].as_str().unwrap_or(""),
@@ -303,7 +306,9 @@ fn kind(header: &EntryHeader) -> &'static str {
         2 if header.record_count == 0 => "session",
         2 => "records",
         3 => "readmit",
+        4 => "member",
         5 => "trim",
+        6 => "revoke",
         _ => "unknown",
     }
 }

@@ -40,6 +40,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Dev(dev) => dev::run(&dev, json),
         Command::Init(init) => init::run(&init, json),
         Command::Token(args) => token::token(&args, json),
+        Command::Secret => token::secret(),
         Command::Ca { config } => token::authority(&config),
         Command::Serve(serve) => serve::run(&serve, args.log.as_deref(), args.log_json, json),
         Command::Node(node) => node::run(&node, args.log.as_deref(), args.log_json, json),
@@ -66,11 +67,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Config { command: ConfigCommand::Check { file } } => {
             let args = crate::args::ServeArgs { config: Some(file), ..Default::default() };
             let config = config::server_config(&args)?;
-            let secret = config.secret.as_ref().map_or(String::new(), |secret| {
-                format!(", a secret with the fingerprint {}", secret.fingerprint())
-            });
+            let accepted = config.security.describe();
             output::line(format!(
-                "ok: node {} of {} in \"{}\", data in {}, clients at {}{secret}",
+                "ok: node {} of {} in \"{}\", data in {}, clients at {}; it accepts {accepted}",
                 config.node,
                 config.members.len(),
                 config.cluster_name,

@@ -25,7 +25,6 @@ use tokio_stream::wrappers::WatchStream;
 
 use super::client::{START_A_CLUSTER, check_reachable};
 use crate::args::{ClusterPageArgs, PageArgs};
-use crate::config::secret_of;
 use crate::output::{Failure, line, note, shown};
 
 /// The usual port of the page.
@@ -47,14 +46,7 @@ pub(crate) async fn serve(args: &PageArgs) -> anyhow::Result<u8> {
 /// token and trusts no new certificate, because this program has the access to the nodes.
 pub(crate) async fn serve_cluster(args: &ClusterPageArgs) -> anyhow::Result<u8> {
     let ClusterPageArgs { config, may, page, nodes } = args;
-    let (addresses, access) = match config {
-        None => nodes.resolve()?,
-        Some(config) => {
-            let (secret, addresses) = secret_of(config)?;
-            let token = secret.token("page", may, None);
-            (addresses, Some(Access { token, authority: secret.fingerprint() }))
-        }
-    };
+    let (addresses, access) = nodes.resolve_with(config.as_deref(), "page", may)?;
     check_reachable(addresses.iter().map(String::as_str), START_A_CLUSTER)?;
     let client = Client::with_access(&addresses, access.as_ref())?;
     let statuses = client.statuses().await;

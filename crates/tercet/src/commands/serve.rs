@@ -1,11 +1,13 @@
 //! `tercet serve`: runs one node.
 
 use std::io::IsTerminal as _;
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
-use tercet_server::{ClassicOutput, Listening};
+use tercet_server::{ClassicOutput, Listening, Security};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
@@ -17,6 +19,8 @@ use crate::output::{self, Failure};
 const CLASSIC_LINES: usize = 1 << 16;
 /// How long the process waits for the last of these lines after the node has ended.
 const LAST_LINES: Duration = Duration::from_secs(1);
+/// The time between two checks whether the secrets or the certificates have changed.
+const FILES_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(
     args: &ServeArgs,
@@ -43,15 +47,16 @@ pub(crate) fn run(
     };
     if config.insecure && !config.listen.ip().is_loopback() {
         tracing::warn!(
-            "there is no secret: anyone who can reach {} can read and append",
+            "this node is insecure: anyone who can reach {} can read and append",
             config.listen
         );
     }
-    if let Some(secret) = &config.secret {
-        tracing::info!(
-            "peers need the secret with the fingerprint {}, and clients a token of it",
-            secret.fingerprint()
-        );
+    if config.security != Security::default() {
+        tracing::info!("this node accepts {}", config.security.describe());
+    }
+    if let Some(path) = args.config.clone().filter(|path| path.is_file()) {
+        let args = ServeArgs { id: Some(config.node), ..args.clone() };
+        config.security_changes = Some(follow_files(path, args, config.security.clone())?);
     }
     let mut printer = None;
     if args.classic {
@@ -69,6 +74,38 @@ pub(crate) fn run(
         Ok(()) => Ok(0),
         Err(error) => Err(Failure::new(error.exit_code(), error.to_string()).into()),
     }
+}
+
+/// Reads the secrets and certificates again when their files have changed, and at SIGHUP.
+fn follow_files(
+    path: PathBuf,
+    args: ServeArgs,
+    first: Security,
+) -> anyhow::Result<watch::Receiver<Security>> {
+    let runtime = super::runtime()?;
+    let mut hangups = runtime.block_on(async { signal(SignalKind::hangup()) })?;
+    let (changes, receiver) = watch::channel(first);
+    let follow = async move {
+        let (mut seen, mut loaded) = (Vec::new(), Vec::new());
+        loop {
+            let is_asked = tokio::time::timeout(FILES_EVERY, hangups.recv()).await.is_ok();
+            let before = std::mem::replace(&mut seen, config::contents(&path));
+            // Files that differ from the last check may still be being written.
+            if !is_asked && (seen != before || seen == loaded) {
+                continue;
+            }
+            loaded.clone_from(&seen);
+            match config::server_config(&args) {
+                Ok(config) if config.security == *changes.borrow() => {}
+                Ok(config) => drop(changes.send_replace(config.security)),
+                Err(why) => tracing::error!("this node keeps its secrets and certificates: {why}"),
+            }
+        }
+    };
+    std::thread::Builder::new()
+        .name("tercet-config".to_owned())
+        .spawn(move || runtime.block_on(follow))?;
+    Ok(receiver)
 }
 
 /// Prints lines on a thread of its own, because their reader may be slow. The returned channel

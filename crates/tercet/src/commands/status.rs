@@ -55,6 +55,20 @@ pub(crate) fn status_of(reports: &[Report]) -> (Value, String) {
         }
     }
     let known = reports.iter().filter_map(|(_, report)| report.as_ref().ok());
+    for status in known.clone() {
+        for caution in &status.cautions {
+            text.push_str(&format!("\nn{}: {caution}", status.node));
+        }
+        let plain = status.peers.iter().filter(|peer| peer.plain && status.insecure);
+        let plain: Vec<String> = plain.map(|peer| format!("n{}", peer.id)).collect();
+        if !plain.is_empty() {
+            text.push_str(&format!(
+                "\nn{}: its links to {} have no TLS",
+                status.node,
+                plain.join(", ")
+            ));
+        }
+    }
     if let Some(generation) = known.map(|status| status.generation).max().filter(|g| *g > 1) {
         text.push_str(&format!(
             "\ngeneration {generation}: an operator recovered this cluster, and accepted a loss"

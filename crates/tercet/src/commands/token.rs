@@ -1,19 +1,25 @@
-//! `tercet token` and `tercet ca`: what clients need to use a cluster with a secret.
+//! `tercet token`, `tercet ca` and `tercet secret`: the commands for a cluster with a secret.
 
 use std::path::Path;
 
 use serde_json::json;
-use tercet_client::{Access, ClusterUrl};
+use tercet_client::{Client, ClusterUrl};
+use tercet_server::{ClientName, Right};
 
-use crate::args::TokenArgs;
-use crate::config::secret_of;
+use super::block_on;
+use crate::args::{Nodes, TokenArgs, TokenCommand};
+use crate::config::secrets_of;
 use crate::output;
 
 pub(crate) fn token(args: &TokenArgs, json: bool) -> anyhow::Result<u8> {
-    let (secret, addresses) = secret_of(&args.config)?;
-    let token = secret.token(&args.name, &args.may, args.valid_for);
-    let access = Access { token: token.clone(), authority: secret.fingerprint() };
-    let url = ClusterUrl { addresses, access }.to_string();
+    if let Some(TokenCommand::Revoke { name, config, nodes }) = &args.command {
+        return block_on(revoke(name, config.as_deref(), nodes, json));
+    }
+    let (config, name) = args.config.as_ref().zip(args.name.as_ref()).expect("both are required");
+    let (secrets, addresses) = secrets_of(config)?;
+    let token = secrets[0].token(name, &args.may, args.valid_for);
+    let authority = secrets[0].fingerprint();
+    let url = ClusterUrl { addresses, token: token.clone(), authority }.to_string();
     output::line(match (json, args.bearer) {
         (true, _) => json!({ "url": url, "token": token }).to_string(),
         (false, true) => token,
@@ -22,8 +28,30 @@ pub(crate) fn token(args: &TokenArgs, json: bool) -> anyhow::Result<u8> {
     Ok(0)
 }
 
+async fn revoke(
+    name: &ClientName,
+    config: Option<&Path>,
+    nodes: &Nodes,
+    json: bool,
+) -> anyhow::Result<u8> {
+    let (addresses, access) = nodes.resolve_with(config, "token", &[Right::Operate])?;
+    Client::with_access(addresses, access.as_ref())?.revoke(name.as_str()).await?;
+    output::line(if json {
+        json!({ "revoked": name.as_str() }).to_string()
+    } else {
+        format!("\"{name}\" is revoked; a new token for that client needs another name")
+    })?;
+    Ok(0)
+}
+
 pub(crate) fn authority(config: &Path) -> anyhow::Result<u8> {
-    let (secret, _) = secret_of(config)?;
-    output::line(secret.authority_pem().trim_end())?;
+    for secret in secrets_of(config)?.0 {
+        output::line(secret.authority_pem().trim_end())?;
+    }
+    Ok(0)
+}
+
+pub(crate) fn secret() -> anyhow::Result<u8> {
+    output::line(tercet_server::Secret::random().expose())?;
     Ok(0)
 }

@@ -156,7 +156,13 @@ fn pause_the_leader() {
     const READERS: u64 = 2;
     on_three("pause_the_leader", 2, |cluster, run| {
         cluster.start_all()?;
-        let options = LoadOptions { clients: CLIENTS, first: 0, readers: READERS, seed: run.seed };
+        let options = LoadOptions {
+            clients: CLIENTS,
+            first: 0,
+            readers: READERS,
+            seed: run.seed,
+            access: None,
+        };
         let load = Load::start_with(cluster.addresses(), &options);
         let mut pauses = Vec::new();
         let mut long = 0;

@@ -198,7 +198,7 @@ fn run(machines: &mut Machines) -> anyhow::Result<()> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     runtime.block_on(async {
-        let client = Client::with_access(&url.addresses, Some(&url.access))?;
+        let client = Client::with_access(&url.addresses, Some(&url.access()))?;
         let first = leader(&client, None).await?;
         let done = client.submit(["1"]).await?;
         ensure!(done.first_seq == 2, "{done:?}");

@@ -26,8 +26,10 @@ mod members;
 mod memory;
 mod partitions;
 mod peers;
+mod pki;
 mod power;
 mod restarts;
+mod rotation;
 mod secrets;
 mod sheet;
 mod shell;
@@ -189,6 +191,16 @@ fn await_metric(cluster: &Cluster, id: usize, name: &str, value: f64) -> anyhow:
         anyhow::ensure!(Instant::now() < deadline, "n{id}: {name} is {found}, not {value}");
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+/// Waits until a node has logged a text so many times.
+fn await_logged(cluster: &Cluster, id: usize, text: &str, times: usize) -> anyhow::Result<()> {
+    let deadline = Instant::now() + PATIENCE;
+    while cluster.log(id).matches(text).count() < times {
+        anyhow::ensure!(Instant::now() < deadline, "n{id} does not log {text:?}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    Ok(())
 }
 
 /// Prints why a test cannot run on this machine.

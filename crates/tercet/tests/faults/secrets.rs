@@ -10,9 +10,11 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
+use tercet_client::{Client, ClusterUrl, Reason, SubmitOptions};
 use tercet_testkit::{Cluster, cluster::free_ports};
+use tokio_stream::StreamExt as _;
 
-use crate::{PATIENCE, TERCET, has, not_run, on_three, on_three_with};
+use crate::{PATIENCE, TERCET, await_logged, has, not_run, on_three, on_three_with};
 
 /// Writes the configuration file of a new cluster on this machine. Returns the fingerprint of its
 /// secret.
@@ -140,7 +142,7 @@ fn a_secret_is_written_once_and_for_its_owner() {
 }
 
 /// Runs a command, and returns its exit code and everything that it prints.
-fn said_by(program: &str, arguments: &[&str]) -> anyhow::Result<(Option<i32>, String)> {
+pub(crate) fn said_by(program: &str, arguments: &[&str]) -> anyhow::Result<(Option<i32>, String)> {
     let mut command = Command::new(program);
     let output = command.args(arguments).stdin(Stdio::null()).output()?;
     let said = [output.stdout, output.stderr].concat();
@@ -237,9 +239,8 @@ fn clients_need_tls_and_a_token() {
                 "{url} {more:?}: {ended:?} {said}"
             );
         }
-        let log = cluster.log(1);
-        ensure!(log.contains("\"audit\" may read, but this needs the right to append"), "{log}");
-        ensure!(!log.contains(&all), "a log has no token");
+        await_logged(cluster, 1, "\"audit\" may read, but this needs the right to append", 1)?;
+        ensure!(!cluster.log(1).contains(&all), "a log has no token");
 
         // TLS 1.1 ends with an alert, and no cipher is chosen.
         let address = cluster.address(1);
@@ -257,10 +258,17 @@ fn clients_need_tls_and_a_token() {
         let (_, said) = said_by("python3", &["-c", &script])?;
         ensure!(said.contains("Success") && said.contains("'value': '2'"), "{said}");
 
-        see_page(cluster, &told("token", &demo, &["--name=audit", "--may=read"])?)?;
+        let own = told("token", &demo, &["--name=audit", "--may=read"])?;
+        see_page(cluster, &own)?;
 
         // The program's own client knows the cluster by the fingerprint in its access.
         let foreign = told("token", &other, &["--name=audit", "--may=read"])?;
+        let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/client.py");
+        for (url, expected) in [(&own, "paid"), (&foreign, "has another secret")] {
+            let url = format!("TERCET_URL={url}");
+            let (_, said) = said_by("env", &[&url, "python3", example, &address, "log"])?;
+            ensure!(said.contains(expected), "{said}");
+        }
         for (url, expected) in [
             (&*foreign, "has another secret than this access is for"),
             ("", "this node takes requests with TLS only"),
@@ -297,6 +305,66 @@ fn tls_on_a_plain_port_is_named() {
         );
         let log = cluster.log(1);
         ensure!(log.contains("a client uses TLS, but this node has no secret"), "{log}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_name_has_its_own_keys_until_it_is_revoked() {
+    let dir = tempfile::tempdir().expect("a directory");
+    init(dir.path(), "demo").expect("a file is written");
+    let demo = dir.path().join("demo.toml");
+    let config = format!("--config={}", demo.display());
+    on_three_with("a_name_has_its_own_keys_until_it_is_revoked", 1, &[&config], |cluster, _| {
+        cluster.start_all()?;
+        // A follower passes the names on to its leader.
+        let follower = cluster.await_leader()? % 3 + 1;
+        let address = cluster.address(follower);
+        let client = |arguments: &[&str]| {
+            let url = told("token", &demo, &[arguments, &["--may=read,append"]].concat())?;
+            let access = url.parse::<ClusterUrl>().map_err(anyhow::Error::msg)?.access();
+            anyhow::Ok(cluster.run(async { Client::with_access([&address], Some(&access)) })?)
+        };
+        let (billing, shop) = (client(&["--name=billing"])?, client(&["--name=shop"])?);
+        for (client, value, seq) in [(&billing, "a", 1), (&shop, "b", 2), (&billing, "a", 1)] {
+            let options = SubmitOptions { key: Some("order-1".into()), ..SubmitOptions::default() };
+            ensure!(cluster.run(client.submit_with([value], options))?.first_seq == seq);
+        }
+
+        // A stream that is open ends with its token.
+        let next = |stream: &mut (dyn tokio_stream::Stream<Item = _> + Unpin)| {
+            let mut stream = stream;
+            let next =
+                cluster.run(async { tokio::time::timeout(PATIENCE, (&mut stream).next()).await });
+            anyhow::Ok(format!("{:?}", next?))
+        };
+        let mut following = Box::pin(cluster.run(billing.follow(3))?);
+        let (code, said) =
+            said_by(TERCET, &["token", "revoke", "billing", &config, "--node", &address])?;
+        ensure!(code == Some(0), "{said}");
+        cluster.run(shop.submit(["not for billing"]))?;
+        let ended = next(&mut following)?;
+        ensure!(ended.contains("is revoked"), "{ended}");
+        await_logged(cluster, follower, "\"tercet:token\" asks to revoke \"billing\"", 1)?;
+        let brief = client(&["--name=brief", "--valid-for=1s"])?;
+        let ended = match cluster.run(brief.follow(4)) {
+            Ok(following) => next(&mut Box::pin(following))?,
+            // The machine is slow.
+            Err(error) => error.message,
+        };
+        ensure!(ended.contains("has expired"), "{ended}");
+
+        cluster.await_healed()?;
+        cluster.stop_all()?;
+        let data = cluster.data(follower).display().to_string();
+        let (_, entries) = said_by(TERCET, &["inspect", "--entries", &data])?;
+        ensure!(entries.contains("by billing") && entries.contains("by shop"), "{entries}");
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        ensure!(cluster.statuses().iter().flatten().all(|status| status.revoked == ["billing"]));
+        let refused = cluster.run(billing.submit(["c"])).err().context("it is revoked")?;
+        ensure!(refused.reason == Reason::Unauthenticated, "{refused}");
+        ensure!(cluster.run(shop.read(1, 10))?.len() == 3);
         Ok(())
     });
 }

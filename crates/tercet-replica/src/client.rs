@@ -1,0 +1,152 @@
+//! The names of clients, and which of them the log has revoked.
+//!
+//! A revocation is an entry whose body is the name. It counts as soon as a node has it, committed or
+//! not. So a node that has a later record also knows who must not read that record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use tercet_wal::Entry;
+
+use crate::content::KIND_REVOKE;
+
+/// The maximum length of a client's name, in bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// The beginning of the names that the program gives itself.
+const OWN_PREFIX: &str = "tercet:";
+/// The byte before an encoded name. No [`RequestId`](crate::RequestId) begins with it.
+const NAME_TAG: u8 = 0x80;
+
+/// The name that a client has proved by a token or a certificate. Each name has its own sessions and
+/// keys.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub struct ClientName(Option<Arc<str>>);
+
+impl ClientName {
+    /// The name of all clients that need no proof.
+    pub const ANONYMOUS: Self = Self(None);
+
+    /// Returns the name, or `None` if the text is empty, too long, or has control characters. Use
+    /// [`str::parse`] for a name that a user chooses.
+    pub fn new(text: &str) -> Option<Self> {
+        let fits = (1..=NAME_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
+        fits.then(|| Self(Some(text.into())))
+    }
+
+    /// Returns the name of a part of this program. Users can neither take it nor revoke it.
+    pub fn own(part: &'static str) -> Self {
+        Self(Some(format!("{OWN_PREFIX}{part}").into()))
+    }
+
+    /// Returns whether this is [`Self::ANONYMOUS`].
+    pub const fn is_anonymous(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Returns the name as a text, which is empty for [`Self::ANONYMOUS`].
+    pub fn as_str(&self) -> &str {
+        self.0.as_deref().unwrap_or("")
+    }
+
+    /// Returns the number of bytes that [`Self::encode`] writes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |name| 2 + name.len())
+    }
+
+    /// Appends a tag, the length and the name to `out`. An anonymous client takes no bytes.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        if let Some(name) = &self.0 {
+            out.extend([NAME_TAG, u8::try_from(name.len()).expect("a name is short")]);
+            out.extend_from_slice(name.as_bytes());
+        }
+    }
+
+    /// Decodes the name at the beginning of `bytes`, and returns it with the bytes that follow. The
+    /// client is anonymous if the bytes do not begin with the tag.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let [NAME_TAG, length, rest @ ..] = bytes else { return Some((Self::ANONYMOUS, bytes)) };
+        let (name, rest) = rest.split_at_checked(usize::from(*length))?;
+        Some((Self::new(std::str::from_utf8(name).ok()?)?, rest))
+    }
+
+    /// Decodes a name like [`Self::decode`], at a place where one must stand.
+    pub(crate) fn decode_named(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        Self::decode(bytes).filter(|(name, _)| !name.is_anonymous())
+    }
+}
+
+impl FromStr for ClientName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::new(text).filter(|_| !text.starts_with(OWN_PREFIX)).ok_or_else(|| {
+            format!(
+                "a client's name has 1 to {NAME_BYTES_MAX} bytes and no control characters, and does \
+                 not begin with \"{OWN_PREFIX}\""
+            )
+        })
+    }
+}
+
+impl fmt::Display for ClientName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// The revoked names, each with the index from which on it is revoked. A holder of a clone notices a
+/// change by [`Arc::ptr_eq`].
+pub type Revoked = Arc<BTreeMap<ClientName, u64>>;
+
+/// The revocations in a log and in its head.
+#[derive(Debug, Default)]
+pub(crate) struct Revocations {
+    pub(crate) names: Revoked,
+    /// The indexes of revocations that are corrupt on this disk. Until they are repaired, this node
+    /// cannot know who may use the log.
+    pub(crate) unread: BTreeSet<u64>,
+}
+
+impl Revocations {
+    /// Records an entry of the log, if it revokes a name.
+    pub(crate) fn note(&mut self, entry: &Entry) {
+        if let Some(name) = revoked_by(entry) {
+            self.unread.remove(&entry.header.index);
+            self.insert(name, entry.header.index);
+        }
+    }
+
+    fn insert(&mut self, name: ClientName, index: u64) {
+        let from = Arc::make_mut(&mut self.names).entry(name).or_insert(index);
+        *from = index.min(*from);
+    }
+
+    /// Takes back the revocations from this index on.
+    pub(crate) fn truncate(&mut self, from: u64) {
+        self.unread.split_off(&from);
+        Arc::make_mut(&mut self.names).retain(|_, index| *index < from);
+    }
+
+    /// Records the names in a head, which stands for the entries up to `to`.
+    pub(crate) fn trim(&mut self, to: u64, names: Vec<ClientName>) {
+        self.unread.retain(|index| *index > to);
+        for name in names {
+            self.insert(name, to);
+        }
+    }
+
+    /// Returns the names that the entries up to `to` revoke.
+    pub(crate) fn up_to(&self, to: u64) -> Vec<ClientName> {
+        self.names.iter().filter(|(_, index)| **index <= to).map(|(name, _)| name.clone()).collect()
+    }
+}
+
+/// Returns the name that an entry revokes, or `None` for another entry.
+pub(crate) fn revoked_by(entry: &Entry) -> Option<ClientName> {
+    if entry.header.kind != KIND_REVOKE || entry.header.record_count > 0 {
+        return None;
+    }
+    ClientName::new(std::str::from_utf8(entry.body()).ok()?)
+}

@@ -1,0 +1,175 @@
+//! TLS on the client port, and the proofs by which clients say who they are.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rustls::ServerConfig as TlsConfig;
+use rustls::pki_types::CertificateDer;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{Acceptor, WebPkiClientVerifier};
+use rustls::version::{TLS12, TLS13};
+use tercet_client::{Pki, tls_provider};
+use tercet_replica::ClientName;
+use tokio::net::TcpStream;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::certificate::{verifier, verify};
+use super::secret::fingerprint_in;
+use super::token::{MAKE_ONE, Tokens};
+use super::{Principal, Right, since_1970};
+use crate::config::ServerConfig;
+
+/// The proof that comes with a request.
+#[derive(Clone)]
+pub(crate) enum Proof {
+    /// The request came without TLS.
+    Plain,
+    /// The request came with TLS, but without a token or a certificate.
+    Missing,
+    Token(String),
+    Certificate(Arc<ClientCertificate>),
+}
+
+/// The certificate that a client has shown on a connection.
+pub(crate) struct ClientCertificate {
+    chain: Vec<CertificateDer<'static>>,
+    /// The last verifier that accepted it, and its owner. A verification takes too long to be done
+    /// for each request.
+    accepted: Mutex<Option<(Arc<dyn ClientCertVerifier>, Principal)>>,
+}
+
+impl ClientCertificate {
+    fn owner(&self, verifier: &Arc<dyn ClientCertVerifier>) -> Result<Principal, String> {
+        let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((by, owner)) = &*accepted
+            && Arc::ptr_eq(by, verifier)
+            && owner.expires.is_some_and(|expires| since_1970() < expires)
+        {
+            return Ok(owner.clone());
+        }
+        let owner = verify(&**verifier, &self.chain)?.principal()?;
+        *accepted = Some((Arc::clone(verifier), owner.clone()));
+        Ok(owner)
+    }
+}
+
+/// The keys and certificates of the client port. The default has none, and accepts everybody.
+#[derive(Debug, Default)]
+pub(crate) struct ClientTrust {
+    /// The certificates of this node, each with the fingerprint of its secret. A client gets the
+    /// first one unless it asks for another.
+    tls: Vec<(Option<String>, Arc<TlsConfig>)>,
+    tokens: Tokens,
+    /// Checks the certificates of clients; `None` without the authority of a PKI.
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
+    pub(crate) requires_tls: bool,
+}
+
+impl ClientTrust {
+    pub(super) fn new(config: &ServerConfig) -> Result<Self, String> {
+        let security = &config.security;
+        let mut trust = Self { tokens: Tokens::new(&security.secrets), ..Self::default() };
+        if let Some(pki) = &security.client_pki {
+            // With a secret, the clients can do with tokens alone.
+            if !pki.authorities.is_empty() || security.secrets.is_empty() {
+                trust.verifier = Some(verifier(pki, false)?);
+            }
+            trust.tls.push((None, tls_config(pki, trust.verifier.clone())?));
+        }
+        for secret in &security.secrets {
+            let tls = tls_config(&secret.issue(config.node, &names(config)), None)?;
+            trust.tls.push((Some(secret.fingerprint()), tls));
+        }
+        trust.requires_tls = trust.has_tls() && !security.accept_plain;
+        Ok(trust)
+    }
+
+    pub(crate) const fn has_tls(&self) -> bool {
+        !self.tls.is_empty()
+    }
+
+    /// Begins TLS with a client; the node must have a certificate. Returns the connection, and the
+    /// proof for its requests that have no token.
+    pub(crate) async fn accept(
+        &self,
+        stream: TcpStream,
+    ) -> std::io::Result<(TlsStream<TcpStream>, Proof)> {
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let hello = begun.client_hello();
+        let asked = hello.server_name().and_then(fingerprint_in);
+        let found = self.tls.iter().find(|(fingerprint, _)| fingerprint.as_deref() == asked);
+        let stream = begun.into_stream(Arc::clone(&found.unwrap_or(&self.tls[0]).1)).await?;
+        let proof = stream.get_ref().1.peer_certificates().map_or(Proof::Missing, |chain| {
+            let (chain, accepted) = (chain.to_vec(), Mutex::default());
+            Proof::Certificate(Arc::new(ClientCertificate { chain, accepted }))
+        });
+        Ok((stream, proof))
+    }
+
+    /// Returns who has a proof, or the reason why it is refused.
+    pub(super) fn owner(&self, proof: &Proof) -> Result<Principal, String> {
+        match (proof, &self.verifier) {
+            (Proof::Plain, _) if self.requires_tls => Err(
+                "this node takes requests with TLS only: say https:// instead of http://, or set \
+                 TERCET_URL to what `tercet token` prints"
+                    .to_owned(),
+            ),
+            (Proof::Plain, _) => {
+                Ok(Principal { name: ClientName::ANONYMOUS, may: vec![Right::Operate], expires: None })
+            }
+            (Proof::Token(token), _) => self.tokens.check(token),
+            (Proof::Certificate(certificate), Some(verifier)) => certificate.owner(verifier),
+            (Proof::Missing, Some(_)) => Err(
+                "this cluster asks for a client certificate (curl --cert and --key, or TERCET_CERT \
+                 and TERCET_KEY), or for a token if it has a secret"
+                    .to_owned(),
+            ),
+            (Proof::Missing | Proof::Certificate(_), None) => Err(format!(
+                "this cluster asks for a token, as \"Authorization: Bearer TOKEN\" or as a password: \
+                 {MAKE_ONE}"
+            )),
+        }
+    }
+}
+
+fn tls_config(
+    own: &Pki,
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
+) -> Result<Arc<TlsConfig>, String> {
+    let mut tls = TlsConfig::builder_with_provider(tls_provider())
+        .with_protocol_versions(&[&TLS13, &TLS12])
+        .expect("the provider knows both versions")
+        .with_client_cert_verifier(verifier.unwrap_or_else(WebPkiClientVerifier::no_client_auth))
+        .with_single_cert(own.chain.clone(), own.key.clone_key())
+        .map_err(|error| error.to_string())?;
+    tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(tls))
+}
+
+/// Returns the names and addresses under which clients reach a node.
+fn names(config: &ServerConfig) -> Vec<String> {
+    let own = config.members.get(&config.node).into_iter().chain(&config.advertise);
+    let hosts = own.filter_map(|address| Some(address.rsplit_once(':')?.0));
+    let hosts = hosts.map(|host| host.trim_matches(['[', ']']).to_owned());
+    let mut names: Vec<String> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
+    names.extend(hosts);
+    names.push(config.listen.ip().to_string());
+    names.retain(|name| !name.parse().is_ok_and(|address: IpAddr| address.is_unspecified()));
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_has_the_names_that_clients_use() {
+        let mut config = ServerConfig::new(1, [(1, "[fd00::1]:7201")], "", ([0, 0, 0, 0], 7101));
+        config.advertise = Some("log1.example:7101".to_owned());
+        let expected = ["127.0.0.1", "::1", "fd00::1", "localhost", "log1.example"];
+        assert_eq!(names(&config), expected);
+    }
+}

@@ -1,0 +1,227 @@
+//! Whom a node trusts. docs/security.md describes it for operators.
+//!
+//! [`Security`] is the configuration, and [`Trust`] has the keys and certificates that are made from
+//! it. The [`Guard`] holds the current one for both ports. It is replaced while the node runs, when
+//! secrets or certificates change.
+
+pub(crate) mod certificate;
+mod clients;
+pub(crate) mod secret;
+mod token;
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tercet_client::{Access, ApiError, Pki, Reason};
+use tercet_raft::NodeId;
+use tercet_replica::{ClientName, Revoked};
+use tokio::sync::watch;
+
+use self::certificate::{Subject, verifier, verify};
+use self::clients::ClientTrust;
+pub(crate) use self::clients::Proof;
+pub use self::secret::Secret;
+pub use self::token::Right;
+pub(crate) use self::token::{Principal, token_of};
+use crate::config::ServerConfig;
+use crate::peer::transport::PeerTrust;
+
+/// The secrets and certificates of a node. The default has none, which is enough on loopback.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Security {
+    /// The secret of the cluster, for both ports. While it is being replaced there are two: the node
+    /// prefers the first, and accepts both.
+    pub secrets: Vec<Secret>,
+    /// The certificates of your own PKI for the client port.
+    pub client_pki: Option<Pki>,
+    /// The certificates of your own PKI for the peer port.
+    pub peer_pki: Option<Pki>,
+    /// Whether peers and clients without TLS are accepted, too, with all rights. It is meant for the
+    /// time in which a running cluster changes to TLS.
+    pub accept_plain: bool,
+}
+
+impl Security {
+    /// Returns whether the client port has TLS.
+    pub const fn covers_clients(&self) -> bool {
+        !self.secrets.is_empty() || self.client_pki.is_some()
+    }
+
+    /// Returns whether the peer port has TLS.
+    pub const fn covers_peers(&self) -> bool {
+        !self.secrets.is_empty() || self.peer_pki.is_some()
+    }
+
+    /// Says what the node accepts, without revealing a secret.
+    pub fn describe(&self) -> String {
+        let secret =
+            |secret: &Secret| format!("a secret with the fingerprint {}", secret.fingerprint());
+        let mut parts: Vec<String> = self.secrets.iter().map(secret).collect();
+        parts.extend(self.client_pki.as_ref().map(|_| "your certificates for clients".to_owned()));
+        parts.extend(self.peer_pki.as_ref().map(|_| "your certificates for peers".to_owned()));
+        if self.accept_plain || parts.is_empty() {
+            parts.push("connections without TLS".to_owned());
+        }
+        parts.join(", and ")
+    }
+
+    /// Returns the ways in which a part of this program can use the client port of a node, the best
+    /// one first. `None` is the way without TLS.
+    pub(crate) fn accesses(&self, part: &'static str, may: &[Right]) -> Vec<Option<Access>> {
+        let tokens = self.secrets.iter().map(|secret| secret.access(part, may));
+        let with_tls = tokens.chain(self.client_pki.clone().map(Access::Certificate)).map(Some);
+        with_tls.chain((self.accept_plain || !self.covers_clients()).then_some(None)).collect()
+    }
+}
+
+/// The keys and certificates of both ports. The default has none, and accepts everybody.
+#[derive(Debug, Default)]
+pub(crate) struct Trust {
+    pub(crate) clients: ClientTrust,
+    pub(crate) peers: PeerTrust,
+    /// The ways in which this node reads from the client ports of the others.
+    pub(crate) accesses: Vec<Option<Access>>,
+    /// Whether the configuration lets strangers on the network in.
+    pub(crate) is_open: bool,
+    /// The certificates that this node has of a PKI.
+    own: Vec<Subject>,
+}
+
+impl Trust {
+    /// Makes the keys and certificates for a configuration.
+    ///
+    /// # Errors
+    /// Returns a sentence if a certificate of a PKI cannot be used.
+    pub(crate) fn new(config: &ServerConfig) -> Result<Self, String> {
+        let (security, node) = (&config.security, config.node);
+        let pkis = security.client_pki.iter().chain(&security.peer_pki);
+        let own = pkis.map(|pki| Subject::of(&pki.chain)).collect::<Result<Vec<_>, _>>()?;
+        own.iter().try_for_each(Subject::check_time)?;
+        if let Some(pki) = &security.peer_pki {
+            let subject = verify(&*verifier(pki, true)?, &pki.chain)
+                .map_err(|why| format!("the other nodes would refuse this one, because {why}"))?;
+            if subject.node() != NodeId::new(node) {
+                return Err(format!(
+                    "the certificate is not that of n{node}: its subject needs OU=tercet-node-{node}"
+                ));
+            }
+        }
+        Ok(Self {
+            clients: ClientTrust::new(config)?,
+            peers: PeerTrust::new(security, node)?,
+            accesses: security.accesses("node", &[Right::Read]),
+            is_open: config.insecure || security.accept_plain,
+            own,
+        })
+    }
+
+    /// Returns what an operator should know, though the node works.
+    pub(crate) fn cautions(&self) -> Vec<String> {
+        let open = "insecure: anyone who reaches it can read and change the log";
+        let open = self.is_open.then(|| open.to_owned());
+        open.into_iter().chain(self.own.iter().find_map(Subject::caution)).collect()
+    }
+}
+
+/// The current [`Trust`] of a node, and the names that its log has revoked. Clones share both.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Guard {
+    trust: watch::Sender<Arc<Trust>>,
+    revoked: watch::Sender<Revoked>,
+}
+
+impl Guard {
+    pub(crate) fn new(trust: Trust) -> Self {
+        Self { trust: watch::Sender::new(Arc::new(trust)), ..Self::default() }
+    }
+
+    pub(crate) fn trust(&self) -> Arc<Trust> {
+        Arc::clone(&self.trust.borrow())
+    }
+
+    /// Completes when the trust has been replaced since this call.
+    pub(crate) fn replaced(&self) -> impl Future<Output = ()> + use<> {
+        let mut trust = self.trust.subscribe();
+        async move { drop(trust.changed().await) }
+    }
+
+    /// Replaces the trust whenever [`ServerConfig::security_changes`] has a new value.
+    pub(crate) async fn follow_changes(self, mut config: ServerConfig) {
+        let Some(mut changes) = config.security_changes.take() else { return };
+        while changes.changed().await.is_ok() {
+            let next =
+                ServerConfig { security: changes.borrow_and_update().clone(), ..config.clone() };
+            match self.replace(next) {
+                Ok(security) => {
+                    tracing::info!("from now on this node accepts {}", security.describe());
+                }
+                Err(why) => tracing::error!("this node keeps its secrets and certificates: {why}"),
+            }
+        }
+    }
+
+    fn replace(&self, mut config: ServerConfig) -> Result<Security, String> {
+        let (before, security) = (self.trust(), &config.security);
+        // A file that has lost a line must not open a node to everybody.
+        if before.clients.requires_tls && !security.covers_clients()
+            || before.peers.requires_tls && !security.covers_peers()
+        {
+            return Err("to give up TLS, first set accept_plain = true on all nodes".to_owned());
+        }
+        config.insecure = !security.covers_clients() && !config.listen.ip().is_loopback()
+            || !security.covers_peers() && !config.has_local_peers();
+        self.trust.send_replace(Arc::new(Trust::new(&config)?));
+        Ok(config.security)
+    }
+
+    /// Takes over the names that the log has revoked.
+    pub(crate) fn note_revoked(&self, revoked: &Revoked) {
+        if !Arc::ptr_eq(&self.revoked.borrow(), revoked) {
+            self.revoked.send_replace(Arc::clone(revoked));
+        }
+    }
+
+    /// Returns who makes a request.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED` if the proof is missing, not valid, or for a revoked name.
+    pub(crate) fn principal(&self, proof: &Proof) -> Result<Principal, ApiError> {
+        let owner = self.trust().clients.owner(proof);
+        let owner = owner.map_err(|why| ApiError::new(Reason::Unauthenticated, why))?;
+        if self.revoked.borrow().contains_key(&owner.name) {
+            return Err(revoked(Some(&owner.name)));
+        }
+        Ok(owner)
+    }
+
+    /// Waits until a proof is not valid any more, and returns the reason.
+    pub(crate) async fn until_refused(self, proof: Proof) -> ApiError {
+        let (mut trust, mut revoked) = (self.trust.subscribe(), self.revoked.subscribe());
+        loop {
+            let expires = match self.principal(&proof) {
+                Ok(principal) => principal.expires,
+                Err(error) => return error,
+            };
+            // The time of day may jump, so it is read again every minute.
+            let left = expires.unwrap_or_default().saturating_sub(since_1970());
+            let pause = left.clamp(Duration::from_secs(1), Duration::from_secs(60));
+            tokio::select! {
+                _ = trust.changed() => {}
+                _ = revoked.changed() => {}
+                () = tokio::time::sleep(pause), if expires.is_some() => {}
+            }
+        }
+    }
+}
+
+/// Returns the error for a client whose name is revoked.
+pub(crate) fn revoked(name: Option<&ClientName>) -> ApiError {
+    let name = name.map_or("of this client".to_owned(), |name| format!("\"{name}\""));
+    let why = format!("the name {name} is revoked: use a token or a certificate with another name");
+    ApiError::new(Reason::Unauthenticated, why)
+}
+
+/// Returns the time of day.
+fn since_1970() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
