@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use tercet_client::{Access, ClusterUrl};
 use tercet_testkit::Cluster;
 
 /// The time for which a load runs before it is measured.
@@ -59,6 +60,10 @@ impl Load {
         command.args(["--connections", &self.connections.to_string()]);
         command.args(["--duration", &format!("{}ms", length.as_millis())]);
         command.args(["--warm-up", &format!("{}ms", WARM_UP.as_millis())]);
+        if let Some(Access::Token { token, authority }) = cluster.client().access().cloned() {
+            let url = ClusterUrl { addresses: cluster.addresses(), token, authority };
+            command.env("TERCET_URL", url.to_string());
+        }
         if self.stream {
             command.args(["--stream", "--clients", &self.connections.to_string()]);
             command.args(["--in-flight", &self.each.to_string()]);

@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout, reason = "it prints figures")]
 
 mod catch_up;
+mod costs;
 mod failover;
 mod grow;
 mod load;
@@ -79,6 +80,10 @@ enum Figure {
     Members,
     /// The longest time between two acknowledgements while a long log is trimmed
     Trim,
+    /// Throughput of submits with TLS and with retention, next to that without
+    Costs,
+    /// The number of elections while 5,000 clients begin TLS on each port of the leader
+    Handshakes,
 }
 
 impl Figure {
@@ -124,6 +129,8 @@ fn main() -> anyhow::Result<()> {
             Figure::Sweep => grow::sweep(&program, &settings)?,
             Figure::Growth => grow::growth(&program, &settings)?,
             Figure::Members => members::members(&program, &settings)?,
+            Figure::Costs => costs::costs(&program, &settings)?,
+            Figure::Handshakes => costs::handshakes(&program)?,
             Figure::Trim => members::trim(&program, &settings)?,
         }
     }
