@@ -45,7 +45,7 @@ impl Pki {
     /// Returns the accepted authorities.
     ///
     /// # Errors
-    /// Returns a sentence if there is none, or if one cannot be read.
+    /// Returns a sentence if the list is empty, or if a certificate cannot be read.
     pub fn roots(&self) -> Result<RootCertStore, String> {
         let mut roots = RootCertStore::empty();
         match roots.add_parsable_certificates(self.authorities.iter().cloned()) {

@@ -112,7 +112,13 @@ impl DedupTable {
             return own.find(id, usize::MAX);
         }
         let left = bytes_max.saturating_sub(self.bytes - own.bytes());
-        own.find(id, if client.is_anonymous() { left } else { left / 2 })
+        if client.is_anonymous() {
+            return own.find(id, left);
+        }
+        let found = own.find(id, left / 2);
+        // The minimum counts once for a name, however many sessions it has.
+        let is_full = own.request_count >= SESSION_REQUESTS_MIN && own.bytes() >= left / 2;
+        if is_full && found == LookupResult::New { LookupResult::Full } else { found }
     }
 
     /// Adds a request whose entry is in the log.
@@ -650,6 +656,19 @@ mod tests {
         assert_eq!(table.find(&other, &key(2), 0, bytes_max), LookupResult::New);
         let foreign = numbered(session, 1, 1);
         assert_eq!(table.find(&other, &foreign, 0, bytes_max), LookupResult::Forgotten);
+    }
+
+    #[test]
+    fn many_sessions_give_a_client_no_more_room() {
+        let (mut table, client) = (DedupTable::default(), "greedy".parse::<ClientName>().unwrap());
+        let opens = (0..10).map(|nonce| RequestId::OpenSession { nonce });
+        let requests = (0..30_000).map(|nth| numbered(session_id(nth % 10, 1), 1 + nth, 1));
+        for id in opens.chain(requests) {
+            if table.find(&client, &id, 0, 1_000_000) == LookupResult::New {
+                table.insert(LoggedRequest { client: client.clone(), id, record: record(1, 0) });
+            }
+        }
+        assert_eq!(table.bytes() / 1000, 500);
     }
 
     #[test]

@@ -260,7 +260,7 @@ impl NodeHandle {
         let _ = self.commands.send(Command::Audit { client: client.clone(), text });
     }
 
-    /// Carries out the request of an operator. If the operator has a name, the request is an audit
+    /// Carries out the request of an operator. On a node with TLS, the request is an audit
     /// event before it begins, so that a client cannot hide it by hanging up. Its failure is another.
     pub(crate) async fn operate<T>(
         &self,
@@ -268,12 +268,16 @@ impl NodeHandle {
         request: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
         let client = &self.client;
-        if client.is_anonymous() {
+        if !self.guard.trust().clients.has_tls() {
             return request.await;
         }
-        self.audit(client, format!("\"{client}\" asks to {what}"));
+        let who = match client.as_str() {
+            "" => "a client without TLS".to_owned(),
+            name => format!("\"{name}\""),
+        };
+        self.audit(client, format!("{who} asks to {what}"));
         request.await.inspect_err(|error| {
-            self.audit(client, format!("\"{client}\" failed to {what}: {}", error.message));
+            self.audit(client, format!("{who} failed to {what}: {}", error.message));
         })
     }
 

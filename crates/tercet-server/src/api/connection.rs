@@ -18,12 +18,19 @@ use tercet_replica::ClientName;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::budget::{Budget, Reservation};
+use crate::security::{Guard, Proof};
+
+/// An answer of so many bytes is sent to a stranger even if strangers have used up their memory.
+const SHORT_ANSWER_BYTES: usize = 512;
 
 /// The state that all requests and answers of a client connection share.
 #[derive(Debug)]
 pub(super) struct Connection {
-    /// The memory that the connection may use until it has an owner.
     budget: Budget,
+    /// The memory that the connection may use until it has an owner; `None` if it needs no owner.
+    of_strangers: Option<Budget>,
+    /// The proof that was last accepted here.
+    proof: Mutex<Proof>,
     /// The number of connections that clients with names may have.
     shares: Budget,
     /// The memory of the first client that proved its name here, and this connection in its share.
@@ -39,10 +46,12 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(budget: Budget, shares: Budget) -> Arc<Self> {
+    pub(super) fn new(budget: Budget, shares: Budget, of_strangers: Option<Budget>) -> Arc<Self> {
         Arc::new(Self {
             budget,
             shares,
+            of_strangers,
+            proof: Mutex::new(Proof::Plain),
             owner: OnceLock::new(),
             place: Mutex::default(),
             awaited: 0.into(),
@@ -61,8 +70,24 @@ impl Connection {
         self.place.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    pub(super) fn has_owner(&self) -> bool {
-        self.owner.get().is_some()
+    /// Returns whether the client must prove a name, and has not done so.
+    pub(super) fn is_stranger(&self) -> bool {
+        self.of_strangers.is_some() && self.owner.get().is_none()
+    }
+
+    pub(super) fn note_proof(&self, proof: Proof) {
+        *self.proof.lock().unwrap_or_else(PoisonError::into_inner) = proof;
+    }
+
+    /// Completes within `interval` after the client has lost its right to this place.
+    pub(super) async fn unwelcome(&self, guard: &Guard, interval: Duration) {
+        loop {
+            tokio::time::sleep(interval).await;
+            let proof = self.proof.lock().unwrap_or_else(PoisonError::into_inner);
+            if !self.is_stranger() && guard.principal(&proof).is_err() {
+                return;
+            }
+        }
     }
 
     /// Counts the connection and its data for this client, unless it has an owner already.
@@ -70,7 +95,7 @@ impl Connection {
     /// # Errors
     /// `OVERLOADED` if the client has its share of the connections.
     pub(super) fn assign(&self, client: &ClientName) -> Result<(), ApiError> {
-        if !self.has_owner() && !client.is_anonymous() {
+        if self.owner.get().is_none() && !client.is_anonymous() {
             let counted = self.shares.share_of(client).take(1).map_err(|mut error| {
                 error.message =
                     format!("\"{client}\" has its share of limits.connections: close some");
@@ -82,7 +107,8 @@ impl Connection {
     }
 
     fn budget(&self) -> &Budget {
-        self.owner.get().map_or(&self.budget, |(budget, _)| budget)
+        let own = self.owner.get().map(|(budget, _)| budget);
+        own.or(self.of_strangers.as_ref()).unwrap_or(&self.budget)
     }
 
     fn note_move(&self) {
@@ -265,6 +291,12 @@ impl ResponseBody {
         if data.is_empty() {
             return data;
         }
+        // A stranger must not pile up refusals that it does not read.
+        let to = &self.connection;
+        let is_much = data.len() > SHORT_ANSWER_BYTES || to.awaited.load(Ordering::Relaxed) > 0;
+        if to.is_stranger() && is_much && to.budget().take(data.len()).is_err() {
+            to.displace();
+        }
         // The bytes are already in memory. The handler that made them has checked the budget.
         let _taken = self.connection.budget().take_anyway(data.len());
         Bytes::from_owner(CountedBytes { data, _taken, _awaited: PeerWait::new(&self.connection) })
@@ -312,11 +344,30 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_stranger_that_reads_no_answers_is_closed_and_takes_nothing_from_clients() {
+        let [of_clients, of_strangers] =
+            [1000, 1000].map(|max| Budget::new(Default::default(), max));
+        let is_closed_after = |count: usize, bytes: usize| {
+            let connection =
+                Connection::new(of_clients.clone(), of_clients.clone(), Some(of_strangers.clone()));
+            let body = ResponseBody { body: Body::empty(), connection };
+            let unread: Vec<Bytes> =
+                (0..count).map(|_| body.count(vec![0; bytes].into())).collect();
+            let closed =
+                futures_util::FutureExt::now_or_never(body.connection.displaced.notified());
+            (closed.is_some(), unread)
+        };
+        let (is_closed, _unread) = is_closed_after(11, 100);
+        assert!(is_closed && of_clients.take(1000).is_ok());
+        assert!(!is_closed_after(1, 3).0, "a supervisor still hears that the node lives");
+    }
+
     #[tokio::test]
     async fn a_client_that_does_not_move_is_noticed() {
         let patience = Duration::from_millis(1);
         let budget = crate::metrics::Metrics::default().budget(1000);
-        let connection = Connection::new(budget.clone(), budget);
+        let connection = Connection::new(budget.clone(), budget, None);
         connection.stalled(patience).await;
         // The client has sent a request, and does not have to do more.
         connection.note_move();

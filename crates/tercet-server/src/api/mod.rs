@@ -61,6 +61,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may stall: it sends no more of a request, or receives no more of an answer.
 /// Its connection is closed after this time, or after up to twice as long.
 const PATIENCE: Duration = Duration::from_secs(15);
+/// The memory for all connections that have not proved a name yet, in bytes.
+const STRANGERS_BYTES: usize = 4 << 20;
 /// How many bytes a client may send on an HTTP/2 stream or connection before the node has read
 /// them.
 const WINDOW_BYTES: u32 = 512 << 10;
@@ -126,8 +128,7 @@ pub(crate) async fn serve(
     let for_all = router(&context, health)?;
     let mut places = Places::new(connections_max);
     let shares = Budget::new(Gauge::default(), connections_max);
-    // All who have not proved a name share the memory of one client.
-    let of_strangers = context.node.budget.share_of(&ClientName::own("strangers"));
+    let of_strangers = Budget::new(Gauge::default(), STRANGERS_BYTES);
     let graceful = GracefulShutdown::new();
     let builder = builder();
     tokio::pin!(shutdown);
@@ -148,11 +149,10 @@ pub(crate) async fn serve(
             continue;
         }
         let node = context.node.clone();
-        let needs_proof = node.guard.trust().clients.requires_tls;
-        let budget = if needs_proof { &of_strangers } else { &node.budget };
-        let connection = Connection::new(budget.clone(), shares.clone());
-        let router =
-            if places.admit(&connection, needs_proof) { &for_all } else { &for_operators }.clone();
+        let guard = node.guard.clone();
+        let of_strangers = guard.trust().clients.requires_tls.then(|| of_strangers.clone());
+        let connection = Connection::new(node.budget.clone(), shares.clone(), of_strangers);
+        let router = if places.admit(&connection) { &for_all } else { &for_operators }.clone();
         let counted = CountedConnection::new(Arc::clone(node.metrics()));
         let served = Served {
             builder: builder.clone(),
@@ -173,6 +173,7 @@ pub(crate) async fn serve(
             tokio::select! {
                 _ = &mut serving => {}
                 () = connection.stalled(PATIENCE) => serving.abort(),
+                () = connection.unwelcome(&guard, PATIENCE) => serving.abort(),
                 () = connection.displaced.notified() => serving.abort(),
             }
         });

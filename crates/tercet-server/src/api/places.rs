@@ -31,11 +31,10 @@ impl Places {
         Self { free, count, strangers: VecDeque::new(), operators: VecDeque::new() }
     }
 
-    /// Admits a new connection. Returns `false` if it gets only what operators need. `needs_proof`
-    /// says whether clients must prove who they are.
-    pub(super) fn admit(&mut self, connection: &Arc<Connection>, needs_proof: bool) -> bool {
+    /// Admits a new connection. Returns `false` if it gets only what operators need.
+    pub(super) fn admit(&mut self, connection: &Arc<Connection>) -> bool {
         let stranger =
-            |other: &Weak<Connection>| other.upgrade().filter(|other| !other.has_owner());
+            |other: &Weak<Connection>| other.upgrade().filter(|other| other.is_stranger());
         let mut place = Arc::clone(&self.free).try_acquire_owned().ok();
         while place.is_none()
             && let Some(oldest) = self.strangers.pop_front()
@@ -47,7 +46,7 @@ impl Places {
             return false;
         };
         connection.hold(place);
-        if needs_proof {
+        if connection.is_stranger() {
             if self.strangers.len() >= 2 * self.count {
                 self.strangers.retain(|other| stranger(other).is_some());
             }
@@ -86,8 +85,8 @@ mod tests {
         let mut places = Places::new(8);
         let [memory, shares] = [1000, 8].map(|max| Budget::new(Default::default(), max));
         let mut connect = || {
-            let connection = Connection::new(memory.clone(), shares.clone());
-            assert!(places.admit(&connection, true));
+            let connection = Connection::new(memory.clone(), shares.clone(), Some(memory.clone()));
+            assert!(places.admit(&connection));
             connection
         };
         let (mut greedy, mut refused) = (Vec::new(), Vec::new());

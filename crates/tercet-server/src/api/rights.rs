@@ -133,17 +133,16 @@ pub(super) async fn check(
             return refuse(is_grpc, &proof, error);
         }
     }
-    // Reads and streams may last longer than the proof of their client.
-    let may_last = need == READ || request.uri().path().ends_with("Stream");
-    let response = next.run(request).await;
-    if !may_last {
+    // A request may last longer than its proof: the client decides when it sends the body.
+    let mut refused = Box::pin(node.guard.clone().until_refused(proof.clone()));
+    let response = tokio::select! {
+        biased;
+        error = &mut refused => return refuse(is_grpc, &proof, error.with_outcome(Outcome::Unknown)),
+        response = next.run(request) => response,
+    };
+    if response.body().size_hint().exact().is_some() {
         return response;
     }
-    if response.body().size_hint().exact().is_some() {
-        let principal = node.guard.principal(&proof);
-        return principal.map_or_else(|error| refuse(is_grpc, &proof, error), |_| response);
-    }
-    let refused = Box::pin(node.guard.clone().until_refused(proof));
     response.map(|body| Body::new(GuardedBody { body, is_grpc, refused: Some(refused) }))
 }
 
@@ -166,9 +165,12 @@ fn admit(
     if let Need::Right(right) = need {
         allow(node, &principal, right, format_args!("{what}"))?;
     }
-    let assigned = arrival.map_or(Ok(()), |arrival| arrival.connection.assign(&principal.name));
-    // An operator must get in to revoke those who take all connections.
-    assigned.or_else(|full| principal.check(Right::Operate).map_err(|_| full))?;
+    if let Some(Arrival { connection, .. }) = arrival {
+        connection.note_proof(proof.clone());
+        // An operator must get in to revoke those who take all connections.
+        let as_operator = |full| principal.check(Right::Operate).map_err(|_| full);
+        connection.assign(&principal.name).or_else(as_operator)?;
+    }
     Ok(principal)
 }
 
@@ -221,9 +223,11 @@ const LOGGED_MAX: u32 = 5;
 
 /// Makes a refusal an audit event, unless there are many: strangers must not fill the disk.
 pub(super) fn audit_refusal(node: &NodeHandle, client: &ClientName, what: fmt::Arguments<'_>) {
-    /// The start of the current second, and the refusals since.
-    static LATEST: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
-    let mut latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
+    /// The start of the current second, and the refusals since. Strangers are counted apart, so that
+    /// they cannot hide the refusals of clients with names.
+    static LATEST: [Mutex<Option<(Instant, u32)>>; 2] = [Mutex::new(None), Mutex::new(None)];
+    let latest = &LATEST[usize::from(client.is_anonymous())];
+    let mut latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
     let (begun, before) = latest
         .filter(|(begun, _)| begun.elapsed() < Duration::from_secs(1))
         .unwrap_or_else(|| (Instant::now(), 0));
@@ -275,6 +279,7 @@ fn refuse(is_grpc: bool, proof: &Proof, error: ApiError) -> Response {
 mod tests {
     use std::collections::BTreeSet;
 
+    use futures_util::FutureExt as _;
     use prost::Message as _;
     use prost_types::FileDescriptorSet;
     use tercet_client::v1;
@@ -287,17 +292,36 @@ mod tests {
     use crate::security::{Guard, Trust};
     use crate::{Secret, ServerConfig};
 
-    /// Asks for every route with every proof that is not enough for it.
-    #[tokio::test]
-    async fn no_refusal_lets_anything_through() {
-        let secret = Secret::random();
+    fn guarded(secret: &Secret) -> NodeHandle {
         let mut config = ServerConfig::new(1, [(1, "h:7")], "", ([127, 0, 0, 1], 8));
         config.security.secrets.push(secret.clone());
         let progress = watch::channel(Progress::default()).1;
         let mut node = NodeHandle::of_stand_in(mpsc::unbounded_channel().0, progress);
         node.guard = Guard::new(Trust::new(&config).unwrap());
+        node
+    }
+
+    #[tokio::test]
+    async fn a_request_that_waits_ends_with_its_proof() {
+        let mut node = guarded(&Secret::random());
+        let with_tls = std::mem::take(&mut node.guard);
+        let guard = node.guard.clone();
+        let router = axum::Router::new()
+            .fallback(std::future::pending::<()>)
+            .layer(axum::middleware::from_fn_with_state(Arc::new(node), check));
+        let mut answer = router.oneshot(Request::post("/RPC2").body(Body::empty()).unwrap());
+        assert!((&mut answer).now_or_never().is_none());
+        guard.set_trust(with_tls.trust());
+        assert_eq!(answer.await.unwrap().status(), StatusCode::BAD_REQUEST);
+    }
+
+    /// Asks for every route with every proof that is not enough for it.
+    #[tokio::test]
+    async fn no_refusal_lets_anything_through() {
+        let secret = Secret::random();
+        let node = guarded(&secret);
         node.guard.note_revoked(&Arc::new([("gone".parse().unwrap(), 1)].into()));
-        let connection = Connection::new(node.budget.clone(), node.budget.clone());
+        let connection = Connection::new(node.budget.clone(), node.budget.clone(), None);
         let router = axum::Router::new()
             .fallback(|| async { StatusCode::IM_A_TEAPOT })
             .layer(axum::middleware::from_fn_with_state(Arc::new(node), check));

@@ -1,5 +1,6 @@
 //! TLS on the client port, and the proofs by which clients say who they are.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -29,6 +30,13 @@ pub(crate) enum Proof {
     Missing,
     Token(String),
     Certificate(Arc<ClientCertificate>),
+}
+
+impl fmt::Debug for Proof {
+    /// Logs and error messages must not contain a token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Proof(..)")
+    }
 }
 
 /// The certificate that a client has shown on a connection.

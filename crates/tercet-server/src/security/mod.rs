@@ -139,6 +139,10 @@ impl Guard {
         Arc::clone(&self.trust.borrow())
     }
 
+    pub(crate) fn set_trust(&self, trust: Arc<Trust>) {
+        self.trust.send_replace(trust);
+    }
+
     /// Completes when the trust has been replaced since this call.
     pub(crate) fn replaced(&self) -> impl Future<Output = ()> + use<> {
         let mut trust = self.trust.subscribe();
@@ -170,7 +174,7 @@ impl Guard {
         }
         config.insecure = !security.covers_clients() && !config.listen.ip().is_loopback()
             || !security.covers_peers() && !config.has_local_peers();
-        self.trust.send_replace(Arc::new(Trust::new(&config)?));
+        self.set_trust(Arc::new(Trust::new(&config)?));
         Ok(config.security)
     }
 

@@ -86,7 +86,7 @@ fn follow_files(
     let mut hangups = runtime.block_on(async { signal(SignalKind::hangup()) })?;
     let (changes, receiver) = watch::channel(first);
     let follow = async move {
-        let (mut seen, mut loaded) = (Vec::new(), Vec::new());
+        let (mut seen, mut loaded, mut last_error) = (Vec::new(), Vec::new(), None);
         loop {
             let is_asked = tokio::time::timeout(FILES_EVERY, hangups.recv()).await.is_ok();
             let before = std::mem::replace(&mut seen, config::contents(&path));
@@ -94,11 +94,19 @@ fn follow_files(
             if !is_asked && (seen != before || seen == loaded) {
                 continue;
             }
-            loaded.clone_from(&seen);
-            match config::server_config(&args) {
-                Ok(config) if config.security == *changes.borrow() => {}
-                Ok(config) => drop(changes.send_replace(config.security)),
-                Err(why) => tracing::error!("this node keeps its secrets and certificates: {why}"),
+            match config::server_config(&args).map_err(|why| why.to_string()) {
+                Ok(config) => {
+                    (loaded, last_error) = (seen.clone(), None);
+                    if config.security != *changes.borrow() {
+                        changes.send_replace(config.security);
+                    }
+                }
+                // The same files may be right later: after a `chmod`, or when a certificate begins.
+                Err(why) if !is_asked && last_error.as_ref() == Some(&why) => {}
+                Err(why) => {
+                    tracing::error!("this node keeps its secrets and certificates: {why}");
+                    last_error = Some(why);
+                }
             }
         }
     };
