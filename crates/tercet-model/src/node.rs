@@ -46,7 +46,12 @@ impl Setup {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Stored {
     pub(crate) hard_state: HardState,
+    /// The entries from index 1 on. A trimmed one is a no-op of term 0.
     pub(crate) log: Vec<EntryMeta>,
+    /// The last entry that was trimmed.
+    base: LogPos,
+    /// The members after that entry.
+    table: Table,
 }
 
 impl Stored {
@@ -54,7 +59,7 @@ impl Stored {
     pub(crate) fn given(term: u64, log: &[u64]) -> Self {
         let entry = |term: &u64| EntryMeta { term: Term(*term), kind: EntryKind::Payload };
         let hard_state = HardState { term: Term(term), vote: None };
-        Self { hard_state, log: log.iter().map(entry).collect() }
+        Self { hard_state, log: log.iter().map(entry).collect(), ..Self::default() }
     }
 
     /// Adds an entry that removes a member. Its term is that of the entry before it.
@@ -64,7 +69,20 @@ impl Stored {
         self.log.push(EntryMeta { term, kind });
     }
 
-    fn write(&mut self, write: &Write) {
+    /// Forgets the entries up to the base of the core's log.
+    fn trim(&mut self, raft: &Raft) {
+        self.base = raft.base();
+        self.table = raft.table_at(self.base.index);
+        let count = place(self.base.index.next());
+        let gone = std::iter::repeat_n(EntryMeta::new(Term(0), EntryKind::Noop), count);
+        self.log.splice(..count.min(self.log.len()), gone);
+    }
+
+    fn write(&mut self, write: &Write, raft: &Raft) {
+        if write.new_base.is_some() {
+            self.log.clear();
+            self.trim(raft);
+        }
         if let Some(state) = write.hard_state {
             self.hard_state = state;
         }
@@ -81,6 +99,7 @@ impl Stored {
 
     fn encode(&self, names: &dyn Names, out: &mut Encoding) {
         out.hard_state(names, self.hard_state);
+        out.head(names, self.base, &self.table);
         out.number(self.log.len() as u64);
         for entry in &self.log {
             out.entry(names, entry);
@@ -139,6 +158,8 @@ pub(crate) enum NodeInput {
     LinkLost(NodeId),
     /// An operator asks the leader to add this node as a voter, or to remove it.
     Change(NodeId, SlotState),
+    /// The node trims all that it has applied.
+    Trim,
 }
 
 /// The result of a step.
@@ -243,7 +264,7 @@ fn start(setup: &Setup, node: NodeId, disk: &Disk) -> Raft {
     let log = &disk.synced.log;
     let mut runs: Vec<LogPos> = Vec::new();
     let mut changes = BTreeMap::new();
-    for (entry, index) in log.iter().zip(1..) {
+    for (entry, index) in log.iter().zip(1..).skip(place(disk.synced.base.index.next())) {
         if runs.last().is_none_or(|run| run.term < entry.term) {
             runs.push(LogPos { term: entry.term, index: Index(index) });
         }
@@ -253,10 +274,10 @@ fn start(setup: &Setup, node: NodeId, disk: &Disk) -> Raft {
     }
     let recovered = Recovered {
         hard_state: disk.synced.hard_state,
-        base: LogPos::ORIGIN,
+        base: disk.synced.base,
         runs,
         last: Index(log.len() as u64),
-        table: Table::default(),
+        table: disk.synced.table.clone(),
         changes,
         faulty: BTreeSet::new(),
         unread_changes: BTreeSet::new(),
@@ -301,10 +322,23 @@ impl Turn<'_> {
                 let input = Input::ChangeMember { node: *slot, state: *state, fresh: false };
                 self.input(&mut node, Time(0), input);
             }
+            NodeInput::Trim => {
+                let to = node.raft.applied();
+                let table = node.raft.table_at(to);
+                self.input(&mut node, Time(0), Input::Trimmed { to, table });
+                node.disk.synced.trim(&node.raft);
+                node.disk.cache.trim(&node.raft);
+            }
             NodeInput::Crash => {
                 node.disk.cache = node.disk.synced.clone();
-                node.disk.staged = None;
+                let was_synced = node.disk.staged.take().is_none();
                 node.raft = start(self.setup, id, &node.disk);
+                if was_synced && node.raft.table() != before.table() {
+                    self.violate(
+                        Invariant::Durability,
+                        format!("{id} restarts with other members"),
+                    );
+                }
                 return node;
             }
             NodeInput::Wipe => {
@@ -343,7 +377,7 @@ impl Turn<'_> {
         while let Some(output) = node.raft.poll_output() {
             match output {
                 Output::Write(write) => {
-                    node.disk.cache.write(&write);
+                    node.disk.cache.write(&write, &node.raft);
                     node.disk.staged = Some(write.id);
                 }
                 Output::Send(envelope) => self.send(node, envelope),

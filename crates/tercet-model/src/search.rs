@@ -527,6 +527,7 @@ impl Bounds {
         wipes: 0,
         duplicates: 0,
         changes: 0,
+        trims: 0,
         step_downs: 0,
         transfers: 0,
         links_lost: 0,

@@ -34,6 +34,8 @@ pub struct Bounds {
     pub links_lost: u8,
     /// The number of members that an operator adds or removes.
     pub changes: u8,
+    /// The number of times that a node trims its log.
+    pub trims: u8,
     /// The maximum number of messages in flight, including lost ones.
     pub messages: u8,
     /// Whether messages are removed that can have no effect any more. This assumes that the core
@@ -51,7 +53,8 @@ const STEP_DOWNS: usize = 5;
 const TRANSFERS: usize = 6;
 const LINKS_LOST: usize = 7;
 const CHANGES: usize = 8;
-const BUDGETS: usize = 9;
+const TRIMS: usize = 9;
+const BUDGETS: usize = 10;
 /// The number of words that a packed state has for the budgets.
 const BUDGET_WORDS: usize = BUDGETS.div_ceil(4);
 
@@ -67,6 +70,7 @@ impl Bounds {
             self.transfers,
             self.links_lost,
             self.changes,
+            self.trims,
         ]
     }
 }
@@ -118,6 +122,9 @@ pub enum Action {
     Add(NodeId, NodeId),
     /// The first node leads, and removes the second one from the members.
     Remove(NodeId, NodeId),
+    /// The node trims all that it has applied. A replica waits for an entry that says so, which
+    /// allows less.
+    Trim(NodeId),
 }
 
 impl Action {
@@ -140,6 +147,7 @@ impl Action {
             Self::LinkLost(node, peer) => of(9, node, Some(peer)),
             Self::Add(node, new) => of(10, node, Some(new)),
             Self::Remove(node, member) => of(11, node, Some(member)),
+            Self::Trim(node) => of(12, node, None),
         }
     }
 
@@ -161,6 +169,7 @@ impl Action {
             9 => Self::LinkLost(node(), other()),
             10 => Self::Add(node(), other()),
             11 => Self::Remove(node(), other()),
+            12 => Self::Trim(node()),
             kind => unreachable!("{kind} is no kind of action"),
         }
     }
@@ -291,6 +300,9 @@ impl State {
             if node.is_staged {
                 actions.push(Action::Sync(id));
             }
+            if left(TRIMS) && node.node.raft.applied() > node.node.raft.base().index {
+                actions.push(Action::Trim(id));
+            }
             if left(CRASHES) {
                 actions.push(Action::Crash(id));
             }
@@ -323,6 +335,7 @@ impl State {
             Action::Sync(id) => (id, Code::SYNC),
             Action::Crash(id) => (id, Code::CRASH),
             Action::Wipe(id, _) => (id, Code::WIPE),
+            Action::Trim(id) => (id, Code::TRIM),
             Action::Deliver { message, .. } => {
                 (lookup.message(message).envelope.to, Code::receive(message))
             }
@@ -379,6 +392,7 @@ impl State {
             Action::Transfer(..) => Some(TRANSFERS),
             Action::LinkLost(..) => Some(LINKS_LOST),
             Action::Add(..) | Action::Remove(..) => Some(CHANGES),
+            Action::Trim(_) => Some(TRIMS),
         };
         if let Some(what) = spent {
             next.seen.used[what] += 1;
@@ -428,7 +442,8 @@ impl State {
         for number in &self.nodes {
             let other = lookup.node(*number);
             let (other_id, other_log) = (other.node.raft.node(), |index| other.term_at(index));
-            check_log_matching((id, &log), (other_id, &other_log), Index(1))?;
+            let base = node.node.raft.base().index.max(other.node.raft.base().index);
+            check_log_matching((id, &log), (other_id, &other_log), base.max(Index(1)))?;
             if other.role == RoleKind::Leader {
                 observer.check_leader(other_id, Term(u64::from(other.term)), &other_log)?;
             }
@@ -518,6 +533,7 @@ mod tests {
             Action::LinkLost(id(1), id(5)),
             Action::Add(id(1), id(5)),
             Action::Remove(id(1), id(5)),
+            Action::Trim(id(2)),
         ];
         let single =
             [Action::Timeout, Action::QuorumLost, Action::Propose, Action::Sync, Action::Crash];

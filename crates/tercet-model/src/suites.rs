@@ -31,6 +31,7 @@ const BOUNDS: Bounds = Bounds {
     transfers: 0,
     links_lost: 0,
     changes: 0,
+    trims: 0,
     messages: 6,
     forgets: true,
 };
@@ -165,6 +166,31 @@ pub fn suites() -> Vec<Suite> {
                 setup: Setup { nodes: 4, spares: 1, eager_sync: true, ..modern(BOUNDS).setup },
                 ..led(modern(Bounds { changes: 2, heartbeats: 1, entries: 5, ..BOUNDS }))
             },
+        },
+        Suite {
+            name: "trim",
+            about: "nodes trim their logs, one is behind the head, and a crash loses what is not synced",
+            plan: led(modern(Bounds {
+                trims: 2,
+                crashes: 1,
+                heartbeats: 1,
+                messages: 5,
+                ..BOUNDS
+            })),
+        },
+        Suite {
+            name: "trim-members",
+            about: "the entries that remove a member or readmit a disk are trimmed",
+            plan: led(modern(Bounds {
+                trims: 1,
+                changes: 1,
+                wipes: 1,
+                crashes: 1,
+                proposals: 0,
+                heartbeats: 1,
+                messages: 5,
+                ..BOUNDS
+            })),
         },
         Suite {
             name: "two-removals",

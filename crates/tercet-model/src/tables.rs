@@ -51,22 +51,22 @@ pub(crate) struct NodeEntry {
     pub(crate) term: u8,
     pub(crate) synced_term: u8,
     pub(crate) commit: u8,
-    /// The terms of the log entries.
+    /// The terms of the log entries. A trimmed entry has 0.
     pub(crate) log: Box<[u8]>,
-    /// The terms of the synced log entries.
+    /// The terms of the synced log entries, in the same form.
     pub(crate) synced: Box<[u8]>,
     pub(crate) is_staged: bool,
 }
 
 impl NodeEntry {
-    /// Returns the term at an index of the log, or `None` after its end.
+    /// Returns the term at an index of the log, or `None` outside of it.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
         let at = usize::try_from(index.0).ok()?.checked_sub(1)?;
-        self.log.get(at).map(|term| Term(u64::from(*term)))
+        self.log.get(at).filter(|term| **term > 0).map(|term| Term(u64::from(*term)))
     }
 
     /// Returns whether the entry is synced on this node's disk, or was synced on an earlier disk of
-    /// this node that was wiped.
+    /// this node that was wiped. It is asked when the entry is committed, so nobody has trimmed it.
     pub(crate) fn had_synced(&self, index: Index, term: u8) -> bool {
         let at = usize::try_from(index.0 - 1).expect("a short log");
         let lost = self.node.lost.iter().map(|lost| &lost[..]);
@@ -188,7 +188,7 @@ impl<'a> Lookup<'a> {
             let small = |number: u64| u8::try_from(number).expect("a small search");
             let raft = &node.raft;
             let log = (1..=raft.last().index.0)
-                .map(|index| small(raft.term_at(Index(index)).expect("in the log").0));
+                .map(|index| small(raft.term_at(Index(index)).map_or(0, |term| term.0)));
             let entry = NodeEntry {
                 prints,
                 role: raft.role(),
@@ -264,6 +264,7 @@ impl<'a> Lookup<'a> {
             8 => NodeInput::LinkLost(member(argument)),
             9 => NodeInput::Change(member(argument), SlotState::Voter),
             10 => NodeInput::Change(member(argument), SlotState::Gone),
+            11 => NodeInput::Trim,
             other => unreachable!("{other} is no code"),
         }
     }
@@ -284,6 +285,7 @@ impl Code {
     pub(crate) const SYNC: Self = Self(3 << 56);
     pub(crate) const CRASH: Self = Self(4 << 56);
     pub(crate) const WIPE: Self = Self(5 << 56);
+    pub(crate) const TRIM: Self = Self(11 << 56);
 
     pub(crate) const fn receive(message: u32) -> Self {
         Self(6 << 56 | message as u64)

@@ -43,6 +43,7 @@ fn sentence(step: &ReportedStep) -> String {
         (None, Action::LinkLost(_, peer)) => format!("{node} loses its link to {peer}"),
         (None, Action::Add(_, new)) => format!("{node} is told to add {new} to the members"),
         (None, Action::Remove(_, member)) => format!("{node} is told to remove {member}"),
+        (None, Action::Trim(_)) => format!("{node} trims what it has applied"),
         (None, Action::Deliver { .. }) => unreachable!("a delivery has its message"),
     }
 }
@@ -230,6 +231,7 @@ impl Script {
                 self.line(&format!("submit v{value} via={node} nowait"));
                 self.line("run 1ms");
             }
+            Action::Trim(_) => self.line("# (the lab cannot trim the log of one node alone)"),
             Action::Sync(_) => self.line("run 1ms"),
             Action::Crash(_) => {
                 self.line(&format!("crash {node}"));
@@ -303,6 +305,7 @@ fn is_lost(steps: &[ReportedStep], at: usize) -> bool {
         | Action::QuorumLost(_)
         | Action::Propose(_)
         | Action::Wipe(..)
+        | Action::Trim(_)
         | Action::Deliver { .. }
         | Action::Transfer(..)
         | Action::LinkLost(..)

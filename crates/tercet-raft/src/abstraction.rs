@@ -23,17 +23,18 @@
 //! messages of that term do the same, so nothing is missed.
 //!
 //! Rounds and read barriers are left out. They decide when a read is answered, but no log, vote or
-//! commit depends on them. Corrupt entries and trimming are left out, too.
+//! commit depends on them. Corrupt entries are left out, too.
 
 use crate::io::ProgressKind;
 use crate::leader::{Leader, Transfer};
+use crate::members::Table;
 use crate::message::{AppendOutcome, ConflictHint, DenyReason, Envelope, Message};
 use crate::progress::Progress;
 use crate::raft::{Forwarded, Hint, Quarantine, Raft, Role};
 use crate::repair::Repairs;
 use crate::term_map::TermMap;
 use crate::types::{
-    EntryKind, EntryMeta, HardState, Incarnation, Index, NodeId, NodeSet, Time, WriteId,
+    EntryKind, EntryMeta, HardState, Incarnation, Index, LogPos, NodeId, NodeSet, Time, WriteId,
 };
 
 /// A renaming of nodes and incarnations. Different nodes must get different numbers, counted from
@@ -112,6 +113,23 @@ impl Encoding {
                 self.number(3 + 2 * state as u64 + u64::from(fresh));
                 self.node(names, Some(node));
             }
+        }
+    }
+
+    /// Adds the last trimmed entry of a log and the members there, if the log was trimmed.
+    pub fn head(&mut self, names: &dyn Names, to: LogPos, table: &Table) {
+        self.pair(to.term.0, to.index.0);
+        if to.index == Index::ZERO {
+            return;
+        }
+        self.by_node(names, table.slots.iter().map(|(node, slot)| (*node, slot)), |out, slot| {
+            out.pair(slot.state as u64, slot.disk.map_or(0, |disk| 1 + names.incarnation(disk)));
+        });
+        let mut out: Vec<u64> = table.out.iter().map(|disk| names.incarnation(*disk)).collect();
+        out.sort_unstable();
+        self.number(out.len() as u64);
+        for disk in out {
+            self.number(disk);
         }
     }
 
@@ -209,6 +227,7 @@ impl Raft {
         assert_eq!(*forwarded, Forwarded::default(), "no reads are searched");
         assert_eq!(*repairs, Repairs::default(), "no damage is searched");
         out.hard_state(names, *hard_state);
+        out.head(names, log.base(), &members.at(log.base().index));
         encode_log(log, out);
         out.pair(agreed_term.0, agreed.0);
         out.number(voted_for.map_or(0, |disk| 1 + names.incarnation(disk)));
@@ -247,7 +266,6 @@ impl Raft {
 
 fn encode_log(log: &TermMap, out: &mut Encoding) {
     let (base, last) = (log.base(), log.last().index);
-    out.pair(base.term.0, base.index.0);
     out.number(last.0);
     for index in base.index.0 + 1..=last.0 {
         out.number(log.term_at(Index(index)).expect("up to the last").0);
@@ -392,12 +410,15 @@ impl Envelope {
             }
             Message::Rejoin => out.number(11),
             Message::TimeoutNow => out.number(12),
+            Message::Head { to, table } => {
+                out.number(13);
+                out.head(names, *to, table);
+            }
             Message::ReadIndex { .. }
             | Message::ReadIndexReply { .. }
-            | Message::Head { .. }
             | Message::Fetch { .. }
             | Message::FetchReply { .. } => {
-                unreachable!("neither reads, trimming nor damage are searched")
+                unreachable!("neither reads nor damage are searched")
             }
         }
     }
