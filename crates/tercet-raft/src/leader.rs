@@ -107,7 +107,7 @@ impl Raft {
         self.beat();
     }
 
-    fn append_own(&mut self, kind: EntryKind) -> LogPos {
+    pub(crate) fn append_own(&mut self, kind: EntryKind) -> LogPos {
         self.append(None, vec![EntryMeta { term: self.hard_state.term, kind }]);
         self.send_to_all();
         self.log.last()
@@ -612,7 +612,11 @@ impl Raft {
             Some(peer) => peer.matched,
             None => own,
         };
-        let to = self.table().reached_by_majority(counted);
+        let to = if has(Bug::CountByOldMembers) {
+            self.table_at(self.commit).reached_by_majority(counted)
+        } else {
+            self.table().reached_by_majority(counted)
+        };
         let of_this_term = self.log.term_at(to) == Some(self.hard_state.term);
         if to <= self.commit || !(of_this_term || self.config.rules.commit_old_terms) {
             return;
@@ -929,7 +933,7 @@ impl Raft {
     /// would not be quarantined.
     fn maybe_readmit(&mut self, node: NodeId, incarnation: Incarnation) {
         let is_known =
-            self.table().is_filled_by(node, incarnation) || self.table().out.contains(&incarnation);
+            self.table().is_filled_by(node, incarnation) || self.was_admitted_before(incarnation);
         if is_known || !self.may_change() {
             return;
         }

@@ -151,9 +151,9 @@ impl Raft {
         let log = TermMap::new(recovered.base, recovered.runs, recovered.last);
         let commit = recovered.commit.max(recovered.base.index);
         let floor = config.floor.index;
-        recovered.changes.retain(|index, _| *index > floor);
+        recovered.changes.retain(|index, _| *index > floor || has(Bug::ChangesBelowFloor));
         recovered.unread_changes.retain(|index| *index > floor);
-        let table = if recovered.base.index > floor {
+        let table = if recovered.base.index > floor && !has(Bug::StartWithoutHead) {
             recovered.table
         } else {
             Table::of_voters(&config.genesis)
@@ -348,6 +348,11 @@ impl Raft {
         self.members.now()
     }
 
+    /// Returns whether this node can read all entries of its log that change the members.
+    pub fn knows_members(&self) -> bool {
+        self.members.is_known()
+    }
+
     /// Returns the members after the entry at `index`, which may be the last one that was trimmed.
     pub fn table_at(&self, index: Index) -> Table {
         self.members.at(index)
@@ -471,14 +476,19 @@ impl Raft {
         self.table().is_filled_by(node, disk) || trusts && self.table().slots.contains_key(&node)
     }
 
-    /// Returns whether this disk is out for good. Only a leader is sure of it, and only when the entry
-    /// that took the disk out is committed. The node with that disk then gives up its log.
+    /// Returns whether this disk filled a slot, and an entry of this log took it out.
+    pub(crate) fn was_admitted_before(&self, disk: Incarnation) -> bool {
+        self.table().out.contains(&disk) && !has(Bug::ReadmitTwice)
+    }
+
+    /// Returns whether this disk is out for good. The entry that took it out must be committed, and
+    /// this node must lead or hear a leader. The node with that disk then gives up its log.
     pub fn is_surely_out(&self, disk: Incarnation) -> bool {
-        self.role() == RoleKind::Leader
+        self.table().out.contains(&disk)
+            && self.is_in_touch()
             && self.committed_own_term()
             && self.members.is_known()
-            && self.table().out.contains(&disk)
-            && self.members.at(self.commit).out.contains(&disk)
+            && (self.members.at(self.commit).out.contains(&disk) || has(Bug::OutUncommitted))
     }
 
     // --- receiving ---
@@ -571,7 +581,7 @@ impl Raft {
         // A request to be readmitted may arrive long after its disk was readmitted and replaced.
         let is_of_quarantined =
             matches!(envelope.message, Message::Rejoin | Message::LearnerReply { .. });
-        if is_of_quarantined && self.table().out.contains(&envelope.from_incarnation) {
+        if is_of_quarantined && self.was_admitted_before(envelope.from_incarnation) {
             return Some(DropReason::OldSender);
         }
         // A quarantined node stores and repairs entries, and forwards reads. It needs no other

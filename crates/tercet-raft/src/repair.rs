@@ -198,7 +198,10 @@ impl Raft {
         if self.repairs.is_empty() {
             return;
         }
-        let mut order: Vec<NodeId> = self.peers().iter().collect();
+        // The corrupt entry may be the one that made the leader a member.
+        let leader = self.leader.filter(|leader| *leader != self.config.node);
+        let peers: NodeSet = self.peers().iter().chain(leader).collect();
+        let mut order: Vec<NodeId> = peers.iter().collect();
         order.sort_by_key(|peer| Some(*peer) != self.leader);
         let (now, again) = (self.now, self.now.after(self.config.heartbeat_interval));
         let due: Vec<Index> = self
@@ -293,6 +296,11 @@ impl Raft {
                 // entry that the peer had. It no longer keeps later ones from being counted.
                 if term <= own_term && self.role() == RoleKind::Leader {
                     self.advance_commit(pos.index);
+                    // This node trims the entry only when it knows that the trim is committed. That
+                    // needs an entry of its own term, and it may refuse clients until then.
+                    if self.log.last().term < own_term {
+                        self.append_own(EntryKind::Noop);
+                    }
                     self.lead_durable();
                 }
                 return;
@@ -304,7 +312,9 @@ impl Raft {
         if wanted.asked == Some(from) {
             wanted.ask_at = if has_asked_all { later } else { self.now };
         }
-        if self.table().is_majority(absent) && self.role() == RoleKind::Leader {
+        let is_majority = self.table().is_majority(absent)
+            || has(Bug::AbsentFromAnyone) && 2 * absent.len() > self.table().voters().len();
+        if is_majority && self.role() == RoleKind::Leader {
             self.drop_never_committed(pos);
         } else {
             self.ask_for_repairs();

@@ -169,7 +169,7 @@ pub enum FormMessage {
         /// The id of the cluster that starts.
         cluster_id: u128,
     },
-    /// Reports that a committed entry took the receiver's disk out. Only a leader sends it.
+    /// Reports that a committed entry took the receiver's disk out.
     Out {
         /// The disk.
         incarnation: Incarnation,

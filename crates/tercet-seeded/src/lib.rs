@@ -69,10 +69,18 @@ bugs! {
     TrimmedIsAbsent = "18a" "a node says of a trimmed entry that it never had it",
     HeadWithoutReadmits = "18b" "the head of a trimmed log does not say which disks may vote",
     HeadAfterSegments = "18c" "segments are deleted before the head of the log is durable",
+    StartWithoutHead = "18d" "a node with a trimmed log starts with the first members",
+    TrimWhenAppended = "18e" "a node trims its log by an entry that is not committed",
+    TrimBeyondCommit = "18f" "a leader trims entries that are not committed",
     ChangeBeforeOwnCommit = "19a" "a leader changes members before it committed an entry of its own",
     ChangesAtOnce = "19b" "a leader changes members while an earlier change is uncommitted",
     StrictlyOut = "19c" "a node that an uncommitted entry takes out does not campaign",
     VoteForSlot = "19d" "a vote is for a slot, whichever disk of it asks",
+    CountByOldMembers = "19e" "a leader counts copies by the members before a change",
+    ReadmitTwice = "19f" "a disk that is out is readmitted again",
+    AbsentFromAnyone = "19g" "a learner's answer that it lacks an entry counts in a repair",
+    OutUncommitted = "19h" "a node gives up its log because of an uncommitted entry",
+    ChangesBelowFloor = "19i" "changes of the members from before a recovery count after it",
 }
 
 /// Returns whether this bug is switched on. In this build none is.

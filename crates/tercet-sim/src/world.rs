@@ -1,12 +1,16 @@
 //! The simulated world: the nodes, the messages in flight between them, and the loop that runs the
 //! next due event.
 
+mod addresses;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_raft::{Event, Message, NodeId, NodeSet, Profile, Random, Rules, Status, Time};
+use tercet_raft::{
+    Event, Incarnation, Message, NodeId, NodeSet, Profile, Random, Rules, Status, Time,
+};
 use tercet_replica::gate::{Gate, GateChange, ReleasedMessage};
 use tercet_replica::{
     Effect, Fatal, Identity, LabInput, LoggedContent, LoggedEntry, MemberRequest, Notice,
@@ -188,6 +192,10 @@ struct Op {
 struct Node {
     /// The peer address of the machine.
     home: String,
+    /// The address at which each incarnation of the slot ran last.
+    homes: BTreeMap<Incarnation, String>,
+    /// The addresses in the machine's configuration file, if they were set.
+    file: Option<BTreeMap<NodeId, String>>,
     disk: MemDisk,
     replica: Option<Replica<MemDisk>>,
     gate: Gate,
@@ -317,6 +325,8 @@ impl World {
     pub fn new(config: WorldConfig) -> Self {
         let node = |id: &NodeId| Node {
             home: id.to_string(),
+            homes: BTreeMap::new(),
+            file: None,
             disk: MemDisk::new(),
             replica: None,
             gate: Gate::default(),
@@ -498,6 +508,7 @@ impl World {
         node.replica = Some(replica.map_err(|error| error.to_string())?);
         node.life += 1;
         node.paused = false;
+        self.note_home(id);
         for peer in self.node_ids() {
             if peer != id && self.is_up(peer) {
                 self.after(LINK_NOTICE, id, Due::LinkUp { peer });
@@ -509,11 +520,8 @@ impl World {
     }
 
     fn replica_config(&self, id: NodeId) -> ReplicaConfig {
-        let mut members = self.config.founders();
-        if !members.contains(&id) {
-            members.push(id);
-        }
-        let addresses = members.iter().map(|node| (*node, node.to_string())).collect();
+        let addresses = self.file(id);
+        let members = addresses.keys().copied().collect();
         let mut config = ReplicaConfig::new(id, members, "lab".to_owned());
         config.addresses = addresses;
         config.profile = self.config.profile;
@@ -907,7 +915,7 @@ impl World {
     // --- inputs and effects of a node ---
 
     fn receive(&mut self, to: NodeId, from: NodeId, message: PeerMessage) {
-        let (now, home) = (self.local(to), self.home(from).to_owned());
+        let (now, home) = (self.local(to), self.home_of_sender(from, &message));
         self.with_replica(to, |replica| replica.receive(now, from, &home, message));
     }
 

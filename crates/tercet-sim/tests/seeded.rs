@@ -28,9 +28,10 @@ fn lives(bug: Bug) -> (Preset, Limits) {
         | Bug::RejoinByOldReadmit
         | Bug::RejoinWithoutTerm
         | Bug::RejoinUncommitted => (Preset::LostMemories, Limits::default()),
-        Bug::TrimmedIsAbsent | Bug::HeadWithoutReadmits | Bug::HeadAfterSegments => {
-            (Preset::TrimmedLogs, Limits::default())
-        }
+        Bug::TrimmedIsAbsent
+        | Bug::HeadWithoutReadmits
+        | Bug::HeadAfterSegments
+        | Bug::TrimWhenAppended => (Preset::TrimmedLogs, Limits::default()),
         Bug::NoDirectorySync => (Preset::Peace(Trial::PowerCut), Limits::default()),
         Bug::NoCheckQuorum => (Preset::Peace(Trial::DeafLeader), Limits::default()),
         Bug::NoPreVote => (Preset::Peace(Trial::NodeReturns), Limits::default()),
@@ -44,11 +45,19 @@ fn lives(bug: Bug) -> (Preset, Limits) {
         | Bug::RetrySync
         | Bug::ForgetIdsOnStart
         | Bug::ForgetIdsOnFollowers => (Preset::Busy, Limits::default()),
-        // No run changes the members. Scenarios of the core find these bugs
-        // (crates/tercet-raft/tests/scenarios/members.rs).
-        Bug::ChangeBeforeOwnCommit | Bug::ChangesAtOnce | Bug::StrictlyOut | Bug::VoteForSlot => {
-            (Preset::Busy, Limits::default())
-        }
+        // Some of these bugs need a rare order of events, and a scenario finds them
+        // (xtask/src/seeded.rs).
+        Bug::ChangeBeforeOwnCommit
+        | Bug::ChangesAtOnce
+        | Bug::StrictlyOut
+        | Bug::VoteForSlot
+        | Bug::StartWithoutHead
+        | Bug::TrimBeyondCommit
+        | Bug::CountByOldMembers
+        | Bug::ReadmitTwice
+        | Bug::AbsentFromAnyone
+        | Bug::OutUncommitted
+        | Bug::ChangesBelowFloor => (Preset::ChangingMembers, Limits::default()),
     }
 }
 

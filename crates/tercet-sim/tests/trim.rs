@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use tercet_raft::{Event, Incarnation, NodeId};
+use tercet_replica::gate::GateChange;
 use tercet_replica::{
     Numbered, ReadError, RequestId, SubmitError, Submitted, lines_from, recover, session_id, survey,
 };
@@ -228,6 +229,41 @@ fn a_log_can_be_emptied_and_numbers_go_on() {
     }
     records.extend(fill(&mut world, 21, 25));
     check(&mut world, &records, 21);
+}
+
+/// A leader has appended a record that is not committed. It cannot trim that record.
+#[test]
+fn only_committed_records_are_trimmed() {
+    let mut world = formed(WorldConfig::new(3, 6));
+    fill(&mut world, 1, 5);
+    assert!(run_until(&mut world, 5_000, converged));
+    let at = await_leader(&mut world);
+    world.submit(at, 6, vec![value("pending")]);
+    let refused = trim(&mut world, 7);
+    assert!(
+        matches!(refused, Answer::Refused { why: SubmitError::Conflict { next_seq: 6 }, .. }),
+        "{refused:?}"
+    );
+}
+
+/// A node has got the head and none of the entries after it, and the log is trimmed again.
+#[test]
+fn a_node_that_is_filled_begins_again_with_a_newer_head() {
+    let mut world = formed(WorldConfig::new(3, 9));
+    let records = fill(&mut world, 1, 30);
+    trim_everywhere(&mut world, 10);
+    let at = await_leader(&mut world);
+    let late = world.node_ids().into_iter().find(|id| *id != at).unwrap();
+    restart_wiped(&mut world, late, Wipe::Directory);
+    let begins = |id, seq| move |world: &World| world.replica(id).unwrap().first_seq() == seq;
+    assert!(run_until(&mut world, 5_000, begins(late, 10)));
+    world.change_gate(at, GateChange::Cut(late));
+    trim(&mut world, 25);
+    assert!(run_until(&mut world, 5_000, begins(at, 25)));
+    world.change_gate(at, GateChange::Heal);
+    check(&mut world, &records, 25);
+    let happened = world.take_happened();
+    assert_eq!(happened.iter().filter(|event| event.what.says("it begins anew")).count(), 2);
 }
 
 #[test]

@@ -71,6 +71,8 @@ fn a_dead_machine_is_replaced() {
     assert_eq!((voters(&net, 1), net.raft(1).table().disk(node(3))), (vec![1, 2, 3], None));
     let out = Incarnation(3);
     assert!(net.raft(1).is_surely_out(out) && !net.raft(2).is_surely_out(out), "a leader knows");
+    net.beat(1);
+    assert!(net.raft(2).is_surely_out(out), "a follower has learned of the commit");
     net.wipe(3);
     net.run_ms(2_000);
     assert_eq!(role(&net, 3).0, RoleKind::Follower);
@@ -270,4 +272,30 @@ fn a_removed_node_disturbs_nobody() {
     net.run_ms(5_000);
     assert_eq!((role(&net, 1), net.leader()), (before, Some(1)));
     assert!(net.raft(1).is_surely_out(Incarnation(4)));
+}
+
+/// n1 and n2 have committed an entry. Its copy on n1 is corrupt, and n2 does not answer. n3 and a
+/// learner lack the entry, but they are no majority of the voters.
+#[test]
+fn a_learner_does_not_count_in_a_repair() {
+    let mut net = Net::new(3, Modern);
+    net.elect(1);
+    net.join(4);
+    net.change(1, 4, SlotState::Learner, false).unwrap();
+    net.run_ms(2_000);
+    net.cut_off(&[3, 4]);
+    let value = net.submit(1);
+    let index = net.raft(1).last().index.0;
+    net.crash(1);
+    net.crash(2);
+    net.damage(1, index);
+    net.heal();
+    net.restart(1);
+    net.clear_events();
+    net.run_ms(3_000);
+    assert!(net.count(1, |event| event.kind() == "leader") > 0);
+    assert_eq!(net.damaged(1), [index], "n1 keeps the entry");
+    net.restart(2);
+    net.run_ms(5_000);
+    assert_eq!(net.applied(3), [value]);
 }

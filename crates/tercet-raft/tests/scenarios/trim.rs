@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tercet_raft::Profile::{Modern, Paper};
-use tercet_raft::{FetchOutcome, Input, Message, RoleKind};
+use tercet_raft::{FetchOutcome, Input, Message, Profile, RoleKind};
 
 use super::{commit, role};
 use crate::support::{Net, node};
@@ -120,7 +120,17 @@ fn a_readmission_that_was_trimmed_counts() {
 /// only up to a corrupt entry that may be uncommitted.
 #[test]
 fn a_damaged_entry_that_the_others_have_trimmed() {
-    let mut net = Net::new(3, Modern);
+    lead_with_a_damaged_entry(Modern);
+}
+
+/// The paper's leader appends no entry when it is elected. Here it needs one.
+#[test]
+fn a_damaged_entry_that_the_others_have_trimmed_in_the_papers_raft() {
+    lead_with_a_damaged_entry(Paper);
+}
+
+fn lead_with_a_damaged_entry(profile: Profile) {
+    let mut net = Net::new(3, profile);
     net.elect(1);
     for _ in 0..6 {
         net.submit(1);

@@ -2,24 +2,31 @@
 //!
 //! The core knows the slots and the disks (`tercet_raft::Table`). The peer addresses are known here.
 //! Both are functions of the log: an address comes from the last Member entry of its slot, and
-//! otherwise from this node's configuration.
+//! otherwise from this node's configuration. The first Member entry also has the addresses of the
+//! founders, so that the configuration of a node that joins need not name them all.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use tercet_raft::{EntryKind, EntryMeta, Index, Message, NodeId, RoleKind, SlotState, Table};
+use tercet_raft::{
+    EntryKind, EntryMeta, Envelope, Incarnation, Index, Message, NodeId, RoleKind, SlotState,
+    Table, Time,
+};
 use tercet_wal::{Disk, Entry};
 
 use super::submit::SubmitDecision;
-use super::{Log, PendingSubmit, ProposedSubmit};
+use super::{Log, PendingSubmit, Phase, ProposedSubmit, Replica};
 use crate::content::{KIND_MEMBER, kind_of, member_body};
 use crate::dedup::RequestRecord;
-use crate::io::{Effect, Member, MemberError, Submit, SubmitError};
-use crate::request::{MemberRequest, RequestId};
+use crate::forming::{FormMessage, ROUND};
+use crate::io::{Effect, Member, MemberError, PeerMessage, Submit, SubmitError};
+use crate::request::{ADDRESS_BYTES_MAX, MemberRequest, RequestId};
 
 /// The maximum number of voters.
 const VOTERS_MAX: usize = 7;
 /// The maximum number of members.
 const MEMBERS_MAX: usize = 15;
+/// In a Member entry, this byte precedes the slot and the address of another member. UTF-8 never has it.
+const NEXT_ADDRESS: u8 = 0xff;
 
 /// The peer address of each slot.
 #[derive(Clone, Debug, Default)]
@@ -30,11 +37,13 @@ pub(super) struct Homes {
     floor: u64,
     /// The addresses that trimmed entries gave.
     trimmed: BTreeMap<NodeId, String>,
-    /// The address that each Member entry of the log gave, by index. `None` takes the slot's address
+    /// The addresses that each Member entry of the log gave, by index. `None` takes the slot's address
     /// away.
-    changes: BTreeMap<u64, (NodeId, Option<String>)>,
-    /// The address from which a node asked last for the slot of another machine.
-    stranger: Option<String>,
+    changes: BTreeMap<u64, Vec<(NodeId, Option<String>)>>,
+    /// For each slot, the address from which another machine asked for it last.
+    strangers: BTreeMap<NodeId, String>,
+    /// The time at which this node asked last whether it is removed.
+    asked_at: Option<Time>,
 }
 
 impl Homes {
@@ -48,18 +57,28 @@ impl Homes {
         if entry.header.kind != KIND_MEMBER || index <= self.floor {
             return;
         }
-        let address = || String::from_utf8_lossy(entry.body().get(3..).unwrap_or_default());
-        match kind_of(entry) {
-            EntryKind::Member { node, state: SlotState::Gone, .. } => {
-                self.changes.insert(index, (node, None));
+        let EntryKind::Member { node, state, .. } = kind_of(entry) else { return };
+        let mut parts = entry.body()[3..].split(|byte| *byte == NEXT_ADDRESS);
+        let own = parts.next().map(|address| (node, address));
+        let others = parts.filter_map(|part| Some((NodeId::new(*part.first()?)?, &part[1..])));
+        let named = own.into_iter().chain(others).filter_map(|(node, address)| {
+            let address = std::str::from_utf8(address).ok()?;
+            (1..=ADDRESS_BYTES_MAX)
+                .contains(&address.len())
+                .then(|| (node, Some(address.to_owned())))
+        });
+        let gone = (state == SlotState::Gone).then_some((node, None));
+        self.changes.insert(index, named.chain(gone).collect());
+    }
+
+    /// Encodes the addresses of these members that only this node's configuration has.
+    fn encode_unlogged(&self, members: impl Iterator<Item = NodeId>, out: &mut Vec<u8>) {
+        let logged = self.logged_at(u64::MAX);
+        for node in members.filter(|node| !logged.contains_key(node)) {
+            if let Some(address) = self.configured.get(&node) {
+                out.extend([NEXT_ADDRESS, node.slot()]);
+                out.extend_from_slice(address.as_bytes());
             }
-            EntryKind::Member { node, .. } if !address().is_empty() => {
-                self.changes.insert(index, (node, Some(address().into_owned())));
-            }
-            EntryKind::Member { .. }
-            | EntryKind::Noop
-            | EntryKind::Payload
-            | EntryKind::Readmit { .. } => {}
         }
     }
 
@@ -78,7 +97,7 @@ impl Homes {
     /// Returns the addresses that the entries up to `index` gave.
     pub(super) fn logged_at(&self, index: u64) -> BTreeMap<NodeId, String> {
         let mut addresses = self.trimmed.clone();
-        for (node, address) in self.changes.range(..=index).map(|(_, change)| change) {
+        for (node, address) in self.changes.range(..=index).flat_map(|(_, change)| change) {
             match address {
                 Some(address) => addresses.insert(*node, address.clone()),
                 None => addresses.remove(node),
@@ -90,6 +109,25 @@ impl Homes {
     /// Returns the address of a slot, if it is known.
     pub(super) fn of(&self, node: NodeId) -> Option<String> {
         self.logged_at(u64::MAX).remove(&node).or_else(|| self.configured.get(&node).cloned())
+    }
+}
+
+impl<D: Disk> Replica<D> {
+    /// Contacts all peers if this node has no vote and hears no leader. A node learns of its removal
+    /// only in reply to a message. Voters campaign and quarantined nodes ask to be readmitted, but a
+    /// learner would stay silent.
+    pub(super) fn ask_if_removed(&mut self, now: Time) {
+        let Phase::Running(log) = &mut self.phase else { return };
+        let is_silent = !log.raft.is_in_touch()
+            && log.raft.role() == RoleKind::Follower
+            && !log.raft.table().has_voter(self.config.node, self.identity.incarnation)
+            && !self.config.rules.trust_wiped;
+        if is_silent && log.homes.asked_at.is_none_or(|at| now.since(at) >= ROUND) {
+            log.homes.asked_at = Some(now);
+            for peer in self.peers() {
+                self.say(peer, FormMessage::Ask { round: 0, begins: None });
+            }
+        }
     }
 }
 
@@ -110,9 +148,11 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns whether a quarantined node lives elsewhere than the member in its slot. If a machine
-    /// was replaced and still lives, the two must not take the slot from each other in turns.
-    pub(super) fn lives_elsewhere(&self, from: NodeId, home: &str, message: &Message) -> bool {
-        matches!(message, Message::Rejoin | Message::LearnerReply { .. })
+    /// was replaced and still lives, the two must not take the slot from each other in turns. A disk
+    /// that fills the slot is welcome from anywhere.
+    pub(super) fn lives_elsewhere(&self, from: NodeId, home: &str, envelope: &Envelope) -> bool {
+        matches!(envelope.message, Message::Rejoin | Message::LearnerReply { .. })
+            && !self.raft.table().is_filled_by(from, envelope.from_incarnation)
             && self.raft.role() == RoleKind::Leader
             && self.homes.of(from).is_some_and(|address| address != home)
     }
@@ -125,7 +165,7 @@ impl<D: Disk> Log<D> {
         effects: &mut VecDeque<Effect>,
     ) {
         let address = self.homes.of(from).unwrap_or_default();
-        if self.homes.stranger.replace(home.to_owned()).as_deref() != Some(home) {
+        if self.homes.strangers.insert(from, home.to_owned()).as_deref() != Some(home) {
             let slot = from.slot();
             effects.push_back(Effect::warning(format!(
                 "{home} asks for the place of {from}, which lives at {address}: if it is the new \
@@ -147,10 +187,24 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Returns whether a node whose disk is out has to end: its slot is gone or lives elsewhere.
-    pub(super) fn is_removed(&self, node: NodeId, home: &str) -> bool {
+    /// Returns the reply to a message from a disk that is out. Its node has to end if the slot is gone
+    /// or lives elsewhere. Followers report that, too: the node may never have heard of the leader.
+    /// Otherwise the node has to rejoin, and the leader reaches it at the slot's address.
+    pub(super) fn report_out(
+        &self,
+        own: Incarnation,
+        (node, disk): (NodeId, Incarnation),
+        home: &str,
+    ) -> Option<Effect> {
         let is_slot = self.raft.table().slots.contains_key(&node);
-        !is_slot || self.homes.of(node).is_some_and(|address| address != home)
+        let is_removed = !is_slot || self.homes.of(node).is_some_and(|address| address != home);
+        let message = FormMessage::Out { incarnation: disk, is_removed };
+        let message = PeerMessage::Form { incarnation: own, message };
+        (is_removed || self.raft.role() == RoleKind::Leader).then(|| Effect::SendOut {
+            to: node,
+            home: home.to_owned(),
+            message,
+        })
     }
 
     /// Decides how a leader handles a request to change a member. A request that asks for what is so
@@ -230,6 +284,12 @@ impl<D: Disk> Log<D> {
                     Err(MemberError::SlotTaken)
                 }
             },
+            // The removal is not committed, and may be lost. The machine may still be needed.
+            (MemberRequest::Remove { .. }, None)
+                if self.raft.table_at(self.raft.commit()).slots.contains_key(&node) =>
+            {
+                Ok(None)
+            }
             (_, None) => Err(MemberError::NotAMember),
             (
                 MemberRequest::Replace { address, .. } | MemberRequest::Move { address, .. },
@@ -271,7 +331,9 @@ impl<D: Disk> Log<D> {
         let RequestId::Member(request) = &proposing.submit.request else {
             unreachable!("the core was asked to change a member")
         };
-        let body = member_body(meta.kind, request.address());
+        let mut body = member_body(meta.kind, request.address());
+        let others = self.raft.table().slots.keys().copied().filter(|node| *node != request.node());
+        self.homes.encode_unlogged(others, &mut body);
         let entry = Entry::new(&self.header(meta, index, KIND_MEMBER, 0), &[&body]);
         let pending = PendingSubmit {
             term: meta.term.0,

@@ -348,6 +348,7 @@ impl<D: Disk> Replica<D> {
                     self.trim_log(now)?;
                     self.enforce_retention(now)?;
                     self.look_for_damage(now)?;
+                    self.ask_if_removed(now);
                 }
                 if self.log().is_some_and(|r| r.raft.poll_timeout().is_some_and(|at| at <= now)) {
                     self.step(now, Input::Timeout, Incoming::default())?;
@@ -378,7 +379,15 @@ impl<D: Disk> Replica<D> {
                 let steps = forming.on_message(from, incarnation, message);
                 self.go_on_forming(steps, now)
             }
-            (PeerMessage::Form { message, .. }, Phase::Running(_)) => {
+            (PeerMessage::Form { incarnation, message }, Phase::Running(log)) => {
+                if matches!(message, FormMessage::Ask { .. }) && log.raft.is_surely_out(incarnation)
+                {
+                    self.effects.extend(log.report_out(
+                        self.identity.incarnation,
+                        (from, incarnation),
+                        home,
+                    ));
+                }
                 // If this process was paused, it must first notice that it has heard no leader
                 // since.
                 self.tick(now)?;
@@ -406,15 +415,12 @@ impl<D: Disk> Replica<D> {
                 log.others.on_own_generation(from);
                 let (theirs, is_full) = (envelope.from_incarnation, log.disk_full);
                 if log.raft.is_surely_out(theirs) {
-                    // The message may be late. If the sender still runs with this disk, it has to know
-                    // that the disk is out.
-                    let is_removed = log.is_removed(from, home);
-                    let message = FormMessage::Out { incarnation: theirs, is_removed };
-                    let incarnation = self.identity.incarnation;
-                    let message = PeerMessage::Form { incarnation, message };
-                    let out = Effect::SendOut { to: from, home: home.to_owned(), message };
-                    self.effects.push_back(out);
-                } else if log.lives_elsewhere(from, home, &envelope.message) {
+                    self.effects.extend(log.report_out(
+                        self.identity.incarnation,
+                        (from, theirs),
+                        home,
+                    ));
+                } else if log.lives_elsewhere(from, home, &envelope) {
                     log.warn_of_stranger(from, home, &mut self.effects);
                     return Ok(());
                 }

@@ -22,13 +22,17 @@ impl<D: Disk> Log<D> {
         if self.raft.faulty_count() > 0 || !self.unknown_requests.is_empty() {
             return refuse(SubmitError::Repairing);
         }
-        let next_seq = self.applied_next_seq;
+        let (next_seq, last) = if has(Bug::TrimBeyondCommit) {
+            (self.next_seq, self.wal.last_index())
+        } else {
+            (self.applied_next_seq, self.applied)
+        };
         if before > next_seq {
             return refuse(SubmitError::Conflict { next_seq });
         }
         let first_left = match before {
             _ if before <= self.first_seq => Ok(self.wal.first_index()),
-            _ if before == next_seq => Ok(self.applied + 1),
+            _ if before == next_seq => Ok(last + 1),
             _ => self.wal.index_of_record(before),
         };
         let Ok(to) = first_left.map(|index| index - 1) else {
@@ -59,6 +63,12 @@ impl<D: Disk> Log<D> {
             return refuse(SubmitError::TooManyRequests);
         }
         SubmitDecision::Trim(body.into())
+    }
+
+    /// Returns the index of the last applied entry that trims the log, if this node has not acted on it.
+    fn next_trim(&self) -> Option<u64> {
+        let last = if has(Bug::TrimWhenAppended) { self.raft.durable().0 } else { self.applied };
+        self.trims.range(..=last).next_back().copied()
     }
 
     /// Returns the sequence number after the last record up to an entry. The entry may be the last
@@ -116,7 +126,7 @@ impl<D: Disk> Replica<D> {
     /// so each of them counts.
     pub(super) fn trim_log(&mut self, now: Time) -> Result<(), Fatal> {
         while let Phase::Running(log) = &mut self.phase
-            && let Some(at) = log.trims.range(..=log.applied).next_back().copied()
+            && let Some(at) = log.next_trim()
         {
             let entry: Entry = match log.wal.read(at, at, u64::MAX) {
                 Err(WalError::Faulty { index, .. }) => {

@@ -249,6 +249,8 @@ mod tests {
         /// How many records were read from the log, for all clients together.
         read: AtomicU64,
         is_damaged: AtomicBool,
+        /// The records before this one are trimmed.
+        first_seq: AtomicU64,
     }
 
     fn value(seq: u64) -> Vec<u8> {
@@ -259,6 +261,9 @@ mod tests {
         fn read(&self, range: Range, next_seq: u64) -> Result<Page, ApiError> {
             if self.is_damaged.load(Ordering::Relaxed) {
                 return Err(ApiError::new(Reason::Overloaded, "an entry is damaged"));
+            }
+            if range.from_seq < self.first_seq.load(Ordering::Relaxed) {
+                return Err(ApiError::new(Reason::Trimmed, "the record is trimmed"));
             }
             let count = (range.bytes_max.div_ceil(VALUE_BYTES as u64)).min(range.limit);
             let end = range.from_seq.saturating_add(count).min(next_seq);
@@ -438,6 +443,30 @@ mod tests {
         let mut again = log.follow(2, 0).await;
         log.append(1);
         again.until(4).await;
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_a_trim_overtakes_ends_without_a_gap() {
+        let log = Log::new();
+        let (mut quick, mut slow) = (log.follow(1, 0).await, log.follow(1, 0).await);
+        log.append(1);
+        slow.until(2).await;
+        for next_seq in (102..20_000).step_by(100) {
+            log.append(100);
+            quick.until(next_seq).await;
+        }
+        let end = quick.next_seq;
+        log.owner.first_seq.store(end, Ordering::Relaxed);
+        let error = loop {
+            if let Err(error) = slow.next().await.expect("an answer") {
+                break error;
+            }
+            assert!(slow.next_seq < end, "not all pages are kept");
+        };
+        assert!(error.message().contains("trimmed"), "{error}");
+        assert!(slow.next().await.is_none(), "the error is the last");
+        log.append(1);
+        quick.until(end + 1).await;
     }
 
     #[tokio::test]

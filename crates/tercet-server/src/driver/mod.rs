@@ -147,8 +147,9 @@ struct Driver<'a> {
     links: Links,
     local: Rc<Local>,
     peers: BTreeMap<NodeId, PeerLink>,
-    /// The entry that last changed the members for which the links were made.
-    members_of: Option<(Index, Option<Term>)>,
+    /// The entry that last changed the members for which the links were made, the base of the log, and
+    /// whether all changes could be read.
+    members_of: Option<(Index, Option<Term>, Index, bool)>,
     /// The receivers of the answers to submits, by tag.
     replies: BTreeMap<u64, ReplyTo>,
     /// The receivers of the answers to read barriers, by tag.

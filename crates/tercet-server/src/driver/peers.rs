@@ -80,8 +80,15 @@ impl Driver<'_> {
 
     /// Opens and closes links if the members have changed.
     pub(super) fn follow_members(&mut self) {
-        let last =
-            self.replica.raft().map(|raft| (raft.last_change(), raft.term_at(raft.last_change())));
+        // The members also change when a head arrives, and when a corrupt entry is repaired.
+        let last = self.replica.raft().map(|raft| {
+            (
+                raft.last_change(),
+                raft.term_at(raft.last_change()),
+                raft.base().index,
+                raft.knows_members(),
+            )
+        });
         if last == self.members_of {
             return;
         }

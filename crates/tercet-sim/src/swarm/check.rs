@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_raft::{Invariant, Violation};
-use tercet_replica::{LoggedContent, RequestId, Submitted};
+use tercet_replica::{LoggedContent, Replica, RequestId, Submitted};
 
 use super::load::Load;
 use super::run::Found;
@@ -17,6 +17,11 @@ pub(crate) fn check(world: &mut World, load: &Load) -> Found {
     for id in &nodes[1..] {
         if world.log(*id) != log {
             let text = format!("the log of {id} is not that of {}", nodes[0]);
+            return Err(Violation::new(Invariant::SameContent, text));
+        }
+        let [own, first] = [*id, nodes[0]].map(|id| world.replica(id).map(Replica::members));
+        if own != first {
+            let text = format!("{id} has the members {own:?}, and {} has {first:?}", nodes[0]);
             return Err(Violation::new(Invariant::SameContent, text));
         }
     }

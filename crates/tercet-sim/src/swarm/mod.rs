@@ -21,6 +21,7 @@ mod load;
 mod options;
 mod presets;
 mod reduce;
+mod roster;
 mod run;
 pub mod sometimes;
 mod trials;

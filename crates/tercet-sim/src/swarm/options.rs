@@ -29,6 +29,8 @@ pub struct Limits {
     pub length: Option<Duration>,
     /// The time after which no fault begins. Everything else stays the same.
     pub until: Option<Duration>,
+    /// Whether operators change the members.
+    pub changes_members: Option<bool>,
     /// The most clients.
     pub clients: Option<usize>,
     /// The rules of Raft that are broken on purpose, to test that the checks notice.
@@ -36,6 +38,12 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// Returns whether a node may lose data without becoming quarantined.
+    fn loses_data(&self) -> bool {
+        let mut faults = self.faults.iter().flatten();
+        self.rules.trust_wiped || faults.any(|fault| Fault::BREAKING.contains(fault))
+    }
+
     /// Returns whether a planned fault is within the limits.
     fn wants(&self, planned: &Planned) -> bool {
         self.faults.as_ref().is_none_or(|set| set.contains(&planned.fault))
@@ -68,6 +76,8 @@ pub struct Options {
     pub world: WorldConfig,
     /// Whether the nodes start with empty disks and form the cluster by themselves.
     pub forms: bool,
+    /// Whether operators change the members. At the end they make every node a voter.
+    pub changes_members: bool,
     /// The number of clients.
     pub clients: usize,
     /// The length of the phase with clients and faults, in simulated time.
@@ -105,8 +115,20 @@ impl Options {
             6..=8 => 5,
             _ => 7,
         };
+        let mut operator = Random::new(seed ^ 0x6f70_6572);
+        let changes_members = operator.chance(30) && !limits.loses_data();
+        let changes_members = limits.changes_members.unwrap_or(changes_members);
+        let nodes = if changes_members && operator.chance(70) { nodes.max(5) } else { nodes };
         let nodes = limits.nodes.unwrap_or(nodes);
         let mut world = WorldConfig::new(nodes, seed);
+        let mut weights = Vec::new();
+        if changes_members {
+            // At least three nodes are founders, if there are so many.
+            let spares = operator.below(u64::from(nodes.max(3)) - 1).min((nodes.max(3) - 3).into());
+            world.spares = u8::try_from(spares).expect("few nodes");
+            let weigh = |fault: &Fault| (*fault, (1 + operator.below(6)) * fault.weight());
+            weights.extend(Fault::MEMBERS.iter().map(weigh));
+        }
         let profile = if random.chance(75) { Profile::Modern } else { Profile::Paper };
         world.profile = limits.profile.unwrap_or(profile);
         world.rules = limits.rules;
@@ -128,12 +150,14 @@ impl Options {
         let quorum = u8::try_from(quorum(usize::from(nodes))).expect("few nodes");
         let lost = quorum + u8::try_from(random.below(3)).expect("small");
         let beyond = (nodes > 2 && random.chance(4)).then(|| lost.min(nodes - 1));
-        let length = limits.length.unwrap_or(length);
-        let (bursts, plan) = Self::plan(Random::new(seed ^ 0x706c_616e), length, limits);
+        // A run whose members change has more nodes. It is shorter, so that it costs about the same.
+        let length = limits.length.unwrap_or(if changes_members { length / 2 } else { length });
+        let (bursts, plan) = Self::plan(Random::new(seed ^ 0x706c_616e), weights, length, limits);
         Self {
             seed,
             world,
             forms,
+            changes_members,
             clients: limits.clients.map_or(clients, |most| clients.min(most.max(1))),
             length,
             bursts,
@@ -153,15 +177,16 @@ impl Options {
         self.plan = plan;
     }
 
-    /// Draws bursts of faults with quiet times between them.
+    /// Draws bursts of faults with quiet times between them. `weights` has the kinds that the run
+    /// has in any case.
     fn plan(
         mut random: Random,
+        mut weights: Vec<(Fault, u64)>,
         length: Duration,
         limits: &Limits,
     ) -> (Vec<(Duration, Duration)>, Vec<Planned>) {
         // Each run has only some kinds of faults. Some states are reached only if other faults do
         // not interfere.
-        let mut weights = Vec::new();
         for fault in Fault::USUAL {
             let weight = if random.chance(45) { 1 + random.below(6) } else { 0 };
             weights.push((*fault, weight * fault.weight()));

@@ -28,6 +28,8 @@ pub enum Preset {
     LostMemories,
     /// Logs are trimmed while nodes are down, lose their disks or have corrupt entries.
     TrimmedLogs,
+    /// Members change while leaders fail, logs are trimmed, and nodes lose their disks.
+    ChangingMembers,
     /// A single disturbance of a healthy cluster, which must recover in bounded time.
     Peace(Trial),
 }
@@ -44,6 +46,7 @@ impl Preset {
             Self::DamagedLogs,
             Self::LostMemories,
             Self::TrimmedLogs,
+            Self::ChangingMembers,
         ];
         busy.into_iter().chain(Trial::ALL.iter().map(|trial| Self::Peace(*trial)))
     }
@@ -55,8 +58,9 @@ impl Preset {
         let length = Duration::from_millis(2_000 + random.below(3_000));
         limits.length.get_or_insert(length);
         limits.nodes.get_or_insert(if random.chance(60) { 3 } else { 5 });
+        limits.changes_members = Some(self == Self::ChangingMembers);
         match self {
-            Self::SplitVotes => limits.nodes = Some(5),
+            Self::SplitVotes | Self::ChangingMembers => limits.nodes = Some(5),
             Self::Peace(trial) => {
                 limits.profile = trial.profile().or(limits.profile);
                 limits.nodes = trial.nodes().or(limits.nodes);
@@ -151,6 +155,28 @@ impl Preset {
                     (Fault::Isolate, 3),
                 ];
                 plan(&mut random, options.length, 150, 400, &kinds)
+            }
+            Self::ChangingMembers => {
+                options.length *= 3;
+                options.lookups = 20;
+                options.bursts = vec![(Duration::ZERO, options.length)];
+                let kinds = [
+                    (Fault::Add, 8),
+                    (Fault::Remove, 8),
+                    (Fault::Replace, 3),
+                    (Fault::Move, 1),
+                    (Fault::Trim, 3),
+                    (Fault::Wipe, 2),
+                    (Fault::BitFlip, 3),
+                    (Fault::Recover, 1),
+                    (Fault::Replay, 2),
+                    (Fault::Delay, 2),
+                    (Fault::Crash, 3),
+                    (Fault::CrashLeader, 2),
+                    (Fault::Isolate, 3),
+                    (Fault::Split, 2),
+                ];
+                plan(&mut random, options.length, 150, 800, &kinds)
             }
             Self::Peace(trial) => {
                 options.trial = Some(trial);

@@ -117,8 +117,13 @@ pub fn run_told(options: &Options, tell: &mut dyn FnMut(Told<'_>)) -> Outcome {
 pub(super) fn states(world: &World) -> Vec<String> {
     let state = |id: NodeId| match world.status(id) {
         Some(raft) => format!(
-            "{id} {} @{} last={} durable={} commit={}",
-            raft.role, raft.hard_state.term, raft.last, raft.durable, raft.commit
+            "{id} {} @{} last={} durable={} commit={} voters={:?}",
+            raft.role,
+            raft.hard_state.term,
+            raft.last,
+            raft.durable,
+            raft.commit,
+            raft.table.voters()
         ),
         None if world.is_up(id) => format!("{id} knows no cluster"),
         None => format!("{id} down"),
@@ -169,7 +174,7 @@ impl<'a> SimulationRun<'a> {
         Self {
             load: Load::new(options, begun),
             faults: Faults::new(options, begun),
-            watch: Watch::new(options.lookups),
+            watch: Watch::new(options.lookups, options.changes_members),
             begun,
             hash: Fnv(0xcbf2_9ce4_8422_2325),
             said: Vec::new(),
@@ -222,6 +227,7 @@ impl<'a> SimulationRun<'a> {
         self.heal("start all nodes");
         self.agree()?;
         self.read_everywhere()?;
+        self.watch.look_at_all(&self.world)?;
         check(&mut self.world, &self.load)?;
         if let Some(count) = self.options.beyond {
             self.beyond(count)?;
@@ -356,7 +362,38 @@ impl<'a> SimulationRun<'a> {
         self.wait(self.timeouts(LEADER_TIMEOUTS), "no leader", is_led)?;
         let left = self.timeouts(COMMIT_TIMEOUTS).saturating_sub(self.world.now().since(healed));
         self.commit(probe, left, "a leader, and no commit")?;
+        if self.options.changes_members {
+            self.enlist_all()?;
+        }
         self.agree()
+    }
+
+    /// Makes every machine a voter, so that the checks at the end apply to all of them.
+    fn enlist_all(&mut self) -> Found {
+        self.step("add all machines");
+        self.load.close();
+        let end = self.world.now().after(self.patience());
+        while !self.faults.enlist_all(&mut self.world, &mut self.watch) {
+            self.look()?;
+            if self.world.now() >= end {
+                return self.wait(Duration::ZERO, "not all machines become voters", |_| false);
+            }
+            // A leader of the paper's Raft changes no member before it has committed a request.
+            self.load.come(self.world.now());
+            self.pass(self.world.now().after(Duration::from_millis(400)))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the time within which an empty node must get the whole log.
+    fn patience(&self) -> Duration {
+        let ids = self.world.node_ids().into_iter();
+        let rafts = ids.filter_map(|id| self.world.replica(id)?.raft());
+        let entries = rafts.map(|raft| raft.last().index.0).max().unwrap_or(0);
+        match self.options.world.profile {
+            Profile::Modern => AGREE,
+            Profile::Paper => AGREE + STEP_BACK * u32::try_from(entries).unwrap_or(u32::MAX),
+        }
     }
 
     /// Waits until the request `since` or a later one is committed.
@@ -384,14 +421,7 @@ impl<'a> SimulationRun<'a> {
         self.load.close();
         self.load.come(self.world.now());
         let mut comes_at = self.world.now();
-        let ids = self.world.node_ids().into_iter();
-        let rafts = ids.filter_map(|id| self.world.replica(id)?.raft());
-        let entries = rafts.map(|raft| raft.last().index.0).max().unwrap_or(0);
-        let patience = match self.options.world.profile {
-            Profile::Modern => AGREE,
-            Profile::Paper => AGREE + STEP_BACK * u32::try_from(entries).unwrap_or(u32::MAX),
-        };
-        let end = comes_at.after(patience);
+        let end = comes_at.after(self.patience());
         while !(self.load.is_done() && has_converged(&self.world)) {
             let now = self.world.now();
             if now >= end {

@@ -39,6 +39,12 @@ pub const RARE: &[&str] = &[
     "entries cut",
     "a node behind the head of the log",
     "entries of an older term committed by a new leader",
+    "a change of the members committed",
+    "a change of the members refused",
+    "a leader elected during a change of the members",
+    "a leader that is no founder",
+    "a machine learned that it is out",
+    "a head looked up on the durable",
     "a leader that heard from no majority",
     "a connection to the leader closed",
     "a vote refused for an old log",
@@ -85,7 +91,7 @@ pub fn missing_of_all(met: &Met) -> Vec<&'static str> {
 /// Returns the usual faults and the states of [`RARE`] that never occurred. `met` is the sum of
 /// many runs.
 pub fn missing(met: &Met) -> Vec<&'static str> {
-    let faults = Fault::USUAL.iter().map(|fault| fault.name());
+    let faults = Fault::USUAL.iter().chain(Fault::MEMBERS).map(|fault| fault.name());
     faults.chain(RARE.iter().copied()).filter(|name| !met.contains_key(name)).collect()
 }
 

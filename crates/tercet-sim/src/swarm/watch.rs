@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_raft::observer::{Observer, check_log_matching};
 use tercet_raft::{
-    DenyReason, DropReason, Event, Incarnation, Index, Invariant, LogPos, NodeId, Raft, RoleKind,
-    Term, Violation, invariants, quorum,
+    DenyReason, DropReason, Event, Incarnation, Index, Invariant, LogPos, NodeId, NodeSet, Raft,
+    RoleKind, Table, Term, Violation, invariants, quorum,
 };
 use tercet_replica::gate::MessageKind;
 use tercet_replica::{Fatal, Identity, IdentityState, Notice, NoticeKind, Submitted};
-use tercet_wal::{CrashSurvival, HardState, MemDisk, Wal};
+use tercet_wal::{CrashSurvival, Entry, HardState, MemDisk, Wal};
 
+use super::roster::Roster;
 use super::run::Found;
 use super::sometimes::Met;
 use crate::network::Said;
@@ -35,6 +36,14 @@ struct Committed {
 pub struct Watch {
     pub(crate) met: Met,
     observer: Observer,
+    /// The tables of the members, if operators change them.
+    roster: Option<Roster>,
+    /// The incarnation with which each node had its last event.
+    disks: BTreeMap<NodeId, Incarnation>,
+    /// The last entry that each node has trimmed.
+    bases: BTreeMap<NodeId, Index>,
+    /// The nodes that have trimmed their logs, and whose heads are still to be checked.
+    trimmed: Vec<NodeId>,
     /// The nodes that asked for votes in each term.
     candidates: BTreeMap<u64, BTreeSet<NodeId>>,
     /// The highest index that each node has applied, with its incarnation at that time.
@@ -119,7 +128,7 @@ fn look_at_readmission(world: &World, id: NodeId, pos: LogPos) -> Found {
     let replica = world.replica(id);
     let own = replica.map(|replica| replica.identity().incarnation);
     let raft = replica.and_then(|replica| replica.raft());
-    let admitted = raft.and_then(|raft| raft.table().disk(id));
+    let admitted = raft.and_then(|raft| raft.table_at(pos.index).disk(id));
     if raft.is_some_and(|raft| raft.commit() < pos.index) {
         let text = format!("{id} votes again by {pos}, which is not committed");
         return Err(Violation::new(Invariant::Quarantine, text));
@@ -137,8 +146,8 @@ pub(crate) fn identity(world: &mut World, id: NodeId) -> Option<Identity> {
 }
 
 impl Watch {
-    pub(crate) fn new(lookups: u64) -> Self {
-        Self { lookups, ..Self::default() }
+    pub(crate) fn new(lookups: u64, changes_members: bool) -> Self {
+        Self { lookups, roster: changes_members.then(Roster::default), ..Self::default() }
     }
 
     /// Counts an occurrence of a fault or of a rare state.
@@ -156,6 +165,9 @@ impl Watch {
     /// Returns how many nodes are without their state, or may be soon. Readmitted nodes do not
     /// count.
     pub(crate) fn quarantined(&mut self, world: &World) -> usize {
+        if let Some(roster) = &mut self.roster {
+            roster.note_machines(world);
+        }
         let now = |id: NodeId| world.replica(id).map(|replica| replica.identity());
         // A running node may have noticed by itself that its state is lost. It then has a new
         // incarnation.
@@ -191,8 +203,40 @@ impl Watch {
     /// Returns whether a fault may remove the state of this node. At most a minority may be without
     /// its state at any time.
     pub(crate) fn may_lose(&mut self, world: &World, id: NodeId) -> bool {
-        let most = usize::from(world.config().nodes - 1) / 2;
-        self.quarantined(world) < most && !self.is_quarantined(id)
+        let lost = self.quarantined(world);
+        let is_borne = match &self.roster {
+            None => lost < usize::from(world.config().nodes - 1) / 2,
+            Some(roster) => {
+                let is_lost = |other| other == id || self.is_quarantined(other);
+                roster.table().is_some_and(|table| roster.fills(table, id))
+                    && roster.tables().all(|table| roster.bears(table, is_lost))
+            }
+        };
+        is_borne && !self.is_quarantined(id)
+    }
+
+    /// Returns whether a majority of these members has its state.
+    pub(crate) fn bears(&mut self, world: &World, table: &Table) -> bool {
+        self.quarantined(world);
+        self.roster.as_ref().is_some_and(|roster| roster.bears(table, |id| self.is_quarantined(id)))
+    }
+
+    /// Returns the committed members, if operators change them.
+    pub(crate) fn members(&self) -> Option<&Table> {
+        self.roster.as_ref()?.table()
+    }
+
+    /// Records the changes of the members in a node's log. Each commit of one is looked up on the
+    /// disks.
+    pub(crate) fn note_members(&mut self, world: &World, id: NodeId) {
+        if let Some(roster) = &mut self.roster
+            && let Some(raft) = world.replica(id).and_then(|replica| replica.raft())
+            && roster.note(raft)
+            && let Some(term) = raft.term_at(raft.commit())
+        {
+            self.count("a change of the members committed");
+            self.to_look_up.push(Committed { by: id, index: raft.commit(), term });
+        }
     }
 
     /// Returns what may survive of the unsynced data in a crash.
@@ -317,8 +361,23 @@ impl Watch {
     pub fn look(&mut self, world: &World, happened: &WorldEvent) -> Found {
         let id = happened.node;
         match &happened.what {
-            What::Core(event) => self.look_at_event(world, id, event)?,
-            What::Notice(notice) => self.look_at_notice(id, notice)?,
+            What::Core(event) => {
+                self.look_at_members(world, id, event)?;
+                self.look_at_event(world, id, event)?;
+            }
+            What::Notice(notice) => {
+                self.note_base(world, id);
+                self.look_at_notice(id, notice)?;
+            }
+            What::Stopped(Fatal::Removed(_) | Fatal::StateLost(_)) if self.is_out(id) => {
+                self.count("a machine learned that it is out");
+                self.failing.remove(&id);
+                self.quarantined.insert(id, self.disks.get(&id).copied());
+            }
+            What::Stopped(Fatal::Removed(_)) => {
+                let text = format!("{id} ends as removed, and no committed entry took it out");
+                return Err(Violation::new(Invariant::Durability, text));
+            }
             What::Stopped(why) => {
                 self.count("a node stopped by itself");
                 let invariant = match why {
@@ -333,6 +392,64 @@ impl Watch {
                     return Err(Violation::new(invariant, text));
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a committed entry took out the disk with which a node ran last.
+    fn is_out(&self, id: NodeId) -> bool {
+        let known = self.roster.as_ref().zip(self.disks.get(&id));
+        known.is_some_and(|(roster, disk)| roster.is_out(*disk))
+    }
+
+    /// Follows the changes of the members, and checks that they happen one at a time.
+    fn look_at_members(&mut self, world: &World, id: NodeId, event: &Event) -> Found {
+        if self.roster.is_none() {
+            return Ok(());
+        }
+        let Some(replica) = world.replica(id) else { return Ok(()) };
+        let Some(raft) = replica.raft() else { return Ok(()) };
+        // A node that gives up its log restarts at once. Its last events are of the earlier disk.
+        if raft.term() > Term(0)
+            || matches!(event, Event::RejoinAsked { .. } | Event::ElectionTimeout { .. })
+        {
+            self.disks.insert(id, replica.identity().incarnation);
+        }
+        if let Event::Role { role: RoleKind::Leader, .. } = event {
+            if self.roster.as_ref().is_some_and(|roster| roster.tables().count() > 1) {
+                self.count("a leader elected during a change of the members");
+            }
+            if !world.config().founders().contains(&id) {
+                self.count("a leader that is no founder");
+            }
+        }
+        if let Event::Appended { .. } | Event::Committed { .. } = event {
+            self.note_members(world, id);
+            self.roster.iter().try_for_each(|roster| roster.check_pending(raft))?;
+        }
+        Ok(())
+    }
+
+    /// Records where a node's log begins.
+    fn note_base(&mut self, world: &World, id: NodeId) {
+        let Some(raft) = world.replica(id).and_then(|replica| replica.raft()) else { return };
+        let base = raft.base().index;
+        if self.bases.insert(id, base).unwrap_or(Index::ZERO) < base {
+            self.trimmed.push(id);
+        }
+    }
+
+    /// Checks that the head on a node's disk is a committed entry.
+    fn look_up_head(&mut self, world: &mut World, id: NodeId) -> Found {
+        let durable = DurableState::of(world, id);
+        let head =
+            durable.and_then(|durable| Entry::parse(durable.wal.head()?.content.clone()).ok());
+        let Some(Entry { header, .. }) = head else { return Ok(()) };
+        self.count("a head looked up on the durable");
+        let pos = LogPos::new(header.term, header.index);
+        if self.observer.committed.get(&pos.index).is_none_or(|entry| entry.term != pos.term) {
+            let text = format!("{id} has trimmed its log by {pos}, which is not committed");
+            return Err(Violation::new(Invariant::Durability, text));
         }
         Ok(())
     }
@@ -532,6 +649,7 @@ impl Watch {
         for raft in &rafts {
             let log = |index| raft.term_at(index);
             invariants::check_state(raft);
+            self.roster.iter().try_for_each(|roster| roster.check_table(raft))?;
             if raft.role() == RoleKind::Leader {
                 self.observer.check_leader(raft.node(), raft.term(), &log)?;
             }
@@ -640,41 +758,55 @@ impl Watch {
     ///
     /// A node that lost its state may have been one of them, and counts.
     pub(crate) fn look_up_acknowledged(&mut self, world: &mut World, done: &Submitted) -> Found {
-        let needed = quorum(world.config().nodes.into());
         self.acknowledgements += 1;
         // A leader that was deposed meanwhile does not know all nodes that have the entry. Its
         // acknowledgements are always looked up.
-        let is_known = done.durable_on.len() >= needed;
+        let is_known = self.is_majority(world, done.durable_on);
         if is_known && !self.acknowledgements.is_multiple_of(ACKNOWLEDGEMENTS) {
             return Ok(());
         }
         let holders = self.holders(world, done.index, done.term);
-        if holders < needed {
-            let text = format!("{done:?} was acknowledged, and only {holders} nodes hold it");
+        if !self.is_majority(world, holders) {
+            let text = format!("{done:?} was acknowledged, and only {holders:?} hold it");
             return Err(Violation::new(Invariant::Durability, text));
         }
         Ok(())
     }
 
-    /// Returns how many nodes have an entry durably, or may have had it before they lost their
+    /// Returns whether these nodes are a majority of members that a leader may count by.
+    fn is_majority(&self, world: &World, nodes: NodeSet) -> bool {
+        let Some(roster) = &self.roster else {
+            return nodes.len() >= quorum(world.config().nodes.into());
+        };
+        roster.tables().any(|table| {
+            let voters = table.voters();
+            let counts = |id: &NodeId| nodes.contains(*id) && table.disk(*id).is_some();
+            2 * voters.iter().filter(counts).count() > voters.len()
+        })
+    }
+
+    /// Returns the nodes that have an entry durably, or may have had it before they lost their
     /// state.
-    fn holders(&mut self, world: &mut World, index: u64, term: u64) -> usize {
+    fn holders(&mut self, world: &mut World, index: u64, term: u64) -> NodeSet {
         self.count("durability looked up on the durable");
         let ids = world.node_ids();
         let holds = |id: &NodeId| {
             self.is_quarantined(*id)
                 || DurableState::of(world, *id).is_some_and(|p| p.holds(index, term))
         };
-        ids.into_iter().filter(holds).count()
+        ids.into_iter().filter(holds).collect()
     }
 
     /// Checks that the entries that leaders have committed are durable on a majority at that
-    /// moment.
+    /// moment, and that only committed entries have trimmed a log.
     pub(crate) fn look_up_committed(&mut self, world: &mut World) -> Found {
+        while let Some(id) = self.trimmed.pop() {
+            self.look_up_head(world, id)?;
+        }
         for Committed { by, index, term } in std::mem::take(&mut self.to_look_up) {
             let holders = self.holders(world, index.0, term.0);
-            if holders < quorum(world.config().nodes.into()) {
-                let text = format!("{by} commits {index}@{term}, and only {holders} nodes hold it");
+            if !self.is_majority(world, holders) {
+                let text = format!("{by} commits {index}@{term}, and only {holders:?} hold it");
                 return Err(Violation::new(Invariant::Durability, text));
             }
         }
@@ -700,7 +832,7 @@ mod tests {
         }
         let end = world.now().after(Duration::from_secs(5));
         while world.step(end) {}
-        let mut watch = Watch::new(0);
+        let mut watch = Watch::new(0, false);
         world.crash(ids[0], CrashSurvival::All);
         // The disk is going to fail some time after the next start.
         assert_eq!(

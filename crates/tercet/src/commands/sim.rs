@@ -132,6 +132,7 @@ fn limits(args: &SwarmArgs) -> anyhow::Result<Limits> {
         only,
         length,
         until: None,
+        changes_members: None,
         clients: args.clients,
         rules,
     })
