@@ -216,7 +216,7 @@ fn find<'a>(state: &'a mut State, run: &str, node: u32) -> Done<(&'a mut LabNode
 }
 
 fn begin(state: &mut State, program: PathBuf, dir: PathBuf, asked: v1::AgentBeginRequest) -> Done {
-    let v1::AgentBeginRequest { run: name, nodes } = asked;
+    let v1::AgentBeginRequest { run: name, nodes, spares } = asked;
     check_run_name(&name)?;
     if let Some(run) = &state.run {
         return Err(WorldError(format!(
@@ -237,7 +237,7 @@ fn begin(state: &mut State, program: PathBuf, dir: PathBuf, asked: v1::AgentBegi
     let dir = dir.join(&name);
     fs::create_dir(&dir).map_err(|error| WorldError(format!("{}: {error}", dir.display())))?;
     state.made.insert(name.clone());
-    let founders = peers.len();
+    let founders = peers.len().saturating_sub(spares as usize);
     let plan = Plan { program, dir, clients, peers, arguments: Vec::new(), founders };
     state.run = Some(Run { name, nodes: LabNodes::new(plan, CLUSTER)?, heard: Instant::now() });
     Ok(())
@@ -283,7 +283,8 @@ impl LabAgent for Agent {
         self.blocking(move |state| {
             let (nodes, node) = find(state, &run, node)?;
             let running = nodes.is_running(node);
-            Ok(v1::AgentReportResponse { running, last_line: nodes.last_line(node) })
+            let peer_address = nodes.peer_address(node)?;
+            Ok(v1::AgentReportResponse { running, peer_address, last_line: nodes.last_line(node) })
         })
         .await
     }
@@ -340,6 +341,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("tercet-agent-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let asked = || v1::AgentBeginRequest {
+            spares: 0,
             run: "r".to_owned(),
             nodes: vec![v1::AgentNode {
                 client: "127.0.0.1:1".to_owned(),

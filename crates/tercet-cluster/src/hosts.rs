@@ -130,14 +130,14 @@ impl Agents {
         }
     }
 
-    /// Begins a run with `nodes` nodes. None of them runs yet.
+    /// Begins a run with `nodes` nodes, of which the first `founders` are members. None runs yet.
     ///
     /// # Errors
     /// An agent cannot be reached, refuses the token, or has another run.
     ///
     /// # Panics
     /// There are more nodes than places.
-    pub fn begin(&self, run: &str, nodes: u8) -> Done<HostProcesses> {
+    pub fn begin(&self, run: &str, nodes: u8, founders: u8) -> Done<HostProcesses> {
         assert!(usize::from(nodes) <= self.count(), "{nodes} nodes on {} places", self.count());
         let hosts = &self.hosts[..usize::from(nodes)];
         let processes = HostProcesses {
@@ -153,6 +153,7 @@ impl Agents {
             let content = v1::AgentBeginRequest {
                 run: run.to_owned(),
                 nodes: hosts.iter().map(place).collect(),
+                spares: u32::from(nodes - founders),
             };
             self.ask(agent, content, async |client, request| client.begin(request).await)?;
         }
@@ -212,6 +213,10 @@ impl NodeProcesses for HostProcesses {
 
     fn last_line(&mut self, node: NodeId) -> String {
         self.report(node).map_or_else(|error| error.0, |report| report.last_line)
+    }
+
+    fn peer_address(&self, node: NodeId) -> Done<String> {
+        Ok(self.report(node)?.peer_address)
     }
 
     fn stop_all(&mut self) {

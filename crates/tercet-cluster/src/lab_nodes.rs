@@ -13,6 +13,7 @@ pub(crate) use tercet_client::v1::agent_execute_request::Order;
 use tercet_lab::ast::Wipe;
 use tercet_lab::backend::{Done, WorldError};
 use tercet_raft::{Incarnation, NodeId};
+use tercet_replica::WAS_REMOVED;
 use tercet_replica::prepare::{Forget, PreparedEntry, forget, identities, prepare, tear};
 use tercet_wal::{FileDisk, HardState, WalOptions};
 
@@ -42,6 +43,15 @@ pub trait NodeProcesses: fmt::Debug {
     fn is_running(&mut self, node: NodeId) -> bool;
     /// Returns the last line that a node logged. It says why a process ended.
     fn last_line(&mut self, node: NodeId) -> String;
+    /// Returns whether a node has ended because it is no member any more.
+    fn is_removed(&mut self, node: NodeId) -> bool {
+        !self.is_running(node) && self.last_line(node).contains(WAS_REMOVED)
+    }
+    /// Returns the address on which a node listens for its peers.
+    ///
+    /// # Errors
+    /// This program does not know it.
+    fn peer_address(&self, node: NodeId) -> Done<String>;
     /// Stops all nodes.
     fn stop_all(&mut self);
 }
@@ -107,7 +117,7 @@ impl LabNodes {
 
     /// Creates the data directory of a node that never ran.
     fn prepare(&self, node: NodeId, given: v1::AgentPrepare) -> Done {
-        let count = u8::try_from(self.processes.count()).unwrap_or(u8::MAX);
+        let count = u8::try_from(self.processes.founders()).unwrap_or(u8::MAX);
         let ids: Vec<NodeId> = (1..=count).filter_map(NodeId::new).collect();
         let identity = identities(&self.cluster_name, &ids, given.seed)
             .into_iter()
@@ -179,6 +189,7 @@ impl NodeProcesses for LabNodes {
                 self.processes.start(id, &options).map_err(words)
             }
             Order::Kill(_) => self.processes.kill(id).map(drop).map_err(words),
+            Order::NewMachine(_) => self.processes.new_machine(id).map_err(words),
             Order::Pause(_) => self.processes.pause(id).map_err(words),
             Order::Resume(_) => self.processes.resume(id).map_err(words),
             Order::Forget(what) => self.forget(node, wipe_of(&what)?),
@@ -198,6 +209,10 @@ impl NodeProcesses for LabNodes {
         self.processes.last_line(id_of(node))
     }
 
+    fn peer_address(&self, node: NodeId) -> Done<String> {
+        Ok(self.processes.peer_addresses()[id_of(node) - 1].clone())
+    }
+
     fn stop_all(&mut self) {
         self.processes.stop_all();
     }
@@ -207,6 +222,15 @@ impl NodeProcesses for LabNodes {
 /// disks.
 #[derive(Debug)]
 pub struct ForeignNodes(pub Vec<String>);
+
+impl ForeignNodes {
+    /// Returns the answer to `add` or `replace` without an address.
+    pub fn needs_address(node: NodeId) -> WorldError {
+        WorldError(format!(
+            "the nodes were started elsewhere: start {node} yourself, and say peer=HOST:PORT here"
+        ))
+    }
+}
 
 impl NodeProcesses for ForeignNodes {
     fn addresses(&self) -> &[String] {
@@ -223,6 +247,7 @@ impl NodeProcesses for ForeignNodes {
 
     fn execute(&mut self, node: NodeId, order: Order) -> Done {
         let what = match order {
+            Order::NewMachine(_) => return Err(Self::needs_address(node)),
             Order::Start(_) => {
                 let slot = node.slot();
                 format!("start it there again, with the same command (such as tercet node {slot})")
@@ -246,6 +271,10 @@ impl NodeProcesses for ForeignNodes {
 
     fn last_line(&mut self, _: NodeId) -> String {
         "its log is where it was started".to_owned()
+    }
+
+    fn peer_address(&self, node: NodeId) -> Done<String> {
+        Err(Self::needs_address(node))
     }
 
     fn stop_all(&mut self) {}

@@ -16,5 +16,5 @@ pub use agent::{AgentError, AgentOptions, serve_agent};
 pub use hosts::{Agents, Host, HostProcesses};
 pub use lab_nodes::{ForeignNodes, LabNodes, NodeProcesses};
 pub use processes::{Plan, Processes, StartOptions, end_all, free_ports};
-pub use real::{RealBackend, RealOptions, RealSetup};
+pub use real::{RealBackend, RealOptions, RealSetup, member_request};
 pub use token::lab_token;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
-use std::io;
+use std::io::{self, Write as _};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -16,11 +16,15 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tercet_raft::random;
+use tercet_replica::WAS_REMOVED;
 
 /// The longest time for a node to stop. After it, the node is killed.
 const STOP: Duration = Duration::from_secs(10);
 /// The pause between two checks of a process that is about to end.
 const PAUSE: Duration = Duration::from_millis(2);
+/// The file in a cluster's directory that lists the machines which came later. Each line has a
+/// node's number, its client address and its peer address.
+const MACHINES: &str = "machines";
 
 /// The process ids of all nodes that this program runs. Only [`end_all`] reads them, because a
 /// signal handler has no access to the [`Processes`].
@@ -112,6 +116,35 @@ impl Plan {
         }
     }
 
+    /// Adds the machines that [`Processes::new_machine`] made in an earlier run in this directory.
+    ///
+    /// # Errors
+    /// Their list cannot be read.
+    pub fn with_later_machines(mut self) -> io::Result<Self> {
+        let path = self.dir.join(MACHINES);
+        let list = if path.exists() { fs::read_to_string(&path)? } else { String::new() };
+        for line in list.lines() {
+            let wrong = || {
+                io::Error::other(format!(
+                    "{}: \"{line}\" is no machine of this cluster",
+                    path.display()
+                ))
+            };
+            let [id, client, peer] = line.split(' ').collect::<Vec<_>>()[..] else {
+                return Err(wrong());
+            };
+            let id = id.parse::<usize>().ok().filter(|id| (1..=self.peers.len() + 1).contains(id));
+            match self.peers.get_mut(id.ok_or_else(wrong)? - 1) {
+                Some(known) => peer.clone_into(known),
+                None => {
+                    self.clients.push(client.to_owned());
+                    self.peers.push(peer.to_owned());
+                }
+            }
+        }
+        Ok(self)
+    }
+
     /// Creates a plan with free ports on the loopback interface of this machine.
     ///
     /// # Errors
@@ -162,6 +195,11 @@ impl Processes {
     /// Returns the number of nodes.
     pub const fn count(&self) -> usize {
         self.children.len()
+    }
+
+    /// Returns the number of nodes with which the cluster begins.
+    pub const fn founders(&self) -> usize {
+        self.plan.founders
     }
 
     /// Returns the directory of the cluster.
@@ -220,8 +258,38 @@ impl Processes {
     /// # Errors
     /// There is no free port.
     pub fn move_away(&mut self, id: usize) -> io::Result<()> {
-        self.plan.peers[id - 1] = format!("127.0.0.1:{}", free_ports(1)?[0]);
+        let peer = &mut self.plan.peers[id - 1];
+        let (host, _) = peer.rsplit_once(':').expect("an address has a port");
+        *peer = format!("{host}:{}", free_ports(1)?[0]);
         Ok(())
+    }
+
+    /// Gives a node a machine with an empty directory. `id` is a known node or the next one. A node
+    /// that ran before is killed, and gets another address for its peers.
+    ///
+    /// # Errors
+    /// There is no free port, or the cluster's directory cannot be changed.
+    pub fn new_machine(&mut self, id: usize) -> io::Result<()> {
+        if id > self.count() {
+            let ports = free_ports(2)?;
+            self.plan.clients.push(format!("127.0.0.1:{}", ports[0]));
+            self.plan.peers.push(format!("127.0.0.1:{}", ports[1]));
+            self.children.push(None);
+            self.paused.push(false);
+        } else if self.log_path(id).exists() {
+            // An error says that the process does not run.
+            let _ = self.kill(id);
+            self.move_away(id)?;
+        }
+        self.wipe(id)?;
+        let mut list =
+            OpenOptions::new().create(true).append(true).open(self.dir().join(MACHINES))?;
+        writeln!(list, "{id} {} {}", self.plan.clients[id - 1], self.plan.peers[id - 1])
+    }
+
+    /// Returns whether a node has ended because it is no member any more.
+    pub fn is_removed(&mut self, id: usize) -> bool {
+        !self.is_running(id) && self.last_line(id).contains(WAS_REMOVED)
     }
 
     /// Returns the arguments with which a node is started.
@@ -308,14 +376,16 @@ impl Processes {
         Some(status)
     }
 
-    /// Checks that no node has ended by itself. Call it while waiting for the nodes.
+    /// Checks that no member has ended by itself. Call it while waiting for the nodes.
     ///
     /// # Errors
     /// A node has ended. The error says which node, how it ended, the last line that it logged, and
     /// where the rest of its log is.
     pub fn check_alive(&mut self) -> io::Result<()> {
         for id in 1..=self.count() {
-            if let Some(status) = self.take_ended(id) {
+            if let Some(status) = self.take_ended(id)
+                && !self.is_removed(id)
+            {
                 return Err(io::Error::other(format!(
                     "n{id} ended ({status}: {}). Its log is {}",
                     self.last_line(id),

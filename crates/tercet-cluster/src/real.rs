@@ -13,10 +13,10 @@ use tercet_client::v1::interfere_request::Action;
 use tercet_client::v1::lab_client::LabClient;
 use tercet_client::v1::log_client::LogClient;
 use tercet_client::{Access, Channel, Outcome, Reason, from_status, v1};
-use tercet_lab::ast::{DiskState, Recovery, Script, Timers, Wipe};
+use tercet_lab::ast::{Change, DiskState, Recovery, Script, Timers, Wipe};
 use tercet_lab::backend::{
-    Backend, ClientAnswer, Done, GateChange, HeldView, LabEvent, NodeView, PeerView, Ticket,
-    ViewContent, ViewEntry, WorldError,
+    Backend, CHANGE_WITHIN, ClientAnswer, Done, GateChange, HeldView, LabEvent, Members, NodeView,
+    PeerView, Ticket, ViewContent, ViewEntry, WorldError, members_of,
 };
 use tercet_lab::{given_of, interrupt, names_of, rules_of};
 use tercet_raft::{NodeId, Profile, RoleKind, Rules};
@@ -127,7 +127,8 @@ struct Node {
     /// Whether its process was paused by [`Backend::pause`].
     paused: bool,
     held: Vec<HeldView>,
-    connected: Vec<u32>,
+    /// Its peers, as it reports them.
+    peers: Vec<v1::PeerStatus>,
     /// The sequence number after its last applied record.
     next_seq: u64,
     events_from: u64,
@@ -137,6 +138,47 @@ struct Node {
     disk: DiskState,
     /// Changes that came while the node was paused. It gets them when it resumes.
     missed: Vec<Action>,
+}
+
+impl Node {
+    fn new(id: NodeId, address: &str, runtime: &Runtime, options: &RealOptions) -> Done<Self> {
+        let _inside = runtime.enter();
+        let set = |endpoint: Endpoint| endpoint.connect_timeout(Duration::from_millis(500));
+        Ok(Self {
+            channel: Channel::new(address, options.access.as_ref(), set).map_err(words)?,
+            view: NodeView::unknown(id),
+            paused: false,
+            held: Vec::new(),
+            peers: Vec::new(),
+            next_seq: 1,
+            events_from: 0,
+            standing: Vec::new(),
+            disk: DiskState::Ok,
+            missed: Vec::new(),
+        })
+    }
+}
+
+/// Returns the request for a change of the member in a slot, whose machine has this peer address.
+pub fn member_request(
+    change: Change,
+    node: NodeId,
+    peer_address: String,
+) -> v1::ChangeMemberRequest {
+    use v1::change_member_request::Change as Asked;
+    let asked = match change {
+        Change::Add | Change::AddLearner => Asked::Add,
+        Change::Replace => Asked::Replace,
+        Change::Remove => Asked::Remove,
+    };
+    v1::ChangeMemberRequest {
+        change: asked.into(),
+        id: u32::from(node.slot()),
+        peer_address,
+        learner: change == Change::AddLearner,
+        // A leader takes a node for alive until some time after its crash.
+        even_if_alive: change == Change::Replace,
+    }
 }
 
 fn now_us() -> u64 {
@@ -180,6 +222,8 @@ impl RealBackend {
             rules: rules_of(header),
         };
         let mut backend = Self::attach(processes, setup, options)?;
+        // The other nodes come when the script adds them.
+        backend.nodes.retain(|id, _| id.slot() <= header.nodes);
         let ids: Vec<NodeId> = backend.nodes.keys().copied().collect();
         for id in &ids {
             let given = given_of(script, *id);
@@ -222,24 +266,7 @@ impl RealBackend {
         let mut nodes = BTreeMap::new();
         for (slot, address) in (1..).zip(processes.addresses()) {
             let id = NodeId::new(slot).expect("a cluster has at most 7 nodes");
-            let channel = {
-                let _inside = runtime.enter();
-                let set = |endpoint: Endpoint| endpoint.connect_timeout(Duration::from_millis(500));
-                Channel::new(address, options.access.as_ref(), set).map_err(words)?
-            };
-            let node = Node {
-                channel,
-                view: NodeView::unknown(id),
-                paused: false,
-                held: Vec::new(),
-                connected: Vec::new(),
-                next_seq: 1,
-                events_from: 0,
-                standing: Vec::new(),
-                disk: DiskState::Ok,
-                missed: Vec::new(),
-            };
-            nodes.insert(id, node);
+            nodes.insert(id, Node::new(id, address, &runtime, &options)?);
         }
         Ok(Self {
             processes: Box::new(processes),
@@ -392,22 +419,43 @@ impl RealBackend {
         self.processes.is_running(node) && !self.nodes[&node].paused
     }
 
-    /// Waits until a node serves and is connected to all others that run.
+    /// Returns whether a node is no member. Such a node can end at any moment.
+    fn is_out(&self, node: NodeId) -> bool {
+        members_of(self.nodes.values().map(|node| &node.view)).lacks(node)
+    }
+
+    /// Returns whether a node knows where a peer lives, and is not connected to it yet.
+    fn is_dialling(&self, node: NodeId, peer: NodeId) -> bool {
+        let Node { view, peers, .. } = &self.nodes[&node];
+        let status = peers.iter().find(|status| status.id == u32::from(peer.slot()));
+        !view.up
+            || status.is_some_and(|status| {
+                !status.reachable
+                    && self.processes.peer_address(peer).is_ok_and(|at| at == status.peer_address)
+            })
+    }
+
+    /// Waits until a node serves and is connected to all others that run and know it.
     fn await_connected(&mut self, node: NodeId) -> Done {
+        self.await_started(node, &self.nodes.keys().copied().collect::<Vec<_>>())
+    }
+
+    /// Waits until a node serves and is connected to these peers.
+    fn await_started(&mut self, node: NodeId, peers: &[NodeId]) -> Done {
         let end = Instant::now() + START;
         loop {
             if !self.processes.is_running(node) {
+                if self.processes.is_removed(node) {
+                    return Ok(());
+                }
                 let why = self.processes.last_line(node);
                 return Err(WorldError(format!("{node} ended: {why}")));
             }
             self.look()?;
-            let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
             let mut all = self.nodes[&node].view.up;
-            for peer in ids.into_iter().filter(|peer| *peer != node) {
+            for peer in peers.iter().copied().filter(|peer| *peer != node) {
                 if self.is_talking(peer) {
-                    let there = self.nodes[&node].connected.contains(&u32::from(peer.slot()));
-                    let back = self.nodes[&peer].connected.contains(&u32::from(node.slot()));
-                    all = all && there && back;
+                    all = all && !self.is_dialling(node, peer) && !self.is_dialling(peer, node);
                 }
             }
             if all {
@@ -477,8 +525,7 @@ impl RealBackend {
         let known = self.node_mut(id);
         known.events_from = look.events_next;
         known.next_seq = status.next_seq;
-        let reachable = status.peers.iter().filter(|peer| peer.reachable);
-        known.connected = reachable.map(|peer| peer.id).collect();
+        known.peers.clone_from(&status.peers);
         known.held = look
             .held
             .into_iter()
@@ -514,6 +561,7 @@ impl RealBackend {
                     })
                 })
                 .collect(),
+            table: table_of(&look.members),
             election_in: status.election_in_ms.map(Duration::from_millis),
             base: look.log.first().map_or(0, |first| first.index - 1),
             log: look.log.into_iter().map(entry_of).collect(),
@@ -532,6 +580,7 @@ impl RealBackend {
             return Ok(());
         }
         self.interfere(node, action)
+            .or_else(|error| if self.is_out(node) { Ok(()) } else { Err(error) })
     }
 
     fn interfere(&mut self, node: NodeId, action: Action) -> Done {
@@ -616,12 +665,24 @@ fn role_of(name: &str) -> RoleKind {
     }
 }
 
+fn table_of(members: &[v1::Member]) -> Members {
+    let slots = |states: &[&str]| {
+        let members = members.iter().filter(|member| states.contains(&member.state.as_str()));
+        members.filter_map(|member| u8::try_from(member.id).ok()).collect()
+    };
+    Members {
+        voters: slots(&["voter", "vacant"]),
+        joining: slots(&["joining"]),
+        learners: slots(&["learner"]),
+        vacant: slots(&["vacant"]),
+    }
+}
+
 fn entry_of(entry: v1::LoggedEntry) -> ViewEntry {
+    let node = u8::try_from(entry.node).ok().and_then(NodeId::new);
     let content = match entry.kind.as_str() {
-        "readmit" => u8::try_from(entry.node)
-            .ok()
-            .and_then(NodeId::new)
-            .map_or(ViewContent::Noop, ViewContent::Readmit),
+        "readmit" => node.map_or(ViewContent::Noop, ViewContent::Readmit),
+        "member" => node.map_or(ViewContent::Noop, |node| ViewContent::Member(node, entry.change)),
         "records" => {
             let text = |value: &bytes::Bytes| String::from_utf8_lossy(value).into_owned();
             let values: Vec<String> = entry.values.iter().map(text).collect();
@@ -703,6 +764,11 @@ impl Backend for RealBackend {
     }
 
     fn restart(&mut self, node: NodeId) -> Done {
+        if self.processes.is_removed(node) {
+            return Err(WorldError(format!(
+                "{node} was removed: add {node} gives it a new machine"
+            )));
+        }
         self.start(node)?;
         self.await_connected(node)?;
         match self.nodes[&node].disk {
@@ -710,6 +776,21 @@ impl Backend for RealBackend {
             DiskState::Ok => Ok(()),
             disk @ (DiskState::Slow | DiskState::Full) => self.set_disk(node, disk),
         }
+    }
+
+    fn new_machine(&mut self, node: NodeId) -> Done {
+        self.processes.execute(node, Order::NewMachine(true))?;
+        let address = &self.processes.addresses()[usize::from(node.slot()) - 1];
+        let mut new = Node::new(node, address, &self.runtime, &self.options)?;
+        // The rules of the gate belong to the network, and stay.
+        new.standing = self.nodes.remove(&node).map(|old| old.standing).unwrap_or_default();
+        self.nodes.insert(node, new);
+        Ok(())
+    }
+
+    fn start_new(&mut self, node: NodeId) -> Done {
+        self.start(node)?;
+        self.await_started(node, &[])
     }
 
     fn pause(&mut self, node: NodeId) -> Done {
@@ -916,6 +997,25 @@ impl Backend for RealBackend {
             note(match client.trim(request).await {
                 Ok(_) => ClientAnswer::Ok { index: 0, term: 0 },
                 Err(status) => answer_of(&status, &addresses),
+            });
+        });
+        Ok(ticket)
+    }
+
+    fn change_member(&mut self, at: NodeId, change: Change, node: NodeId) -> Done<Ticket> {
+        let address = if change == Change::Remove {
+            String::new()
+        } else {
+            self.processes.peer_address(node)?
+        };
+        let (ticket, note) = self.new_ticket();
+        let mut client = v1::cluster_client::ClusterClient::new(self.nodes[&at].channel.clone());
+        let mut request = Request::new(member_request(change, node, address));
+        request.set_timeout(CHANGE_WITHIN);
+        self.runtime.spawn(async move {
+            note(match client.change_member(request).await {
+                Ok(_) => ClientAnswer::Ok { index: 0, term: 0 },
+                Err(status) => answer_of(&status, &BTreeMap::new()),
             });
         });
         Ok(ticket)

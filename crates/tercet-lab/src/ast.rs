@@ -10,6 +10,9 @@ use tercet_raft::{NodeId, Profile, RoleKind};
 /// `AppendEntries` for `Append`.
 pub use tercet_replica::gate::MessageKind;
 
+/// The largest number of nodes in a script.
+pub const MOST_NODES: u8 = 7;
+
 /// A whole script.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Script {
@@ -27,6 +30,26 @@ pub struct Script {
     pub golden: Option<String>,
 }
 
+impl Script {
+    /// Returns the number of nodes, with those that the script adds.
+    pub fn all_nodes(&self) -> u8 {
+        self.steps.iter().map(highest_added).fold(self.header.nodes, u8::max)
+    }
+}
+
+/// Returns the highest slot that a step or its branches change, or 0.
+fn highest_added(step: &Step) -> u8 {
+    if let StepKind::Member { node: NodeRef::Node(node), .. } = &step.kind {
+        node.slot()
+    } else if let StepKind::First { step, .. } = &step.kind {
+        highest_added(step)
+    } else if let StepKind::Fork(branches) = &step.kind {
+        branches.iter().flat_map(|branch| &branch.steps).map(highest_added).max().unwrap_or(0)
+    } else {
+        0
+    }
+}
+
 /// The lines before the first step.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Header {
@@ -34,7 +57,7 @@ pub struct Header {
     pub title: String,
     /// The sources of the situation: sections of papers, lectures, issues.
     pub cites: Vec<String>,
-    /// The number of nodes, 1 to 7. They are called `n1` to `nN`.
+    /// The number of nodes at the beginning, 1 to 7. They are called `n1` to `nN`.
     pub nodes: u8,
     /// The variant of Raft that the nodes run.
     pub profile: Profile,
@@ -103,6 +126,11 @@ pub enum Mutant {
     NoPreVote,
     /// `no-check-quorum`: a leader does not step down when it hears from no majority.
     NoCheckQuorum,
+    /// `changes-at-once`: a leader changes a member while an earlier change is not committed.
+    ChangesAtOnce,
+    /// `change-before-own-commit`: a leader changes a member before it has committed an entry of its
+    /// own term.
+    ChangeBeforeOwnCommit,
     /// `no-request-ids`: clients retry under a new id, as if there were no sessions (§8).
     NoRequestIds,
     /// `stale-reads`: every read returns the state of the node that is asked, without a check that
@@ -248,6 +276,30 @@ impl Wipe {
     }
 }
 
+/// What an operator does to a member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Change {
+    /// `add n4`: the node gets the log, and then a vote.
+    Add,
+    /// `add n4 learner`: the node gets the log, and no vote.
+    AddLearner,
+    /// `replace n3`: a new machine takes the place of one that is down.
+    Replace,
+    /// `remove n2`
+    Remove,
+}
+
+impl Change {
+    /// Returns the first word of the step.
+    pub const fn verb(self) -> &'static str {
+        match self {
+            Self::Add | Self::AddLearner => "add",
+            Self::Replace => "replace",
+            Self::Remove => "remove",
+        }
+    }
+}
+
 /// The kinds of steps, each with its arguments.
 #[derive(Clone, PartialEq, Debug)]
 pub enum StepKind {
@@ -293,6 +345,18 @@ pub enum StepKind {
     Trim {
         /// The number of the latest values to keep.
         keep: u64,
+        /// Whether the script continues without waiting for the answer.
+        nowait: bool,
+        /// The expected answer. An empty list checks nothing.
+        expect: Vec<Outcome>,
+    },
+    /// `add n4 [learner]`, `replace n3`, `remove n2`, each with `[nowait] [-> ok]`: an operator asks
+    /// the leader to change a member.
+    Member {
+        /// The change.
+        change: Change,
+        /// The member.
+        node: NodeRef,
         /// Whether the script continues without waiting for the answer.
         nowait: bool,
         /// The expected answer. An empty list checks nothing.
@@ -571,7 +635,7 @@ pub enum Number {
 }
 
 /// A predicate: something that is true or false at a moment. In predicates, `all` stands for all
-/// running nodes.
+/// running members.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Pred {
     /// `leader = n3 @2`, `leader != n1`, `leader = none`: a condition on the running node that
@@ -635,6 +699,8 @@ pub enum Condition {
     Term(Cmp, Number),
     /// The vote in the current term: `voted=n3`; `None` for `voted=-`.
     Voted(Option<NodeRef>),
+    /// `voters = n1 n2 n4`: the slots that vote, by this node's log.
+    Voters(NodeRefs),
     /// `commit=3`
     Commit(Cmp, Number),
     /// `last=3`: the last index of the log.
@@ -662,7 +728,7 @@ pub struct LogItem {
 /// The expected content of a log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Content {
-    /// A value.
+    /// A value, or a change of a member such as `n4.votes`.
     Value(String),
     /// `-`: the no-op with which a leader begins its term.
     Noop,

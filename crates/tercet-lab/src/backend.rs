@@ -9,8 +9,12 @@ use tercet_raft::{NodeId, RoleKind, Rules};
 pub use tercet_replica::gate::GateChange;
 use tercet_replica::gate::MessageKind;
 use tercet_replica::report::Event;
+pub use tercet_replica::report::Members;
 
-use crate::ast::{DiskState, Wipe};
+use crate::ast::{Change, DiskState, Wipe};
+
+/// How long a change of a member is tried again while the leader cannot take it.
+pub const CHANGE_WITHIN: Duration = Duration::from_secs(5);
 
 /// The reason why a backend could not do what the runner asked for.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -46,6 +50,8 @@ pub struct NodeView {
     pub durable: u64,
     /// The leader's knowledge of its peers' logs. Empty if the node does not lead.
     pub peers: Vec<PeerView>,
+    /// The members, by this node's log.
+    pub table: Members,
     /// The time until the election timer fires; `None` if the timer does not run.
     pub election_in: Option<Duration>,
     /// The index of the last trimmed entry, or 0.
@@ -54,6 +60,15 @@ pub struct NodeView {
     pub log: Vec<ViewEntry>,
     /// The heartbeat interval that the lab has set, if any.
     pub heartbeat: Option<Duration>,
+}
+
+/// Returns the members by the log of the leader, or else by the newest log.
+pub fn members_of<'a>(views: impl IntoIterator<Item = &'a NodeView>) -> Members {
+    let rank = |view: &&NodeView| {
+        let last_term = view.log.last().map(|entry| entry.term);
+        (view.is_leader().then_some(view.term), last_term, view.last())
+    };
+    views.into_iter().max_by_key(rank).map(|view| view.table.clone()).unwrap_or_default()
 }
 
 /// A leader's knowledge of the log of one peer.
@@ -69,7 +84,7 @@ pub struct PeerView {
 
 impl NodeView {
     /// Returns the view of a node whose state was never seen.
-    pub const fn unknown(node: NodeId) -> Self {
+    pub fn unknown(node: NodeId) -> Self {
         Self {
             node,
             up: false,
@@ -82,6 +97,7 @@ impl NodeView {
             commit: 0,
             durable: 0,
             peers: Vec::new(),
+            table: Members::default(),
             election_in: None,
             base: 0,
             log: Vec::new(),
@@ -153,6 +169,8 @@ pub enum ViewContent {
     Noop,
     /// The readmission of a node that lost its state.
     Readmit(NodeId),
+    /// A change of a member, with its [word](tercet_replica::MemberChange::word).
+    Member(NodeId, String),
     /// Unknown content: the entry is corrupt on this node, and is not repaired yet.
     Damaged,
     /// A record, with the id of the request that submitted it.
@@ -170,6 +188,7 @@ impl std::fmt::Display for ViewEntry {
             ViewContent::Noop => write!(f, "{}:-", self.term),
             ViewContent::Damaged => write!(f, "{}:?", self.term),
             ViewContent::Readmit(node) => write!(f, "{}:+{node}", self.term),
+            ViewContent::Member(node, change) => write!(f, "{}:{node}.{change}", self.term),
             ViewContent::Value { value, .. } => write!(f, "{}:{value}", self.term),
         }
     }
@@ -246,7 +265,7 @@ pub type Ticket = u64;
 /// The answer that a client got from a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClientAnswer {
-    /// The value is committed, or the log is trimmed.
+    /// The value, the trim or the change of a member is committed.
     Ok {
         /// The index of the entry; 0 if it is not known.
         index: u64,
@@ -289,6 +308,12 @@ pub trait Backend {
     fn crash(&mut self, node: NodeId) -> Done;
     /// Starts the process of a node that is down.
     fn restart(&mut self, node: NodeId) -> Done;
+    /// Gives a node a new machine, with an empty disk and an address of its own. Its earlier machine,
+    /// if it had one, is gone for good.
+    fn new_machine(&mut self, node: NodeId) -> Done;
+    /// Starts the process on a new machine. It does not wait for connections: the others may not
+    /// know the node yet.
+    fn start_new(&mut self, node: NodeId) -> Done;
     /// Pauses a process.
     fn pause(&mut self, node: NodeId) -> Done;
     /// Lets a paused process run again.
@@ -330,6 +355,9 @@ pub trait Backend {
     fn read(&mut self, node: NodeId, stale: bool) -> Done<Ticket>;
     /// Asks a node, as a client, to delete all values but the latest `keep`.
     fn trim(&mut self, node: NodeId, keep: u64) -> Done<Ticket>;
+    /// Asks the node `at`, as an operator, to change a member. The request follows the leader, and
+    /// waits for earlier changes, for at most [`CHANGE_WITHIN`].
+    fn change_member(&mut self, at: NodeId, change: Change, node: NodeId) -> Done<Ticket>;
     /// Returns the answer to a request; `None` while the client waits.
     fn answer(&mut self, ticket: Ticket) -> Done<Option<ClientAnswer>>;
 }

@@ -228,6 +228,9 @@ fn term_at(view: &NodeView, index: Index) -> Option<Term> {
 fn request_of(entry: &ViewEntry) -> Option<u128> {
     match &entry.content {
         ViewContent::Value { request_id, .. } => Some(*request_id),
-        ViewContent::Noop | ViewContent::Readmit(_) | ViewContent::Damaged => None,
+        ViewContent::Noop
+        | ViewContent::Readmit(_)
+        | ViewContent::Member(..)
+        | ViewContent::Damaged => None,
     }
 }

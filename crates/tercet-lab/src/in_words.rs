@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::ast::{DiskState, Link, NodeRef, NodeRefs, StepKind, Wipe};
+use crate::ast::{Change, DiskState, Link, NodeRef, NodeRefs, StepKind, Wipe};
 
 /// Returns a sentence for a step that does something to the cluster, or `None` for checks, marks and
 /// sentences of the narrator. `name` returns the name of a node.
@@ -45,6 +45,17 @@ pub fn in_words(step: &StepKind, name: &dyn Fn(&NodeRef) -> String) -> Option<St
         StepKind::Trim { keep: 0, .. } => "all values are deleted from all nodes.".to_owned(),
         StepKind::Trim { keep, .. } => {
             format!("all values but the latest {keep} are deleted from all nodes.")
+        }
+        StepKind::Member { change, node, .. } => {
+            let node = name(node);
+            match change {
+                Change::Add => format!("an operator asks to make {node} a voter."),
+                Change::AddLearner => format!("an operator asks to add {node}, without a vote."),
+                Change::Replace => {
+                    format!("an operator puts a new machine in the place of {node}.")
+                }
+                Change::Remove => format!("an operator asks to remove {node}."),
+            }
         }
         StepKind::Crash(nodes) => does(nodes, "crashes", "crash"),
         StepKind::Restart(nodes) => does(nodes, "starts again", "start again"),

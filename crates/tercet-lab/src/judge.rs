@@ -9,7 +9,7 @@ use crate::ast::{
     ClientState, Cmp, Condition, Content, EventPattern, Fate, FieldValue, LogItem, NodeRef,
     NodeRefs, Number, Pred,
 };
-use crate::backend::{LabEvent, NodeView, ViewContent, ViewEntry};
+use crate::backend::{LabEvent, NodeView, ViewContent, ViewEntry, members_of};
 
 /// The facts that predicates are evaluated against.
 pub(crate) struct Scene<'a> {
@@ -64,12 +64,15 @@ impl Scene<'_> {
         }
     }
 
-    /// Returns the nodes that a predicate is about. Here `all` means all nodes that run.
+    /// Returns the nodes that a predicate is about. Here `all` means all members that run.
     fn views_of(&self, nodes: &NodeRefs) -> Result<Vec<&NodeView>, String> {
         let named = self.nodes(nodes)?;
         let views = self.views.iter().filter(|view| named.contains(&view.node));
         Ok(match nodes {
-            NodeRefs::All => views.filter(|view| view.up).collect(),
+            NodeRefs::All => {
+                let members = members_of(self.views);
+                views.filter(|view| view.up && !members.lacks(view.node)).collect()
+            }
             NodeRefs::Some(_) => views.collect(),
         })
     }
@@ -195,6 +198,15 @@ impl Scene<'_> {
                     format!("{node} voted={voted}")
                 })
             }
+            Condition::Voters(wanted) => {
+                let mut wanted: Vec<u8> =
+                    self.nodes(wanted)?.into_iter().map(NodeId::slot).collect();
+                wanted.sort_unstable();
+                is(view.table.voters == wanted, || {
+                    let names = view.table.voters.iter().map(|slot| format!(" n{slot}"));
+                    format!("{node} voters ={}", names.collect::<String>())
+                })
+            }
             Condition::Commit(cmp, number) => {
                 is(compare(*cmp, view.commit, self.number(number)?), || {
                     format!("{node} commit={}", view.commit)
@@ -229,6 +241,9 @@ impl Scene<'_> {
             let content = match (&item.content, &entry.content) {
                 (Content::Any, _) | (Content::Noop, ViewContent::Noop) => true,
                 (Content::Value(wanted), ViewContent::Value { value, .. }) => wanted == value,
+                (Content::Value(wanted), ViewContent::Member(node, change)) => {
+                    *wanted == format!("{node}.{change}")
+                }
                 (Content::Readmit(wanted), ViewContent::Readmit(node)) => {
                     self.node(wanted)? == *node
                 }

@@ -50,6 +50,13 @@ pub const SCENARIOS: &[Scenario] = scenarios! {
     "Logs that are trimmed":
         "behind-the-head" "wiped-behind-the-head" "retry-after-trim" "trim-cut-by-a-new-leader"
         "trim-under-load";
+    "Members that change":
+        "add-a-node" "grow-3-to-5-under-load" "shrink-5-to-3" "replace-a-dead-machine"
+        "replace-one-that-lives" "remove-the-leader" "removed-while-down" "slot-used-again"
+        "change-into-a-corner";
+    "The rules for changes":
+        "two-slots-at-once-trust" "two-slots-at-once" "bug-of-2015-trust" "bug-of-2015"
+        "promoted-and-does-not-know-it" "out-by-an-uncommitted-entry" "wiped-during-a-change";
 };
 
 /// Returns the scenario with this name.

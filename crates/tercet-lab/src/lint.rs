@@ -107,6 +107,7 @@ fn predicate(step: &StepKind) -> Option<&Pred> {
         | StepKind::Retry { .. }
         | StepKind::Read { .. }
         | StepKind::Trim { .. }
+        | StepKind::Member { .. }
         | StepKind::Crash(_)
         | StepKind::Restart(_)
         | StepKind::Pause(_)

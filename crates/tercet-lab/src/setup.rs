@@ -59,6 +59,8 @@ pub(crate) const fn switch(rules: &mut Rules, mutant: Mutant, on: bool) {
         Mutant::SpeakBeforeDurable => rules.speak_before_durable = on,
         Mutant::NoPreVote => rules.no_pre_vote = on,
         Mutant::NoCheckQuorum => rules.no_check_quorum = on,
+        Mutant::ChangesAtOnce => rules.changes_at_once = on,
+        Mutant::ChangeBeforeOwnCommit => rules.change_before_own_commit = on,
         Mutant::NoRequestIds | Mutant::StaleReads => {}
     }
 }
@@ -74,6 +76,8 @@ pub fn names_of(rules: Rules) -> String {
         (rules.trust_wiped, "trust-wiped"),
         (rules.no_pre_vote, "no-pre-vote"),
         (rules.no_check_quorum, "no-check-quorum"),
+        (rules.changes_at_once, "changes-at-once"),
+        (rules.change_before_own_commit, "change-before-own-commit"),
     ];
     let names: Vec<&str> = named.iter().filter(|(off, _)| *off).map(|(_, name)| *name).collect();
     names.join(",")

@@ -7,14 +7,16 @@ use bytes::Bytes;
 use tercet_raft::{Event, Incarnation, NodeId, PeerStatus, RoleKind, Rules, Time};
 use tercet_replica::gate::describe;
 use tercet_replica::prepare::{Forget, PreparedEntry, forget, prepare, tear};
-use tercet_replica::{LabInput, Level, LoggedContent, LoggedEntry, Replica, SubmitError};
+use tercet_replica::{
+    LabInput, Level, LoggedContent, LoggedEntry, MemberError, MemberRequest, Replica, SubmitError,
+};
 use tercet_sim::{Answer, OpId, What, World, WorldConfig, WorldEvent};
 use tercet_wal::{CrashSurvival, Disk, HardState};
 
-use crate::ast::{DiskState, Recovery, Script, Timers, Wipe};
+use crate::ast::{Change, DiskState, MOST_NODES, Recovery, Script, Timers, Wipe};
 use crate::backend::{
-    Backend, ClientAnswer, Done, GateChange, HeldView, LabEvent, NodeView, PeerView, Ticket,
-    ViewContent, ViewEntry, WorldError,
+    Backend, CHANGE_WITHIN, ClientAnswer, Done, GateChange, HeldView, LabEvent, NodeView, PeerView,
+    Ticket, ViewContent, ViewEntry, WorldError,
 };
 use crate::interrupt;
 use crate::setup::{given_of, rules_of};
@@ -31,6 +33,10 @@ const REDIAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct SimBackend {
     world: World,
+    /// The nodes that have a machine. The world has room for more.
+    nodes: Vec<NodeId>,
+    /// The requests to change a member.
+    changes: BTreeMap<Ticket, MemberAttempt>,
     started: Time,
     recovery: Recovery,
     views: BTreeMap<NodeId, NodeView>,
@@ -39,6 +45,17 @@ pub struct SimBackend {
     /// The events that were not taken yet.
     events: Vec<LabEvent>,
     recorder: Option<SharedRecorder>,
+}
+
+/// The latest attempt to change a member. The API of a real node repeats such a request by itself.
+#[derive(Debug)]
+struct MemberAttempt {
+    request: MemberRequest,
+    node: NodeId,
+    op: OpId,
+    /// The earliest time for the next attempt.
+    again: Time,
+    deadline: Time,
 }
 
 /// The fields of a node that are compared to detect a change.
@@ -62,7 +79,8 @@ impl SimBackend {
     /// A node's directory cannot be prepared, or a node cannot start.
     pub fn new(script: &Script, seed: u64) -> Done<Self> {
         let header = &script.header;
-        let mut config = WorldConfig::new(header.nodes, seed);
+        let mut config = WorldConfig::new(MOST_NODES, seed);
+        config.spares = MOST_NODES - header.nodes;
         config.profile = header.profile;
         config.rules = rules_of(header);
         config.timers_frozen = header.timers == Timers::Manual;
@@ -79,7 +97,7 @@ impl SimBackend {
             let disk = world.disk(identity.node);
             prepare(disk, &identity, hard_state, &log, options.clone()).map_err(words)?;
         }
-        for node in world.node_ids() {
+        for node in world.config().founders() {
             world.start(node).map_err(WorldError)?;
         }
         // A script begins when the nodes are connected.
@@ -88,6 +106,8 @@ impl SimBackend {
         world.take_happened();
         let started = world.now();
         let mut backend = Self {
+            nodes: world.config().founders(),
+            changes: BTreeMap::new(),
             world,
             started,
             recovery: header.recovery,
@@ -150,7 +170,7 @@ impl SimBackend {
     /// Updates the views of the nodes that changed, and returns whether there were any.
     fn note_changes(&mut self) -> bool {
         let mut changed = false;
-        for node in self.world.node_ids() {
+        for node in self.nodes.clone() {
             let now = self.fingerprint(node);
             if now.as_ref() == self.marks.get(&node) && self.views.contains_key(&node) {
                 continue;
@@ -173,7 +193,19 @@ impl SimBackend {
     }
 
     fn fingerprint(&self, node: NodeId) -> Option<Fingerprint> {
-        let raft = self.world.replica(node)?.raft()?;
+        let Some(raft) = self.world.replica(node)?.raft() else {
+            // A node that has not found its cluster yet cannot vote, as if it were quarantined.
+            return Some(Fingerprint {
+                paused: self.world.is_paused(node),
+                role: RoleKind::Quarantined,
+                hard_state: tercet_raft::HardState::default(),
+                leader: None,
+                commit: 0,
+                base: 0,
+                last: tercet_raft::LogPos::default(),
+                heartbeat: None,
+            });
+        };
         Some(Fingerprint {
             paused: self.world.is_paused(node),
             role: raft.role(),
@@ -188,6 +220,7 @@ impl SimBackend {
 
     fn look(&self, node: NodeId, mark: Fingerprint) -> NodeView {
         let log = self.world.replica(node).and_then(|it| it.logged(1, usize::MAX).ok());
+        let raft = self.world.replica(node).and_then(Replica::raft);
         NodeView {
             node,
             up: true,
@@ -200,11 +233,38 @@ impl SimBackend {
             commit: mark.commit,
             durable: 0,
             peers: Vec::new(),
+            table: raft.map(|raft| raft.table().into()).unwrap_or_default(),
             election_in: None,
             base: mark.base,
             log: log.unwrap_or_default().iter().map(view_of).collect(),
             heartbeat: mark.heartbeat,
         }
+    }
+
+    /// Returns the answer to a change of a member. Asks again if the change may still succeed.
+    fn answer_change(&mut self, ticket: Ticket) -> Option<ClientAnswer> {
+        let (now, pause) = (self.world.now(), self.heartbeat());
+        let attempt = self.changes.get_mut(&ticket)?;
+        let is_late = now >= attempt.deadline;
+        let Some(answer) = self.world.answer(attempt.op) else {
+            return is_late.then(|| ClientAnswer::Unknown("it is not committed yet".to_owned()));
+        };
+        let Answer::Refused { why, leader } = answer else { return Some(client_answer(answer)) };
+        let may_pass = matches!(
+            why,
+            SubmitError::NotLeader
+                | SubmitError::Transferring
+                | SubmitError::Member(MemberError::ChangePending)
+        );
+        if is_late || !may_pass {
+            return Some(client_answer(answer));
+        }
+        if now >= attempt.again {
+            attempt.node = leader.unwrap_or(attempt.node);
+            attempt.op = self.world.change_member(attempt.node, attempt.request.clone());
+            attempt.again = now.after(pause);
+        }
+        None
     }
 
     fn must_be_down(&self, node: NodeId, what: &str) -> Done {
@@ -240,10 +300,10 @@ fn words(error: impl std::fmt::Display) -> WorldError {
 
 pub(crate) fn view_of(entry: &LoggedEntry) -> ViewEntry {
     let content = match &entry.content {
-        LoggedContent::Noop
-        | LoggedContent::Session
-        | LoggedContent::Member(_)
-        | LoggedContent::Trim { .. } => ViewContent::Noop,
+        LoggedContent::Noop | LoggedContent::Session | LoggedContent::Trim { .. } => {
+            ViewContent::Noop
+        }
+        LoggedContent::Member(change) => ViewContent::Member(change.node, change.word().to_owned()),
         LoggedContent::Damaged => ViewContent::Damaged,
         LoggedContent::Readmit(node) => ViewContent::Readmit(*node),
         LoggedContent::Records { request, values } => {
@@ -293,7 +353,10 @@ impl Backend for SimBackend {
 
     fn wait_a_little(&mut self, at_most: Duration) -> Done {
         self.record();
-        let end = self.world.now().after(at_most);
+        // The runner must ask for the answer to a change when its next attempt is due.
+        let now = self.world.now();
+        let attempts = self.changes.values().map(|attempt| attempt.again).filter(|at| *at > now);
+        let end = attempts.fold(now.after(at_most), Time::min);
         while self.world.step(end) {
             interrupt::check()?;
             let changed = self.note_changes();
@@ -327,13 +390,29 @@ impl Backend for SimBackend {
     }
 
     fn restart(&mut self, node: NodeId) -> Done {
-        self.world.start(node).map_err(WorldError)?;
-        self.record();
+        self.start_new(node)?;
         // A restart is complete when the node is connected, as on real nodes.
         let connected = self.world.now().after(CONNECT);
         while self.world.step(connected) {
             self.record();
         }
+        self.record();
+        Ok(())
+    }
+
+    fn new_machine(&mut self, node: NodeId) -> Done {
+        if self.nodes.contains(&node) {
+            self.crash(node)?;
+            self.record();
+            self.world.new_machine(node);
+        } else {
+            self.nodes.push(node);
+        }
+        self.set_disk(node, DiskState::Ok)
+    }
+
+    fn start_new(&mut self, node: NodeId) -> Done {
+        self.world.start(node).map_err(WorldError)?;
         self.record();
         Ok(())
     }
@@ -472,18 +551,68 @@ impl Backend for SimBackend {
         Ok(self.world.trim(node, next.saturating_sub(keep)).0)
     }
 
+    fn change_member(&mut self, at: NodeId, change: Change, node: NodeId) -> Done<Ticket> {
+        let address = || self.world.home(node).into();
+        let request = match change {
+            Change::Add | Change::AddLearner => MemberRequest::Add {
+                node,
+                address: address(),
+                is_learner: change == Change::AddLearner,
+            },
+            Change::Replace => {
+                MemberRequest::Replace { node, address: address(), even_if_alive: true }
+            }
+            Change::Remove => MemberRequest::Remove { node },
+        };
+        let (op, now) = (self.world.change_member(at, request.clone()), self.world.now());
+        let (again, deadline) = (now.after(self.heartbeat()), now.after(CHANGE_WITHIN));
+        self.changes.insert(op.0, MemberAttempt { request, node: at, op, again, deadline });
+        Ok(op.0)
+    }
+
     fn answer(&mut self, ticket: Ticket) -> Done<Option<ClientAnswer>> {
-        Ok(self.world.answer(OpId(ticket)).map(|answer| match answer {
-            Answer::Submitted(done) => ClientAnswer::Ok { index: done.index, term: done.term },
-            Answer::Read(values) => {
-                let text = |value: &Bytes| String::from_utf8_lossy(value).into_owned();
-                ClientAnswer::Values(values.iter().map(text).collect())
-            }
-            Answer::Refused { why: SubmitError::NotLeader | SubmitError::Transferring, leader } => {
-                ClientAnswer::Redirect(*leader)
-            }
-            Answer::Refused { why, .. } => ClientAnswer::Refused(format!("{why:?}")),
-            Answer::Unknown => ClientAnswer::Unknown("the answer was lost".to_owned()),
-        }))
+        if self.changes.contains_key(&ticket) {
+            return Ok(self.answer_change(ticket));
+        }
+        Ok(self.world.answer(OpId(ticket)).map(client_answer))
+    }
+}
+
+fn client_answer(answer: &Answer) -> ClientAnswer {
+    match answer {
+        Answer::Submitted(done) => ClientAnswer::Ok { index: done.index, term: done.term },
+        Answer::Read(values) => {
+            let text = |value: &Bytes| String::from_utf8_lossy(value).into_owned();
+            ClientAnswer::Values(values.iter().map(text).collect())
+        }
+        Answer::Refused { why: SubmitError::NotLeader | SubmitError::Transferring, leader } => {
+            ClientAnswer::Redirect(*leader)
+        }
+        Answer::Refused { why: SubmitError::Member(why), .. } => {
+            ClientAnswer::Refused(refusal(*why))
+        }
+        Answer::Refused { why, .. } => ClientAnswer::Refused(format!("{why:?}")),
+        Answer::Unknown => ClientAnswer::Unknown("the answer was lost".to_owned()),
+    }
+}
+
+/// Returns in words why a leader does not change a member.
+fn refusal(why: MemberError) -> String {
+    match why {
+        MemberError::NotAMember => "there is no such member".to_owned(),
+        MemberError::LastVoter => "no other member votes: add one first".to_owned(),
+        MemberError::SlotTaken => "another member has this slot".to_owned(),
+        MemberError::ChangePending => {
+            "an earlier change is pending, or the leader has committed nothing in its term"
+                .to_owned()
+        }
+        MemberError::NoQuorumAfter { missing } => {
+            let missing: Vec<String> = missing.iter().map(|node| node.to_string()).collect();
+            format!("after this change, there would be no majority without {}", missing.join(", "))
+        }
+        // The lab chooses the addresses, and has too few nodes for these.
+        MemberError::AddressTaken { .. } | MemberError::TooMany | MemberError::StillAlive => {
+            format!("{why:?}")
+        }
     }
 }

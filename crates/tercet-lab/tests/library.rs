@@ -114,6 +114,7 @@ fn the_same_seed_gives_the_same_trace() {
 fn broken_rules_break_what_they_protect() {
     use Invariant::{ElectionSafety, LeaderCompleteness, Linearizability, StateMachineSafety};
     let expected: &[(&str, &[Invariant])] = &[
+        ("bug-of-2015-trust", &[LeaderCompleteness, StateMachineSafety]),
         ("figure-8-without-the-rule", &[LeaderCompleteness, StateMachineSafety]),
         ("ignore-log-in-votes", &[LeaderCompleteness, StateMachineSafety, Linearizability]),
         (
@@ -123,6 +124,7 @@ fn broken_rules_break_what_they_protect() {
         ("lost-reply-without-sessions", &[Linearizability]),
         ("readmission-old-vote-trust", &[LeaderCompleteness]),
         ("stale-read", &[Linearizability]),
+        ("two-slots-at-once-trust", &[ElectionSafety, LeaderCompleteness, StateMachineSafety]),
         ("vote-lost", &[ElectionSafety]),
         ("wiped-plus-one-down-trust", &[LeaderCompleteness, StateMachineSafety, Linearizability]),
     ];

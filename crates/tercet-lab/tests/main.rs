@@ -5,4 +5,5 @@
 
 mod language;
 mod library;
+mod members;
 mod traces;

@@ -331,6 +331,8 @@ fn mutants(rules: &Rules, pre_vote: bool) -> Vec<&'static str> {
         trust_wiped: _,
         no_pre_vote,
         no_check_quorum,
+        changes_at_once,
+        change_before_own_commit,
     } = *rules;
     let all = [
         (commit_old_terms, "commit-old-terms"),
@@ -339,6 +341,8 @@ fn mutants(rules: &Rules, pre_vote: bool) -> Vec<&'static str> {
         (speak_before_durable, "speak-before-durable"),
         (no_pre_vote || !pre_vote, "no-pre-vote"),
         (no_check_quorum, "no-check-quorum"),
+        (changes_at_once, "changes-at-once"),
+        (change_before_own_commit, "change-before-own-commit"),
     ];
     all.into_iter().filter_map(|(is_off, name)| is_off.then_some(name)).collect()
 }

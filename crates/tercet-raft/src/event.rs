@@ -517,6 +517,9 @@ impl fmt::Display for Event {
             Self::TransferBegun { to } => write!(f, "hands leadership over to {to}"),
             Self::TransferGivenUp { to } => write!(f, "gave up handing leadership over to {to}"),
             Self::Dropped { from, why } => write!(f, "dropped a message of {from}: {why}"),
+            Self::StateLost { peer, had: Index::ZERO, incarnation } => {
+                write!(f, "{peer} comes with another disk ({incarnation:?})")
+            }
             Self::StateLost { peer, had, incarnation } => write!(
                 f,
                 "{peer} comes with another disk ({incarnation:?}): it had acknowledged up to {had}"
@@ -527,8 +530,8 @@ impl fmt::Display for Event {
             Self::RejoinAsked { incarnation } => {
                 write!(f, "asks to be readmitted as {incarnation:?}")
             }
-            Self::Readmitted { pos } => write!(f, "is a voter again, by entry {pos}"),
-            Self::PeerReadmitted { peer } => write!(f, "{peer} is a voter again"),
+            Self::Readmitted { pos } => write!(f, "is readmitted, by entry {pos}"),
+            Self::PeerReadmitted { peer } => write!(f, "{peer} is readmitted"),
             Self::HeartbeatInterval { ms: Some(ms) } => {
                 write!(f, "heartbeat interval is now {:?}", Duration::from_millis(*ms))
             }

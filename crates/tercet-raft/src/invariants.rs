@@ -29,7 +29,8 @@ pub fn check_state(raft: &Raft) {
             let floor = raft.config.floor;
             assert!(raft.last() >= floor, "a leader's log reaches the floor");
             let pending = raft.members.changes().range(commit.next()..).count();
-            require(pending <= 1 || !raft.committed_own_term(), Invariant::OneChange, || {
+            let may_have_more = !raft.committed_own_term() || raft.config.rules.changes_at_once;
+            require(pending <= 1 || may_have_more, Invariant::OneChange, || {
                 format!("{} leads with {pending} uncommitted changes of the members", raft.node())
             });
             for (peer, progress) in &leader.peers {

@@ -831,7 +831,10 @@ impl Raft {
     fn may_change(&self) -> bool {
         let is_pending = self.last_change() > self.commit && !has(Bug::ChangesAtOnce);
         let is_new = !self.committed_own_term() && !has(Bug::ChangeBeforeOwnCommit);
-        self.members.is_known() && !is_pending && !is_new
+        let rules = self.config.rules;
+        self.members.is_known()
+            && (!is_pending || rules.changes_at_once)
+            && (!is_new || rules.change_before_own_commit)
     }
 
     /// Returns the voters that would be missing after a change, if those that this leader hears are no

@@ -27,6 +27,12 @@ pub struct Rules {
     /// A leader does not step down when it loses contact with a majority. It then blocks its
     /// clients until the partition ends (thesis §6.2).
     pub no_check_quorum: bool,
+    /// A leader changes a member while an earlier change is not committed. The old and the new
+    /// voters can then have majorities that do not meet (§6, Figure 10).
+    pub changes_at_once: bool,
+    /// A leader changes a member before it has committed an entry of its own term. An uncommitted
+    /// change of an earlier leader can then come back (Ongaro, raft-dev, July 2015).
+    pub change_before_own_commit: bool,
 }
 
 impl Rules {

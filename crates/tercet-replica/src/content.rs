@@ -40,7 +40,7 @@ pub enum LoggedContent {
     /// The readmission of a node.
     Readmit(NodeId),
     /// A change of a member.
-    Member(NodeId),
+    Member(MemberChange),
     /// The removal of all entries before a record.
     Trim {
         /// The sequence number of the first record that is left.
@@ -57,6 +57,30 @@ pub enum LoggedContent {
         /// The values, in order.
         values: Vec<Bytes>,
     },
+}
+
+/// What an entry makes of a member.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct MemberChange {
+    /// The slot.
+    pub node: NodeId,
+    /// The new state of the slot.
+    pub state: SlotState,
+    /// Whether the disk in the slot is out.
+    pub fresh: bool,
+}
+
+impl MemberChange {
+    /// Returns the word that scripts and traces have for the change.
+    pub const fn word(self) -> &'static str {
+        match self.state {
+            SlotState::Gone => "out",
+            _ if self.fresh => "new",
+            SlotState::Learner => "learns",
+            SlotState::Joining => "joins",
+            SlotState::Voter => "votes",
+        }
+    }
 }
 
 /// Returns the kind of an entry. An unknown kind counts as a no-op.
@@ -106,7 +130,9 @@ pub(crate) fn logged_entry(entry: &Entry) -> Result<LoggedEntry, RecordsError> {
     let content = match kind_of(entry) {
         EntryKind::Noop => LoggedContent::Noop,
         EntryKind::Readmit { node, .. } => LoggedContent::Readmit(node),
-        EntryKind::Member { node, .. } => LoggedContent::Member(node),
+        EntryKind::Member { node, state, fresh } => {
+            LoggedContent::Member(MemberChange { node, state, fresh })
+        }
         EntryKind::Payload if entry.header.kind == KIND_TRIM => {
             let first_seq = LogHead::of(entry).map_or(1, |head| head.next_seq);
             LoggedContent::Trim { first_seq }

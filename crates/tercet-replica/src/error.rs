@@ -24,11 +24,14 @@ pub enum Fatal {
 /// Returns the sentence for a node that was removed.
 pub(crate) fn removed(node: u8) -> String {
     format!(
-        "node {node} was removed from the cluster, or another machine has its place: nobody waits for \
+        "node {node} {WAS_REMOVED}, or another machine has its place: nobody waits for \
          this directory. To use this machine again, move the directory away, add the node \
          (tercet member add {node} --peer HOST:PORT), and start it"
     )
 }
+
+/// These words are in the last message of a node that ends because it is no member any more.
+pub const WAS_REMOVED: &str = "was removed from the cluster";
 
 /// The reason why a directory cannot be opened.
 #[derive(Debug, thiserror::Error)]

@@ -40,8 +40,8 @@ mod search;
 mod values;
 
 pub use config::{ReplicaConfig, Retention};
-pub use content::{LoggedContent, LoggedEntry, meta_of};
-pub use error::{Fatal, OpenError};
+pub use content::{LoggedContent, LoggedEntry, MemberChange, meta_of};
+pub use error::{Fatal, OpenError, WAS_REMOVED};
 pub use forming::{Consent, FormMessage, Standing, UnconfirmedGenesis};
 pub use health::SlowDisk;
 pub use identity::{Generation, Identity, IdentityError, IdentityState, Recovery};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tercet_raft::{AppendOutcome, Message as Content, NodeId};
+use tercet_raft::{AppendOutcome, Message as Content, NodeId, SlotState, Table};
 
 use crate::content::{LoggedContent, LoggedEntry};
 use crate::gate::MessageKind;
@@ -45,6 +45,9 @@ pub struct State {
     pub deadline: Option<Micros>,
     /// A leader's knowledge of its peers' logs, by the peers' slots.
     pub peers: BTreeMap<String, Peer>,
+    /// The members, by this node's log. A node that has not found its cluster knows none.
+    #[serde(default, skip_serializing_if = "Members::is_empty")]
+    pub table: Members,
     /// The first index of the log, if earlier entries were trimmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first: Option<u64>,
@@ -62,6 +65,56 @@ pub struct State {
     pub cut: Vec<Slot>,
 }
 
+/// The members of a cluster, by the log of one node.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Members {
+    /// The slots that vote. A majority is more than half of them.
+    pub voters: Vec<Slot>,
+    /// The members that get their vote when they have the whole log.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub joining: Vec<Slot>,
+    /// The members that get the log, and no vote.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub learners: Vec<Slot>,
+    /// The slots of `voters` that wait for a new disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vacant: Vec<Slot>,
+}
+
+impl Members {
+    /// Returns whether no member is known.
+    pub const fn is_empty(&self) -> bool {
+        self.voters.is_empty()
+    }
+
+    /// Returns the state of a member in the words of `tercet members`, or `None` for another node.
+    pub fn state_of(&self, node: NodeId) -> Option<&'static str> {
+        let Self { voters, joining, learners, vacant } = self;
+        let lists =
+            [(vacant, "vacant"), (voters, "voter"), (joining, "joining"), (learners, "learner")];
+        lists.into_iter().find(|(slots, _)| slots.contains(&node.slot())).map(|(_, word)| word)
+    }
+
+    /// Returns whether the members are known, and this node is none of them.
+    pub fn lacks(&self, node: NodeId) -> bool {
+        !self.is_empty() && self.state_of(node).is_none()
+    }
+}
+
+impl From<&Table> for Members {
+    fn from(table: &Table) -> Self {
+        let with = |state| table.slots.iter().filter(move |(_, slot)| slot.state == state);
+        let slots = |state| with(state).map(|(node, _)| node.slot()).collect();
+        let vacant = with(SlotState::Voter).filter(|(_, slot)| slot.disk.is_none());
+        Self {
+            voters: slots(SlotState::Voter),
+            joining: slots(SlotState::Joining),
+            learners: slots(SlotState::Learner),
+            vacant: vacant.map(|(node, _)| node.slot()).collect(),
+        }
+    }
+}
+
 /// A leader's knowledge of the log of one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Peer {
@@ -72,8 +125,7 @@ pub struct Peer {
     pub next: u64,
 }
 
-/// A log entry. Without `value`, `noop`, `session`, `readmit` and `damaged`, it is an entry whose
-/// value the script does not name.
+/// A log entry. With a term alone, it is an entry whose value the script does not name.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Entry {
     /// The term.
@@ -90,6 +142,9 @@ pub struct Entry {
     /// The node that this entry readmits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readmit: Option<Slot>,
+    /// The member that this entry changes, and how ([`crate::MemberChange::word`]).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<(Slot, String)>,
     /// Whether the entry is corrupt on this node.
     #[serde(default, skip_serializing_if = "is_false")]
     pub damaged: bool,
@@ -99,6 +154,9 @@ pub struct Entry {
 impl std::fmt::Display for Entry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.term)?;
+        if let Some((node, change)) = &self.member {
+            return write!(f, ":n{node}.{change}");
+        }
         match (&self.value, self.readmit) {
             (Some(value), _) => write!(f, ":{value}"),
             (None, Some(node)) => write!(f, ":+n{node}"),
@@ -113,9 +171,10 @@ impl From<&LoggedEntry> for Entry {
     fn from(entry: &LoggedEntry) -> Self {
         let empty = Self { term: entry.term, ..Self::default() };
         match &entry.content {
-            LoggedContent::Noop | LoggedContent::Member(_) | LoggedContent::Trim { .. } => {
-                Self { noop: true, ..empty }
+            LoggedContent::Member(change) => {
+                Self { member: Some((change.node.slot(), change.word().to_owned())), ..empty }
             }
+            LoggedContent::Noop | LoggedContent::Trim { .. } => Self { noop: true, ..empty },
             LoggedContent::Session => Self { session: true, ..empty },
             LoggedContent::Damaged => Self { damaged: true, ..empty },
             LoggedContent::Readmit(node) => Self { readmit: Some(node.slot()), ..empty },

@@ -408,6 +408,7 @@ impl Reporter {
             durable: status.durable.0,
             deadline: status.election_at.map(|at| self.history.boot + at.0),
             peers: peers.collect(),
+            table: (&status.table).into(),
             ..empty
         }
     }

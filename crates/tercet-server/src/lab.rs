@@ -44,6 +44,8 @@ pub fn broken_rules(names: &str) -> Result<Rules, String> {
             "trust-wiped" => &mut rules.trust_wiped,
             "no-pre-vote" => &mut rules.no_pre_vote,
             "no-check-quorum" => &mut rules.no_check_quorum,
+            "changes-at-once" => &mut rules.changes_at_once,
+            "change-before-own-commit" => &mut rules.change_before_own_commit,
             other => return Err(format!("there is no rule \"{other}\" that can be switched off")),
         };
         *rule = true;
@@ -185,9 +187,10 @@ pub(crate) fn logged(entry: LoggedEntry) -> v1::LoggedEntry {
         LoggedContent::Noop => "noop".clone_into(&mut logged.kind),
         LoggedContent::Session => "session".clone_into(&mut logged.kind),
         LoggedContent::Trim { .. } => "trim".clone_into(&mut logged.kind),
-        LoggedContent::Member(node) => {
+        LoggedContent::Member(change) => {
             "member".clone_into(&mut logged.kind);
-            logged.node = u32::from(node.slot());
+            logged.node = u32::from(change.node.slot());
+            change.word().clone_into(&mut logged.change);
         }
         LoggedContent::Damaged => "damaged".clone_into(&mut logged.kind),
         LoggedContent::Readmit(node) => {

@@ -1,6 +1,7 @@
 //! What happens on all nodes of a cluster as one stream of lines, for pages and programs.
 //! docs/trace-format.md describes the lines.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -26,6 +27,8 @@ const COLLECTED_FOR: Duration = Duration::from_millis(20);
 const REPORTS_MAX: usize = 500;
 /// The pause before a node that did not answer is asked again.
 const RETRY: Duration = Duration::from_millis(250);
+/// The pause between two looks for new members.
+const MEMBERS_EVERY: Duration = Duration::from_millis(500);
 /// How long a node may be silent before it is asked whether it lives, and how long it may take to
 /// answer.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -126,6 +129,12 @@ pub(crate) async fn reports_of_peer(
     }
 }
 
+/// Returns the slots of a node and of its peers.
+pub(crate) fn slots_of(status: &v1::StatusResponse) -> Vec<u8> {
+    let nodes = status.peers.iter().map(|peer| peer.id).chain([status.node]);
+    nodes.filter_map(|slot| u8::try_from(slot).ok()).collect()
+}
+
 /// Returns lines as an HTTP response that goes on for as long as they do.
 pub fn answer(lines: impl Stream<Item = String> + Send + 'static) -> Response {
     let headers = [(CONTENT_TYPE, "application/jsonl"), (CACHE_CONTROL, "no-cache")];
@@ -145,32 +154,41 @@ fn root_cause(status: &Status) -> String {
 
 /// Returns what happens on these nodes, as lines, without an end. The first line is `about`.
 /// `connect` returns the reports of a node. It is called again when they have ended.
-pub fn watch_cluster<C, F>(
+/// `members` is called again and again, and each new node that it returns is watched, too.
+pub fn watch_cluster<C, F, M, G>(
     about: &serde_json::Value,
-    nodes: Vec<u8>,
+    mut nodes: Vec<u8>,
+    members: M,
     wanted: &v1::WatchRequest,
     connect: C,
-) -> impl Stream<Item = String> + use<C, F>
+) -> impl Stream<Item = String> + use<C, F, M, G>
 where
     C: Fn(u8, v1::WatchRequest) -> F + Clone + Send + Sync + 'static,
-    F: Future<Output = Result<Reports, String>> + Send,
+    F: Future<Output = Result<Reports, String>> + Send + 'static,
+    M: Fn() -> G + Send + 'static,
+    G: Future<Output = Vec<u8>> + Send,
 {
     let (lines, received) = mpsc::channel(16);
-    for node in nodes {
-        let follower = Follower {
-            node,
-            lines: lines.clone(),
-            wanted: wanted.clone(),
-            connect: connect.clone(),
-        };
-        let closed = lines.clone();
-        tokio::spawn(async move {
-            tokio::select! {
-                () = follower.follow() => {}
-                () = closed.closed() => {}
+    let (closed, wanted) = (lines.clone(), wanted.clone());
+    let follow_all = async move {
+        // The followers end when this set is dropped.
+        let mut followers = tokio::task::JoinSet::new();
+        let mut followed = BTreeSet::new();
+        loop {
+            for node in nodes.into_iter().filter(|node| followed.insert(*node)) {
+                let (lines, wanted, connect) = (lines.clone(), wanted.clone(), connect.clone());
+                followers.spawn(Follower { node, lines, wanted, connect }.follow());
             }
-        });
-    }
+            tokio::time::sleep(MEMBERS_EVERY).await;
+            nodes = members().await;
+        }
+    };
+    tokio::spawn(async move {
+        tokio::select! {
+            () = follow_all => {}
+            () = closed.closed() => {}
+        }
+    });
     stream::iter([format!("{about}\n")]).chain(ReceiverStream::new(received))
 }
 

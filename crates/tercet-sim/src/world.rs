@@ -75,6 +75,8 @@ impl WorldConfig {
                 trust_wiped: false,
                 no_pre_vote: false,
                 no_check_quorum: false,
+                changes_at_once: false,
+                change_before_own_commit: false,
             },
             timers_frozen: false,
             seed,

@@ -70,7 +70,7 @@ fn plan(args: &DevArgs) -> anyhow::Result<(Plan, File)> {
     let clients = free_ports(args.nodes, args.client_port, CLIENT_PORT, "--client-port")?;
     let peers = free_ports(args.nodes, args.peer_port, PEER_PORT, "--peer-port")?;
     let program = std::env::current_exe().context("this program cannot be found again")?;
-    Ok((Plan::on_ports(program, dir, &clients, &peers), lock))
+    Ok((Plan::on_ports(program, dir, &clients, &peers).with_later_machines()?, lock))
 }
 
 /// Locks the directory of the cluster. If the user did not choose one, it is the first that no
@@ -174,7 +174,7 @@ fn lab(plan: Plan, args: &DevArgs, json: bool) -> anyhow::Result<u8> {
             break Some(leader);
         }
         for node in (1..).take(addresses.len()).filter_map(NodeId::new) {
-            if !backend.processes().is_running(node) {
+            if !backend.processes().is_running(node) && !backend.processes().is_removed(node) {
                 let why = backend.processes().last_line(node);
                 return Err(Failure::new(1, format!("{node} ended: {why}")).into());
             }
@@ -371,14 +371,14 @@ async fn announce(
         processes.check_alive()?;
         let statuses = client.statuses().await;
         let up = statuses.iter().filter(|(_, status)| status.is_ok()).count();
+        let nodes = (1..=processes.count()).filter(|id| !processes.is_removed(*id)).count();
         let leader = leader_of(&statuses).filter(|leader| leader.commit_index > 0);
         if let Some(leader) = leader
-            && up == statuses.len()
+            && up == nodes
         {
             bar.finish_and_clear();
             let (node, term) = (leader.node, leader.term);
-            let text =
-                format!("n{node} leads (term {term}); {up} of {} nodes are up", statuses.len());
+            let text = format!("n{node} leads (term {term}); {up} of {nodes} nodes are up");
             if json {
                 output::note(&text);
             } else {

@@ -34,7 +34,7 @@ fn diagrams() -> Vec<(String, Diagram)> {
         })
         .expect("the simulator runs");
         let title = &script.header.title;
-        let nodes = script.header.nodes;
+        let nodes = script.all_nodes();
         all.extend(
             items.into_iter().map(|(name, items)| (name, Diagram::new(title, nodes, items))),
         );

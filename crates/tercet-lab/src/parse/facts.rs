@@ -14,7 +14,7 @@ use tercet_raft::NodeId;
 use super::cursor::Complaint;
 use super::error::quoted;
 use super::words::{nearest, node_name};
-use crate::ast::{NodeRef, NodeRefs};
+use crate::ast::{MOST_NODES, NodeRef, NodeRefs};
 
 /// The result of a check.
 type Check<T = ()> = Result<T, Complaint>;
@@ -41,6 +41,8 @@ pub(super) enum Act {
     Resume,
     /// Damages the end of the log of a node that is down.
     Tear,
+    /// Puts a new machine in the place of one that is down.
+    Replace,
 }
 
 /// The state of a node's process, as far as the script determines it.
@@ -49,7 +51,7 @@ enum Life {
     Up,
     Down,
     Paused,
-    /// Unknown: a step above named the node by its role, or could not be parsed.
+    /// Unknown: a step above named the node by its role, removed it, or could not be parsed.
     Unsure,
 }
 
@@ -123,6 +125,42 @@ impl Facts {
             };
             format!("{} is not in the cluster: it has {there}", quoted(name)).into()
         }))
+    }
+
+    /// Makes a node known that `add` names. New nodes come in the order of their numbers.
+    pub(super) fn add_node(&mut self, node: NodeId) -> Check {
+        if node.slot() <= self.nodes {
+            self.doubt(&NodeRef::Node(node));
+        } else if self.nodes >= MOST_NODES {
+            return Err(
+                format!("\"{node}\" is one too many: the lab has n1 to n{MOST_NODES}").into()
+            );
+        } else if node.slot() == self.nodes + 1 {
+            self.nodes += 1;
+            self.lives.push(Life::Up);
+        } else {
+            return Err(format!(
+                "\"{node}\" is out of order: the next node is n{}",
+                self.nodes + 1
+            )
+            .into());
+        }
+        Ok(())
+    }
+
+    /// Forgets whether a node runs.
+    pub(super) fn doubt(&mut self, node: &NodeRef) {
+        let node = self.resolve(node);
+        for (slot, life) in (1..).zip(&mut self.lives) {
+            if node.is_none_or(|node| node.slot() == slot) {
+                *life = Life::Unsure;
+            }
+        }
+    }
+
+    /// Returns whether lines are typed in a shell.
+    pub(super) const fn is_interactive(&self) -> bool {
+        self.interactive
     }
 
     /// Defines a variable.
@@ -239,7 +277,7 @@ impl Facts {
             *life = after(act, *life).ok_or_else(|| impossible(act, *life, &node.to_string()))?;
             return Ok(());
         }
-        if *node == NodeRef::Leader && matches!(act, Act::Restart | Act::Tear) {
+        if *node == NodeRef::Leader && matches!(act, Act::Restart | Act::Tear | Act::Replace) {
             return Err("\"leader\" is a node that runs: name the one that is down"
                 .to_owned()
                 .into());
@@ -304,6 +342,8 @@ fn after(act: Act, life: Life) -> Option<Life> {
     match (act, life) {
         (Act::Crash, Life::Up | Life::Paused | Life::Unsure) => Some(Life::Down),
         (Act::Restart | Act::Resume, Life::Unsure) | (Act::Restart, Life::Down) => Some(Life::Up),
+        (Act::Replace, Life::Down | Life::Unsure) => Some(Life::Up),
+        (Act::Replace, Life::Up | Life::Paused) => None,
         (Act::Pause, Life::Up | Life::Unsure) => Some(Life::Paused),
         (Act::Resume, Life::Paused) => Some(Life::Up),
         (Act::Tear, Life::Down | Life::Unsure) => Some(Life::Down),
@@ -324,6 +364,7 @@ fn impossible(act: Act, life: Life, node: &str) -> Complaint {
         Act::Restart => "restart is for a node that was crashed",
         Act::Pause => "pause is for a node that runs",
         Act::Resume => "resume is for a node that was paused",
+        Act::Replace => "replace is for a node that was crashed",
         Act::Tear => "tear is for a node that was crashed",
     };
     format!("{node} {is}: {needs}").into()
@@ -332,7 +373,7 @@ fn impossible(act: Act, life: Life, node: &str) -> Complaint {
 fn impossible_for_all(act: Act) -> Complaint {
     let message = match act {
         Act::Crash | Act::Pause => "no node runs",
-        Act::Restart | Act::Tear => "no node was crashed",
+        Act::Restart | Act::Tear | Act::Replace => "no node was crashed",
         Act::Resume => "no node was paused",
     };
     message.to_owned().into()

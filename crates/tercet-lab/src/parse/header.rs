@@ -8,10 +8,7 @@ use super::error::quoted;
 use super::words::{
     HEADER_WORDS, MUTANTS, PROFILES, RECOVERIES, SWITCH, TIMERS, WORLDS, node_name,
 };
-use crate::ast::{Header, Mutant, Recovery, Requires, Timers, World};
-
-/// The largest number of nodes in a script.
-const MOST_NODES: u8 = 7;
+use crate::ast::{Header, MOST_NODES, Mutant, Recovery, Requires, Timers, World};
 
 /// A header while it is parsed.
 #[derive(Clone, Default, Debug)]

@@ -5,7 +5,7 @@
 
 use super::cursor::{Cursor, Result, Word};
 use super::facts::RequestKind;
-use super::nodes::Statement;
+use super::nodes::{Statement, plain};
 use super::words::{
     CLIENT_STATES, CONDITION_WORDS, FATES, INVARIANTS, PREDICATE_WORDS, ROLES, node_name,
 };
@@ -166,7 +166,9 @@ impl Statement<'_> {
             let what = format!("stands behind the nodes: n1 {}", key.text);
             return Err(self.cursor.about(&key, &what));
         }
-        let nodes = self.nodes()?;
+        // `voters = n1 n2` is about all members.
+        let is_of_all = key.text == "voters" && self.cursor.sees("=");
+        let nodes = if is_of_all { NodeRefs::All } else { self.nodes()? };
         let first = self.condition(&key)?;
         self.with_conditions(nodes, vec![first])
     }
@@ -213,6 +215,10 @@ impl Statement<'_> {
                 self.equals()?;
                 let nobody = self.cursor.take("-");
                 Condition::Voted(if nobody { None } else { Some(self.node()?) })
+            }
+            "voters" => {
+                self.equals()?;
+                Condition::Voters(plain(self.placed_nodes()?))
             }
             "log" => self.log_condition("\"=\" or \"ends\"")?,
             "heartbeat" => {

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use super::cursor::{Result, Word, alternatives};
-use super::facts::{Awaited, RequestKind};
+use super::facts::{Act, Awaited, RequestKind};
 use super::nodes::Statement;
-use super::words::{HEADER_WORDS, LINE_WORDS, MUTANTS, SWITCH};
-use crate::ast::{Cmp, NodeRef, NodeRefs, Outcome, Step, StepKind};
+use super::words::{HEADER_WORDS, LINE_WORDS, MUTANTS, SWITCH, node_name};
+use crate::ast::{Change, Cmp, NodeRef, NodeRefs, Outcome, Step, StepKind};
 
 /// The time limit of a `wait` that sets none.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -62,6 +62,9 @@ impl Statement<'_> {
             "retry" => self.retry()?,
             "read" => self.read_values()?,
             "trim" => self.trim()?,
+            "add" => self.add()?,
+            "replace" => self.replace()?,
+            "remove" => self.remove()?,
             "elect" => StepKind::Elect { node: self.node()?, win: self.cursor.optional("win")? },
             "transfer" => self.transfer()?,
             "run" => StepKind::Run(self.cursor.duration()?),
@@ -140,6 +143,43 @@ impl Statement<'_> {
         let keep = self.cursor.number("a number of values")?;
         let Options { nowait, .. } = self.options(&["nowait"])?;
         Ok(StepKind::Trim { keep, nowait, expect: self.outcomes(nowait)? })
+    }
+
+    fn add(&mut self) -> Result<StepKind> {
+        if let Some(word) = self.cursor.clone().name()
+            && let Some(Some(node)) = node_name(&word.text)
+        {
+            self.facts.add_node(node).map_err(|complaint| self.complain(&word, complaint))?;
+        }
+        let node = self.node()?;
+        let change =
+            if self.cursor.take_name("learner") { Change::AddLearner } else { Change::Add };
+        self.member(change, node)
+    }
+
+    fn replace(&mut self) -> Result<StepKind> {
+        let (node, word) = self.placed_node()?;
+        self.facts.act(Act::Replace, &node).map_err(|complaint| self.complain(&word, complaint))?;
+        self.member(Change::Replace, node)
+    }
+
+    fn remove(&mut self) -> Result<StepKind> {
+        let node = match self.cursor.peek_name().and_then(|name| node_name(&name)?) {
+            // A cluster can have members whose addresses a shell was not given.
+            Some(node) if self.facts.is_interactive() => {
+                self.cursor.name();
+                NodeRef::Node(node)
+            }
+            Some(_) | None => self.node()?,
+        };
+        // The node ends when it learns that it is out.
+        self.facts.doubt(&node);
+        self.member(Change::Remove, node)
+    }
+
+    fn member(&mut self, change: Change, node: NodeRef) -> Result<StepKind> {
+        let Options { nowait, .. } = self.options(&["nowait"])?;
+        Ok(StepKind::Member { change, node, nowait, expect: self.outcomes(nowait)? })
     }
 
     /// Reads options up to `->` or the end of the line.

@@ -16,12 +16,12 @@ pub(super) const LINE_WORDS: &[&str] = &[
     "restart", "pause", "resume", "wipe", "tear", "set", "cut", "isolate", "reset", "heal",
     "delay", "drop", "dup", "hold", "list", "deliver", "discard", "release", "elect", "transfer",
     "run", "first", "settle", "wait", "freeze", "thaw", "expect", "always", "never", "let", "mark",
-    "fork", "branch", "say", "ask", "mutant", "end",
+    "fork", "branch", "say", "ask", "mutant", "end", "add", "replace", "remove",
 ];
 
 /// The words of conditions on nodes.
 pub(super) const CONDITION_WORDS: &[&str] =
-    &["role", "term", "voted", "commit", "last", "log", "heartbeat", "up", "down"];
+    &["role", "term", "voted", "commit", "last", "log", "heartbeat", "up", "down", "voters"];
 
 /// The words that can begin a predicate, besides nodes and requests.
 pub(super) const PREDICATE_WORDS: &[&str] = &[
@@ -33,6 +33,7 @@ pub(super) const PREDICATE_WORDS: &[&str] = &[
     "last",
     "role",
     "voted",
+    "voters",
     "heartbeat",
     "invariants",
     "all",
@@ -57,6 +58,8 @@ pub(super) const MUTANTS: &[(&str, Mutant)] = &[
     ("speak-before-durable", Mutant::SpeakBeforeDurable),
     ("no-pre-vote", Mutant::NoPreVote),
     ("no-check-quorum", Mutant::NoCheckQuorum),
+    ("changes-at-once", Mutant::ChangesAtOnce),
+    ("change-before-own-commit", Mutant::ChangeBeforeOwnCommit),
     ("no-request-ids", Mutant::NoRequestIds),
     ("stale-reads", Mutant::StaleReads),
 ];

@@ -9,7 +9,7 @@ use crate::backend::{Backend, ClientAnswer, Ticket};
 use tercet_raft::NodeId;
 
 /// Returns the answer to a submit in words.
-fn words(answer: &ClientAnswer) -> String {
+pub(super) fn words(answer: &ClientAnswer) -> String {
     match answer {
         ClientAnswer::Ok { .. } => "ok".to_owned(),
         ClientAnswer::Redirect(Some(leader)) => format!("refused: {leader} leads"),
@@ -20,7 +20,7 @@ fn words(answer: &ClientAnswer) -> String {
     }
 }
 
-const fn word(outcome: &Outcome) -> &'static str {
+pub(super) const fn word(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Ok => "ok",
         Outcome::Refused => "refused",
@@ -90,7 +90,7 @@ impl<B: Backend> Runner<'_, B> {
 
     /// Returns the node that a client asks: the one that the script names, or else the leader. It
     /// waits until a node leads.
-    fn target(&mut self, via: Option<&NodeRef>) -> Stepped<NodeId> {
+    pub(super) fn target(&mut self, via: Option<&NodeRef>) -> Stepped<NodeId> {
         if let Some(via) = via {
             return self.node(via);
         }
@@ -227,7 +227,11 @@ impl<B: Backend> Runner<'_, B> {
     }
 
     /// Waits for the answer to a request. Returns `None` if it does not come before `end`.
-    fn await_answer(&mut self, ticket: Ticket, end: Duration) -> Stepped<Option<ClientAnswer>> {
+    pub(super) fn await_answer(
+        &mut self,
+        ticket: Ticket,
+        end: Duration,
+    ) -> Stepped<Option<ClientAnswer>> {
         loop {
             if let Some(answer) = self.backend.answer(ticket)? {
                 return Ok(Some(answer));

@@ -5,6 +5,7 @@
 //! works on real processes, too, whose state cannot be copied.
 
 mod clients;
+mod members;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,8 +13,8 @@ use std::time::Duration;
 use tercet_raft::{NodeId, RoleKind, Rules, Violation};
 
 use crate::ast::{
-    ClientState, End, Fate, Link, Mutant, NodeRef, NodeRefs, Outcome, Pred, Script, Selector, Step,
-    StepKind, Timers,
+    ClientState, End, Fate, Link, MOST_NODES, Mutant, NodeRef, NodeRefs, Outcome, Pred, Script,
+    Selector, Step, StepKind, Timers,
 };
 use crate::backend::{Backend, Done, GateChange, HeldView, LabEvent, NodeView, Ticket, WorldError};
 use crate::checker::Checker;
@@ -38,7 +39,7 @@ pub enum Progress {
     Begin {
         /// The branch, if the script has a fork.
         branch: Option<String>,
-        /// The number of nodes.
+        /// The number of nodes, with those that the script adds.
         nodes: u8,
     },
     /// A step begins.
@@ -61,9 +62,9 @@ pub enum Progress {
         /// The right choice.
         answer: String,
     },
-    /// A client got the final answer to a submit.
+    /// A client got the final answer to a submit, or to a change of a member.
     Answered {
-        /// The submitted value.
+        /// The submitted value, or the change: `add n4`.
         value: String,
         /// The state of the client.
         state: ClientState,
@@ -215,7 +216,7 @@ pub fn run<B: Backend>(
     let mut report =
         Report { failures: Vec::new(), checked: 0, events: Vec::new(), violations: Vec::new() };
     for path in paths(script) {
-        tell(Progress::Begin { branch: path.branch.clone(), nodes: script.header.nodes });
+        tell(Progress::Begin { branch: path.branch.clone(), nodes: script.all_nodes() });
         let world = world()?;
         let mut runner = Runner::new(script, world, &mut *tell);
         let failure = runner.run_path(&path, until_line);
@@ -289,6 +290,8 @@ pub struct Runner<'a, B> {
     named: BTreeMap<String, Vec<usize>>,
     reads: Vec<ReadRequest>,
     named_reads: BTreeMap<String, usize>,
+    /// The changes of members that have no answer yet, each with its words.
+    changes: Vec<(Ticket, String)>,
     watches: Vec<Watch>,
     next_id: u128,
     checked: usize,
@@ -461,13 +464,14 @@ impl<'a, B: Backend> Runner<'a, B> {
             named: BTreeMap::new(),
             reads: Vec::new(),
             named_reads: BTreeMap::new(),
+            changes: Vec::new(),
             watches: Vec::new(),
             // The ids of `given` entries are made of term and index, and are at least `1 << 64`.
             // Smaller ids are free.
             next_id: 0,
             checked: 0,
             frozen: match header.timers {
-                Timers::Manual => (1..=header.nodes).filter_map(NodeId::new).collect(),
+                Timers::Manual => (1..=MOST_NODES).filter_map(NodeId::new).collect(),
                 Timers::Auto => BTreeSet::new(),
             },
             interrupt_at: None,
@@ -554,8 +558,10 @@ impl<'a, B: Backend> Runner<'a, B> {
                 self.checker.observe(view);
             }
         }
+        self.nodes = views.iter().map(|view| view.node).collect();
         self.views = views;
         self.hear_clients()?;
+        self.hear_operator()?;
         for broken in &self.checker.violations()[self.broken_told..] {
             (self.tell)(Progress::Broken(broken.clone()));
         }
@@ -747,13 +753,18 @@ impl<'a, B: Backend> Runner<'a, B> {
                 self.read(via.as_ref(), name.as_deref(), *stale, *nowait, expect)
             }
             StepKind::Trim { keep, nowait, expect } => self.trim(*keep, *nowait, expect),
+            StepKind::Member { change, node, nowait, expect } => {
+                self.change_member(*change, node, *nowait, expect)
+            }
             StepKind::Crash(nodes) => {
+                let nodes = &self.processes(nodes);
                 for node in self.nodes(nodes)? {
                     self.must_be(node, true)?;
                 }
                 self.each(nodes, Backend::crash)
             }
             StepKind::Restart(nodes) => {
+                let nodes = &self.processes(nodes);
                 for node in self.nodes(nodes)? {
                     self.must_be(node, false)?;
                 }
@@ -765,8 +776,8 @@ impl<'a, B: Backend> Runner<'a, B> {
                 }
                 self.observe()
             }
-            StepKind::Pause(nodes) => self.each(nodes, Backend::pause),
-            StepKind::Resume(nodes) => self.each(nodes, Backend::resume),
+            StepKind::Pause(nodes) => self.each(&self.processes(nodes), Backend::pause),
+            StepKind::Resume(nodes) => self.each(&self.processes(nodes), Backend::resume),
             StepKind::Wipe { nodes, what } => {
                 self.each(nodes, |backend, node| backend.wipe(node, *what))
             }
@@ -900,6 +911,9 @@ impl<'a, B: Backend> Runner<'a, B> {
                 Ok(())
             }
             StepKind::Mutant { mutant, on } => {
+                if *mutant == Mutant::ChangesAtOnce && self.rules.changes_at_once && !on {
+                    self.must_have_one_change_at_most()?;
+                }
                 match mutant {
                     Mutant::StaleReads => self.stale_reads = *on,
                     Mutant::NoRequestIds => self.no_request_ids = *on,
@@ -908,6 +922,8 @@ impl<'a, B: Backend> Runner<'a, B> {
                     | Mutant::IgnoreLogInVotes
                     | Mutant::SpeakBeforeDurable
                     | Mutant::NoPreVote
+                    | Mutant::ChangesAtOnce
+                    | Mutant::ChangeBeforeOwnCommit
                     | Mutant::NoCheckQuorum => switch(&mut self.rules, *mutant, *on),
                 }
                 Ok(self.backend.set_rules(self.rules)?)
@@ -929,7 +945,9 @@ impl<'a, B: Backend> Runner<'a, B> {
     }
 
     fn freeze(&mut self, nodes: &NodeRefs, frozen: bool) -> Stepped {
-        for node in self.nodes(nodes)? {
+        // `all` also holds for the nodes that are added later.
+        let later = (1..=MOST_NODES).filter_map(NodeId::new).filter(|_| *nodes == NodeRefs::All);
+        for node in self.nodes(nodes)?.into_iter().chain(later) {
             if frozen {
                 self.frozen.insert(node);
             } else {
@@ -1061,7 +1079,7 @@ impl<'a, B: Backend> Runner<'a, B> {
 
     // --- the implicit end ---
 
-    /// Ends all faults. Then all nodes must agree, and no acknowledged value may be missing.
+    /// Ends all faults. Then all members must agree, and no acknowledged value may be missing.
     fn end(&mut self) -> Stepped {
         self.watches.clear();
         for node in self.nodes.clone() {
@@ -1070,7 +1088,11 @@ impl<'a, B: Backend> Runner<'a, B> {
             }
             self.backend.set_disk(node, crate::ast::DiskState::Ok)?;
             if !self.is_up(node) {
-                self.backend.restart(node)?;
+                // A node that knows of its removal does not start. One that does not may be needed.
+                let started = self.backend.restart(node);
+                if self.is_member(node) {
+                    started?;
+                }
             }
             self.observe()?;
             self.backend.gate(node, GateChange::Heal)?;
@@ -1090,8 +1112,9 @@ impl<'a, B: Backend> Runner<'a, B> {
         let agree = Pred::LogsEqual(NodeRefs::All);
         let same = |runner: &Self| runner.scene(|scene| scene.judge(&agree));
         self.wait_for(LIMIT, |runner| Ok(same(runner)))?;
-        let last = self.views.iter().map(NodeView::last).max().unwrap_or(0);
-        let all = self.views.iter().all(|view| view.up && view.commit == last);
+        let mut members = self.views.iter().filter(|view| self.is_member(view.node));
+        let last = members.clone().map(NodeView::last).max().unwrap_or(0);
+        let all = members.all(|view| view.up && view.commit == last);
         if !all {
             return Err("not all nodes know everything to be committed".to_owned().into());
         }

@@ -47,7 +47,7 @@ pub enum Item {
         /// The name, if the script has a fork.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         name: Option<String>,
-        /// The number of nodes.
+        /// The number of nodes, with those that the script adds.
         nodes: u8,
         /// When the steps of the branch itself begin. Before that, all branches are the same.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -149,6 +149,9 @@ impl ViewEntry {
         match &self.content {
             ViewContent::Noop => Entry { noop: true, ..empty },
             ViewContent::Readmit(node) => Entry { readmit: Some(node.slot()), ..empty },
+            ViewContent::Member(node, change) => {
+                Entry { member: Some((node.slot(), change.clone())), ..empty }
+            }
             ViewContent::Damaged => Entry { damaged: true, ..empty },
             ViewContent::Value { value, .. } if *value == unnamed_value(term, index) => empty,
             ViewContent::Value { value, .. } => Entry { value: Some(value.clone()), ..empty },
@@ -197,6 +200,7 @@ pub(super) fn state_of(at: Micros, view: &NodeView) -> State {
         durable: view.durable,
         deadline,
         peers: view.peers.iter().map(peer).collect(),
+        table: view.table.clone(),
         first: (view.base > 0).then_some(view.base + 1),
         ..State::default()
     }

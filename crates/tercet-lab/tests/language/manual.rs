@@ -26,6 +26,7 @@ fn example_lines_can_be_typed() {
     for heading in [
         "What clients do",
         "What happens to nodes",
+        "Members",
         "What happens to links",
         "Messages by hand",
         "Time",

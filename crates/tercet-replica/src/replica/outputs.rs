@@ -113,7 +113,7 @@ impl<D: Disk> Replica<D> {
                     self.identity
                         .store(&mut self.disk, self.identity_count)
                         .map_err(|error| Fatal::Disk(error.to_string()))?;
-                    let text = "readmitted: this node is a voter again";
+                    let text = "readmitted: this disk fills the node's slot now";
                     self.effects.push_back(Effect::info(text));
                     log.raft.step(now, Input::Admitted);
                 }

@@ -514,8 +514,7 @@ async fn watch_all(
     let node = context.node;
     let wanted = wanted(&params)?;
     let status = node.status().await?;
-    let nodes = status.peers.iter().map(|peer| peer.id).chain([status.node]);
-    let nodes: Vec<u8> = nodes.filter_map(|slot| u8::try_from(slot).ok()).collect();
+    let nodes = watch::slots_of(&status);
     let addresses = status.peers.iter().filter(|peer| !peer.client_address.is_empty());
     let addresses: BTreeMap<String, &String> =
         addresses.map(|peer| (peer.id.to_string(), &peer.client_address)).collect();
@@ -530,7 +529,12 @@ async fn watch_all(
         "version": status.version,
     });
     let mut stopping = node.progress();
-    let lines = watch::watch_cluster(&about, nodes, &wanted, move |slot, wanted| {
+    let asked = node.clone();
+    let members = move || {
+        let node = asked.clone();
+        async move { node.status().await.as_ref().map(watch::slots_of).unwrap_or_default() }
+    };
+    let lines = watch::watch_cluster(&about, nodes, members, &wanted, move |slot, wanted| {
         let node = node.clone();
         async move { watch::reports_of_peer(&node, slot, wanted).await }
     });

@@ -56,6 +56,7 @@ impl Driver<'_> {
         let heartbeat = raft.and_then(|raft| raft.heartbeat_override());
         let mut response = v1::LookResponse {
             status: Some(self.status()),
+            members: self.members().members,
             log: log.into_iter().map(logged).collect(),
             heartbeat_ms: heartbeat.map(|by| u64::try_from(by.as_millis()).unwrap_or(u64::MAX)),
             ..v1::LookResponse::default()

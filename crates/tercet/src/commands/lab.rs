@@ -236,7 +236,7 @@ fn run_real(args: &LabRunArgs, loaded: &[NamedScript], json: bool) -> anyhow::Re
     let needed: Vec<(String, u8)> = loaded
         .iter()
         .filter(is_real)
-        .map(|loaded| (loaded.name.clone(), loaded.script.header.nodes))
+        .map(|loaded| (loaded.name.clone(), loaded.script.all_nodes()))
         .collect();
     let agents = match &args.real {
         Some(Real::Hosts(_)) if args.keep.is_some() => {
@@ -296,7 +296,11 @@ fn run_real(args: &LabRunArgs, loaded: &[NamedScript], json: bool) -> anyhow::Re
                 if let Some(agents) = &agents {
                     let run = format!("{tag}-run{runs}-{branch}");
                     *under_way.lock().unwrap_or_else(PoisonError::into_inner) = Some(run.clone());
-                    let processes = agents.begin(&run, loaded.script.header.nodes)?;
+                    let processes = agents.begin(
+                        &run,
+                        loaded.script.all_nodes(),
+                        loaded.script.header.nodes,
+                    )?;
                     return RealBackend::new(&loaded.script, processes, options.clone());
                 }
                 let dir = place.path().join(format!("run{runs}-{branch}"));

@@ -35,7 +35,7 @@ pub(crate) fn toml_entry(id: u32, peer: &str, client: &str) -> String {
     text
 }
 
-fn text_of(members: &v1::MembersResponse) -> String {
+pub(crate) fn text_of(members: &v1::MembersResponse) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(["node", "state", "peer address", "clients", "lag", "directory"]);

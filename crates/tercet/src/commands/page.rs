@@ -1,8 +1,10 @@
 //! The page that shows consensus: over the simulator (`tercet lab` without a subcommand), over the
 //! nodes of `tercet dev`, and over any other nodes (`tercet page`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use anyhow::Context as _;
 use axum::Router;
@@ -12,7 +14,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use serde_json::json;
-use tercet_client::{Access, ApiError, Client};
+use tercet_client::{Access, ApiError, Client, v1};
 use tercet_lab::ast::Step;
 use tercet_lab::trace::Item;
 use tercet_lab::{parse_step, trace};
@@ -58,22 +60,16 @@ pub(crate) async fn serve_cluster(args: &ClusterPageArgs) -> anyhow::Result<u8> 
     check_reachable(addresses.iter().map(String::as_str), START_A_CLUSTER)?;
     let client = Client::with_access(&addresses, access.as_ref())?;
     let statuses = client.statuses().await;
-    let known: Vec<_> =
-        statuses.iter().filter_map(|(at, status)| Some((at, status.as_ref().ok()?))).collect();
-    let Some((_, first)) = known.first() else {
+    let Some(first) = statuses.iter().find_map(|(_, status)| status.as_ref().ok()) else {
         let why = statuses.into_iter().find_map(|(_, status)| status.err()).unwrap_or_default();
         return Err(Failure::new(3, format!("no node says how it is: {why}")).into());
     };
-    let slot = |id: u32| u8::try_from(id).expect("a node's number is below 64");
-    let told = known.iter().flat_map(|(_, status)| &status.peers);
-    let told = told.filter(|peer| !peer.client_address.is_empty());
-    let mut addresses: BTreeMap<u8, String> =
-        told.map(|peer| (slot(peer.id), peer.client_address.clone())).collect();
-    // This program has reached these nodes at these addresses.
-    addresses.extend(known.iter().map(|(at, status)| (slot(status.node), (*at).clone())));
+    let mut addresses = BTreeMap::new();
+    note_addresses(&mut addresses, &statuses);
     let (_, steps) = tokio::sync::watch::channel(Vec::new());
     let cluster = first.cluster_name.clone();
-    let live = Live { client, cluster, addresses, lines: None, steps };
+    let known = Sender::new((client, addresses));
+    let live = Live { known, cluster, lines: None, nodes: Arc::default(), steps };
     let listener = listen(page.port, PORT).await?;
     let address = format!("http://{}/", listener.local_addr()?);
     line(format!("{address}   (Ctrl-C ends it)"))?;
@@ -82,6 +78,23 @@ pub(crate) async fn serve_cluster(args: &ClusterPageArgs) -> anyhow::Result<u8> 
     }
     axum::serve(listener, tercet_server::page_service(api(live))).await?;
     Ok(0)
+}
+
+/// Adds the client addresses that nodes report of their peers.
+fn note_addresses(
+    addresses: &mut BTreeMap<u8, String>,
+    statuses: &[(String, Result<v1::StatusResponse, String>)],
+) {
+    let known = statuses.iter().filter_map(|(at, status)| Some((at, status.as_ref().ok()?)));
+    let slot = |id: u32| u8::try_from(id).expect("a node's number is below 64");
+    for peer in known.clone().flat_map(|(_, status)| &status.peers) {
+        let is_news = peer.reachable || !addresses.contains_key(&slot(peer.id));
+        if is_news && !peer.client_address.is_empty() {
+            addresses.insert(slot(peer.id), peer.client_address.clone());
+        }
+    }
+    // This program has reached these nodes at these addresses.
+    addresses.extend(known.map(|(at, status)| (slot(status.node), at.clone())));
 }
 
 fn open_browser(address: &str) {
@@ -117,6 +130,8 @@ pub(crate) struct PageLink {
     /// The lines that are entered on the page.
     pub(crate) lines: std::sync::mpsc::Receiver<PageLine>,
     pub(crate) story: PageStory,
+    /// The number of nodes that lines can name. The prompt keeps it up to date.
+    pub(crate) nodes: Arc<AtomicU8>,
 }
 
 /// All steps so far with what clients were told, as items of a trace. All pages show them.
@@ -143,14 +158,43 @@ impl PageStory {
 /// Running nodes, for their page.
 #[derive(Clone, Debug)]
 struct Live {
-    client: Client,
+    /// A client of all nodes that are known so far, and their addresses by their numbers.
+    known: Sender<(Client, BTreeMap<u8, String>)>,
     /// The name of their cluster.
     cluster: String,
-    /// The client addresses of the nodes, by their numbers.
-    addresses: BTreeMap<u8, String>,
+    /// The number of nodes that lines can name.
+    nodes: Arc<AtomicU8>,
     /// Where lines of the lab's language go. It is missing without the lab.
     lines: Option<std::sync::mpsc::Sender<PageLine>>,
     steps: Receiver<Vec<String>>,
+}
+
+impl Live {
+    fn client(&self) -> Client {
+        self.known.borrow().0.clone()
+    }
+
+    fn addresses(&self) -> BTreeMap<u8, String> {
+        self.known.borrow().1.clone()
+    }
+
+    /// Asks the nodes for new members, and returns the numbers of all known nodes.
+    async fn find_members(self) -> Vec<u8> {
+        let client = self.client();
+        let statuses = client.statuses().await;
+        self.known.send_modify(|(known, addresses)| {
+            note_addresses(addresses, &statuses);
+            // Earlier addresses stay: only they may be reachable from here.
+            let all = known.addresses().chain(addresses.values().map(String::as_str));
+            let all: BTreeSet<String> = all.map(str::to_owned).collect();
+            if all.len() > known.addresses().count()
+                && let Ok(wider) = Client::with_access(&all, client.access())
+            {
+                *known = wider;
+            }
+        });
+        self.addresses().into_keys().collect()
+    }
 }
 
 /// Serves the page over these nodes, for as long as this process lives. Returns its address, and the
@@ -169,10 +213,12 @@ pub(crate) fn serve_nodes(
     let (to_prompt, lines) = std::sync::mpsc::channel();
     let (steps, told) = tokio::sync::watch::channel(Vec::new());
     let inside = runtime.enter();
+    let nodes = Arc::new(AtomicU8::new(u8::try_from(addresses.len())?));
+    let client = Client::with_access(addresses, access)?;
     let live = Live {
-        client: Client::with_access(addresses, access)?,
+        known: Sender::new((client, (1..).zip(addresses.iter().cloned()).collect())),
         cluster: "dev".to_owned(),
-        addresses: (1..).zip(addresses.iter().cloned()).collect(),
+        nodes: Arc::clone(&nodes),
         lines: has_lab.then_some(to_prompt),
         steps: told,
     };
@@ -187,7 +233,7 @@ pub(crate) fn serve_nodes(
     if open {
         open_browser(&address);
     }
-    Ok((address, PageLink { lines, story: PageStory(steps) }))
+    Ok((address, PageLink { lines, story: PageStory(steps), nodes }))
 }
 
 /// Returns the requests that the page makes of running nodes.
@@ -221,8 +267,8 @@ async fn watch_nodes(
         "kind": "live",
         "at": watch::now(),
         "cluster": live.cluster,
-        "nodes": live.addresses.len(),
-        "addresses": live.addresses,
+        "nodes": live.addresses().len(),
+        "addresses": live.addresses(),
         "hands": hands,
         "version": env!("CARGO_PKG_VERSION"),
     });
@@ -234,10 +280,12 @@ async fn watch_nodes(
     };
     let steps = WatchStream::new(live.steps.clone()).map(new_steps);
     let steps = steps.filter(|new| !new.is_empty());
-    let nodes = live.addresses.keys().copied().collect();
-    let lines = watch::watch_cluster(&about, nodes, &wanted, move |slot, wanted| {
-        let address = live.addresses[&slot].clone();
-        let client = live.client.clone();
+    let nodes = live.addresses().keys().copied().collect();
+    let asked = live.clone();
+    let members = move || asked.clone().find_members();
+    let lines = watch::watch_cluster(&about, nodes, members, &wanted, move |slot, wanted| {
+        let address = live.addresses()[&slot].clone();
+        let client = live.client();
         async move { watch::reports_of(&address, client.access(), wanted).await }
     });
     Ok(watch::answer(lines.merge(steps)))
@@ -245,13 +293,13 @@ async fn watch_nodes(
 
 /// Appends the value in the body.
 async fn submit(State(live): State<Live>, value: Bytes) -> Result<Response, Refused> {
-    let done = live.client.submit([value]).await.map_err(|error| refused(&error))?;
+    let done = live.client().submit([value]).await.map_err(|error| refused(&error))?;
     Ok(axum::Json(json!({"first_seq": done.first_seq})).into_response())
 }
 
 /// Returns where the log begins and ends.
 async fn tail(State(live): State<Live>) -> Result<Response, Refused> {
-    let tail = live.client.tail(false).await.map_err(|error| refused(&error))?;
+    let tail = live.client().tail(false).await.map_err(|error| refused(&error))?;
     Ok(axum::Json(tail).into_response())
 }
 
@@ -261,7 +309,7 @@ async fn read(
     Query(params): Query<BTreeMap<String, String>>,
 ) -> Result<Response, Refused> {
     let from = params.get("from").and_then(|from| from.parse().ok()).unwrap_or(1);
-    let records = live.client.read(from, 100).await.map_err(|error| refused(&error))?;
+    let records = live.client().read(from, 100).await.map_err(|error| refused(&error))?;
     let lines = records.iter().flat_map(|record| [shown(&record.value), b"\n".to_vec()].concat());
     let kind = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
     Ok((kind, lines.collect::<Vec<u8>>()).into_response())
@@ -273,7 +321,7 @@ async fn transfer(
     Query(params): Query<BTreeMap<String, String>>,
 ) -> Result<Response, Refused> {
     let slot = params.get("to").and_then(|to| to.trim_start_matches('n').parse().ok());
-    let leader = live.client.transfer(slot).await.map_err(|error| refused(&error))?;
+    let leader = live.client().transfer(slot).await.map_err(|error| refused(&error))?;
     Ok(axum::Json(json!({"leader": leader})).into_response())
 }
 
@@ -281,7 +329,7 @@ async fn transfer(
 async fn run_line(State(live): State<Live>, text: String) -> Result<Response, Refused> {
     let needs_lab = || "this needs the lab: start the nodes with `tercet dev --lab`\n".to_owned();
     let lines = live.lines.ok_or_else(|| (StatusCode::FORBIDDEN, needs_lab()))?;
-    let nodes = u8::try_from(live.addresses.len()).expect("a cluster has at most 7 nodes");
+    let nodes = live.nodes.load(Ordering::SeqCst);
     let step = parse_step(&text, nodes).map_err(|error| {
         (StatusCode::BAD_REQUEST, trace::to_text(&[trace::error_item(&text, error)]))
     })?;

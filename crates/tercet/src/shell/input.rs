@@ -16,6 +16,7 @@ use rustyline::history::DefaultHistory;
 use rustyline::{
     Cmd, Context, Editor, ExternalPrinter as _, Helper, Highlighter, Hinter, KeyEvent, Validator,
 };
+use tercet_lab::ast::MOST_NODES;
 use tercet_lab::diagram::Format;
 use tercet_lab::{library, mutant_names};
 
@@ -274,10 +275,15 @@ impl Completions {
             }
             ("wipe", [_]) if self.kind != Kind::Plain => texts(&["log", "meta", "all"]),
             ("elect", [_]) => texts(&["win"]),
+            ("add", []) => {
+                let mut names = (1..=MOST_NODES).map(|slot| format!("n{slot}"));
+                names.find(|name| !all().contains(name)).into_iter().collect()
+            }
+            ("add", [_]) => texts(&["learner"]),
             ("trim", []) => texts(&["keep="]),
             ("tear", [_]) => texts(&["last"]),
             ("crash" | "pause" | "elect" | "transfer" | "set" | "isolate", _) => self.up.clone(),
-            ("restart" | "tear", _) => self.down.clone(),
+            ("restart" | "tear", _) | ("replace", []) => self.down.clone(),
             ("resume", _) => self.paused.clone(),
             ("deliver" | "discard", _) => self.held.clone(),
             ("list", []) => texts(&["held"]),
@@ -294,7 +300,7 @@ impl Completions {
             ("mutant", [_]) => texts(&["on", "off"]),
             ("expect" | "wait", []) => {
                 let mut begin: Vec<String> =
-                    texts(&["leader", "logs", "commit", "invariants", "all"]);
+                    texts(&["leader", "logs", "commit", "voters", "invariants", "all"]);
                 begin.extend(all());
                 begin
             }
@@ -302,7 +308,7 @@ impl Completions {
                 let nodes = all().into_iter().chain(["all".to_owned()]);
                 nodes.map(|node| format!("{node}.timers")).collect()
             }
-            ("wipe" | "cut" | "reset", _) | ("hold" | "delay" | "why", []) => all(),
+            ("wipe" | "cut" | "reset", _) | ("hold" | "delay" | "why" | "remove", []) => all(),
             _ => Vec::new(),
         }
     }

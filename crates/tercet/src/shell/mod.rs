@@ -6,6 +6,7 @@
 
 mod export;
 mod input;
+mod members;
 mod menu;
 mod plain;
 mod real;
@@ -22,10 +23,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use serde_json::Value;
+use tercet_client::Client;
 use tercet_lab::ast::{Step, StepKind};
-use tercet_lab::backend::NodeView;
+use tercet_lab::backend::{NodeView, members_of};
 use tercet_lab::{Lab, SimBackend, interrupt, parse, parse_step};
 use tercet_raft::Profile;
+use tercet_replica::WAS_REMOVED;
+use tokio::runtime::Runtime;
 
 use crate::commands::{Audience, play, wait_for_key};
 use crate::output::{self, Failure};
@@ -54,6 +58,10 @@ pub(crate) trait World {
     fn nodes(&self) -> u8;
     /// Returns the lab, if the world has one.
     fn lab(&mut self) -> Option<&mut dyn Lab>;
+    /// Returns a client of the nodes with its runtime, if the nodes are real.
+    fn client(&self) -> Option<(&Client, &Runtime)> {
+        None
+    }
     /// Runs a step of the language.
     fn step(&mut self, step: &Step) -> anyhow::Result<()>;
     /// Announces a typed line. Its steps follow: one for a line of the language, none or several
@@ -211,7 +219,10 @@ impl<'a> Shell<'a> {
         if is_number && kind == Kind::Plain {
             return Err(usage(words::needs_the_lab(first)));
         }
-        if is_number || word.is_some_and(|word| word.own) || *first == "exit" {
+        // Scripts know no addresses.
+        let has_address =
+            matches!(words, ["add" | "replace", .., last] if last.starts_with("peer="));
+        if is_number || has_address || word.is_some_and(|word| word.own) || *first == "exit" {
             return Ok(Line::Own(words.iter().map(|word| (*word).to_owned()).collect()));
         }
         match parse_step(text, self.world.nodes()) {
@@ -252,6 +263,8 @@ impl<'a> Shell<'a> {
                 let (value, text) = self.world.explain()?;
                 self.voice.show(value, text)?;
             }
+            ["members"] => self.members()?,
+            ["add" | "replace", ..] => self.member_elsewhere(words)?,
             ["json", "on"] => self.voice.set_json(true),
             ["json", "off"] => self.voice.set_json(false),
             ["logs"] => self.logs()?,
@@ -416,7 +429,9 @@ impl<'a> Shell<'a> {
 
     fn others(&mut self, node: &str) -> anyhow::Result<Vec<String>> {
         let views = self.lab()?.look()?;
-        let names = views.iter().map(|view| view.node.to_string());
+        let members = members_of(&views);
+        let names =
+            views.iter().filter(|view| !members.lacks(view.node)).map(|view| view.node.to_string());
         let names: BTreeSet<String> = names.filter(|name| name != node).collect();
         Ok(names.into_iter().collect())
     }
@@ -454,6 +469,8 @@ pub(crate) fn log_line(view: &NodeView) -> String {
     let state = match (view.up, view.paused) {
         (false, _) => "down".to_owned(),
         (true, true) => "paused".to_owned(),
+        (true, false) if view.table.joining.contains(&view.node.slot()) => "joining".to_owned(),
+        (true, false) if view.table.learners.contains(&view.node.slot()) => "learner".to_owned(),
         (true, false) => view.role.to_string(),
     };
     if !view.known {
@@ -471,6 +488,9 @@ pub(crate) fn log_line(view: &NodeView) -> String {
 
 /// Reports a node that has ended without a command.
 fn ended(node: impl Display, why: &str) -> String {
+    if why.contains(WAS_REMOVED) {
+        return format!("{node} has ended: it is no member any more");
+    }
     format!("{node} ended by itself ({why}): restart {node} starts it again")
 }
 
@@ -478,13 +498,14 @@ fn ended(node: impl Display, why: &str) -> String {
 fn offered_of(kind: Kind, lab: &mut dyn Lab) -> Completions {
     let held = lab.held().unwrap_or_default();
     let views = lab.look().unwrap_or_default();
+    let members = members_of(&views);
     let named = |keep: &dyn Fn(&NodeView) -> bool| {
         views.iter().filter(|view| keep(view)).map(|view| view.node.to_string()).collect()
     };
     Completions {
         kind,
         up: named(&|view| view.up && !view.paused),
-        down: named(&|view| !view.up),
+        down: named(&|view| !view.up && !members.lacks(view.node)),
         paused: named(&|view| view.paused),
         held: held.iter().map(|held| format!("#{}", held.number)).collect(),
         branches: Vec::new(),

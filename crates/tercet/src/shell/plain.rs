@@ -1,6 +1,7 @@
 //! The shell's world for nodes without the lab. It offers the operations of a client. If this
 //! program started the nodes, the shell can also kill, restart and wipe them.
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
@@ -8,10 +9,10 @@ use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tercet_client::{Client, SubmitOptions, v1};
-use tercet_cluster::{Processes, StartOptions};
-use tercet_lab::ast::{NodeRef, NodeRefs, Outcome, Step, StepKind, Wipe};
+use tercet_cluster::{ForeignNodes, Processes, StartOptions, member_request};
+use tercet_lab::ast::{Change, NodeRef, NodeRefs, Outcome, Step, StepKind, Wipe};
 use tercet_lab::{Lab, interrupt};
-use tercet_raft::Profile;
+use tercet_raft::{NodeId, Profile};
 use tokio::runtime::Runtime;
 
 use super::input::Completions;
@@ -38,6 +39,8 @@ pub(crate) struct Plain {
     /// The processes of the nodes, if this program started them.
     processes: Option<Processes>,
     nodes: u8,
+    /// The nodes of `processes` that are no members any more.
+    removed: BTreeSet<usize>,
     voice: Voice,
     /// The leader and its term when the last prompt appeared. Only for a person, and for nodes that
     /// this program started.
@@ -48,11 +51,13 @@ impl Plain {
     pub(crate) fn new(
         client: Client,
         runtime: Runtime,
-        processes: Option<Processes>,
+        mut processes: Option<Processes>,
         voice: Voice,
     ) -> Self {
         let nodes = u8::try_from(client.addresses().count()).unwrap_or(7).min(7);
-        Self { client, runtime, processes, nodes, voice, leader: None }
+        let is_removed = |id: &usize| processes.as_mut().is_some_and(|all| all.is_removed(*id));
+        let removed = (1..=usize::from(nodes)).filter(is_removed).collect();
+        Self { client, runtime, processes, nodes, removed, voice, leader: None }
     }
 
     /// Returns the processes of the nodes. Fails if they were started elsewhere; `what` is the
@@ -69,7 +74,9 @@ impl Plain {
     /// Returns the numbers of the nodes that a command refers to.
     fn ids(&self, nodes: &NodeRefs) -> anyhow::Result<Vec<usize>> {
         match nodes {
-            NodeRefs::All => Ok((1..=usize::from(self.nodes)).collect()),
+            NodeRefs::All => {
+                Ok((1..=usize::from(self.nodes)).filter(|id| !self.removed.contains(id)).collect())
+            }
             NodeRefs::Some(nodes) => nodes.iter().map(|node| self.id(node)).collect(),
         }
     }
@@ -105,14 +112,8 @@ impl Plain {
         check_reachable(self.client.addresses(), next_step)
     }
 
-    /// Waits for an answer, until Ctrl-C cancels the line.
     fn wait<T>(&self, work: impl Future<Output = T>) -> anyhow::Result<T> {
-        self.runtime.block_on(async {
-            tokio::select! {
-                done = work => Ok(done),
-                () = cancelled() => bail!("cancelled"),
-            }
-        })
+        wait(&self.runtime, work)
     }
 
     fn submit(&self, values: &[String]) -> anyhow::Result<()> {
@@ -207,11 +208,79 @@ impl Plain {
         self.voice.say(format!("the log begins with record {first}"))
     }
 
+    /// Changes a member, and starts the machine that the change needs.
+    fn change_member(&mut self, change: Change, id: usize) -> anyhow::Result<()> {
+        let node = NodeId::new(u8::try_from(id)?).expect("it is the number of a node");
+        self.check_reachable()?;
+        let (address, is_new) = match change {
+            Change::Remove => (String::new(), false),
+            Change::Add | Change::AddLearner | Change::Replace => self.machine_for(change, node)?,
+        };
+        let request = self.client.change_member(member_request(change, node, address));
+        self.wait(request)?.map_err(|error| api_failure(&error))?;
+        if change == Change::Remove && self.processes.is_some() {
+            self.removed.insert(id);
+        }
+        if is_new {
+            self.restart(id)?;
+        }
+        self.voice.say(match change {
+            Change::Add => format!("{node} is a member, and votes when it has the whole log"),
+            Change::AddLearner => format!("{node} gets the log, and has no vote"),
+            Change::Replace => format!("{node} has a new machine, which gets the log now"),
+            Change::Remove => format!("{node} is no member any more"),
+        })
+    }
+
+    /// Returns the peer address of the machine for a change, and whether that machine is new.
+    fn machine_for(&mut self, change: Change, node: NodeId) -> anyhow::Result<(String, bool)> {
+        if self.processes.is_none() {
+            return Err(Failure::new(2, ForeignNodes::needs_address(node).0).into());
+        }
+        let id = usize::from(node.slot());
+        if change == Change::Replace && self.processes("replace")?.is_running(id) {
+            bail!("{node} runs: crash {node} first");
+        }
+        // A directory is deleted only after a majority has answered.
+        self.wait(self.client.tail(false))?.map_err(|error| api_failure(&error))?;
+        let known = self.wait(self.client.members())?.map_err(|error| api_failure(&error))?;
+        let member = known.members.into_iter().find(|member| member.id == u32::from(node.slot()));
+        match (member, change == Change::Replace) {
+            (Some(member), false) => return Ok((member.peer_address, false)),
+            (None, true) => bail!("{node} is no member: add {node} makes it one"),
+            (Some(_), true) | (None, false) => {}
+        }
+        let processes = self.processes.as_mut().expect("checked above");
+        processes.new_machine(id)?;
+        self.nodes = self.nodes.max(node.slot());
+        self.removed.remove(&id);
+        let _inside = self.runtime.enter();
+        self.client = Client::new(processes.addresses())?;
+        Ok((processes.peer_addresses()[id - 1].clone(), true))
+    }
+
+    /// Returns the statuses of the members.
+    fn statuses(&self) -> Vec<(String, Result<v1::StatusResponse, String>)> {
+        let all = (1..).zip(self.runtime.block_on(self.client.statuses_of_members()));
+        let is_asked = |id: &usize| *id > usize::from(self.nodes) || !self.removed.contains(id);
+        all.filter(|(id, _)| is_asked(id)).map(|(_, status)| status).collect()
+    }
+
     fn transfer(&self, to: Option<&NodeRef>) -> anyhow::Result<()> {
         let to = to.map(|node| self.id(node)).transpose()?.map(u32::try_from).transpose()?;
         let leader = self.wait(self.client.transfer(to))?.map_err(|error| api_failure(&error))?;
         self.voice.say(format!("n{leader} leads"))
     }
+}
+
+/// Waits for an answer, until Ctrl-C cancels the line.
+pub(super) fn wait<T>(runtime: &Runtime, work: impl Future<Output = T>) -> anyhow::Result<T> {
+    runtime.block_on(async {
+        tokio::select! {
+            done = work => Ok(done),
+            () = cancelled() => bail!("cancelled"),
+        }
+    })
 }
 
 /// Returns when Ctrl-C has cancelled the line.
@@ -228,6 +297,10 @@ impl World for Plain {
 
     fn nodes(&self) -> u8 {
         self.nodes
+    }
+
+    fn client(&self) -> Option<(&Client, &Runtime)> {
+        Some((&self.client, &self.runtime))
     }
 
     fn lab(&mut self) -> Option<&mut dyn Lab> {
@@ -252,6 +325,9 @@ impl World for Plain {
                 self.read(*stale)
             }
             StepKind::Trim { keep, nowait: false, expect } if is_ok(expect) => self.trim(*keep),
+            StepKind::Member { change, node, nowait: false, expect } if is_ok(expect) => {
+                self.change_member(*change, self.id(node)?)
+            }
             StepKind::Crash(nodes) => {
                 self.ids(nodes)?.into_iter().try_for_each(|id| self.crash(id))
             }
@@ -272,17 +348,17 @@ impl World for Plain {
     }
 
     fn status(&mut self) -> anyhow::Result<(Value, String)> {
-        Ok(status_of(&self.runtime.block_on(self.client.statuses_of_members())))
+        Ok(status_of(&self.statuses()))
     }
 
     fn explain(&mut self) -> anyhow::Result<(Value, String)> {
-        explain_of(&self.runtime.block_on(self.client.statuses_of_members()))
+        explain_of(&self.statuses())
     }
 
     fn offered(&mut self) -> Completions {
         let mut offered = Completions { kind: Kind::Plain, ..Completions::default() };
         if let Some(processes) = &mut self.processes {
-            for id in 1..=processes.count() {
+            for id in (1..=processes.count()).filter(|id| !self.removed.contains(id)) {
                 let place =
                     if processes.is_running(id) { &mut offered.up } else { &mut offered.down };
                 place.push(format!("n{id}"));

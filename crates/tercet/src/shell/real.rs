@@ -1,10 +1,13 @@
 //! The shell's world for nodes that were started with `--lab`.
 
+use std::sync::atomic::Ordering;
+
 use anyhow::{Context as _, anyhow};
 use serde_json::Value;
 use tercet_client::{Client, random_u64};
 use tercet_cluster::RealBackend;
 use tercet_lab::ast::{Step, StepKind};
+use tercet_lab::backend::members_of;
 use tercet_lab::{Lab, Runner, interrupt, parse};
 use tercet_raft::Profile;
 use tokio::runtime::Runtime;
@@ -20,6 +23,7 @@ pub(crate) struct Real {
     voice: Voice,
     client: Client,
     runtime: Runtime,
+    /// The number of nodes when the shell began.
     nodes: u8,
     /// Whether this program started the nodes.
     owns: bool,
@@ -43,7 +47,30 @@ impl Real {
         // A node that ends from now on is reported.
         Lab::observe(&mut runner).map_err(anyhow::Error::msg)?;
         let voice = voice.clone();
-        Ok(Self { runner, voice, client, runtime, nodes, owns, page: None })
+        let mut world = Self { runner, voice, client, runtime, nodes, owns, page: None };
+        world.follow_members()?;
+        Ok(world)
+    }
+
+    /// Lets the client and the page know the members that this shell has added and removed.
+    fn follow_members(&mut self) -> anyhow::Result<()> {
+        if let Some(page) = &self.page {
+            page.nodes.store(self.nodes(), Ordering::SeqCst);
+        }
+        let views = self.runner.views();
+        let members = members_of(views);
+        let asked: Vec<bool> = views.iter().map(|view| !members.lacks(view.node)).collect();
+        let addresses = self.runner.backend().processes().addresses().iter().zip(asked);
+        let addresses: Vec<&String> =
+            addresses.filter_map(|(at, is_asked)| is_asked.then_some(at)).collect();
+        if self.owns
+            && !addresses.is_empty()
+            && !self.client.addresses().eq(addresses.iter().copied())
+        {
+            let _inside = self.runtime.enter();
+            self.client = Client::new(addresses)?;
+        }
+        Ok(())
     }
 
     /// Runs the lines that are entered on this page, too.
@@ -65,7 +92,11 @@ impl World for Real {
     }
 
     fn nodes(&self) -> u8 {
-        self.nodes
+        u8::try_from(self.runner.views().len()).expect("at most 7")
+    }
+
+    fn client(&self) -> Option<(&Client, &Runtime)> {
+        Some((&self.client, &self.runtime))
     }
 
     fn lab(&mut self) -> Option<&mut dyn Lab> {
@@ -73,7 +104,9 @@ impl World for Real {
     }
 
     fn step(&mut self, step: &Step) -> anyhow::Result<()> {
-        self.runner.run_line(step).map_err(|why| {
+        let done = self.runner.run_line(step);
+        self.follow_members()?;
+        done.map_err(|why| {
             let is_submit = matches!(step.kind, StepKind::Submit { .. } | StepKind::Retry { .. });
             if is_submit && interrupt::is_requested() {
                 anyhow!(SUBMIT_CANCELLED)
@@ -84,11 +117,11 @@ impl World for Real {
     }
 
     fn status(&mut self) -> anyhow::Result<(Value, String)> {
-        Ok(status_of(&self.runtime.block_on(self.client.statuses())))
+        Ok(status_of(&self.runtime.block_on(self.client.statuses_of_members())))
     }
 
     fn explain(&mut self) -> anyhow::Result<(Value, String)> {
-        explain_of(&self.runtime.block_on(self.client.statuses()))
+        explain_of(&self.runtime.block_on(self.client.statuses_of_members()))
     }
 
     fn starts_nodes(&self) -> bool {

@@ -225,7 +225,8 @@ impl World for Sim {
     }
 
     fn nodes(&self) -> u8 {
-        self.options.nodes
+        let known = u8::try_from(self.runner.views().len()).expect("at most 7");
+        known.max(self.options.nodes)
     }
 
     fn lab(&mut self) -> Option<&mut dyn Lab> {
@@ -269,7 +270,9 @@ impl World for Sim {
     }
 
     fn explain(&mut self) -> anyhow::Result<(Value, String)> {
-        let views = self.runner.look()?;
+        let mut views = self.runner.look()?;
+        let members = tercet_lab::backend::members_of(&views);
+        views.retain(|view| view.is_leader() || !members.lacks(view.node));
         let leader = views.iter().filter(|view| view.is_leader()).max_by_key(|view| view.term);
         let up = views.iter().filter(|view| view.up && !view.paused).count();
         let who = leader.map_or_else(

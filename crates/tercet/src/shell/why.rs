@@ -1,7 +1,7 @@
 //! The `why` command. It shows the reasons for the last refusals, which are in the events, and the
 //! reason why an entry cannot be committed, which follows from the states of the nodes.
 
-use tercet_lab::backend::{LabEvent, NodeView};
+use tercet_lab::backend::{LabEvent, NodeView, members_of};
 use tercet_raft::quorum;
 
 use super::Shell;
@@ -59,12 +59,15 @@ impl Shell<'_> {
 
 /// Returns what keeps entries from being committed, or `None` if nothing does.
 pub(super) fn stall(views: &[NodeView]) -> Option<String> {
-    let running = views.iter().filter(|view| view.up && !view.paused).count();
-    let majority = quorum(views.len());
+    let table = members_of(views);
+    let votes = |view: &&NodeView| table.is_empty() || table.voters.contains(&view.node.slot());
+    let voters = views.iter().filter(votes);
+    let count = voters.clone().count();
+    let running = voters.clone().filter(|view| view.up && !view.paused).count();
+    let majority = quorum(count);
     if running < majority {
         return Some(format!(
-            "only {running} of {} nodes run, {majority} are needed: nothing can be committed now",
-            views.len()
+            "only {running} of {count} nodes run, {majority} are needed: nothing can be committed now"
         ));
     }
     let leader = views.iter().filter(|view| view.is_leader()).max_by_key(|view| view.term);
@@ -80,15 +83,14 @@ pub(super) fn stall(views: &[NodeView]) -> Option<String> {
     }
     if leader.last() > leader.commit {
         let has = |view: &&NodeView| view.last() >= leader.last();
-        let holders: Vec<String> =
-            views.iter().filter(has).map(|view| view.node.to_string()).collect();
+        let holders: Vec<String> = voters.filter(has).map(|view| view.node.to_string()).collect();
         return Some(format!(
             "{}'s log ends at {}, but only {} is committed: {} of {} nodes hold it ({}), {majority} are needed",
             leader.node,
             leader.last(),
             leader.commit,
             holders.len(),
-            views.len(),
+            count,
             holders.join(", ")
         ));
     }

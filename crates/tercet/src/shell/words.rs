@@ -96,6 +96,7 @@ use Needs::{Lab, Nothing, Sim};
 const VALUES: &str = "values";
 const LOOK: &str = "look";
 const NODES: &str = "nodes";
+const MEMBERS: &str = "members";
 const NETWORK: &str = "network";
 const MESSAGES: &str = "messages";
 const LEADERS: &str = "leaders";
@@ -136,6 +137,22 @@ pub(crate) const WORDS: &[Word] = &[
         "slow a leader's heartbeats, slow or fill a disk, change a clock: set n2 disk=full",
         Lab,
     ),
+    own(MEMBERS, "members", "", "list the members, and say who votes", Nothing),
+    step(
+        MEMBERS,
+        "add",
+        "NODE [learner]",
+        "start a new member: add n4; with peer=HOST:PORT, you start it yourself",
+        Nothing,
+    ),
+    step(
+        MEMBERS,
+        "replace",
+        "NODE",
+        "give a node that is down a new machine: replace n3; peer= is as for add",
+        Nothing,
+    ),
+    step(MEMBERS, "remove", "NODE", "take a member out for good: remove n2", Nothing),
     step(
         NETWORK,
         "cut",

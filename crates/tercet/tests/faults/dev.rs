@@ -52,6 +52,24 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+/// The next start finds the machines that came later, and does without the one that was removed.
+#[test]
+fn dev_changes_members() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let run = |lines: &str| {
+        let output = piped(dir.path(), lines);
+        let said = text(&output.stdout);
+        assert_eq!(output.status.code(), Some(0), "{said}\n{}", text(&output.stderr));
+        said
+    };
+    run("submit first\nadd n4 learner\ncrash n4\nreplace n4\ncrash n2\nremove n2\n");
+    let said = run("members\nread\n");
+    assert!(said.contains("\nn4    learner") && !said.contains("\nn2   "), "{said}");
+    assert!(said.ends_with("\nfirst\n"), "{said}");
+    let clients = said.lines().find(|line| line.starts_with("clients: ")).expect("the addresses");
+    assert_eq!(clients.matches("127.0.0.1").count(), 4, "{said}");
+}
+
 #[test]
 fn dev_takes_its_lines_from_a_pipe() {
     let dir = tempfile::tempdir().expect("a directory");
