@@ -1,5 +1,5 @@
 /** The page: what it shows, and what it does when someone presses something. */
-import { leaders } from './cluster.js'
+import { leaders, shownIds } from './cluster.js'
 import { LIVE, OWN, keys } from './frame.js'
 import { EMPTY_HAND } from './hands.js'
 import { fromFragment, toFragment } from './link.js'
@@ -333,8 +333,11 @@ function nodeKey(key) {
   if (!state.isLab) return
   const cluster = clusterAt(player.play, player.moment)
   const node = Number(key)
-  if (node >= 1 && node <= player.play.nodes) return () => change({ hand: { node, isWriting: false } })
-  const gesture = hand.node !== null && gestures(cluster, hand.node).find(one => one.key === key)
+  if (shownIds(cluster).includes(node)) return () => change({ hand: { node, isWriting: false } })
+  const gesture =
+    hand.node !== null &&
+    shownIds(cluster).includes(hand.node) &&
+    gestures(cluster, hand.node).find(one => one.key === key)
   return gesture ? () => actions.run(gesture.lines) : undefined
 }
 

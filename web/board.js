@@ -3,10 +3,24 @@
  *
  * Read along, a row is the log that a node keeps. Read down, a column shows whether a majority agrees.
  */
-import { holders, isCut, isKnown, isRepaired, leaders, majority, runs, sides, votes } from './cluster.js'
+import {
+  holders,
+  isCut,
+  isKnown,
+  isRepaired,
+  leaders,
+  majority,
+  roleOf,
+  runs,
+  shown,
+  sides,
+  voters,
+  votes,
+} from './cluster.js'
 import { BEHIND_BAR, between, columnX, link } from './layout.js'
 import { ballot, circle, entryMark, group, path, termClass, text } from './marks.js'
 import { clusterAt, remarkAt } from './play.js'
+import { ownVoters } from './reasons.js'
 import { inGroups, inMilliseconds } from './sentence.js'
 import { fitted, textWidth } from './widths.js'
 import { h } from './vendor/preact.js'
@@ -29,7 +43,7 @@ export function board(play, moment, place) {
     {},
     headers(place),
     links(cluster, place),
-    cluster.members.map(member => row(play, moment, place, cluster, leader, member)),
+    shown(cluster).map(member => row(play, moment, place, cluster, leader, member)),
     counts(cluster, place, leader),
     place.size !== 'phone' && legend(place),
     walls(place),
@@ -80,24 +94,25 @@ function numberColumns(place) {
  * @param {Layout} place
  */
 function links(cluster, place) {
-  const groups = sides(place.nodes, cluster.cut)
+  const groups = sides(place.ids, cluster.cut)
   const leads = (/** @type {number} */ id) => leaders(cluster).some(leader => leader.id === id)
-  return pairs(place.nodes).map(([a, b]) => {
+  return pairs(place.ids).map(([a, b]) => {
     const cut = isCut(cluster.cut, a, b) || isCut(cluster.cut, b, a)
     const together = groups.some(side => side.includes(a) && side.includes(b))
-    if (!together || !(cut || place.nodes <= 3 || leads(a) || leads(b))) return null
+    const isGone = [a, b].some(id => roleOf(cluster, cluster.members[id - 1]) === 'removed')
+    if (isGone || !together || !(cut || place.ids.length <= 3 || leads(a) || leads(b))) return null
     return path(link(place, a, b).path, { key: `${a} ${b}`, class: cut ? 'link cut' : 'link' })
   })
 }
 
 /**
- * @param {number} nodes
+ * @param {number[]} ids
  * @returns {[number, number][]}
  */
-export function pairs(nodes) {
+export function pairs(ids) {
   /** @type {[number, number][]} */
   const all = []
-  for (let a = 1; a <= nodes; a++) for (let b = a + 1; b <= nodes; b++) all.push([a, b])
+  for (const a of ids) for (const b of ids) if (a < b) all.push([a, b])
   return all
 }
 
@@ -114,14 +129,15 @@ function row(play, moment, place, cluster, leader, member) {
   const next = leader && isRepaired(leader, member) ? nextX(place, leader.peers[member.id].next) : null
   return group(
     { key: member.id },
-    disc(place, member, y),
+    disc(place, member, roleOf(cluster, member), y),
     hasVotes(place) &&
       runs(member) &&
       member.voted !== null &&
       ballot(place.vote, y, between(13, place.radius * 0.6, 26), `n${member.voted}`, member.term),
     place.isBar ? bar(place, member, y) : log(place, cluster, member, y),
     next !== null && path(`M${next} ${y + place.cell.height / 2 + 3}l5 8h-10z`, { class: 'ink' }),
-    place.size !== 'phone' && remark(play, moment, place, member, next),
+    place.size !== 'phone' &&
+      remark(remarkAt(play, member.id, moment) ?? ownVoters(cluster, member), place, member, next),
     numbers(place, leader, member, y),
     place.isBar && place.numbers > 0 && place.rowHeight > 100 && syncs(play, moment, place, member, y),
   )
@@ -130,11 +146,11 @@ function row(play, moment, place, cluster, leader, member) {
 /**
  * @param {Layout} place
  * @param {Member} member
+ * @param {string} role
  * @param {number} y
  */
-function disc(place, member, y) {
+function disc(place, member, role, y) {
   const { radius, disc: x } = place
-  const role = !member.up ? 'down' : member.paused ? 'paused' : member.role
   const isNarrow = place.size === 'phone'
   const word = role === 'pre-candidate' ? 'pre-vote' : role === 'quarantined' && isNarrow ? 'no vote' : role
   return group(
@@ -146,7 +162,7 @@ function disc(place, member, y) {
       place.role,
       y + place.text * 1.05,
       place.small,
-      !member.away ? `term ${member.term}` : isNarrow ? 'no answer' : 'does not answer',
+      !member.away || role === 'removed' ? `term ${member.term}` : isNarrow ? 'no answer' : 'does not answer',
       { class: 'soft' },
     ),
   )
@@ -219,14 +235,12 @@ const nextX = (place, next) =>
 
 /**
  * Writes the reason that a node gave a moment ago: below its log, or behind it where rows are low.
- * @param {Play} play
- * @param {number} moment
+ * @param {{long: string, short: string} | null} said
  * @param {Layout} place
  * @param {Member} member
  * @param {number | null} next where the mark of the next index stands, which must stay free
  */
-function remark(play, moment, place, member, next) {
-  const said = remarkAt(play, member.id, moment)
+function remark(said, place, member, next) {
   if (!said) return null
   const y = place.rows[member.id]
   if (place.rowHeight < 58) {
@@ -296,9 +310,9 @@ const LONGEST_SYNC = 80_000
 function syncs(play, moment, place, member, y) {
   const all = play.syncs[member.id - 1]
   const end = all.findLastIndex(report => report.moment <= moment) + 1
-  const shown = all.slice(Math.max(0, end - SYNCS), end)
-  const left = place.width - place.padding - shown.length * SYNC_WIDTH
-  const bars = shown.map(({ sync }, i) => {
+  const latest = all.slice(Math.max(0, end - SYNCS), end)
+  const left = place.width - place.padding - latest.length * SYNC_WIDTH
+  const bars = latest.map(({ sync }, i) => {
     const height = between(1, (sync / LONGEST_SYNC) * SYNC_HEIGHT, SYNC_HEIGHT)
     return `M${left + (i + 0.5) * SYNC_WIDTH} ${y + 46}v${-height}`
   })
@@ -306,7 +320,7 @@ function syncs(play, moment, place, member, y) {
 }
 
 /**
- * Writes what a majority is, and how many nodes hold each entry.
+ * Writes what a majority is, and how many voters hold each entry.
  * @param {Cluster} cluster
  * @param {Layout} place
  * @param {Member | undefined} leader
@@ -325,7 +339,7 @@ function counts(cluster, place, leader) {
   return group(
     {},
     path(`M${start} ${y - size * 1.35}H${logEnd(place)}`, { class: 'rule' }),
-    text(start, y, place.small, `${needed} of ${place.nodes} decide`, { class: 'soft' }),
+    text(start, y, place.small, `${needed} of ${voters(cluster).length} decide`, { class: 'soft' }),
     elected && hasVotes(place) && count(place.vote, votes(cluster, elected)),
     indexes(place).map(index => {
       const entry = leader?.log.at(index) ?? cluster.members.map(m => m.log.at(index)).find(Boolean)

@@ -5,13 +5,13 @@
  * Live nodes and the simulator differ only in where the items come from.
  */
 import { Log } from './log.js'
-/** @import { BrokenItem, Entry, EventItem, Item, LinkItem, Progress, Role, StateItem } from './trace.js' */
+/** @import { BrokenItem, Entry, EventItem, Item, LinkItem, Progress, Role, StateItem, Table } from './trace.js' */
 
 /**
  * A node. While it is down, its fields are those that were last known.
  * - `durable`: the last index on its disk; `commit`: the last that it knows to be committed
  * - `deadline`: when it will ask for votes; it was set at `armed`
- * - `refused`: the last term in which it refused entries of the leader
+ * - `refused`: the term in which it refused entries of the leader, until it accepts some
  * - `away`: it does not answer, so nobody knows whether it is down
  * - `sync`: how long its disk takes for a sync, in microseconds, with the last ones counting most; 0 if
  *   it does not say so
@@ -19,11 +19,13 @@ import { Log } from './log.js'
  *   id: number, up: boolean, paused: boolean, role: Role, term: number, voted: number | null,
  *   leader: number | null, commit: number, durable: number, deadline: number | null,
  *   armed: number, peers: Record<string, Progress>, log: Log, refused: number, away: boolean, sync: number,
+ *   table?: Table,
  * }} Member
  */
 
 /**
- * `members` are in the order of their numbers. `cut` has the links that let no message through,
+ * `members` has a node for each number, also for those that have not come yet or are gone.
+ * `cut` has the links that let no message through,
  * as sender and receiver. `silentSince` is the time of day at which the last live node fell silent.
  * @typedef {{
  *   members: Member[], cut: [number, number][], broken: BrokenItem | null, silentSince: string | null,
@@ -62,6 +64,16 @@ export function newCluster(nodes) {
 }
 
 /**
+ * Returns a cluster with room for so many nodes.
+ * @param {Cluster} cluster
+ * @param {number} nodes
+ */
+export const widened = (cluster, nodes) => ({
+  ...cluster,
+  members: newCluster(nodes).members.map((empty, i) => cluster.members[i] ?? empty),
+})
+
+/**
  * Returns the cluster after an item.
  * @param {Cluster} cluster
  * @param {Item} item
@@ -82,7 +94,8 @@ export function reduce(cluster, item) {
       return { ...cluster, members, silentSince: item.since }
     }
     case 'event': {
-      const change = changeBy(item)
+      const isLevel = item.event === 'append_accepted' && cluster.members[item.node - 1].refused > 0
+      const change = isLevel ? { refused: 0 } : changeBy(item)
       return change ? withMember(cluster, item.node, old => ({ ...old, ...change })) : cluster
     }
     default:
@@ -159,8 +172,72 @@ export const isKnown = member => member.up || member.term > 0
 /** @param {Member} member */
 export const runs = member => member.up && !member.paused
 
+/**
+ * Returns the members by the log of a node. Logs can differ in this, and each node counts by its own.
+ * Without a node, the leader decides, or else a candidate, or else the newest log.
+ * @param {Cluster} cluster
+ * @param {Member} [counter]
+ * @returns {Table}
+ */
+export function tableOf(cluster, counter = leaders(cluster)[0]) {
+  if (counter?.table) return counter.table
+  const weight = (/** @type {Member} */ m) => (!m.up ? 0 : m.role === 'candidate' ? 2 : 1)
+  const lastTerm = (/** @type {Member} */ { log }) => log.at(log.length)?.term ?? 0
+  const [newest] = cluster.members
+    .filter(m => m.table)
+    .sort((a, b) => weight(b) - weight(a) || lastTerm(b) - lastTerm(a) || b.log.length - a.log.length)
+  return newest?.table ?? { voters: cluster.members.map(m => m.id) }
+}
+
+/** Returns the numbers of all members. @param {Table} table */
+export const slots = ({ voters, joining = [], learners = [] }) => [...voters, ...joining, ...learners]
+
+/**
+ * @param {Cluster} cluster
+ * @param {number} id
+ */
+export const isMember = (cluster, id) => slots(tableOf(cluster)).includes(id)
+
+/**
+ * Returns the nodes that have a row: the members, and all others that were seen.
+ * @param {Cluster} cluster
+ */
+export const shown = cluster => cluster.members.filter(m => isKnown(m) || isMember(cluster, m.id))
+
 /** @param {Cluster} cluster */
-export const majority = cluster => Math.floor(cluster.members.length / 2) + 1
+export const shownIds = cluster => shown(cluster).map(m => m.id)
+
+/**
+ * @param {Cluster} cluster
+ * @param {Member} [counter]
+ */
+export function voters(cluster, counter) {
+  const table = tableOf(cluster, counter)
+  return cluster.members.filter(m => table.voters.includes(m.id))
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {Member} [counter]
+ */
+export const majority = (cluster, counter) => Math.floor(voters(cluster, counter).length / 2) + 1
+
+/**
+ * Returns the word that stands beside a node.
+ * @param {Cluster} cluster
+ * @param {Member} member
+ */
+export function roleOf(cluster, { id, up, paused, role, leader, table }) {
+  if (!up) return isMember(cluster, id) ? 'down' : 'removed'
+  if (paused) return 'paused'
+  if (role === 'leader' || role === 'candidate' || role === 'pre-candidate') return role
+  // A node that does not follow the leader may have a vote of which the leader knows nothing.
+  const isApart = leader !== leaders(cluster)[0]?.id && role === 'follower'
+  const { joining, learners } = isApart && table ? table : tableOf(cluster)
+  if (joining?.includes(id)) return 'joining'
+  if (learners?.includes(id)) return 'learner'
+  return isMember(cluster, id) ? role : 'outside'
+}
 
 /**
  * Returns all running nodes that lead, those of later terms first.
@@ -171,22 +248,24 @@ export function leaders(cluster) {
 }
 
 /**
- * Returns how many nodes have this entry at this index on their disks.
+ * Returns how many voters have this entry at this index on disks that count.
  * @param {Cluster} cluster
  * @param {number} index
  * @param {Entry} entry
  */
 export function holders(cluster, index, entry) {
-  return cluster.members.filter(m => m.durable >= index && m.log.at(index)?.term === entry.term).length
+  return voters(cluster).filter(
+    m => m.role !== 'quarantined' && m.durable >= index && m.log.at(index)?.term === entry.term,
+  ).length
 }
 
 /**
- * Returns how many nodes voted for this one in its term.
+ * Returns how many of its voters voted for this one in its term.
  * @param {Cluster} cluster
  * @param {Member} candidate
  */
 export function votes(cluster, candidate) {
-  return cluster.members.filter(m => m.voted === candidate.id && m.term === candidate.term).length
+  return voters(cluster, candidate).filter(m => m.voted === candidate.id && m.term === candidate.term).length
 }
 
 /**
@@ -200,12 +279,12 @@ export const isCut = (cut, from, to) => cut.some(link => link[0] === from && lin
 /**
  * Returns the sides of a partition: nodes between which no message can pass in either direction,
  * not even through others, are on different sides.
- * @param {number} nodes
+ * @param {number[]} ids
  * @param {[number, number][]} cut
  * @returns {number[][]}
  */
-export function sides(nodes, cut) {
-  const left = new Set(Array.from({ length: nodes }, (_, i) => i + 1))
+export function sides(ids, cut) {
+  const left = new Set(ids)
   const all = []
   for (const first of left) {
     const side = [first]

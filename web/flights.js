@@ -37,7 +37,12 @@ const DOWN_AT = 0.85
 export function flights(play, moment, place, still) {
   const cluster = clusterAt(play, moment)
   const now = play.clock.clusterTime(moment)
-  const flying = play.flights[Math.floor(moment)]?.filter(f => f.leaves <= moment && moment <= f.lands) ?? []
+  const hasRows = (/** @type {{from: number, to: number}} */ { from, to }) =>
+    place.ids.includes(from) && place.ids.includes(to)
+  const flying =
+    play.flights[Math.floor(moment)]?.filter(
+      f => f.leaves <= moment && moment <= f.lands && hasRows(f.message),
+    ) ?? []
   return group(
     {},
     cluster.members.filter(hasTimer).map(member => {

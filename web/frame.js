@@ -178,6 +178,7 @@ const KEYS = [
   ['n', 'a live cluster: now'],
   ['1 – 7', 'choose a node; then:'],
   ['c r p i w l', 'crash, restart, pause or resume, isolate, wipe, lead'],
+  ['a e x', 'add again or promote, replace, remove'],
   ['h', 'heal all links'],
   ['s', 'submit a value'],
   ['/', 'type a line of the lab’s language'],

@@ -1,8 +1,8 @@
 /** What one can press on the board: nodes, links, and the place for the next value. */
-import { isCut, leaders } from './cluster.js'
+import { isCut, leaders, roleOf, shown } from './cluster.js'
 import { pairs } from './board.js'
 import { BEHIND_BAR, columnX, link } from './layout.js'
-import { gestures } from './script.js'
+import { gestures, newcomer } from './script.js'
 import { h } from './vendor/preact.js'
 /** @import { Cluster } from './cluster.js' */
 /** @import { Layout } from './layout.js' */
@@ -38,7 +38,7 @@ export const EMPTY_HAND = { node: null, isWriting: false }
  */
 export function hands(cluster, place, hand, actions, isLab) {
   return [
-    (isLab ? cluster.members : []).map(member => {
+    (isLab ? shown(cluster) : []).map(member => {
       const side = Math.max(2 * place.radius, Math.min(TOUCH, place.rowHeight))
       const left = place.disc - side / 2
       const style = box(left, place.rows[member.id] - side / 2, place.vote - place.disc - 20, side)
@@ -48,13 +48,43 @@ export function hands(cluster, place, hand, actions, isLab) {
         class: 'disc',
         style,
         'aria-expanded': isHeld,
-        'aria-label': `n${member.id}, ${!member.up ? 'down' : member.paused ? 'paused' : member.role}`,
+        'aria-label': `n${member.id}, ${roleOf(cluster, member)}`,
         onClick: () => actions.hold(isHeld ? EMPTY_HAND : { node: member.id, isWriting: false }),
       })
     }),
+    isLab && nextNode(cluster, place, actions),
     leaders(cluster).map(leader => nextValue(place, leader.id, leader.log.length + 1, hand, actions)),
-    hand.node !== null && !hand.isWriting && toolbar(cluster, place, hand.node, actions),
+    hand.node !== null &&
+      place.ids.includes(hand.node) &&
+      !hand.isWriting &&
+      toolbar(cluster, place, hand.node, actions),
   ]
+}
+
+/**
+ * Draws the button that adds a node, above the others.
+ * @param {Cluster} cluster
+ * @param {Layout} place
+ * @param {HandActions} actions
+ */
+function nextNode(cluster, place, actions) {
+  const node = newcomer(cluster)
+  const width = place.size === 'hall' ? 76 : 64
+  const style = { ...box(place.disc - width / 2, 0, width, 24), fontSize: `${Math.max(13, place.small)}px` }
+  return (
+    node &&
+    h(
+      'button',
+      {
+        key: 'newcomer',
+        class: 'newcomer',
+        style,
+        'aria-label': `Add ${node}`,
+        onClick: () => actions.run([`add ${node} nowait`]),
+      },
+      `add ${node}`,
+    )
+  )
 }
 
 /**
@@ -130,7 +160,7 @@ function toolbar(cluster, place, node, actions) {
  * @param {HandActions} actions
  */
 export function linkHands(cluster, place, actions) {
-  return pairs(place.nodes).map(([a, b]) => {
+  return pairs(place.ids).map(([a, b]) => {
     const cut = isCut(cluster.cut, a, b) || isCut(cluster.cut, b, a)
     return h(
       'path',

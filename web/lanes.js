@@ -1,7 +1,7 @@
 /**
  * The time lanes: a line for each node shows when it led, followed, asked for votes or was down.
  */
-import { isKnown, runs } from './cluster.js'
+import { isKnown, runs, shownIds } from './cluster.js'
 import { group, path, termClass, text } from './marks.js'
 import { textWidth } from './widths.js'
 import { command, shortLine } from './words.js'
@@ -16,6 +16,7 @@ import { h } from './vendor/preact.js'
  * Where the lanes are: `left` is where time begins.
  * @typedef {{
  *   width: number, height: number, left: number, top: number, lane: number, gap: number, size: Size, view: View,
+ *   ids: number[],
  * }} LanePlace
  */
 
@@ -33,11 +34,13 @@ const TICK = 4
  * @returns {LanePlace}
  */
 export function lanePlace(play, size, width, view = { from: 0, to: play.end }) {
-  const lane = size === 'phone' ? 8 : play.nodes > 5 ? 9 : 13
-  const gap = play.nodes > 5 ? 4 : 6
+  const last = play.states.at(-1)
+  const ids = last ? shownIds(last) : []
+  const lane = size === 'phone' ? 8 : ids.length > 5 ? 9 : 13
+  const gap = ids.length > 5 ? 4 : 6
   const top = { desk: 22, hall: 26, phone: 4 }[size]
   const left = { desk: 28, hall: 34, phone: 0 }[size]
-  return { size, width, view, left, top, lane, gap, height: top + play.nodes * (lane + gap) }
+  return { ids, size, width, view, left, top, lane, gap, height: top + ids.length * (lane + gap) }
 }
 
 /**
@@ -48,19 +51,20 @@ export function lanes(play, place) {
   const { top, lane, gap, left, view } = place
   return group(
     {},
-    play.spans.map((list, i) => {
+    place.ids.map((id, i) => {
+      const list = play.spans[id - 1]
       const y = top + i * (lane + gap)
       const size = Math.min(place.size === 'hall' ? 15 : 13, lane + gap - 1.5)
       return group(
         { key: i },
-        left > 0 && text(0, y + lane / 2 + size * 0.35, size, `n${i + 1}`, { class: 'soft' }),
+        left > 0 && text(0, y + lane / 2 + size * 0.35, size, `n${id}`, { class: 'soft' }),
         list.map(({ from, member }, j) => {
           const [start, end] = [Math.max(from, view.from), Math.min(list[j + 1]?.from ?? play.end, view.to)]
           return (
             isKnown(member) && start <= end && spanMark(member, xAt(place, start), xAt(place, end), y, lane)
           )
         }),
-        play.gaps[i].map(
+        play.gaps[id - 1].map(
           moment =>
             isSeen(view, moment) &&
             h('rect', {

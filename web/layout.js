@@ -1,7 +1,7 @@
 /**
  * Where things are on the board: a row for each node, a column for each index.
  */
-import { leaders, runs, sides } from './cluster.js'
+import { leaders, runs, shownIds, sides } from './cluster.js'
 import { isBusy } from './play.js'
 import { textWidth } from './widths.js'
 /** @import { Cluster } from './cluster.js' */
@@ -14,6 +14,7 @@ import { textWidth } from './widths.js'
 
 /**
  * All lengths are in pixels.
+ * - `ids`: the nodes that have a row
  * - `rowHeight` is the room that each node has, `gap` the room between two sides of a partition
  * - `disc`, `role`, `vote`: where these begin or, for discs and votes, have their centre
  * - `cell`: the size of an entry, and the room between two
@@ -22,7 +23,7 @@ import { textWidth } from './widths.js'
  * - `rows`: the centre of each node's row by its number, now; `settled`: when nothing moves any more
  * - `walls`: where messages between two sides stop
  * @typedef {{
- *   size: Size, nodes: number, width: number, height: number, top: number, padding: number,
+ *   size: Size, ids: number[], width: number, height: number, top: number, padding: number,
  *   rowHeight: number, radius: number, disc: number, bulge: number, role: number, vote: number,
  *   log: number, cell: {width: number, height: number, gap: number}, first: number, last: number, isBar: boolean,
  *   text: number, small: number, columns: Column[], numbers: number,
@@ -73,7 +74,8 @@ export const ROWS_MOVE = 0.6
  */
 export function layout(play, cluster, moment, view) {
   const { size, width, height } = view
-  const { nodes } = play
+  const ids = shownIds(cluster)
+  const nodes = ids.length
   const { top, padding, text, small } = ROOM[size]
   const rows = rowPlaces(play, cluster, moment, view)
   const { rowHeight } = rows
@@ -94,7 +96,7 @@ export function layout(play, cluster, moment, view) {
   }
   return {
     size,
-    nodes,
+    ids,
     width,
     height,
     top,
@@ -119,26 +121,27 @@ const widthOf = columns => columns.reduce((sum, [, width]) => sum + width, 0)
  * @param {number} moment
  * @param {View} view
  */
-function rowPlaces({ nodes, cuts }, cluster, moment, view) {
-  const { rows: settled, ...place } = rowsOf(nodes, cluster.cut, view)
+function rowPlaces({ cuts }, cluster, moment, view) {
+  const ids = shownIds(cluster)
+  const { rows: settled, ...place } = rowsOf(ids, cluster.cut, view)
   const cut = cuts.findLast(change => change.moment <= moment)
   const moved = cut && !view.still ? easeOut((moment - cut.moment) / ROWS_MOVE) : 1
-  const before = cut && moved < 1 ? rowsOf(nodes, cut.before, view).rows : settled
+  const before = cut && moved < 1 ? rowsOf(ids, cut.before, view).rows : settled
   const rows = settled.map((y, id) => before[id] + (y - before[id]) * moved)
   return { ...place, rows, settled, moved }
 }
 
 /**
  * Returns where rows stand under these cuts: they share the height that partitions leave.
- * @param {number} nodes
+ * @param {number[]} ids
  * @param {Cluster['cut']} cut
  * @param {View} view
  */
-function rowsOf(nodes, cut, { size, height }) {
+function rowsOf(ids, cut, { size, height }) {
   const { top, bottom, row, gap: widest } = ROOM[size]
-  const gap = nodes > 5 && size !== 'phone' ? 30 : widest
-  const groups = sides(nodes, cut)
-  const rowHeight = Math.min(row, (height - top - bottom - gap * (groups.length - 1)) / nodes)
+  const gap = ids.length > 5 && size !== 'phone' ? 30 : widest
+  const groups = sides(ids, cut)
+  const rowHeight = Math.min(row, (height - top - bottom - gap * (groups.length - 1)) / ids.length)
   const centre = size !== 'desk' ? 0.5 : rowHeight > 110 ? 0.48 : rowHeight < 66 ? 0.4 : 0.46
   const rows = [0]
   const walls = []
@@ -178,12 +181,12 @@ function nodePlaces(nodes, rowHeight, size) {
 
 /**
  * Returns the height of the board on a phone, where the page scrolls.
- * @param {number} nodes
  * @param {Cluster} cluster
  */
-export function boardHeight(nodes, cluster) {
+export function boardHeight(cluster) {
+  const ids = shownIds(cluster)
   const { top, bottom, gap } = ROOM.phone
-  return top + bottom + nodes * (nodes < 5 ? 84 : 58) + gap * (sides(nodes, cluster.cut).length - 1)
+  return top + bottom + ids.length * (ids.length < 5 ? 84 : 58) + gap * (sides(ids, cluster.cut).length - 1)
 }
 
 /**
@@ -216,7 +219,7 @@ export const CELL_PADDING = 10
  */
 function logColumns(cluster, room, height, size) {
   const last = Math.max(...cluster.members.map(m => m.log.length))
-  const needed = Math.max(last, 1 + (leaders(cluster)[0]?.log.length ?? 0))
+  const needed = Math.max(last, 1, ...leaders(cluster).map(({ log }) => log.length + 1))
   const value = widestValue(cluster, last)
   const wanted = between(size === 'phone' ? 5 : 6, needed, 60)
   let width = between(height, (value * 0.42 + 0.34) * height, height * 2)
@@ -266,10 +269,16 @@ const WIDEST_VALUE = 4.3
 function widestValue(cluster, last) {
   let widest = 0
   for (const { log } of cluster.members)
-    for (let i = Math.max(1, last - 7); i <= log.length; i++)
-      widest = Math.max(widest, textWidth(face(log.at(i)), 1, true))
+    for (let i = Math.max(1, last - 7); i <= log.length; i++) widest = Math.max(widest, faceWidth(log.at(i)))
   return Math.min(widest, WIDEST_VALUE)
 }
+
+/**
+ * Returns the width of what is written on an entry, in font sizes. A change has two lines of smaller letters.
+ * @param {Entry | undefined} entry
+ */
+const faceWidth = entry =>
+  entry?.member ? 0.8 * textWidth(entry.member[1], 1, true) : textWidth(face(entry), 1, true)
 
 /**
  * Returns what is written on an entry.
@@ -278,6 +287,7 @@ function widestValue(cluster, last) {
 export function face(entry) {
   if (!entry || entry.noop) return ''
   if (entry.session) return 'client'
+  if (entry.member) return `n${entry.member[0]} ${entry.member[1]}`
   if (entry.readmit) return `+n${entry.readmit}`
   return entry.value ?? String(entry.term)
 }

@@ -5,7 +5,7 @@
  * cause, and the next pause makes up for the delay.
  */
 import { Clock, lastUpTo } from './clock.js'
-import { newCluster, reduce } from './cluster.js'
+import { newCluster, reduce, slots, widened } from './cluster.js'
 import { Air, changesReceiver } from './messages.js'
 import { isBusy, newPlay, put } from './play.js'
 import { pageTime } from './watch.js'
@@ -118,13 +118,17 @@ export class Live {
   }
 
   /**
-   * Finds the moments of what has arrived. If it is from before, everything finds its place anew.
+   * Finds the moments of what has arrived. If it is from before, or names a new node, everything finds
+   * its place anew.
    * @param {Item[]} items
    */
   #settle(items) {
     const [{ at }] = items
     const last = this.#items.at(-1)?.at ?? Infinity
-    if (at < last - LATE * 1e6 && at < this.#greeted * 1e6)
+    const nodes = Math.max(...items.map(highestNode))
+    const isWider = nodes > this.play.nodes
+    if (isWider) this.#base = widened(this.#base, nodes)
+    if (isWider || (at < last - LATE * 1e6 && at < this.#greeted * 1e6))
       return this.#again(this.#items.concat(items).sort(byTime))
     this.#isBusy = isBusy(this.play, this.play.end)
     for (const item of items) this.#schedule(item, this.play.end)
@@ -219,6 +223,16 @@ export class Live {
     this.#base = this.play.states[lastUpTo(this.play.moments, from)]
     forget(this.play, from)
   }
+}
+
+/**
+ * Returns the highest number of a node that an item names.
+ * @param {Item} item
+ */
+function highestNode(item) {
+  if (item.kind === 'message') return Math.max(item.from, item.to)
+  if (item.kind === 'state' && item.table) return Math.max(item.node, ...slots(item.table))
+  return 'node' in item ? (item.node ?? 0) : 0
 }
 
 /**

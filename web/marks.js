@@ -74,16 +74,36 @@ export function entryMark(entry, state, { x, y, width, height }, { off = false, 
       height: height - 2 * edge,
       rx: Math.min(7, height * 0.14),
     }),
-    value === ''
-      ? path(`M${middle - height * 0.14} ${y}h${height * 0.28}`, { class: 'dash' })
-      : text(middle, y + size * 0.35 + lowered, size, fitted(value, size, width - CELL_PADDING + 2, true), {
-          class: 'value',
-        }),
-    (hasTerm || (entry.noop && height > 30 && !plain)) &&
+    entry.member
+      ? change(entry.member, { x: middle, y, width, height })
+      : value === ''
+        ? path(`M${middle - height * 0.14} ${y}h${height * 0.28}`, { class: 'dash' })
+        : text(middle, y + size * 0.35 + lowered, size, fitted(value, size, width - CELL_PADDING + 2, true), {
+            class: 'value',
+          }),
+    (hasTerm ||
+      (entry.member && Math.min(width, height) > 46 && !plain) ||
+      (entry.noop && height > 30 && !plain)) &&
       text(x + height * 0.1 + 1, y - height * 0.23, between(9, height * 0.22, 15), entry.term, {
         class: 'number',
       }),
   )
+}
+
+/**
+ * Writes a change of a member in two lines: the node, and what becomes of it.
+ * @param {[number, string]} member
+ * @param {{x: number, y: number, width: number, height: number}} box `x` is the middle
+ */
+function change([node, word], { x, y, width, height }) {
+  const size = (/** @type {string} */ line, /** @type {number} */ share) =>
+    Math.min(Math.max(10.5, height * share), (width - 6) / textWidth(line, 1, true))
+  const [large, small] = [size(`n${node}`, 0.32), size(word, 0.25)]
+  const first = y + (height > 46 ? height * 0.06 : -1)
+  return [
+    text(x, first, large, `n${node}`, { class: 'value' }),
+    text(x, first + small, small, word, { class: 'value' }),
+  ]
 }
 
 /**

@@ -226,6 +226,8 @@ function tell(effects, moment, event) {
   else effects.splice(leader, 0, { moment: effects[leader].moment, item: event })
 }
 
+const MEMBER_NOTICE = /^(n\d+ (at |joins|gets the log|is a voter|is no member)|the disk of n\d+ is out)/
+
 const ALWAYS_TOLD = new Set(['pre_vote_denied', 'vote_denied', 'append_rejected', 'truncated', 'nextindex'])
 
 /**
@@ -235,6 +237,9 @@ const ALWAYS_TOLD = new Set(['pre_vote_denied', 'vote_denied', 'append_rejected'
  */
 function isTold(item, cluster) {
   if (item.event === 'commit') return isLeadersCommit(item, cluster)
+  // Every node notes a change of the members. The leader's line is enough.
+  if (item.event === 'notice' && MEMBER_NOTICE.test(item.text))
+    return cluster.members[item.node - 1].role === 'leader'
   return item.told === true || ALWAYS_TOLD.has(item.event)
 }
 

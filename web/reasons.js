@@ -1,4 +1,5 @@
 /** What a node says about itself, where the picture alone does not show why it did something. */
+import { tableOf } from './cluster.js'
 /** @import { Cluster, Member } from './cluster.js' */
 /** @import { EventItem } from './trace.js' */
 
@@ -12,6 +13,8 @@
 export function reasonOf(item, cluster) {
   const { fields } = item
   const self = cluster.members[item.node - 1]
+  const { voters, vacant } = tableOf(cluster)
+  const isNew = (/** @type {number} */ id) => !voters.includes(id) || vacant?.includes(id)
   switch (item.event) {
     case 'vote_denied':
     case 'pre_vote_denied': {
@@ -37,10 +40,12 @@ export function reasonOf(item, cluster) {
     case 'disk_stalled':
       return { long: 'My disk does not answer: I step down.', short: 'My disk does not answer' }
     case 'rejoin_asked':
+      if (isNew(self.id)) return { long: 'I am new here. May I come in?', short: 'I am new here' }
       return { long: 'I lost my state. May I come back?', short: 'I lost my state' }
     case 'readmitted':
-      return plain('I have a vote again')
+      return plain(isNew(self.id) ? 'I have the log, and no vote yet' : 'I have a vote again')
     case 'state_lost':
+      if (isNew(Number(String(fields.peer).slice(1)))) return null
       return {
         long: `${fields.peer} comes with another disk: what it had confirmed does not count.`,
         short: `${fields.peer} has another disk`,
@@ -48,6 +53,18 @@ export function reasonOf(item, cluster) {
     default:
       return null
   }
+}
+
+/**
+ * Returns whom a node takes for the voters, for as long as the nodes differ in this.
+ * @param {Cluster} cluster
+ * @param {Member} member
+ */
+export function ownVoters({ members }, member) {
+  const counts = (/** @type {Member} */ m) => m.up && m.role !== 'quarantined' && m.table !== undefined
+  const names = (/** @type {Member} */ m) => m.table?.voters.map(id => `n${id}`).join(' ')
+  if (!counts(member) || members.filter(counts).every(m => names(m) === names(member))) return null
+  return { long: `By my log, the voters are ${names(member)}.`, short: `Voters: ${names(member)}` }
 }
 
 /** @param {string} text */

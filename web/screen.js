@@ -134,7 +134,7 @@ export class Screen {
       this.#drawnOf = play
       document.body.dataset.size = size
       document.documentElement.dataset.theme = state.theme
-      const height = size === 'phone' ? boardHeight(play.nodes, cluster) : this.#height
+      const height = size === 'phone' ? boardHeight(cluster) : this.#height
       element('board').style.height = size === 'phone' ? `${height}px` : ''
       this.#place = layout(play, cluster, moment, { size, width: this.#width, height, still })
       this.#drawStill(state, actions, this.#place)

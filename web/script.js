@@ -1,5 +1,5 @@
 /** What the hand does becomes lines of the lab's language, and a script that can be run again. */
-import { leaders } from './cluster.js'
+import { isMember, leaders, roleOf, shownIds } from './cluster.js'
 import { stepAt } from './play.js'
 import { command } from './words.js'
 /** @import { Cluster } from './cluster.js' */
@@ -78,7 +78,7 @@ export function hasFuture(play, moment) {
 
 /** What live nodes and the simulator can both do. */
 const REPEATABLE =
-  /^(submit|crash|restart|wipe|pause|resume|isolate|cut|heal|hold|release|transfer|elect|set) ?/
+  /^(submit|crash|restart|wipe|pause|resume|isolate|cut|heal|hold|release|transfer|elect|set|add|replace|remove) ?/
 
 /** What a line says about the client that submits, and its answers. */
 const ANSWERS = /( (via|as)=\w+| nowait| ->[^"]*)*$/
@@ -87,8 +87,10 @@ const ANSWERS = /( (via|as)=\w+| nowait| ->[^"]*)*$/
  * Returns a script that does the same to simulated nodes as was done to live ones, at the same times.
  * @param {Play} play
  */
-export function repeated({ nodes, steps }) {
-  const names = Array.from({ length: nodes }, (_, i) => `n${i + 1}`)
+export function repeated({ nodes, steps, states }) {
+  const first = states.find(({ members }) => members.some(m => m.table))
+  const founders = first ? Math.max(...shownIds(first)) : nodes
+  const names = Array.from({ length: founders }, (_, i) => `n${i + 1}`)
   let last = steps[0].item.at
   const lines = steps
     .filter(({ item }) => REPEATABLE.test(item.text))
@@ -121,8 +123,10 @@ export function gestures(cluster, id) {
   const wipe = { name: 'wipe', key: 'w', lines: [`wipe ${node}`] }
   const [leader] = leaders(cluster)
   const lead = leader?.term >= member.term ? `transfer to=${node}` : `elect ${node}`
-  if (member.away) return [restart, resume, wipe]
-  if (!member.up) return [restart, wipe]
+  const changes = leader ? changesOf(cluster, id) : []
+  if (roleOf(cluster, member) === 'removed') return [restart, ...changes]
+  if (member.away) return [restart, resume, wipe, ...changes]
+  if (!member.up) return [restart, wipe, ...changes]
   return [
     { name: 'crash', key: 'c', lines: [`crash ${node}`] },
     member.paused ? resume : { name: 'pause', key: 'p', lines: [`pause ${node}`] },
@@ -131,7 +135,38 @@ export function gestures(cluster, id) {
       : { name: 'isolate', key: 'i', lines: [`isolate ${node}`] },
     { name: 'wipe', key: 'w', lines: [`crash ${node}`, `wipe ${node}`] },
     ...(member.role === 'leader' ? [] : [{ name: 'lead', key: 'l', lines: [lead] }]),
+    ...changes,
   ]
+}
+
+/**
+ * What an operator can ask the leader to do with a node.
+ * @param {Cluster} cluster
+ * @param {number} id
+ */
+function changesOf(cluster, id) {
+  const member = cluster.members[id - 1]
+  const change = (/** @type {string} */ verb, /** @type {string} */ key, name = verb) => ({
+    name,
+    key,
+    lines: [`${verb} n${id} nowait`],
+  })
+  if (!isMember(cluster, id)) return [change('add', 'a')]
+  const remove = change('remove', 'x')
+  if (!member.up) return [change('replace', 'e'), remove]
+  return roleOf(cluster, member) === 'learner' ? [change('add', 'a', 'promote'), remove] : [remove]
+}
+
+/** The most nodes that the lab has. */
+const MOST_NODES = 7
+
+/**
+ * Returns the name of the next node, if one can be added now.
+ * @param {Cluster} cluster
+ */
+export function newcomer(cluster) {
+  const next = Math.max(...shownIds(cluster)) + 1
+  return next <= MOST_NODES && leaders(cluster).length > 0 ? `n${next}` : null
 }
 
 /**

@@ -1,7 +1,21 @@
 /**
  * The sentence: the largest thing on the page says who leads, and what matters most now.
  */
-import { holders, isKnown, isRepaired, leaders, majority, runs, sides, votes } from './cluster.js'
+import {
+  holders,
+  isKnown,
+  isMember,
+  isRepaired,
+  leaders,
+  majority,
+  roleOf,
+  runs,
+  shownIds,
+  sides,
+  tableOf,
+  voters,
+  votes,
+} from './cluster.js'
 /** @import { Cluster, Member } from './cluster.js' */
 /** @import { Entry } from './trace.js' */
 
@@ -22,19 +36,60 @@ export function sentence(cluster, isBusy = false) {
   if (!leader) return ['Nobody leads.', whyNobody(cluster)]
   const leads = `n${leader.id} leads term ${leader.term}.`
   if (others.length > 0) return [leads, `n${others[0].id} still believes it leads term ${others[0].term}.`]
-  return [
-    leads,
+  return [leads, news(cluster, leader, isBusy)]
+}
+
+/**
+ * Returns what matters most under a leader.
+ * @param {Cluster} everyone
+ * @param {Member} leader
+ * @param {boolean} isBusy
+ */
+function news(everyone, leader, isBusy) {
+  const cluster = {
+    ...everyone,
+    members: everyone.members.filter(m => m === leader || isMember(everyone, m.id)),
+  }
+  return (
+    vacancy(cluster) ??
     quarantine(cluster) ??
-      repair(cluster, leader) ??
-      (isBusy ? null : pending(cluster, leader)) ??
-      partition(cluster, leader) ??
-      missing(cluster) ??
-      behind(cluster, leader, FAR_BEHIND) ??
-      // At rest, the last sync may be long ago.
-      (isBusy
-        ? (slowDisk(cluster) ?? `${all(cluster)} are level.`)
-        : (behind(cluster, leader, 0) ?? agreement(cluster, leader))),
-  ]
+    repair(cluster, leader) ??
+    (isBusy ? null : pending(cluster, leader)) ??
+    partition(cluster, leader) ??
+    missing(cluster) ??
+    withRole(
+      cluster,
+      'joining',
+      'gets the log first, and then a vote.',
+      'get the log first, and then votes.',
+    ) ??
+    behind(cluster, leader, FAR_BEHIND) ??
+    withRole(everyone, 'outside', 'runs, but is no member.', 'run, but are no members.') ??
+    // At rest, the last sync may be long ago.
+    (isBusy
+      ? (slowDisk(cluster) ?? `${all(cluster)} are level.`)
+      : (behind(cluster, leader, 0) ??
+        withRole(cluster, 'learner', 'has the log, but no vote.', 'have the log, but no votes.') ??
+        agreement(cluster, leader)))
+  )
+}
+
+/**
+ * Says something of the nodes that have a role, if there are any.
+ * @param {Cluster} cluster
+ * @param {string} role
+ * @param {string} one
+ * @param {string} many
+ */
+function withRole(cluster, role, one, many) {
+  const found = cluster.members.filter(m => roleOf(cluster, m) === role)
+  return found.length > 0 ? subject(found, one, many) : null
+}
+
+/** @param {Cluster} cluster */
+function vacancy(cluster) {
+  const vacant = cluster.members.filter(m => tableOf(cluster).vacant?.includes(m.id))
+  return vacant.length > 0 ? subject(vacant, 'gets a new machine.', 'get new machines.') : null
 }
 
 /**
@@ -53,8 +108,9 @@ function candidates(cluster) {
  * @returns {[string, string]}
  */
 function election(cluster, asking) {
-  const nodes = cluster.members.length
-  const needed = majority(cluster)
+  const counter = asking.find(m => m.role === 'candidate') ?? asking[0]
+  const nodes = voters(cluster, counter).length
+  const needed = majority(cluster, counter)
   const real = asking.filter(m => m.role === 'candidate')
   if (real.length === 0)
     return [
@@ -69,9 +125,9 @@ function election(cluster, asking) {
 
 /** @param {Cluster} cluster */
 function whyNobody(cluster) {
-  const nodes = cluster.members.length
-  const up = cluster.members.filter(runs).length
-  const missed = cluster.members.filter(m => !isKnown(m))
+  const nodes = voters(cluster).length
+  const up = voters(cluster).filter(runs).length
+  const missed = voters(cluster).filter(m => !isKnown(m))
   if (missed.length > 0 && up > 0 && cluster.members.every(m => m.term === 0))
     return `${subject(missed, 'has', 'have')} not come yet.`
   if (up < majority(cluster))
@@ -81,7 +137,7 @@ function whyNobody(cluster) {
 
 /** @param {Cluster} cluster */
 function quarantine(cluster) {
-  const without = cluster.members.filter(m => runs(m) && m.role === 'quarantined')
+  const without = voters(cluster).filter(m => runs(m) && m.role === 'quarantined')
   if (without.length === 0) return null
   return `${subject(without, 'lost its disk: it has', 'lost their disks: they have')} no vote until readmitted.`
 }
@@ -91,7 +147,7 @@ function quarantine(cluster) {
  * @param {Member} leader
  */
 function repair(cluster, leader) {
-  const differ = cluster.members.filter(m => isRepaired(leader, m))
+  const differ = voters(cluster).filter(m => isRepaired(leader, m))
   if (differ.length === 0) return null
   const who =
     differ.length > 2
@@ -116,7 +172,7 @@ function pending(cluster, leader) {
   if (entry.session) return 'A client says who it is.'
   const disks = holders(cluster, index, entry)
   const name = capital(entryName(entry))
-  const nodes = cluster.members.length
+  const nodes = voters(cluster).length
   if (disks < majority(cluster))
     return `${name} is on ${disks || 'none'} of ${nodes} disks; ${majority(cluster)} are needed.`
   if (entry.term < leader.term)
@@ -131,7 +187,7 @@ function pending(cluster, leader) {
  */
 function isEverywhere(cluster, leader, index) {
   const entry = leader.log.at(index)
-  return entry !== undefined && holders(cluster, index, entry) === cluster.members.length
+  return entry !== undefined && holders(cluster, index, entry) === voters(cluster).length
 }
 
 /**
@@ -140,13 +196,14 @@ function isEverywhere(cluster, leader, index) {
  * @param {Member} leader
  */
 function partition(cluster, leader) {
-  const nodes = cluster.members.length
-  const side = sides(nodes, cluster.cut).find(ids => ids.includes(leader.id)) ?? []
+  const nodes = voters(cluster).length
+  const side = sides(shownIds(cluster), cluster.cut).find(ids => ids.includes(leader.id)) ?? []
   const cutOff = cluster.members.filter(m => m.up && !side.includes(m.id))
   if (cutOff.length === 0) return null
-  return side.length < majority(cluster)
-    ? `It reaches ${side.length} of ${nodes} nodes; ${majority(cluster)} are needed.`
-    : `${subject(cutOff, 'is', 'are')} cut off. ${side.length} of ${nodes} are enough.`
+  const reached = voters(cluster).filter(m => side.includes(m.id)).length
+  return reached < majority(cluster)
+    ? `It reaches ${reached} of ${nodes} nodes; ${majority(cluster)} are needed.`
+    : `${subject(cutOff, 'is', 'are')} cut off. ${reached} of ${nodes} are enough.`
 }
 
 /**
@@ -154,13 +211,16 @@ function partition(cluster, leader) {
  * @param {Cluster} cluster
  */
 function missing(cluster) {
-  const nodes = cluster.members.length
+  const nodes = voters(cluster).length
+  const left = voters(cluster).filter(runs).length
+  const rest =
+    left < majority(cluster)
+      ? `${majority(cluster)} of ${nodes} are needed.`
+      : `${left} of ${nodes} are enough.`
   const down = cluster.members.filter(m => !m.up)
-  if (down.length > 0)
-    return `${subject(down, 'is', 'are')} down. ${nodes - down.length} of ${nodes} are enough.`
+  if (down.length > 0) return `${subject(down, 'is', 'are')} down. ${rest}`
   const paused = cluster.members.filter(m => m.paused)
-  if (paused.length > 0)
-    return `${subject(paused, 'is', 'are')} paused. ${nodes - paused.length} of ${nodes} are enough.`
+  if (paused.length > 0) return `${subject(paused, 'is', 'are')} paused. ${rest}`
   return null
 }
 
@@ -197,7 +257,8 @@ function slowDisk(cluster) {
 }
 
 /** @param {Cluster} cluster */
-const all = ({ members }) => (members.length === 2 ? 'Both' : `All ${WORDS[members.length]}`)
+const all = ({ members }) =>
+  members.length === 2 ? 'Both' : `All ${WORDS[members.length] ?? members.length}`
 
 /**
  * @param {Cluster} cluster
@@ -209,8 +270,18 @@ function agreement(cluster, leader) {
   return `${all(cluster)} hold the same ${last === 1 ? 'entry' : `${inGroups(last)} entries`}.`
 }
 
+/** The names of changes, by their words in a trace. @type {Record<string, string>} */
+const CHANGES = {
+  joins: 'arrival',
+  learns: 'arrival',
+  votes: 'promotion',
+  new: 'replacement',
+  out: 'removal',
+}
+
 /** @param {Entry} entry */
 function entryName(entry) {
+  if (entry.member) return `the ${CHANGES[entry.member[1]]} of n${entry.member[0]}`
   if (entry.readmit) return `the readmission of n${entry.readmit}`
   return entry.value === undefined ? 'an entry' : `“${shortened(entry.value)}”`
 }

@@ -1,5 +1,5 @@
 /** The board as a table, for those who read with a screen reader. It says what the drawing shows. */
-import { leaders, runs } from './cluster.js'
+import { leaders, roleOf, runs, shown } from './cluster.js'
 import { face } from './layout.js'
 import { h } from './vendor/preact.js'
 /** @import { Cluster, Member } from './cluster.js' */
@@ -31,13 +31,13 @@ export function table(cluster) {
     h(
       'tbody',
       null,
-      cluster.members.map(member => {
+      shown(cluster).map(member => {
         const progress = leader?.peers[member.id]
         return h(
           'tr',
           { key: member.id },
           h('th', { scope: 'row' }, `n${member.id}`),
-          h('td', null, !member.up ? 'down' : member.paused ? 'paused' : member.role),
+          h('td', null, roleOf(cluster, member)),
           h('td', null, member.term),
           h('td', null, runs(member) && member.voted ? `n${member.voted}` : ''),
           indexes.map(index => h('td', { key: index }, describe(member, index))),

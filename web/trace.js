@@ -7,8 +7,9 @@
 
 /**
  * An entry of a log. It holds a value, or it is a leader's first entry (`noop`), or it gives a
- * node its vote back (`readmit`), or a client says who it is (`session`). An entry of a `given` log may have no value.
- * @typedef {{term: number, value?: string, noop?: boolean, readmit?: number, session?: boolean, damaged?: boolean}} Entry
+ * node its vote back (`readmit`), or a client says who it is (`session`), or it changes a `member`.
+ * An entry of a `given` log may have no value.
+ * @typedef {{term: number, value?: string, noop?: boolean, readmit?: number, member?: [number, string], session?: boolean, damaged?: boolean}} Entry
  */
 
 /** A live node that is `forming` waits for the others. @typedef {'forming' | 'follower' | 'pre-candidate' | 'candidate' | 'leader' | 'quarantined'} Role */
@@ -20,6 +21,12 @@
  */
 
 /**
+ * The members, by the log of one node. `joining` nodes get a vote when they have the log, and `learners`
+ * get none. `vacant` voters wait for a new disk.
+ * @typedef {{voters: number[], joining?: number[], learners?: number[], vacant?: number[]}} Table
+ */
+
+/**
  * The state of a node after a change. If its log changed, `log` replaces everything from index
  * `from` on. A trimmed log begins with the index `first`. `sync` is the longest sync of its disk since the last state, in microseconds; only live
  * nodes report it.
@@ -27,6 +34,7 @@
  *   kind: 'state', at: number, node: number, up: boolean, paused: boolean, role: Role,
  *   term: number, voted: number | null, leader: number | null, commit: number, durable: number,
  *   deadline: number | null, peers: Record<string, Progress>, first?: number, from?: number, log?: Entry[], sync?: number,
+ *   table?: Table,
  * }} StateItem
  */
 

@@ -1,4 +1,5 @@
 /** A visit to a live cluster: what is heard from it, and what is asked of it. */
+import { slots, tableOf } from './cluster.js'
 import { LIVE_MEMORY, Live } from './live.js'
 import { LivePlayer } from './player.js'
 import { word } from './script.js'
@@ -20,7 +21,8 @@ export class Visit {
   player
   /** What one may do here: `submit`, `transfer`, and `lab` for everything else. @type {string[]} */
   hands = []
-  title = ''
+  /** The addresses of the nodes when the stream began, by their numbers. @type {Record<string, string>} */
+  #addresses = {}
   /** The node that answers this page. */
   host = ''
   #live
@@ -69,10 +71,20 @@ export class Visit {
    * @param {Welcome} welcome
    * @param {string} host
    */
-  #greet({ hands, node, nodes, addresses }, host) {
-    const all = node === undefined ? addresses : { [node]: host, ...addresses }
-    Object.assign(this, { hands, host, title: titleOf(nodes, Object.values(all)) })
+  #greet({ hands, node, addresses }, host) {
+    this.#addresses = node === undefined ? addresses : { [node]: host, ...addresses }
+    Object.assign(this, { hands, host })
     this.#live.greet()
+  }
+
+  /** Names the cluster by its present members. */
+  get title() {
+    const { states } = this.#live.play
+    const members = slots(tableOf(states[states.length - 1]))
+    return titleOf(
+      members.length,
+      members.flatMap(id => this.#addresses[id] ?? []),
+    )
   }
 
   end() {
@@ -187,6 +199,11 @@ function titleOf(nodes, addresses) {
   const [first, last] = [addresses[0] ?? '', addresses.at(-1) ?? '']
   const [host] = first.split(/:\d+$/)
   const end = last.startsWith(`${host}:`) ? last.slice(host.length + 1) : last
-  const place = addresses.length > 1 ? `${first} to ${end}` : first
-  return `${WORDS[nodes] ?? nodes} ${nodes === 1 ? 'node' : 'nodes'}, ${place}`
+  const place =
+    first && addresses.length < nodes
+      ? `${first} and others`
+      : addresses.length > 1
+        ? `${first} to ${end}`
+        : first
+  return `${WORDS[nodes] ?? nodes} ${nodes === 1 ? 'node' : 'nodes'}${place && `, ${place}`}`
 }

@@ -46,17 +46,20 @@ test('the sides of a partition are those between which nothing passes, not even 
           [b, a],
         ]),
     )
-  assert.deepEqual(sides(3, []), [[1, 2, 3]])
-  assert.deepEqual(sides(3, both([1, 2], [1, 3])), [[1], [2, 3]])
-  assert.deepEqual(sides(3, both([1, 3])), [[1, 2, 3]])
+  assert.deepEqual(sides([1, 2, 3], []), [[1, 2, 3]])
+  assert.deepEqual(sides([1, 2, 3], both([1, 2], [1, 3])), [[1], [2, 3]])
+  assert.deepEqual(sides([1, 2, 3], both([1, 3])), [[1, 2, 3]])
   assert.deepEqual(
-    sides(3, [
-      [1, 2],
-      [1, 3],
-    ]),
+    sides(
+      [1, 2, 3],
+      [
+        [1, 2],
+        [1, 3],
+      ],
+    ),
     [[1, 2, 3]],
   )
-  assert.deepEqual(sides(5, both([1, 2], [1, 3], [1, 4], [5, 2], [5, 3], [5, 4])), [
+  assert.deepEqual(sides([1, 2, 3, 4, 5], both([1, 2], [1, 3], [1, 4], [5, 2], [5, 3], [5, 4])), [
     [1, 5],
     [2, 3, 4],
   ])
@@ -84,4 +87,15 @@ test('a log is repaired from the first refusal until the leader knows the last c
   assert.equal(seen(follower, peers(0, 4)), false)
   assert.equal(seen(follower, peers(0, 4), refusal), true)
   assert.equal(seen(follower, refusal, peers(3, 4)), false)
+})
+
+test('a repair is over when the follower accepts entries, though more are in flight', () => {
+  const event = (/** @type {string} */ name) =>
+    /** @type {const} */ ({ kind: 'event', event: name, at: 0, node: 2, term: 1, fields: {}, text: '' })
+  const leads = state(1, { role: 'leader', peers: { 2: { match: 3, next: 5 } } })
+  const { members } = [leads, state(2), event('append_rejected'), event('append_accepted')].reduce(
+    reduce,
+    newCluster(2),
+  )
+  assert.equal(isRepaired(members[0], members[1]), false)
 })

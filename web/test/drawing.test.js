@@ -92,7 +92,7 @@ function drawAll(player, size, width, room) {
   for (let i = 0; i <= MOMENTS; i++) {
     player.seek((play.end * i) / MOMENTS)
     const cluster = clusterAt(play, player.moment)
-    const height = size === 'phone' ? boardHeight(play.nodes, cluster) : room
+    const height = size === 'phone' ? boardHeight(cluster) : room
     const place = layout(play, cluster, player.moment, { size, width, height, still: false })
     assert.ok(place.first >= 1 && place.rows.slice(1).every(y => y > 0 && y < height))
     const still = board(play, player.moment, place)

@@ -183,3 +183,24 @@ test('where much is written, single entries do not count', () => {
   const busy = cluster(3, logged(1, '1:a 1:b', { ...leader, commit: 1 }), logged(2, '1:a'), logged(3, '1:a'))
   assert.equal(sentence(busy, true).join(' '), 'n1 leads term 2. All three are level.')
 })
+
+test('only voters count, and each node counts by its own log', () => {
+  const table = { voters: [1, 2, 3], learners: [4] }
+  const rest = [2, 3, 4].map(id => logged(id, '1:a', { commit: 1, leader: 1, table }))
+  const leads = (/** @type {string} */ log, own = table) =>
+    logged(1, log, { role: 'leader', commit: 1, table: own })
+  assert.equal(said(5, ...rest, leads('1:a')), 'n1 leads term 1. n4 has the log, but no vote.')
+  assert.equal(
+    said(5, ...rest, leads('1:a 1:b'), logged(4, '1:a 1:b')),
+    'n1 leads term 1. “b” is on 1 of 3 disks; 2 are needed.',
+  )
+  assert.equal(
+    said(5, ...rest, leads('1:a', { voters: [1, 2, 4], learners: [] }), state(3, { up: false })),
+    'n1 leads term 1. All three hold the same entry.',
+  )
+  const asks = state(2, { role: 'candidate', term: 2, voted: 2, table: { voters: [1, 2, 3, 4] } })
+  assert.equal(
+    said(5, ...rest, leads('1:a'), asks),
+    'n2 asks for votes in term 2. 1 of 4 says yes; 3 are needed.',
+  )
+})

@@ -276,7 +276,7 @@ impl Wipe {
     }
 }
 
-/// What an operator does to a member.
+/// A change that an operator asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
     /// `add n4`: the node gets the log, and then a vote.

@@ -8,7 +8,8 @@ use tercet_raft::{Event, Incarnation, NodeId, PeerStatus, RoleKind, Rules, Time}
 use tercet_replica::gate::describe;
 use tercet_replica::prepare::{Forget, PreparedEntry, forget, prepare, tear};
 use tercet_replica::{
-    LabInput, Level, LoggedContent, LoggedEntry, MemberError, MemberRequest, Replica, SubmitError,
+    Fatal, LabInput, Level, LoggedContent, LoggedEntry, MemberError, MemberRequest, Replica,
+    SubmitError,
 };
 use tercet_sim::{Answer, OpId, What, World, WorldConfig, WorldEvent};
 use tercet_wal::{CrashSurvival, Disk, HardState};
@@ -285,6 +286,9 @@ pub fn lab_event(begun: Time, happened: &WorldEvent) -> LabEvent {
         What::Notice(notice) => {
             let kind = if notice.level == Level::Info { "notice" } else { "warning" };
             spoken(at, node, term, kind, &notice.text)
+        }
+        What::Stopped(Fatal::Removed(_)) => {
+            spoken(at, node, term, "stopped", "learns that it is no member any more, and ends")
         }
         What::Stopped(why) => spoken(at, node, term, "stopped", &why.to_string()),
     }

@@ -59,7 +59,7 @@ pub enum LoggedContent {
     },
 }
 
-/// What an entry makes of a member.
+/// The change of a member in an entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MemberChange {
     /// The slot.

@@ -95,7 +95,7 @@ impl Members {
         lists.into_iter().find(|(slots, _)| slots.contains(&node.slot())).map(|(_, word)| word)
     }
 
-    /// Returns whether the members are known, and this node is none of them.
+    /// Returns whether the members are known, and do not include this node.
     pub fn lacks(&self, node: NodeId) -> bool {
         !self.is_empty() && self.state_of(node).is_none()
     }

@@ -255,3 +255,24 @@ for (const way of ['clicks', 'keys']) {
     await close()
   })
 }
+
+test('members are added, replaced and removed by clicks, and the page of a node follows', async context => {
+  const cluster = await startNodes(context, '--lab')
+  const own = await open(cluster.nodes[0])
+  const { page, close } = await open(cluster.page)
+  const press = async (/** @type {string} */ name) => {
+    await page.click('#hands .disc[aria-label^="n4"]')
+    await page.getByRole('toolbar').getByRole('button', { name }).click()
+  }
+  await page.getByRole('button', { name: 'Add n4' }).click()
+  await says(own.page, 'All four hold the same')
+  await own.close()
+  await page.waitForSelector('text=3 of 4 decide')
+  await press('crash')
+  await says(page, 'n4 is down. 3 of 4 are enough.')
+  await press('replace')
+  await page.waitForSelector('text=replace n4: ok')
+  await press('remove')
+  await page.waitForSelector('text=2 of 3 decide')
+  await close()
+})

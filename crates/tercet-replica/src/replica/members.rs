@@ -137,7 +137,9 @@ impl<D: Disk> Log<D> {
     /// Returns a sentence for people about a committed change of the members.
     pub(super) fn describe(&self, kind: EntryKind) -> Option<String> {
         let EntryKind::Member { node, state, fresh } = kind else { return None };
-        let at = self.homes.of(node).map_or(String::new(), |address| format!(" at {address}"));
+        // The addresses of simulated nodes have no port, and only repeat the name.
+        let address = self.homes.of(node).filter(|address| address.contains(':'));
+        let at = address.map_or(String::new(), |address| format!(" at {address}"));
         Some(match state {
             SlotState::Gone => format!("{node} is no member any more"),
             _ if fresh => format!("the disk of {node} is out: a new machine{at} takes its place"),
