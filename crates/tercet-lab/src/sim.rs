@@ -304,9 +304,10 @@ fn words(error: impl std::fmt::Display) -> WorldError {
 
 pub(crate) fn view_of(entry: &LoggedEntry) -> ViewEntry {
     let content = match &entry.content {
-        LoggedContent::Noop | LoggedContent::Session | LoggedContent::Trim { .. } => {
-            ViewContent::Noop
-        }
+        LoggedContent::Noop
+        | LoggedContent::Session
+        | LoggedContent::Revoke
+        | LoggedContent::Trim { .. } => ViewContent::Noop,
         LoggedContent::Member(change) => ViewContent::Member(change.node, change.word().to_owned()),
         LoggedContent::Damaged => ViewContent::Damaged,
         LoggedContent::Readmit(node) => ViewContent::Readmit(*node),

@@ -49,6 +49,8 @@ pub enum LoggedContent {
         /// The sequence number of the first record that is left.
         first_seq: u64,
     },
+    /// The revocation of a client's name.
+    Revoke,
     /// Unknown, because the bytes are corrupt and have not been fetched from a peer yet.
     Damaged,
     /// The opening of a session by a client.
@@ -140,7 +142,7 @@ pub(crate) fn logged_entry(entry: &Entry) -> Result<LoggedEntry, RecordsError> {
             let first_seq = LogHead::of(entry).map_or(1, |head| head.next_seq);
             LoggedContent::Trim { first_seq }
         }
-        EntryKind::Payload if entry.header.kind == KIND_REVOKE => LoggedContent::Noop,
+        EntryKind::Payload if entry.header.kind == KIND_REVOKE => LoggedContent::Revoke,
         EntryKind::Payload => match records_of(entry)? {
             Records { request: RequestId::OpenSession { .. }, .. } => LoggedContent::Session,
             Records { request, values, .. } => LoggedContent::Records { request, values },

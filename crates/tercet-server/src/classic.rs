@@ -170,6 +170,7 @@ fn lines_of(node: NodeId, entry: &LoggedEntry) -> impl Iterator<Item = String> {
         | LoggedContent::Session
         | LoggedContent::Readmit(_)
         | LoggedContent::Member(_)
+        | LoggedContent::Revoke
         | LoggedContent::Trim { .. }
         | LoggedContent::Damaged => &[],
     };

@@ -430,6 +430,7 @@ impl World {
             | LoggedContent::Session
             | LoggedContent::Readmit(_)
             | LoggedContent::Member(_)
+            | LoggedContent::Revoke
             | LoggedContent::Trim { .. }
             | LoggedContent::Damaged => None,
         });

@@ -161,6 +161,7 @@ fn fits(expected: &[LoggedEntry], logged: &[LoggedEntry], may_be_damaged: bool) 
         | LoggedContent::Session
         | LoggedContent::Readmit(_)
         | LoggedContent::Member(_)
+        | LoggedContent::Revoke
         | LoggedContent::Trim { .. }
         | LoggedContent::Records { .. } => expected == logged,
     };

@@ -456,6 +456,7 @@ impl<'a> SimulationRun<'a> {
                 | LoggedContent::Session
                 | LoggedContent::Readmit(_)
                 | LoggedContent::Member(_)
+                | LoggedContent::Revoke
                 | LoggedContent::Trim { .. }
                 | LoggedContent::Damaged => Vec::new(),
             });

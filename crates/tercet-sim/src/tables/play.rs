@@ -195,6 +195,7 @@ impl<'a> Play<'a> {
                         | LoggedContent::Session
                         | LoggedContent::Readmit(_)
                         | LoggedContent::Member(_)
+                        | LoggedContent::Revoke
                         | LoggedContent::Trim { .. } => false,
                     };
                     entry.term == acked.term && is_it
