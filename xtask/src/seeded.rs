@@ -17,7 +17,7 @@ enum Finder {
     Sim,
     /// The model check, in this suite.
     Model(&'static str),
-    /// This scenario of the core (crates/tercet-raft/tests/scenarios).
+    /// This test of the core or of whole replicas.
     Scenario(&'static str),
 }
 
@@ -75,12 +75,22 @@ const ROWS: &[Row] = &[
     row("18a", false, Finder::Sim, 10_000),
     row("18b", false, Finder::Sim, 10_000),
     row("18c", true, Finder::Sim, 1_000),
+    row("18d", true, Finder::Sim, 1_000),
+    row("18d", false, Finder::Model("trim-members"), 10_000_000),
+    row("18e", true, Finder::Sim, 1_000),
+    row("18f", false, Finder::Scenario("only_committed_records_are_trimmed"), 1),
     row("19a", true, Finder::Scenario("a_leader_first_commits_an_entry_of_its_own"), 1),
     row("19a", false, Finder::Model("two-removals"), 10_000_000),
     row("19b", true, Finder::Scenario("a_leader_first_commits_an_entry_of_its_own"), 1),
+    row("19b", false, Finder::Sim, 1_000),
     row("19b", false, Finder::Model("members"), 10_000_000),
     row("19c", true, Finder::Scenario("who_is_taken_out_may_have_to_lead"), 1),
     row("19d", true, Finder::Scenario("a_vote_is_for_a_disk"), 1),
+    row("19e", true, Finder::Sim, 1_000),
+    row("19f", false, Finder::Scenario("no_disk_is_readmitted_twice"), 1),
+    row("19g", false, Finder::Scenario("a_learner_does_not_count_in_a_repair"), 1),
+    row("19h", true, Finder::Sim, 1_000),
+    row("19i", false, Finder::Scenario("a_recovery_after_changes_names_new_addresses"), 1),
 ];
 
 /// The names of all bugs.
@@ -203,7 +213,7 @@ fn histories(bug: &str, most: u64, starts: u64) -> anyhow::Result<Vec<Found>> {
     Ok(all)
 }
 
-/// Runs a test of the core, which must fail.
+/// Runs a test, which must fail.
 fn scenario(bug: &str, name: &str) -> anyhow::Result<Vec<Found>> {
     let text = output_of(histories_command().arg(name), bug)?;
     if !text.contains("test result: ") {
