@@ -382,7 +382,8 @@ fn tell_one(state: &State, action: Action, lookup: &mut Lookup<'_>) -> ReportedS
         | Action::Transfer(..)
         | Action::LinkLost(..)
         | Action::Add(..)
-        | Action::Remove(..) => None,
+        | Action::Remove(..)
+        | Action::Trim(_) => None,
     };
     let place = usize::from(node.slot() - 1);
     let (events, sent) = lookup.events(state.nodes[place], code);
