@@ -67,7 +67,7 @@ test('what one can do depends on the node', () => {
   })
   const names = (/** @type {Item[]} */ ...items) =>
     gestures(cluster(2, ...items), 1).map(gesture => gesture.name)
-  assert.deepEqual(names(state(1, { role: 'leader' })), ['crash', 'pause', 'isolate', 'wipe'])
+  assert.deepEqual(names(state(1, { role: 'leader' })), ['crash', 'pause', 'isolate', 'wipe', 'remove'])
   assert.deepEqual(names(state(1, { paused: true }), link), ['crash', 'resume', 'heal', 'wipe', 'lead'])
   assert.deepEqual(names(state(1, { up: false })), ['restart', 'wipe'])
 })

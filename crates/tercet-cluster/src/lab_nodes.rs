@@ -52,6 +52,13 @@ pub trait NodeProcesses: fmt::Debug {
     /// # Errors
     /// This program does not know it.
     fn peer_address(&self, node: NodeId) -> Done<String>;
+    /// Does what [`Processes::keep_addresses`] does, if the directory can have another run.
+    ///
+    /// # Errors
+    /// The list cannot be written.
+    fn keep_addresses(&self) -> Done {
+        Ok(())
+    }
     /// Stops all nodes.
     fn stop_all(&mut self);
 }
@@ -211,6 +218,10 @@ impl NodeProcesses for LabNodes {
 
     fn peer_address(&self, node: NodeId) -> Done<String> {
         Ok(self.processes.peer_addresses()[id_of(node) - 1].clone())
+    }
+
+    fn keep_addresses(&self) -> Done {
+        self.processes.keep_addresses().map_err(words)
     }
 
     fn stop_all(&mut self) {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
+use std::io;
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -22,8 +22,8 @@ use tercet_replica::WAS_REMOVED;
 const STOP: Duration = Duration::from_secs(10);
 /// The pause between two checks of a process that is about to end.
 const PAUSE: Duration = Duration::from_millis(2);
-/// The file in a cluster's directory that lists the machines which came later. Each line has a
-/// node's number, its client address and its peer address.
+/// The file in a cluster's directory that lists the machines once members have changed. Each line
+/// has a node's number, its client address and its peer address.
 const MACHINES: &str = "machines";
 
 /// The process ids of all nodes that this program runs. Only [`end_all`] reads them, because a
@@ -116,7 +116,7 @@ impl Plan {
         }
     }
 
-    /// Adds the machines that [`Processes::new_machine`] made in an earlier run in this directory.
+    /// Takes the machines and peer addresses that [`Processes::keep_addresses`] left in the directory.
     ///
     /// # Errors
     /// Their list cannot be read.
@@ -282,9 +282,19 @@ impl Processes {
             self.move_away(id)?;
         }
         self.wipe(id)?;
-        let mut list =
-            OpenOptions::new().create(true).append(true).open(self.dir().join(MACHINES))?;
-        writeln!(list, "{id} {} {}", self.plan.clients[id - 1], self.plan.peers[id - 1])
+        self.keep_addresses()
+    }
+
+    /// Lists all machines for the next run in this directory. From the first change of a member on,
+    /// the log names the peer addresses, so they must stay the same.
+    ///
+    /// # Errors
+    /// The list cannot be written.
+    pub fn keep_addresses(&self) -> io::Result<()> {
+        let machines = (1..).zip(self.plan.clients.iter().zip(&self.plan.peers));
+        let lines: Vec<String> =
+            machines.map(|(id, (client, peer))| format!("{id} {client} {peer}\n")).collect();
+        fs::write(self.dir().join(MACHINES), lines.concat())
     }
 
     /// Returns whether a node has ended because it is no member any more.

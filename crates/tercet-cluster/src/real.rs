@@ -1003,6 +1003,7 @@ impl Backend for RealBackend {
     }
 
     fn change_member(&mut self, at: NodeId, change: Change, node: NodeId) -> Done<Ticket> {
+        self.processes.keep_addresses()?;
         let address = if change == Change::Remove {
             String::new()
         } else {

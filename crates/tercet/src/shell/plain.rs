@@ -216,6 +216,7 @@ impl Plain {
             Change::Remove => (String::new(), false),
             Change::Add | Change::AddLearner | Change::Replace => self.machine_for(change, node)?,
         };
+        self.processes.iter().try_for_each(Processes::keep_addresses)?;
         let request = self.client.change_member(member_request(change, node, address));
         self.wait(request)?.map_err(|error| api_failure(&error))?;
         if change == Change::Remove && self.processes.is_some() {
