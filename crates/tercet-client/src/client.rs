@@ -561,6 +561,10 @@ impl Client {
                 hinted.and_then(|hint| self.nodes.iter().position(|node| node.address == hint));
             at = next.filter(|next| *next != at).unwrap_or((at + 1) % self.nodes.len());
             tokio::time::sleep(jittered(pause)).await;
+            // On a busy machine, the pause may have been much longer.
+            if Instant::now() + LEAST_TIME >= deadline {
+                return Err(error);
+            }
             pause = (pause * 2).min(PAUSE.1);
         }
     }
