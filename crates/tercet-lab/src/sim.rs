@@ -29,6 +29,8 @@ const SLOW_SYNC: Duration = Duration::from_millis(50);
 const CONNECT: Duration = Duration::from_millis(5);
 /// The time until closed connections are open again.
 const REDIAL: Duration = Duration::from_millis(10);
+/// How long a change of a member waits for voters that the leader does not hear, as on a real node.
+const HEAR_VOTERS: Duration = Duration::from_secs(1);
 
 /// A simulated cluster.
 #[derive(Debug)]
@@ -57,6 +59,8 @@ struct MemberAttempt {
     /// The earliest time for the next attempt.
     again: Time,
     deadline: Time,
+    /// When the leader first missed a voter.
+    unheard_since: Option<Time>,
 }
 
 /// The fields of a node that are compared to detect a change.
@@ -257,7 +261,9 @@ impl SimBackend {
                 | SubmitError::Transferring
                 | SubmitError::Member(MemberError::ChangePending)
         );
-        if is_late || !may_pass {
+        let may_hear = matches!(why, SubmitError::Member(MemberError::NoQuorumAfter { .. }))
+            && now.since(*attempt.unheard_since.get_or_insert(now)) < HEAR_VOTERS;
+        if is_late || !(may_pass || may_hear) {
             return Some(client_answer(answer));
         }
         if now >= attempt.again {
@@ -570,7 +576,10 @@ impl Backend for SimBackend {
         };
         let (op, now) = (self.world.change_member(at, request.clone()), self.world.now());
         let (again, deadline) = (now.after(self.heartbeat()), now.after(CHANGE_WITHIN));
-        self.changes.insert(op.0, MemberAttempt { request, node: at, op, again, deadline });
+        self.changes.insert(
+            op.0,
+            MemberAttempt { request, node: at, op, again, deadline, unheard_since: None },
+        );
         Ok(op.0)
     }
 

@@ -18,6 +18,9 @@ use crate::node::{Answered, Command, LEAST_TIME, NodeHandle, Progress, Submit};
 
 /// How long to wait before the next attempt if the node's progress does not change.
 const PAUSE: Duration = Duration::from_millis(20);
+/// How long a change of a member waits for voters that the leader does not hear. A new leader has not
+/// heard all of them yet, and the removal of a leader always goes to a new one.
+const HEAR_VOTERS: Duration = Duration::from_secs(1);
 
 /// Carries out a submit that arrived at `begun`. A submit without a name gets a number in a session
 /// of this node. `taken` is the budget of its records, which is released as soon as they are
@@ -148,6 +151,12 @@ pub(crate) async fn change_member(
         deadline,
     };
     let mut maybe_done = false;
+    let mut unheard_since = None;
+    let mut may_pass = |reason| {
+        reason == Reason::ChangePending
+            || reason == Reason::NoQuorumAfter
+                && unheard_since.get_or_insert_with(Instant::now).elapsed() < HEAR_VOTERS
+    };
     loop {
         match repeat(node, &submit, Instant::now(), &mut maybe_done).await {
             Ok(_) => return Ok(()),
@@ -156,8 +165,7 @@ pub(crate) async fn change_member(
                 return Ok(());
             }
             Err(error)
-                if error.reason == Reason::ChangePending
-                    && Instant::now() + PAUSE + LEAST_TIME < deadline =>
+                if may_pass(error.reason) && Instant::now() + PAUSE + LEAST_TIME < deadline =>
             {
                 tokio::time::sleep(PAUSE).await;
             }

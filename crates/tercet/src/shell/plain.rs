@@ -388,6 +388,7 @@ impl World for Plain {
         let mut news = Vec::new();
         for id in 1..=processes.count() {
             if let Some(status) = processes.take_ended(id) {
+                self.removed.extend(processes.is_removed(id).then_some(id));
                 let why = processes.last_line(id);
                 news.push(ended(format!("n{id}"), &format!("{status}: {why}")));
             }

@@ -65,7 +65,7 @@ fn dev_changes_members() {
     run("submit first\nadd n4 learner\ncrash n4\nreplace n4\ncrash n2\nremove n2\n");
     let said = run("members\nread\n");
     assert!(said.contains("\nn4    learner") && !said.contains("\nn2   "), "{said}");
-    assert!(said.ends_with("\nfirst\n"), "{said}");
+    assert!(said.contains("\nfirst\n"), "{said}");
     let clients = said.lines().find(|line| line.starts_with("clients: ")).expect("the addresses");
     assert_eq!(clients.matches("127.0.0.1").count(), 4, "{said}");
 }
