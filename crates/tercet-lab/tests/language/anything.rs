@@ -152,6 +152,7 @@ fn large_texts_are_fast() {
         survives(&text);
         let took = begun.elapsed();
         let head: String = text.chars().take(60).collect();
-        assert!(took < Duration::from_secs(5), "{took:?} for {head:?}");
+        // A quadratic parser takes minutes. A busy machine must not fail.
+        assert!(took < Duration::from_secs(20), "{took:?} for {head:?}");
     }
 }
