@@ -289,18 +289,24 @@ fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from)
 }
 
+/// The end-to-end tests that keep the disk busy. Beside them, the syncs of other tests would stall and
+/// cause elections that no scenario expects.
+const HEAVY: [&str; 5] = ["memory::", "bench::", "doctor::", "a_long_read", "a_long_life"];
+
 fn e2e(name: Option<String>, scale: Option<String>, seed: Option<String>) -> anyhow::Result<()> {
-    // They mostly wait for elections and disks.
-    let mut command = e2e_command();
-    command.args(["--test-threads=3", "--nocapture"]);
-    command.args(name);
-    if let Some(scale) = scale {
-        command.env("TERCET_E2E_SCALE", scale);
+    let run = |what, filters: &[&str]| {
+        // They mostly wait for elections and disks.
+        let mut command = e2e_command();
+        command.args(["--test-threads=3", "--nocapture"]).args(filters);
+        command.envs(scale.iter().map(|scale| ("TERCET_E2E_SCALE", scale)));
+        command.envs(seed.iter().map(|seed| ("TERCET_E2E_SEED", seed)));
+        step(what, &mut command)
+    };
+    if let Some(name) = name {
+        return run("end-to-end faults", &[&name]);
     }
-    if let Some(seed) = seed {
-        command.env("TERCET_E2E_SEED", seed);
-    }
-    step("end-to-end faults", &mut command)
+    run("end-to-end faults", HEAVY.map(|name| ["--skip", name]).as_flattened())?;
+    run("end-to-end loads", &HEAVY)
 }
 
 fn model_command() -> Command {

@@ -1101,6 +1101,24 @@ impl<'a, B: Backend> Runner<'a, B> {
         }
         self.timers = Timers::Auto;
         self.observe()?;
+        // A real disk may stall and cause an election. In the Raft of the paper, the next leader
+        // then needs a value of its own before it commits anything.
+        let term = |runner: &Self| runner.views.iter().map(|view| view.term).max();
+        for attempt in 1..=ELECTIONS {
+            let before = term(self);
+            match self.commit_everything() {
+                Ok(()) => break,
+                Err(Wrong::Found(_)) if attempt < ELECTIONS && term(self) > before => {}
+                Err(wrong) => return Err(wrong),
+            }
+        }
+        self.checker.check_end();
+        self.checked += 2;
+        Ok(self.scene(|scene| scene.judge(&Pred::InvariantsOk))?)
+    }
+
+    /// Submits a last value. All members must then have the same log, and know that it is committed.
+    fn commit_everything(&mut self) -> Stepped {
         let leader = Pred::Leader { negated: true, node: None, term: None };
         let someone_leads = |runner: &mut Self| Ok(runner.scene(|scene| scene.judge(&leader)));
         self.wait_for(LIMIT, someone_leads)?;
@@ -1112,14 +1130,15 @@ impl<'a, B: Backend> Runner<'a, B> {
         let agree = Pred::LogsEqual(NodeRefs::All);
         let same = |runner: &Self| runner.scene(|scene| scene.judge(&agree));
         self.wait_for(LIMIT, |runner| Ok(same(runner)))?;
-        let mut members = self.views.iter().filter(|view| self.is_member(view.node));
-        let last = members.clone().map(NodeView::last).max().unwrap_or(0);
-        let all = members.all(|view| view.up && view.commit == last);
-        if !all {
-            return Err("not all nodes know everything to be committed".to_owned().into());
-        }
-        self.checker.check_end();
-        self.checked += 2;
-        Ok(self.scene(|scene| scene.judge(&Pred::InvariantsOk))?)
+        self.wait_for(self.backend.patience(), |runner| {
+            let mut members = runner.views.iter().filter(|view| runner.is_member(view.node));
+            let last = members.clone().map(NodeView::last).max().unwrap_or(0);
+            let all = members.all(|view| view.up && view.commit == last);
+            Ok(if all {
+                Ok(())
+            } else {
+                Err("not all nodes know everything to be committed".to_owned())
+            })
+        })
     }
 }
