@@ -268,9 +268,11 @@ fn refuse(is_grpc: bool, proof: &Proof, error: ApiError) -> Response {
     let asks_for_token = error.reason == Reason::Unauthenticated;
     let mut response = Problem(error).into_response();
     if asks_for_token {
-        // A browser asks its user for the password, which is the token.
-        let ways = HeaderValue::from_static("Basic realm=\"tercet\", Bearer");
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, ways);
+        // A browser asks its user for the password, which is the token. Chromium does so only if each
+        // way has its own header.
+        for way in ["Basic realm=\"tercet\"", "Bearer"] {
+            response.headers_mut().append(header::WWW_AUTHENTICATE, HeaderValue::from_static(way));
+        }
     }
     response
 }

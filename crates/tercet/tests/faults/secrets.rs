@@ -218,6 +218,7 @@ fn clients_need_tls_and_a_token() {
             (&ca, &*all, "https://127.0.0.1:PORT/", &["--tls-max", "1.2"], 0, "<title>"),
             (&ca, "", "https://localhost:PORT/livez", &[], 0, "ok"),
             (&ca, "", RECORDS, &[], 0, "asks for a token"),
+            (&ca, "", RECORDS, &["-i"], 0, "www-authenticate: Basic realm=\"tercet\"\r\n"),
             (&ca, &all[1..], RECORDS, &[], 0, "no whole token"),
             (&ca, &token(&other, "operate")?, RECORDS, &[], 0, "not of this cluster's secret"),
             (&ca, &token(&demo, "read")?, RECORDS, &["-d", "x"], 0, "the right to append"),
