@@ -10,7 +10,7 @@ use tercet_raft::{NodeId, Profile};
 use tercet_replica::gate::{GateChange, MessageKind};
 use tercet_replica::{ClientName, Numbered, RequestId, SubmitError, Submitted, session_id};
 use tercet_sim::{Answer, World, WorldConfig};
-use tercet_wal::CrashSurvival;
+use tercet_wal::{CrashSurvival, Disk as _, DiskFile as _};
 
 fn world(seed: u64) -> World {
     let mut config = WorldConfig::new(if seed.is_multiple_of(3) { 5 } else { 3 }, seed);
@@ -348,4 +348,57 @@ fn a_session_is_known_after_its_entry_was_repaired() {
         assert!(!acknowledged(await_answer(&mut world, op)).duplicate);
         Ok(())
     });
+}
+
+/// Without a checkpoint, a start reads the last ten minutes of the log. A few large entries take as
+/// long to read as many small ones.
+#[test]
+fn a_few_large_entries_get_a_checkpoint() {
+    for_seeds("a checkpoint", 0..16, |seed| {
+        let mut world = world(2 * seed);
+        let large = [value("x".repeat(100_000))];
+        let answers: Vec<_> = (0..4).map(|id| submit_anywhere(&mut world, id, &large)).collect();
+        run_ms(&mut world, 500);
+        for id in world.node_ids() {
+            assert!(world.disk(id).contents("requests").is_some(), "{id} has no checkpoint");
+            world.crash(id, CrashSurvival::All);
+            start(&mut world, id);
+        }
+        for (id, first) in (0..).zip(&answers) {
+            check_retry(&mut world, id, &large, first);
+        }
+        Ok(())
+    });
+}
+
+/// A checkpoint only shortens the start. A node starts without it if it cannot read the checkpoint, or
+/// the entry at which it was made.
+#[test]
+fn an_unreadable_checkpoint_does_not_stop_a_start() {
+    for is_entry in [true, false] {
+        let mut world = world(2);
+        let marked = [value("marked".repeat(2_000))];
+        let first = submit_anywhere(&mut world, 0, &marked);
+        run_ms(&mut world, 500);
+        let checkpoint = world.disk(node(1)).contents("requests").unwrap();
+        // The start does not read older segments, so it does not know of their damage.
+        for id in 1..20 {
+            submit_anywhere(&mut world, id, &[value("x".repeat(100_000))]);
+        }
+        world.crash(node(1), CrashSurvival::All);
+        let disk = world.disk(node(1));
+        disk.remove("requests").unwrap();
+        disk.create("requests").unwrap().write_at(&checkpoint, 0).unwrap();
+        if is_entry {
+            let segment = "wal/00000001.seg";
+            let bytes = disk.contents(segment).unwrap();
+            let at = bytes.windows(6).position(|bytes| bytes == b"marked").unwrap() as u64;
+            disk.fail_reads(segment, at..at + 1);
+        } else {
+            disk.fail_reads("requests", 0..1);
+        }
+        world.start(node(1)).unwrap();
+        assert!(run_until(&mut world, 20_000, converged));
+        check_retry(&mut world, 0, &marked, &first);
+    }
 }

@@ -132,8 +132,11 @@ struct Log<D: Disk> {
     requests: DedupTable,
     request_bytes_max: usize,
     revocations: Revocations,
-    /// The applied index at which the next checkpoint of `requests` is due.
+    /// The lowest applied index for the next checkpoint of `requests`. An earlier one would not shorten
+    /// a start.
     checkpoint_at: u64,
+    /// The size of the entries that were appended since the last checkpoint, in bytes.
+    bytes_since_checkpoint: u64,
     log_clock: LogClock,
     /// The log time of the latest submit or write. New entries get it.
     log_time_ms: u64,
@@ -349,7 +352,7 @@ impl<D: Disk> Replica<D> {
             Phase::Running(log) => {
                 if now >= log.check_files_at {
                     log.check_files_at = now.after(FILES_INTERVAL);
-                    log.store_checkpoint(&mut self.disk)?;
+                    log.store_checkpoint(&mut self.disk, self.config.wal.segment_bytes);
                     log.others.forget(now);
                     self.check_files()?;
                     self.trim_log(now)?;

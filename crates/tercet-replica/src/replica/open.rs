@@ -16,7 +16,7 @@ use crate::client::Revocations;
 use crate::config::ReplicaConfig;
 use crate::content::{KIND_MEMBER, KIND_READMIT, KIND_REVOKE, KIND_TRIM, kind_of};
 use crate::dedup::{Checkpoint, DedupTable, KEPT_MS, LoggedRequest};
-use crate::error::{Fatal, OpenError, io};
+use crate::error::{OpenError, io};
 use crate::forming::{FormStep, Forming};
 use crate::generations::OtherGenerations;
 use crate::health::DiskHealth;
@@ -28,9 +28,6 @@ use crate::values::{FILE, ValuesFile};
 
 /// The size of the entries that are read at a time, in bytes.
 const READ_BYTES: u64 = 4 << 20;
-/// The minimum number of entries that are applied between two checkpoints of the table of requests.
-/// A start reads about this many entries.
-const CHECKPOINT_ENTRIES: u64 = 1 << 18;
 /// The maximum size of a table that is stored as a checkpoint, in bytes. The driver could not
 /// answer its peers while it writes a larger one. A start then reads the entries of the last ten
 /// minutes.
@@ -271,6 +268,7 @@ impl<D: Disk> Replica<D> {
             request_bytes_max: self.config.request_bytes_max,
             revocations: Revocations::default(),
             checkpoint_at: 0,
+            bytes_since_checkpoint: 0,
             log_clock: LogClock::new(now),
             log_time_ms: 0,
             time_of_day_ms: 0,
@@ -299,7 +297,8 @@ impl<D: Disk> Replica<D> {
             retention: RetentionTimer::new(now),
             check_files_at: now.after(FILES_INTERVAL),
         };
-        let checkpoint = Checkpoint::load(&mut self.disk).map_err(io("read the file requests"))?;
+        // If the checkpoint cannot be read, the log is read instead.
+        let checkpoint = Checkpoint::load(&mut self.disk).unwrap_or(None);
         let table = head.as_ref().map(|head| head.table.clone()).unwrap_or_default();
         let changes = log.recall(now, checkpoint, head, &recovered.marks)?;
         let faulty: BTreeSet<Index> = log.wal.faulty().map(|(index, _)| Index(index)).collect();
@@ -358,17 +357,22 @@ impl<D: Disk> Replica<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Stores a checkpoint of the table of requests, if enough entries were applied since the last
-    /// one.
-    pub(super) fn store_checkpoint(&mut self, disk: &mut D) -> Result<(), Fatal> {
-        if self.applied < self.checkpoint_at || self.requests.bytes() > CHECKPOINT_BYTES_MAX {
-            return Ok(());
+    /// Stores a checkpoint of the table of requests each time the log has grown by a segment. So a
+    /// start reads about one segment, however long the log is.
+    pub(super) fn store_checkpoint(&mut self, disk: &mut D, segment_bytes: u64) {
+        // The checkpoints must not take more writing than the log does.
+        let table_bytes = self.requests.bytes();
+        let is_due = self.bytes_since_checkpoint > segment_bytes.max(table_bytes as u64)
+            && self.applied >= self.checkpoint_at;
+        // The table lacks the requests of corrupt entries until they are repaired.
+        if !is_due || table_bytes > CHECKPOINT_BYTES_MAX || !self.unknown_requests.is_empty() {
+            return;
         }
-        self.checkpoint_at = self.applied + CHECKPOINT_ENTRIES;
-        let Some(term) = self.raft.term_at(Index(self.applied)) else { return Ok(()) };
+        let Some(term) = self.raft.term_at(Index(self.applied)) else { return };
+        self.checkpoint_at = self.applied + 1;
+        self.bytes_since_checkpoint = 0;
         // An error does no harm: without the checkpoint, the next start reads more of the log.
         let _ = Checkpoint::store(disk, &self.requests, self.applied, term.0);
-        Ok(())
     }
 
     /// Reads the part of the log that must be known at the start. The changes of the members are
@@ -397,7 +401,7 @@ impl<D: Disk> Log<D> {
             }
         }
         let unknown_from = match checkpoint {
-            Some(checkpoint) if self.holds(checkpoint.index, checkpoint.term)? => {
+            Some(checkpoint) if self.holds(checkpoint.index, checkpoint.term) => {
                 self.requests = checkpoint.table;
                 checkpoint.index + 1
             }
@@ -409,7 +413,7 @@ impl<D: Disk> Log<D> {
                 from
             }
         };
-        self.checkpoint_at = unknown_from + CHECKPOINT_ENTRIES;
+        self.checkpoint_at = unknown_from;
         // Always read the last entry. It determines the next sequence number and the log time.
         let from = unknown_from.min(last);
         let is_earlier = |(index, kind): &(u64, u8)| changes_members(*kind) && *index < from;
@@ -460,10 +464,10 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Returns whether the log has an entry with this index and term.
-    fn holds(&self, index: u64, term: u64) -> Result<bool, WalError> {
+    /// Returns whether the log has a readable entry with this index and term.
+    fn holds(&self, index: u64, term: u64) -> bool {
         let is_there = (self.wal.first_index()..=self.wal.last_index()).contains(&index);
-        Ok(is_there && self.wal.header(index)?.term == term)
+        is_there && self.wal.header(index).is_ok_and(|header| header.term == term)
     }
 
     /// Returns an index before which no request is remembered. It may be lower than necessary.

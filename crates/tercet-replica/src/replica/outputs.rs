@@ -132,6 +132,7 @@ impl<D: Disk> Log<D> {
     /// Records the sequence number and the log time after an entry that is the new end of the log.
     pub(super) fn note_appended(&mut self, entry: &Entry, now: Time) {
         self.next_seq = entry.header.next_seq();
+        self.bytes_since_checkpoint += entry.frame.len() as u64;
         self.log_clock.note(entry.header.time_ms, now);
     }
 
