@@ -20,7 +20,7 @@ use crate::{
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
 /// The ones that take longest come last: they have what the others leave.
-const PROCESSES: [(&str, &str); 16] = [
+const PROCESSES: [(&str, &str); 17] = [
     ("fill_a_disk", "disk full"),
     ("restore_an_old_directory", "old directory restored"),
     ("cut_the_power", "power cut"),
@@ -28,6 +28,7 @@ const PROCESSES: [(&str, &str); 16] = [
     ("delete_a_running_log", "log deleted while running"),
     ("restart_one_after_the_other", "rolling restart"),
     ("trim_and_kill", "kill -9 while the log is trimmed"),
+    ("change_members_and_kill", "kill -9 while members change"),
     ("a_long_life_within_limits", "many times what the log may hold"),
     ("cut_all_but_a_bridge", "bridge partition"),
     ("cut_one_way", "one-way partition"),

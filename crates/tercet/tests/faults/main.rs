@@ -114,6 +114,17 @@ fn on_three_with(
     arguments: &[&str],
     body: impl FnOnce(&mut Cluster, &mut Run) -> anyhow::Result<()>,
 ) {
+    let arguments = arguments.iter().map(ToString::to_string).collect();
+    on_cluster(name, repetitions, Options { arguments, ..Options::three("") }, body);
+}
+
+/// Runs a test like [`on_three`], on any cluster.
+fn on_cluster(
+    name: &str,
+    repetitions: u64,
+    mut options: Options,
+    body: impl FnOnce(&mut Cluster, &mut Run) -> anyhow::Result<()>,
+) {
     let seed = variable("TERCET_E2E_SEED").unwrap_or_else(|| {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
         u64::from(now.subsec_nanos()) ^ now.as_secs() << 20
@@ -128,8 +139,7 @@ fn on_three_with(
     )]
     let asked = ((repetitions as f64 * scale).round() as u64).max(1);
     println!("{name}: seed {seed}, {asked} times");
-    let mut options = Options::three(format!("cargo xtask e2e {name} --seed {seed}"));
-    options.arguments = arguments.iter().map(ToString::to_string).collect();
+    options.repeat = format!("cargo xtask e2e {name} --seed {seed}");
     let mut cluster =
         Cluster::new(Path::new(TERCET), options).expect("the machine gives a cluster its place");
     let mut run = Run {

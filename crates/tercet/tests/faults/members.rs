@@ -3,12 +3,15 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use tercet_client::Reason;
+use tercet_client::v1::ChangeMemberRequest;
+use tercet_client::v1::change_member_request::Change;
 use tercet_testkit::{Cluster, Load, Options};
 
-use crate::{PATIENCE, TERCET};
+use crate::{PATIENCE, Run, TERCET, on_cluster};
 
 /// The number of clients that submit.
 const CLIENTS: u64 = 4;
@@ -118,4 +121,79 @@ fn grow_shrink_and_replace() {
         cluster.check_history(&load.finish()).context("nothing acknowledged is lost")
     };
     body().expect("members change under load");
+}
+
+/// Asks for a change of `id`, and kills one of `victims` at a random moment of it. Then it asks again
+/// until the change is made, as an operator would.
+fn change_and_kill(
+    cluster: &mut Cluster,
+    run: &mut Run,
+    (change, id): (Change, usize),
+    victims: &[u32],
+) -> anyhow::Result<()> {
+    let request = ChangeMemberRequest {
+        change: change.into(),
+        id: u32::try_from(id)?,
+        peer_address: cluster.peer_address(id),
+        even_if_alive: true,
+        ..ChangeMemberRequest::default()
+    };
+    let (client, first) = (cluster.client().clone(), request.clone());
+    let asked = cluster.spawn(async move { client.change_member(first).await });
+    std::thread::sleep(run.random.millis(0, 40));
+    let victim = victims[run.random.node(victims.len()) - 1] as usize;
+    cluster.kill(victim)?;
+    std::thread::sleep(run.random.millis(0, 100));
+    cluster.start(victim)?;
+    let mut answer = cluster.run(asked)?;
+    let deadline = Instant::now() + PATIENCE;
+    // NOT_A_MEMBER answers the repetition of a removal whose first answer was lost.
+    while let Err(error) = answer
+        && error.reason != Reason::NotAMember
+    {
+        ensure!(Instant::now() < deadline, "{change:?} of n{id}: {error}");
+        std::thread::sleep(Duration::from_millis(50));
+        answer = cluster.run(cluster.client().change_member(request.clone()));
+    }
+    Ok(())
+}
+
+/// Five nodes become three, one of these is replaced, and they become five again.
+#[test]
+fn change_members_and_kill() {
+    let options = Options { nodes: 5, ..Options::three("") };
+    on_cluster("change_members_and_kill", 1, options, |cluster, run| {
+        cluster.start_all()?;
+        let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
+        let mut voters: Vec<u32> = (1..=5).collect();
+        while run.again() {
+            load.await_progress(20, PATIENCE);
+            let mut gone = Vec::new();
+            for _ in 0..2 {
+                let id = voters.remove(run.random.node(voters.len()) - 1);
+                change_and_kill(cluster, run, (Change::Remove, id as usize), &voters)?;
+                let status = cluster.await_end(id as usize, PATIENCE)?;
+                ensure!(status.code() == Some(REMOVED), "n{id} ended with {status}");
+                await_voters(cluster, &voters)?;
+                gone.push(id);
+            }
+            let dead = voters[run.random.node(voters.len()) - 1] as usize;
+            cluster.kill(dead)?;
+            cluster.wipe(dead)?;
+            cluster.move_away(dead)?;
+            cluster.start(dead)?;
+            change_and_kill(cluster, run, (Change::Replace, dead), &voters)?;
+            await_voters(cluster, &voters)?;
+            for id in gone {
+                voters.push(id);
+                voters.sort_unstable();
+                cluster.wipe(id as usize)?;
+                cluster.start(id as usize)?;
+                change_and_kill(cluster, run, (Change::Add, id as usize), &voters)?;
+                await_voters(cluster, &voters)?;
+            }
+        }
+        load.await_progress(20, PATIENCE);
+        cluster.check_history(&load.finish())
+    });
 }
