@@ -13,16 +13,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 
-use crate::{cargo, exists};
+use crate::{built_with, cargo, exists};
 
 /// Counters at every edge, a table of places, and the operands of comparisons, so that the fuzzer
 /// sees which bytes a comparison wants.
 const FLAGS: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
     -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares";
-/// The arguments that run the targets' own program, which needs no fuzzer.
-const PLAIN: [&str; 7] =
-    ["run", "--release", "--quiet", "--locked", "--package", "tercet-fuzz", "--"];
 /// How often a run says how far it is.
 const PROGRESS: Duration = Duration::from_secs(10);
 /// How long a crashing input is made smaller.
@@ -116,12 +113,12 @@ pub(crate) fn build(wanted: &[String]) -> anyhow::Result<Vec<Target>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask has a parent")?;
     let work = root.join("target/fuzz");
     println!("\n== build: with counters, which takes some minutes the first time");
-    let list = cargo(&PLAIN).arg("list").output().context("tercet-fuzz list")?;
+    let list = plain()?.arg("list").output().context("tercet-fuzz list")?;
     if !list.status.success() {
         bail!("tercet-fuzz list: {}", String::from_utf8_lossy(&list.stderr));
     }
     let inputs = work.join("inputs");
-    let prepared = cargo(&PLAIN).arg("prepare").arg(&inputs).status()?;
+    let prepared = plain()?.arg("prepare").arg(&inputs).status()?;
     if !prepared.success() {
         bail!("tercet-fuzz prepare ({prepared})");
     }
@@ -316,9 +313,14 @@ fn merge(target: &Target) -> anyhow::Result<()> {
     if !status.success() {
         bail!("{}: the corpus cannot be merged ({status})", target.name);
     }
-    let stored = cargo(&PLAIN).args(["store", &target.name]).arg(&merged).status()?;
+    let stored = plain()?.args(["store", &target.name]).arg(&merged).status()?;
     if !stored.success() {
         bail!("tercet-fuzz store ({stored})");
     }
     Ok(())
+}
+
+/// Returns the command that runs the targets' own program, which needs no fuzzer.
+fn plain() -> anyhow::Result<Command> {
+    built_with("replay", "tercet-fuzz").map(Command::new)
 }

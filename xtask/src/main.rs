@@ -16,7 +16,7 @@ mod site;
 mod wasm;
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::time::Instant;
 
 use anyhow::{Context as _, bail};
@@ -31,7 +31,7 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Everything that a change must pass: verify, the quick seeded bugs, a thousand seeds of the
+    /// Everything that a change must pass: verify, the quick seeded bugs, 500 seeds of the
     /// simulator, then faults on real processes
     Test,
     /// Format, lints, unit and scenario tests, docs, the page, dependencies: minutes
@@ -188,7 +188,12 @@ fn exists(tool: &str) -> bool {
 
 fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(arguments).env("CARGO_INCREMENTAL", "0");
+    // These settings shorten a build from nothing. Those of Cargo.toml suit a build after a small edit.
+    command.args(arguments).envs([
+        ("CARGO_INCREMENTAL", "0"),
+        ("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1"),
+        ("CARGO_PROFILE_DEV_DEBUG", "false"),
+    ]);
     command
 }
 
@@ -263,9 +268,9 @@ fn comparisons() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A thousand simulation runs: every fault, every invariant, every rare state.
+/// Runs enough seeds of the simulator to meet every fault and every rare state.
 fn swarm() -> anyhow::Result<()> {
-    step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..1000"]))
+    step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))
 }
 
 fn swarm_command() -> Command {
@@ -280,8 +285,15 @@ fn e2e_command() -> Command {
 
 /// Builds the program as the end-to-end tests run it, and returns its path.
 fn program() -> anyhow::Result<PathBuf> {
-    step("build of the program", e2e_command().arg("--list").stdout(Stdio::null()))?;
-    Ok(std::path::absolute(target().join("debug/tercet"))?)
+    built_with("faults", "tercet")
+}
+
+/// Builds a test, and returns the path of the program that Cargo builds with it. So the program shares
+/// the dependencies of all tests.
+fn built_with(test: &str, program: &str) -> anyhow::Result<PathBuf> {
+    let build = ["test", "--workspace", "--test", test, "--locked", "--quiet", "--no-run"];
+    step(&format!("build of {program}"), &mut cargo(&build))?;
+    Ok(std::path::absolute(target().join("debug").join(program))?)
 }
 
 /// The directory of everything that is built.

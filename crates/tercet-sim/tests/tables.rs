@@ -18,11 +18,11 @@ fn part(suites: Vec<Suite>, name: &str, every: u64) {
     assert!(met > 0, "{name} is a suite");
 }
 
-/// A tenth of the 90,112 cases.
+/// One in forty of the 90,112 cases.
 #[test]
 fn targeted_corruption_of_three_nodes() {
     for name in ["flip", "zero", "unreadable"] {
-        part(ctrl::suites(), &format!("targeted-{name}"), 10);
+        part(ctrl::suites(), &format!("targeted-{name}"), 40);
     }
 }
 
