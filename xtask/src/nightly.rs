@@ -137,7 +137,7 @@ impl Part {
                 Ok(())
             }
             Self::Benches => {
-                out.asked = "2 workspaces, the counts of instructions".to_owned();
+                out.asked = "2 workspaces, instruction counts".to_owned();
                 comparisons()?;
                 if guard::run(&guard::Args::default())? == guard::Outcome::NotRun {
                     out.not_run.push("the counts of instructions: valgrind is missing".to_owned());

@@ -40,7 +40,7 @@ impl Node {
         let config = Config {
             node: node(slot),
             incarnation: incarnation(slot),
-            members: (1..=3)
+            genesis: (1..=3)
                 .map(|slot| (node(slot), incarnation(slot)))
                 .collect::<BTreeMap<_, _>>(),
             floor: LogPos::ORIGIN,
