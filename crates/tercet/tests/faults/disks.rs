@@ -28,6 +28,8 @@ fn fail_a_sync() {
     }
     on_three("fail_a_sync", 5, |cluster, run| {
         cluster.start_all()?;
+        // Two nodes serve while the third may still make its log.
+        cluster.await_healed()?;
         let load = Load::start(cluster.addresses(), 4, run.seed);
         let (mut sent, mut leaders, mut running) = (0, 0, 0);
         while run.again() {

@@ -116,6 +116,12 @@ fn delete_a_running_log() {
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         let mut deletions = Vec::new();
         while run.again() {
+            // A process gives up when it loses its files more than ten times in a minute.
+            if run.begun % 10 == 0 {
+                cluster.stop_all()?;
+                cluster.start_all()?;
+                cluster.await_healed()?;
+            }
             load.await_progress(10, PATIENCE);
             let leader = cluster.await_leader()?;
             let id = if run.begun % 2 == 0 { leader } else { 1 + leader % cluster.count() };
