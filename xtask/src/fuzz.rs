@@ -277,7 +277,9 @@ fn keep(target: &Target, crash: &Path) -> anyhow::Result<()> {
         .arg(crash)
         .stderr(Stdio::null())
         .status()?;
-    let from = if smaller.is_file() { &smaller } else { crash };
+    // The engine can leave an empty file, which does not show the failure.
+    let from =
+        if fs::metadata(&smaller).is_ok_and(|file| file.len() > 0) { &smaller } else { crash };
     let input = fs::read(from).with_context(|| from.display().to_string())?;
     fs::create_dir_all(&target.crashes)?;
     let name = crash.file_name().and_then(|name| name.to_str()).unwrap_or("crash");
