@@ -188,7 +188,7 @@ fn exists(tool: &str) -> bool {
 
 fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // These settings shorten a build from nothing. Those of Cargo.toml suit a build after a small edit.
+    // These settings shorten a build from nothing. Cargo.toml has the settings for small edits.
     command.args(arguments).envs([
         ("CARGO_INCREMENTAL", "0"),
         ("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1"),
