@@ -81,7 +81,7 @@ fn test() -> anyhow::Result<()> {
 }
 
 /// Copies the documents that the book names into a folder. A link to another file of the repository
-/// leads to where the repository is published, and the picture of the page to the playground.
+/// becomes text that names the file, and the picture of the page leads to the playground.
 fn collect(root: &Path, book: &Path) -> anyhow::Result<()> {
     let settings = fs::read_to_string(root.join(SETTINGS).join("zensical.toml"))?;
     let names = Regex::new(r#""([\w/-]+\.md)""#)?;
@@ -100,23 +100,26 @@ fn collect(root: &Path, book: &Path) -> anyhow::Result<()> {
     }
 
     let root = root.canonicalize()?;
-    let links = Regex::new(r"\]\(([^()#:\s]+)([)#])")?;
+    let links = Regex::new(r"\[([^\[\]]+)\]\(([^()#:\s]+)(?:#[^()\s]*)?\)")?;
     let screenshot = Regex::new(r"!\[[^\]]+\]\(docs/page.png\)")?;
     let mut dead = Vec::new();
     for document in &documents {
         let path = root.join(document);
         let text = fs::read_to_string(&path).with_context(|| (*document).to_owned())?;
         let text = links.replace_all(&text, |link: &Captures<'_>| {
-            let Ok(target) = path.with_file_name(&link[1]).canonicalize() else {
-                dead.push(format!("{document}: {}", &link[1]));
+            let (whole, [label, target]) = link.extract();
+            let Ok(file) = path.with_file_name(target).canonicalize() else {
+                dead.push(format!("{document}: {target}"));
                 return String::new();
             };
-            let name = target.strip_prefix(&root).unwrap_or(&target).to_string_lossy();
+            let name = file.strip_prefix(&root).unwrap_or(&file).to_string_lossy();
             if name.ends_with(PICTURE) || documents.contains(&name.as_ref()) {
-                return link[0].to_owned();
+                whole.to_owned()
+            } else if file.ends_with(label.trim_matches('`')) {
+                format!("`{name}`")
+            } else {
+                format!("{label} (`{name}`)")
             }
-            let kind = if target.is_dir() { "tree" } else { "blob" };
-            format!("]({}/{kind}/main/{name}{}", env!("CARGO_PKG_REPOSITORY"), &link[2])
         });
         let text = screenshot.replace(&text, "[$0](playground/index.html#scenario=figure-8)");
         // In a table, `|` is written `\|` even in code. The tool of the book would show the `\`.
@@ -210,7 +213,9 @@ mod tests {
         collect(Path::new("../"), book.path())?;
         let architecture = fs::read_to_string(book.path().join("documents/ARCHITECTURE.md"))?;
         assert!(architecture.contains("](docs/wal-format.md)"));
-        assert!(architecture.contains("](https://github.com/tercet-log/tercet/tree/main/docs)"));
+        assert!(architecture.contains("`scenarios`") && !architecture.contains("](scenarios)"));
+        let readme = fs::read_to_string(book.path().join("documents/README.md"))?;
+        assert!(readme.contains("Apache-2.0 (`LICENSE-APACHE`)"));
         Ok(())
     }
 }
