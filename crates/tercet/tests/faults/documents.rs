@@ -13,16 +13,17 @@ use crate::{TERCET, has, not_run};
 
 /// Commands that are not run here, and what runs them.
 const ELSEWHERE: [(&str, &str); 5] = [
-    ("tercet lab run --all --real", "lab::scenarios_on_real_processes"),
+    ("tercet lab run --all --real", "`cargo xtask nightly`; `cargo xtask test` runs a selection"),
     ("tercet serve --config", "machines::three_machines_by_address"),
     ("curl --cacert", "machines::three_machines_by_address"),
-    ("tercet sim --seeds 1..10000", "`cargo xtask nightly`, with an optimised build"),
-    ("tercet sim --seeds 1..100 --broken-rules", "`cargo xtask seeded-bugs`"),
+    ("tercet sim --seeds 1..10000", "`cargo xtask nightly`, with new seeds each time"),
+    ("tercet sim --seeds 1..100 --broken-rules", "tercet-sim/tests/swarm.rs, through the library"),
 ];
 
 /// The commands that a reader of a document has run already.
-const BEFORE: [(&str, &str); 2] = [
-    ("operating.md", "seq 61000 | tercet submit -"),
+const BEFORE: [(&str, &str); 3] = [
+    ("retention.md", "seq 61000 | tercet submit -"),
+    ("runbook.md", "seq 61000 | tercet submit -"),
     ("security.md", "tercet init demo 10.0.0.1 10.0.0.2 10.0.0.3"),
 ];
 
@@ -197,6 +198,7 @@ fn follow(name: &str, document: &str, dir: &Path) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_commands_of_the_documents_run() {
     if !has("curl") || !has("script") {
         return not_run(
