@@ -1,7 +1,5 @@
 //! Elections: pre-vote (thesis §9.6), then votes (§5.2).
 
-use tercet_seeded::{Bug, has};
-
 use crate::event::Event;
 use crate::message::{DenyReason, Message};
 use crate::raft::{Raft, Role};
@@ -48,10 +46,7 @@ impl Raft {
     ///   the entry.
     pub(crate) fn may_lead(&self) -> bool {
         let (me, disk) = (self.config.node, self.config.incarnation);
-        let votes = || {
-            self.votes()
-                || !has(Bug::StrictlyOut) && self.members.at(self.commit).has_voter(me, disk)
-        };
+        let votes = || self.votes() || self.members.at(self.commit).has_voter(me, disk);
         self.log.last() >= self.config.floor && self.members.is_known() && votes()
     }
 
@@ -148,17 +143,12 @@ impl Raft {
 
     pub(crate) fn on_vote_reply(&mut self, from: NodeId, denied: Option<DenyReason>) {
         let term = self.hard_state.term;
-        let voters = self.table().voters();
         let Role::Candidate { granted } = &mut self.role else {
             return;
         };
         match denied {
             None => {
-                let is_news = granted.insert(from);
-                if has(Bug::CountVoteMessages) && !is_news {
-                    let another = voters.iter().find(|node| !granted.contains(*node));
-                    granted.insert(another.unwrap_or(from));
-                }
+                granted.insert(from);
                 self.event(Event::VoteReceived { from, term });
                 self.maybe_win();
             }

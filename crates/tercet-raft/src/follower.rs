@@ -1,8 +1,6 @@
 //! A node that does not lead: it stores the leader's entries, votes, and forwards read barriers. A
 //! quarantined node has no vote and asks to be readmitted.
 
-use tercet_seeded::{Bug, has};
-
 use crate::event::{DropReason, Event};
 use crate::io::{BarrierId, Output, TransferError};
 use crate::members::Table;
@@ -102,8 +100,7 @@ impl Raft {
         let known = if self.agreed.0 == self.hard_state.term { self.agreed.1 } else { Index::ZERO };
         self.agreed = (self.hard_state.term, covered.max(known));
         let last = self.counted(covered);
-        let write = if has(Bug::AckBeforeSync) { WriteId(0) } else { self.write_of(last) };
-        self.answer_append(from, write, round, AppendOutcome::Accepted { last });
+        self.answer_append(from, self.write_of(last), round, AppendOutcome::Accepted { last });
         self.maybe_leave();
     }
 
@@ -210,17 +207,12 @@ impl Raft {
             return Some(DenyReason::OldTerm);
         }
         let voted = self.hard_state.vote.filter(|_| term == self.hard_state.term);
-        let is_for =
-            |to: NodeId| to == from && (self.voted_for == Some(disk) || has(Bug::VoteForSlot));
+        let is_for = |to: NodeId| to == from && self.voted_for == Some(disk);
         if let Some(to) = voted.filter(|to| !is_for(*to)) {
             return Some(DenyReason::AlreadyVoted { to });
         }
         // The term of the last entry decides, and then its index (§5.4.1).
-        let is_behind = if has(Bug::IndexBeforeTerm) {
-            seeded_is_behind(last, own_last)
-        } else {
-            last < own_last
-        };
+        let is_behind = last < own_last;
         if is_behind && !self.config.rules.ignore_log_in_votes {
             return Some(DenyReason::OldLog { voter_last: own_last });
         }
@@ -333,9 +325,6 @@ impl Raft {
             Message::ReadIndex { id } => {
                 self.send(to, Message::ReadIndexReply { id: *id, index: None });
             }
-            Message::AppendReply { .. } if has(Bug::OldReplyRaisesMatch) => {
-                self.lead_receive(to, envelope.from_incarnation, &envelope.message);
-            }
             Message::Fetch { pos } => self.on_fetch(to, *pos),
             Message::FetchReply { pos, outcome } => {
                 let from = (to, envelope.from_incarnation);
@@ -438,7 +427,6 @@ impl Raft {
         let (me, term) = (self.config.node, self.hard_state.term);
         let base = self.log.base().index;
         let by = self.members.readmitted_at(me, self.config.incarnation, base);
-        let by = self.seeded_way_back(quarantine.told).or(by);
         let (Some(index), Some(leader)) = (by, self.leader) else {
             return;
         };
@@ -451,8 +439,7 @@ impl Raft {
             }
             None => {
                 let (told_term, told) = quarantine.told;
-                let is_early = has(Bug::RejoinUncommitted) || has(Bug::RejoinAtEnd);
-                let is_committed = told >= index || is_early;
+                let is_committed = told >= index;
                 let holds_all = self.durable >= index && !self.is_faulty_up_to(index);
                 if told_term == term && is_committed && holds_all {
                     // The node votes for the current leader, so it cannot help another candidate to
@@ -463,16 +450,6 @@ impl Raft {
                 }
             }
         }
-    }
-
-    /// Seeded bugs: returns the entry at which the quarantine ends too early, because the node has
-    /// merely caught up with the log or with the commit index.
-    fn seeded_way_back(&self, (_, told): (Term, Index)) -> Option<Index> {
-        let last = self.log.last();
-        let is_whole = last.index == self.durable && last.term == self.hard_state.term;
-        let by_end = Some(last.index).filter(|_| has(Bug::RejoinAtEnd) && is_whole);
-        let by_commit = Some(told).filter(|told| has(Bug::RejoinAtCommit) && *told > Index::ZERO);
-        by_end.or(by_commit).filter(|index| *index <= last.index)
     }
 
     /// Ends the quarantine, because the node's identity durably says that it is a voter.
@@ -488,9 +465,4 @@ impl Raft {
             self.send(leader, Message::HeartbeatReply { round: 0 });
         }
     }
-}
-
-/// Seeded bug: compares logs by length first.
-fn seeded_is_behind(last: LogPos, own_last: LogPos) -> bool {
-    (last.index, last.term) < (own_last.index, own_last.term)
 }

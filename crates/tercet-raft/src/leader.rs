@@ -4,8 +4,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tercet_seeded::{Bug, has};
-
 use crate::event::{DropReason, Event};
 use crate::io::{BarrierId, Output, ProgressKind, Refusal, TransferError};
 use crate::members::{SlotState, Table};
@@ -192,7 +190,7 @@ impl Raft {
             self.outputs.push_back(Output::TransferEnded { result: Err(TransferError::TimedOut) });
         }
         self.expire_barriers();
-        if self.is_modern() && self.is_disk_stalled() && !has(Bug::BeatWhileStalled) {
+        if self.is_modern() && self.is_disk_stalled() {
             self.event(Event::DiskStalled { term });
             self.become_follower(term, None);
             return;
@@ -538,10 +536,6 @@ impl Raft {
 
     /// Moves the next index of a peer back, because the peer's log does not contain `prev` (§5.3).
     fn on_rejected(&mut self, from: NodeId, prev: LogPos, hint: ConflictHint) {
-        if has(Bug::RefusalRaisesMatch) {
-            self.on_accepted(from, prev.index);
-            return;
-        }
         if prev.index >= self.log.base().index && !self.log.contains(prev) {
             // This leader cannot have sent `prev`: its log has only grown since it began to lead.
             self.event(Event::Dropped { from, why: DropReason::Malformed });
@@ -612,13 +606,12 @@ impl Raft {
             Some(peer) => peer.matched,
             None => own,
         };
-        let to = if has(Bug::CountByOldMembers) {
-            self.table_at(self.commit).reached_by_majority(counted)
-        } else {
-            self.table().reached_by_majority(counted)
-        };
-        let of_this_term = self.log.term_at(to) == Some(self.hard_state.term);
-        if to <= self.commit || !(of_this_term || self.config.rules.commit_old_terms) {
+        let to = self.table().reached_by_majority(counted);
+        // Copies of an entry of an earlier term prove nothing: a later leader may still replace it
+        // (Figure 8). It is committed together with the first entry of this term.
+        let is_of_this_term = self.log.term_at(to) == Some(self.hard_state.term);
+        let may_commit = is_of_this_term || self.config.rules.commit_old_terms;
+        if to <= self.commit || !may_commit {
             return;
         }
         self.advance_commit(to);
@@ -682,11 +675,6 @@ impl Raft {
     pub(crate) fn lead_barrier(&mut self, origin: Option<NodeId>, id: u64) {
         let until = self.now.after(self.config.election_timeout_max);
         let can_serve = self.can_serve();
-        if has(Bug::ReadWithoutRound) && can_serve {
-            let barrier = Barrier { origin, id, round: None, until };
-            self.end_barrier(barrier, Some(self.commit));
-            return;
-        }
         let Some(leader) = self.leading() else { return };
         leader.barriers.push_back(Barrier { origin, id, round: None, until });
         // Only one round is in flight at a time. The next one then serves all barriers that arrive
@@ -700,7 +688,7 @@ impl Raft {
     /// Returns whether this leader can confirm reads. It must have committed an entry of its own
     /// term: before that, its commit index may be lower than that of an earlier leader.
     fn can_serve(&self) -> bool {
-        self.committed_own_term() || has(Bug::ReadBeforeOwnCommit)
+        self.committed_own_term()
     }
 
     fn begin_round(&mut self) {
@@ -833,12 +821,10 @@ impl Raft {
     /// committed an entry of its own term, and all earlier changes. The majorities before and after a
     /// change then have a node in common.
     fn may_change(&self) -> bool {
-        let is_pending = self.last_change() > self.commit && !has(Bug::ChangesAtOnce);
-        let is_new = !self.committed_own_term() && !has(Bug::ChangeBeforeOwnCommit);
         let rules = self.config.rules;
         self.members.is_known()
-            && (!is_pending || rules.changes_at_once)
-            && (!is_new || rules.change_before_own_commit)
+            && (self.last_change() <= self.commit || rules.changes_at_once)
+            && (self.committed_own_term() || rules.change_before_own_commit)
     }
 
     /// Returns the voters that would be missing after a change, if those that this leader hears are no

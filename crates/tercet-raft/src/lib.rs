@@ -46,10 +46,6 @@
 //! gets a [`Message::Head`]. There are no snapshots.
 //!
 //! Members can be added, replaced and removed, one at a time (thesis §4.1, `members.rs`).
-//!
-//! # Seeded bugs
-//! `has(Bug::…)` in the code marks a bug that the tests must be able to find. It is `false` in
-//! every normal build (crates/tercet-seeded).
 
 pub mod abstraction;
 mod candidate;

@@ -25,8 +25,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tercet_seeded::{Bug, has};
-
 use crate::types::{EntryKind, Incarnation, Index, NodeId, NodeSet};
 
 /// Returns the size of a majority of `members` nodes.
@@ -206,9 +204,9 @@ impl Members {
         base: Index,
     ) -> Option<Index> {
         let is_it = |(index, kind): (&Index, &EntryKind)| match kind {
-            EntryKind::Readmit { node: slot, incarnation } => (*slot == node
-                && (*incarnation == disk || has(Bug::RejoinByOldReadmit)))
-            .then_some(*index),
+            EntryKind::Readmit { node: slot, incarnation } => {
+                (*slot == node && *incarnation == disk).then_some(*index)
+            }
             EntryKind::Noop | EntryKind::Payload | EntryKind::Member { .. } => None,
         };
         let in_head = (base > Index::ZERO && self.base.is_filled_by(node, disk)).then_some(base);

@@ -4,8 +4,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use tercet_seeded::{Bug, has};
-
 use crate::event::{DropReason, Event};
 use crate::io::{
     BarrierId, Config, Input, Output, Profile, Recovered, Refusal, RoleKind, Status, TransferError,
@@ -146,14 +144,13 @@ impl Raft {
     ///
     /// # Panics
     /// If `recovered` contradicts itself.
-    pub fn new(mut config: Config, mut recovered: Recovered, now: Time) -> Self {
-        config.rules = config.rules.with_seeded_bug();
+    pub fn new(config: Config, mut recovered: Recovered, now: Time) -> Self {
         let log = TermMap::new(recovered.base, recovered.runs, recovered.last);
         let commit = recovered.commit.max(recovered.base.index);
         let floor = config.floor.index;
-        recovered.changes.retain(|index, _| *index > floor || has(Bug::ChangesBelowFloor));
+        recovered.changes.retain(|index, _| *index > floor);
         recovered.unread_changes.retain(|index| *index > floor);
-        let table = if recovered.base.index > floor && !has(Bug::StartWithoutHead) {
+        let table = if recovered.base.index > floor {
             recovered.table
         } else {
             Table::of_voters(&config.genesis)
@@ -234,7 +231,7 @@ impl Raft {
             Input::SetHeartbeatInterval { interval, until_stepdown } => {
                 self.set_heartbeat_interval(interval, until_stepdown);
             }
-            Input::SetRules { rules } => self.config.rules = rules.with_seeded_bug(),
+            Input::SetRules { rules } => self.config.rules = rules,
             Input::LinkLost { peer } => self.on_link_lost(peer),
             Input::Faulty { index } => self.on_faulty(index),
             Input::Repaired { index, kind } => self.on_repaired(index, kind),
@@ -468,17 +465,16 @@ impl Raft {
 
     // --- members ---
 
-    /// Returns whether a reply of this disk counts for its slot. With the rule `trust_wiped` off,
-    /// the disk of a wiped node takes the place of the earlier one.
+    /// Returns whether a reply of this disk counts for its slot. With the lab's `trust_wiped`, the
+    /// disk of a wiped node takes the place of the earlier one.
     pub(crate) fn is_counted(&self, node: NodeId, disk: Incarnation) -> bool {
-        let trusts =
-            self.config.rules.trust_wiped || has(Bug::RejoinAtCommit) || has(Bug::RejoinAtEnd);
-        self.table().is_filled_by(node, disk) || trusts && self.table().slots.contains_key(&node)
+        self.table().is_filled_by(node, disk)
+            || self.config.rules.trust_wiped && self.table().slots.contains_key(&node)
     }
 
     /// Returns whether this disk filled a slot, and an entry of this log took it out.
     pub(crate) fn was_admitted_before(&self, disk: Incarnation) -> bool {
-        self.table().out.contains(&disk) && !has(Bug::ReadmitTwice)
+        self.table().out.contains(&disk)
     }
 
     /// Returns whether this disk is out for good. The entry that took it out must be committed, and
@@ -488,7 +484,7 @@ impl Raft {
             && self.is_in_touch()
             && self.committed_own_term()
             && self.members.is_known()
-            && (self.members.at(self.commit).out.contains(&disk) || has(Bug::OutUncommitted))
+            && self.members.at(self.commit).out.contains(&disk)
     }
 
     // --- receiving ---
@@ -557,9 +553,9 @@ impl Raft {
         if !envelope.is_plausible() {
             return Some(DropReason::Malformed);
         }
-        // With the rule `trust_wiped` off, a wiped node takes the place of its earlier incarnation.
-        let other_disk = !self.config.rules.trust_wiped
-            && envelope.to_incarnation.is_some_and(|to| to != self.config.incarnation);
+        // With the lab's `trust_wiped`, a wiped node takes the place of its earlier incarnation.
+        let other_disk = envelope.to_incarnation.is_some_and(|to| to != self.config.incarnation)
+            && !self.config.rules.trust_wiped;
         if envelope.to != self.config.node || other_disk {
             return Some(DropReason::NotForMe);
         }
@@ -641,10 +637,7 @@ impl Raft {
     /// Sends a message as soon as the hard state and the write `after` are durable.
     pub(crate) fn send_after(&mut self, after: WriteId, to: NodeId, term: Term, message: Message) {
         let envelope = self.envelope(to, term, message);
-        let mut after = after.max(self.hard_state_write);
-        if has(Bug::VoteBeforeSync) && matches!(envelope.message, Message::VoteReply { .. }) {
-            after = WriteId(0);
-        }
+        let after = after.max(self.hard_state_write);
         if after <= self.durable_write || self.config.rules.speak_before_durable {
             self.outputs.push_back(Output::Send(envelope));
         } else {
@@ -767,9 +760,6 @@ impl Raft {
         }
         self.hard_state = next;
         self.voted_for = None;
-        if has(Bug::RejoinWithoutTerm) && matches!(self.role, Role::Quarantined(_)) {
-            return self.hard_state_write;
-        }
         self.write(Some(next), None, self.log.last().index.next(), Vec::new())
     }
 
@@ -879,7 +869,7 @@ impl Raft {
     /// finished. A leader that cannot write steps down then, so that the others can elect one that
     /// can.
     pub(crate) fn disk_stalled_at(&self) -> Option<Time> {
-        let (_, _, since) = self.writes.front().filter(|_| !has(Bug::BeatWhileStalled))?;
+        let (_, _, since) = self.writes.front()?;
         Some(since.after(self.config.election_timeout_max))
     }
 
@@ -927,11 +917,6 @@ impl Raft {
         } else {
             if let Role::Leader(_) = self.role {
                 self.stop_leading();
-            }
-            if has(Bug::ForgetVoteOnStepDown) && !by_term && was != RoleKind::Follower {
-                self.hard_state.vote = None;
-                let forgotten = Some(self.hard_state);
-                self.write(forgotten, None, self.log.last().index.next(), Vec::new());
             }
             self.role = Role::Follower;
         }

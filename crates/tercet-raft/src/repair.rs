@@ -29,8 +29,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tercet_seeded::{Bug, has};
-
 use crate::event::Event;
 use crate::io::{FaultyEntry, Output, RoleKind};
 use crate::message::{FetchOutcome, Message};
@@ -231,7 +229,7 @@ impl Raft {
         let is_quarantined = self.role() == RoleKind::Quarantined;
         let is_trimmed = pos.index > Index::ZERO && pos.index <= self.log.base().index;
         let outcome = if is_trimmed {
-            if has(Bug::TrimmedIsAbsent) { FetchOutcome::Absent } else { FetchOutcome::Trimmed }
+            FetchOutcome::Trimmed
         } else if pos.index == Index::ZERO || !self.log.contains(pos) {
             FetchOutcome::Absent
         } else if self.repairs.wanted.contains_key(&pos.index) {
@@ -312,9 +310,7 @@ impl Raft {
         if wanted.asked == Some(from) {
             wanted.ask_at = if has_asked_all { later } else { self.now };
         }
-        let is_majority = self.table().is_majority(absent)
-            || has(Bug::AbsentFromAnyone) && 2 * absent.len() > self.table().voters().len();
-        if is_majority && self.role() == RoleKind::Leader {
+        if self.table().is_majority(absent) && self.role() == RoleKind::Leader {
             self.drop_never_committed(pos);
         } else {
             self.ask_for_repairs();

@@ -1,8 +1,6 @@
 //! Switches that break the rules of Raft, one at a time. The lab uses them to show why each rule is
 //! needed; a production server never does.
 
-use tercet_seeded::{Bug, has};
-
 /// The rules that are switched off. By default, none is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Rules {
@@ -33,20 +31,4 @@ pub struct Rules {
     /// A leader changes a member before it has committed an entry of its own term. An uncommitted
     /// change of an earlier leader can then come back (Ongaro, raft-dev, July 2015).
     pub change_before_own_commit: bool,
-}
-
-impl Rules {
-    /// Adds the seeded bug that this program has, if it breaks one of these rules. A normal build has
-    /// none.
-    pub(crate) fn with_seeded_bug(self) -> Self {
-        Self {
-            commit_old_terms: self.commit_old_terms || has(Bug::CommitOldTerms),
-            truncate_always: self.truncate_always || has(Bug::CutBehindAppend),
-            ignore_log_in_votes: self.ignore_log_in_votes || has(Bug::NoLogCheck),
-            trust_wiped: self.trust_wiped || has(Bug::WipedVotes),
-            no_pre_vote: self.no_pre_vote || has(Bug::NoPreVote),
-            no_check_quorum: self.no_check_quorum || has(Bug::NoCheckQuorum),
-            ..self
-        }
-    }
 }

@@ -10,8 +10,6 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use tercet_seeded::{Bug, has};
-
 use crate::disk::{BLOCK, Disk, DiskFile};
 
 /// The reason why a directory cannot be opened for this process.
@@ -194,9 +192,7 @@ fn make_zeroed(path: &Path, bytes: u64) -> io::Result<File> {
             at += length;
         }
         file.sync_all()?;
-        if !has(Bug::NoDirectorySync) {
-            sync_path(path.parent().expect("a file has a folder"))?;
-        }
+        sync_path(path.parent().expect("a file has a folder"))?;
         Ok(file)
     };
     make().inspect_err(|_| {

@@ -4,7 +4,6 @@
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes};
-use tercet_seeded::{Bug, has};
 
 use crate::disk::{Disk, DiskFile, is_unreadable};
 use crate::entry_range::read_full;
@@ -84,9 +83,6 @@ impl Head {
         }
         let file = disk.create(NEW_FILE)?;
         file.write_at(&self.encode(first), 0)?;
-        if has(Bug::HeadAfterSegments) {
-            return disk.rename(NEW_FILE, FILE);
-        }
         file.sync()?;
         disk.rename(NEW_FILE, FILE)?;
         disk.sync_dir(FOLDER)

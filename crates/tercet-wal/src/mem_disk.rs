@@ -6,8 +6,6 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use tercet_seeded::{Bug, has};
-
 use crate::disk::{BLOCK, Disk, DiskFile, unreadable_error};
 
 /// The unsynced data that survives a crash of a [`MemDisk`].
@@ -402,10 +400,8 @@ impl Disk for MemDisk {
         let file = self.create(name)?;
         file.set_len(bytes)?;
         file.sync()?;
-        if !has(Bug::NoDirectorySync) {
-            let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
-            self.sync_dir(folder)?;
-        }
+        let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
+        self.sync_dir(folder)?;
         self.state().free -= bytes;
         Ok(file)
     }

@@ -18,8 +18,6 @@
 
 use std::ops::Range;
 
-use tercet_seeded::{Bug, has};
-
 use crate::disk::{BLOCK, Disk, DiskFile, SECTOR, is_unreadable, unreadable_error};
 use crate::entry::{ENTRY_HEADER_BYTES, EntryHeader};
 use crate::entry_range::read_full;
@@ -145,18 +143,7 @@ impl Scan<'_> {
     /// Returns what is at the position of the scan, without moving on.
     pub(crate) fn look(&self) -> Next {
         let broken = match self.frame() {
-            Ok(frame)
-                if has(Bug::CutAtBadChecksum)
-                    && frame.entries.iter().any(|entry| !entry.is_whole) =>
-            {
-                return Next::Torn { to: self.ids };
-            }
             Ok(frame) => return Next::Frame(frame),
-            Err(_) if has(Bug::CutAtBadChecksum) => {
-                let rest = self.slice(self.end, self.ids).unwrap_or(&[]);
-                let cut = |last: usize| Next::Torn { to: self.end + last as u64 + 1 };
-                return last_nonzero(rest).map_or(Next::End, cut);
-            }
             Err(broken) => broken,
         };
         if let FrameDefect::Damage(what) = broken {

@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tercet_raft::{Config, Incarnation, Index, LogPos, NodeId, NodeSet, Raft, Time};
-use tercet_seeded::{Bug, has};
 use tercet_wal::{Disk, DiskFile, Entry, Recovered, Wal, WalError};
 
 use super::members::{FoundChanges, Homes};
@@ -435,7 +434,6 @@ impl<D: Disk> Log<D> {
                 self.note_change(Some(&entry), (next - 1, entry.header.kind), &mut changes);
                 self.note_appended(&entry, now);
                 if entry.header.index >= unknown_from
-                    && !has(Bug::ForgetIdsOnStart)
                     && let Some(request) = LoggedRequest::of(&entry)
                 {
                     self.requests.insert(request);

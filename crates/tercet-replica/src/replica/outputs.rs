@@ -7,7 +7,6 @@ use tercet_raft::{
     EntryKind, EntryMeta, Envelope, Index, Input, Message, NodeId, Output, Refusal, RoleKind, Time,
     Write,
 };
-use tercet_seeded::{Bug, has};
 use tercet_wal::{Batch, Disk, Entry, EntryHeader, HardState, StoredEntries, WalError};
 
 use super::{CompletedRead, Incoming, Log, PendingRead, Phase, Replica};
@@ -163,9 +162,7 @@ impl<D: Disk> Log<D> {
             let is_accepted = incoming.accepted.front().is_some_and(|(at, _)| *at == index);
             let entry = match received {
                 Some(entry) => {
-                    if !has(Bug::ForgetIdsOnFollowers) {
-                        requests.extend(LoggedRequest::of(&entry));
-                    }
+                    requests.extend(LoggedRequest::of(&entry));
                     entry
                 }
                 None if is_accepted && matches!(meta.kind, EntryKind::Member { .. }) => {

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use tercet_raft::{Index, Input, LogPos, Message, Time};
-use tercet_seeded::{Bug, has};
 use tercet_wal::{Disk, Entry, Head, WalError};
 
 use super::submit::SubmitDecision;
@@ -22,11 +21,7 @@ impl<D: Disk> Log<D> {
         if self.raft.faulty_count() > 0 || !self.unknown_requests.is_empty() {
             return refuse(SubmitError::Repairing);
         }
-        let (next_seq, last) = if has(Bug::TrimBeyondCommit) {
-            (self.next_seq, self.wal.last_index())
-        } else {
-            (self.applied_next_seq, self.applied)
-        };
+        let (next_seq, last) = (self.applied_next_seq, self.applied);
         if before > next_seq {
             return refuse(SubmitError::Conflict { next_seq });
         }
@@ -50,8 +45,7 @@ impl<D: Disk> Log<D> {
             }));
         }
         let Ok(header) = self.wal.header(to) else { return refuse(SubmitError::Repairing) };
-        let beginning = if has(Bug::HeadWithoutReadmits) { Index(0) } else { Index(to) };
-        let table = self.raft.table_at(beginning);
+        let table = self.raft.table_at(Index(to));
         let body = LogHead::encode(
             header.next_seq(),
             header.time_ms,
@@ -68,8 +62,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the index of the last applied entry that trims the log, if this node has not acted on it.
     fn next_trim(&self) -> Option<u64> {
-        let last = if has(Bug::TrimWhenAppended) { self.raft.durable().0 } else { self.applied };
-        self.trims.range(..=last).next_back().copied()
+        self.trims.range(..=self.applied).next_back().copied()
     }
 
     /// Returns the sequence number after the last record up to an entry. The entry may be the last

@@ -11,8 +11,6 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tercet_seeded::{Bug, has};
-
 use self::read::LocationCache;
 use crate::disk::{BLOCK, Disk, DiskFile, is_unreadable};
 use crate::entry::{Entry, EntryHeader};
@@ -266,12 +264,7 @@ impl<F: DiskFile> PendingSync<F> {
     /// Returns the file system's error. Do not sync again: a second sync can succeed without
     /// writing the lost data.
     pub fn sync(self) -> io::Result<()> {
-        // The seeded bugs, which the tests must detect, ignore the error or sync again.
-        match self.file.sync() {
-            Err(_) if has(Bug::IgnoreSyncError) => Ok(()),
-            Err(_) if has(Bug::RetrySync) => self.file.sync(),
-            result => result,
-        }
+        self.file.sync()
     }
 }
 
