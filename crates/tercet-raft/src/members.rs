@@ -13,13 +13,13 @@
 //! | rule | place |
 //! | --- | --- |
 //! | A vote, an acknowledgement or a "not here" counts only from a disk that fills a voting slot of one's own table. | [`Table::is_filled_by`], [`Table::is_majority`], [`Table::reached_by_majority`] |
-//! | A leader changes one slot at a time, and only when it has committed an entry of its own term. | `leader.rs`, `may_change` |
+//! | A leader changes one slot at a time, and only when it has committed an entry of its own term. | `leader/members.rs`, `may_change` |
 //! | Whoever is behind does not know who leads, so requests are heard from everyone. Replies are heard only from disks in the table. | `raft.rs`, `unheard` |
 //! | A learner votes and acknowledges like all others. Nobody counts it. | the first rule |
 //! | A node campaigns if its disk votes, or if it does not know that the entry which took it out is committed. | `candidate.rs`, `may_lead` |
 //! | A vote is for a disk and not for a slot. | `follower.rs`, `reason_to_deny` |
-//! | No disk is readmitted twice. | `leader.rs`, `maybe_readmit` |
-//! | After a change, those that the leader hears are a majority without the newcomer. | `leader.rs`, `lacking_after` |
+//! | No disk is readmitted twice. | `leader/members.rs`, `maybe_readmit` |
+//! | After a change, those that the leader hears are a majority without the newcomer. | `leader/members.rs`, `lacking_after` |
 //! | A disk is out when a leader, or a node that hears one, knows that the entry which took it out is committed. | `raft.rs`, `is_surely_out` |
 //! | A node that cannot read a change of its log does not campaign. | `candidate.rs`, `may_lead` |
 

@@ -1,5 +1,5 @@
 //! The state of a core, and what all roles share: processing inputs, the term rule, writes to disk,
-//! the commit index and timers. The roles are in `follower.rs`, `candidate.rs` and `leader.rs`.
+//! the commit index and timers. The roles are in `follower.rs`, `candidate.rs` and `leader/`.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,0 +1,155 @@
+//! Changes of the members by a leader, one at a time (thesis §4.1): an operator's request, the vote
+//! for a node that has caught up, and the readmission of a node that lost its state. `../members.rs`
+//! has the table, and lists the rules.
+
+use crate::event::Event;
+use crate::io::{Output, Refusal};
+use crate::members::{SlotState, Table};
+use crate::progress::Progress;
+use crate::raft::{Raft, Role};
+use crate::types::{EntryKind, Incarnation, Index, LogPos, NodeId, NodeSet};
+
+impl Raft {
+    /// Returns whether this leader may append an entry that changes the members. It must have
+    /// committed an entry of its own term, and all earlier changes. The majorities before and after a
+    /// change then have a node in common.
+    fn may_change(&self) -> bool {
+        let rules = self.config.rules;
+        self.members.is_known()
+            && (self.last_change() <= self.commit || rules.changes_at_once)
+            && (self.committed_own_term() || rules.change_before_own_commit)
+    }
+
+    /// Returns the voters that would be missing after a change, if those that this leader hears are no
+    /// majority then. The newcomer does not count, because it may fail at once. But a node that is
+    /// alone cannot take in a second one otherwise.
+    fn lacking_after(&self, after: &Table, newcomer: NodeId) -> NodeSet {
+        let heard = self.heard(after);
+        let is_alone = self.table().voters().len() == 1;
+        let without = |node: &NodeId| is_alone || *node != newcomer || *node == self.config.node;
+        if after.is_majority(heard.iter().filter(without).collect()) {
+            return NodeSet::EMPTY;
+        }
+        after.voters().iter().filter(|node| !heard.contains(*node)).collect()
+    }
+
+    /// Handles an operator's request to change a slot.
+    pub(crate) fn on_change_member(&mut self, node: NodeId, state: SlotState, fresh: bool) {
+        match self.check_change(node, state, fresh) {
+            Ok(kind) => {
+                let (term, index) = (self.hard_state.term, self.log.last().index.next());
+                self.outputs.push_back(Output::Accepted { pos: LogPos { term, index } });
+                self.append_own(kind);
+            }
+            Err(reason) => self.outputs.push_back(Output::Refused { reason }),
+        }
+    }
+
+    /// Returns the entry that changes a slot, or the reason why this node must not append it. A leader
+    /// does not take itself out: it transfers its leadership, and the next leader can do it.
+    fn check_change(
+        &mut self,
+        node: NodeId,
+        state: SlotState,
+        fresh: bool,
+    ) -> Result<EntryKind, Refusal> {
+        let Role::Leader(leader) = &self.role else {
+            return Err(Refusal::NotLeader { leader: self.leader });
+        };
+        if leader.transfer.is_some() {
+            return Err(Refusal::Transferring);
+        }
+        if !self.may_change() {
+            return Err(Refusal::ChangePending);
+        }
+        let kind = EntryKind::Member { node, state, fresh };
+        let mut after = self.table().clone();
+        after.apply(kind);
+        let missing = self.lacking_after(&after, node);
+        if !missing.is_empty() {
+            return Err(Refusal::NoQuorumAfter { missing });
+        }
+        if node == self.config.node && !after.has_voter(node, self.config.incarnation) {
+            self.lead_transfer(None);
+            return Err(Refusal::Transferring);
+        }
+        Ok(kind)
+    }
+
+    /// Makes a joining node a voter when it is level with this leader. If a committed entry has taken
+    /// this leader out, it transfers its leadership.
+    pub(super) fn promote(&mut self) {
+        let (now, last, interval) =
+            (self.now, self.log.last().index, self.config.heartbeat_interval);
+        let Role::Leader(leader) = &mut self.role else { return };
+        let (at, was) = leader.level;
+        if now.since(at) < interval {
+            return;
+        }
+        leader.level = (now, last);
+        let is_busy = leader.transfer.is_some();
+        if is_busy || !self.may_change() {
+            return;
+        }
+        if !self.votes() {
+            self.lead_transfer(None);
+            return;
+        }
+        let Role::Leader(leader) = &self.role else { return };
+        let is_level = |node: &NodeId| {
+            let peer = leader.peers.get(node);
+            peer.is_some_and(|peer| !peer.quarantined && peer.matched >= was && was > Index::ZERO)
+        };
+        let joining =
+            self.table().slots.iter().filter(|(_, slot)| slot.state == SlotState::Joining);
+        if let Some(node) = joining.map(|(node, _)| *node).find(is_level) {
+            // If too few of the others are heard, a later round tries again.
+            if let Ok(kind) = self.check_change(node, SlotState::Voter, false) {
+                self.append_own(kind);
+            }
+        }
+    }
+
+    /// Appends a Readmit entry (protocol RJ, step 3, docs/rejoin.md), unless the disk fills its slot
+    /// already. A disk that is out is never readmitted: its earlier promises count for nothing, and it
+    /// would not be quarantined.
+    pub(super) fn maybe_readmit(&mut self, node: NodeId, incarnation: Incarnation) {
+        let is_known =
+            self.table().is_filled_by(node, incarnation) || self.was_admitted_before(incarnation);
+        if is_known || !self.may_change() {
+            return;
+        }
+        let now = self.now;
+        let again = now.after(self.config.election_timeout_max);
+        let Some(leader) = self.leading() else { return };
+        if leader.readmit_after.get(&node).is_some_and(|after| now < *after) {
+            return;
+        }
+        leader.readmit_after.insert(node, again);
+        let pos = self.append_own(EntryKind::Readmit { node, incarnation });
+        self.event(Event::ReadmitAppended { node, pos });
+    }
+
+    /// Begins to replicate to new members, and stops for those that are gone. If another disk fills a
+    /// slot now, the entries that the earlier one acknowledged no longer count.
+    pub(crate) fn lead_members(&mut self) {
+        let (peers, table) = (self.peers(), self.table().clone());
+        let next = self.log.last().index.next();
+        let Some(leader) = self.leading() else { return };
+        leader.peers.retain(|node, _| peers.contains(*node));
+        let mut lost = Vec::new();
+        for node in peers.iter() {
+            let disk = table.disk(node);
+            let peer = leader.peers.entry(node).or_insert_with(|| Progress::new(disk, next));
+            // A quarantined peer has contacted this leader itself, with a disk that is newer still.
+            if peer.incarnation != disk && !peer.quarantined {
+                let had = peer.matched;
+                peer.become_empty(disk, false, next);
+                lost.extend(disk.map(|incarnation| (node, had, incarnation)));
+            }
+        }
+        for (peer, had, incarnation) in lost {
+            self.event(Event::StateLost { peer, had, incarnation });
+        }
+    }
+}
