@@ -8,9 +8,11 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use bytes::{Buf as _, BufMut as _};
 use tercet_wal::Entry;
 
 use crate::content::KIND_REVOKE;
+use crate::text::{get_text, put_text};
 
 /// The maximum length of a client's name, in bytes.
 const NAME_BYTES_MAX: usize = 64;
@@ -58,22 +60,22 @@ impl ClientName {
     /// Appends a tag, the length and the name to `out`. An anonymous client takes no bytes.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         if let Some(name) = &self.0 {
-            out.extend([NAME_TAG, u8::try_from(name.len()).expect("a name is short")]);
-            out.extend_from_slice(name.as_bytes());
+            out.put_u8(NAME_TAG);
+            put_text(out, name);
         }
     }
 
-    /// Decodes the name at the beginning of `bytes`, and returns it with the bytes that follow. The
-    /// client is anonymous if the bytes do not begin with the tag.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let [NAME_TAG, length, rest @ ..] = bytes else { return Some((Self::ANONYMOUS, bytes)) };
-        let (name, rest) = rest.split_at_checked(usize::from(*length))?;
-        Some((Self::new(std::str::from_utf8(name).ok()?)?, rest))
+    /// Takes a name from the beginning of `rest`. The client is anonymous if the bytes do not begin
+    /// with the tag.
+    pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let [NAME_TAG, _, ..] = rest else { return Some(Self::ANONYMOUS) };
+        rest.advance(1);
+        Self::new(get_text(rest)?)
     }
 
     /// Decodes a name like [`Self::decode`], at a place where one must stand.
-    pub(crate) fn decode_named(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        Self::decode(bytes).filter(|(name, _)| !name.is_anonymous())
+    pub(crate) fn decode_named(rest: &mut &[u8]) -> Option<Self> {
+        Self::decode(rest).filter(|name| !name.is_anonymous())
     }
 }
 

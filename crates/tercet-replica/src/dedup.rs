@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
+use bytes::{Buf as _, BufMut as _};
 use tercet_wal::{Disk, DiskFile, Entry, EntryHeader};
 
 use crate::client::ClientName;
@@ -426,12 +427,11 @@ impl Checkpoint {
             return None;
         }
         let rest = &mut rest;
-        let (index, term) = (take(rest)?, take(rest)?);
+        let (index, term) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
         let mut table = DedupTable::default();
         table.clients.insert(ClientName::ANONYMOUS, ClientRequests::decode(rest)?);
         while !rest.is_empty() {
-            let (client, after) = ClientName::decode_named(rest)?;
-            *rest = after;
+            let client = ClientName::decode_named(rest)?;
             table.clients.insert(client, ClientRequests::decode(rest)?);
         }
         table.count();
@@ -439,27 +439,23 @@ impl Checkpoint {
     }
 }
 
-/// Removes a number from the beginning of `bytes`.
-pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
-    let (number, rest) = bytes.split_first_chunk()?;
-    *bytes = rest;
-    Some(u64::from_le_bytes(*number))
-}
-
 impl RequestRecord {
     fn encode(&self, out: &mut Vec<u8>) {
-        let count_and_digest = u64::from(self.record_count) << 32 | u64::from(self.digest);
-        for number in [self.index, self.first_seq, count_and_digest, self.time_ms] {
-            out.extend_from_slice(&number.to_le_bytes());
-        }
+        out.put_u64_le(self.index);
+        out.put_u64_le(self.first_seq);
+        out.put_u32_le(self.digest);
+        out.put_u32_le(self.record_count);
+        out.put_u64_le(self.time_ms);
     }
 
-    #[expect(clippy::cast_possible_truncation, reason = "the lower half of a number")]
-    fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let (index, first_seq, count_and_digest) = (take(bytes)?, take(bytes)?, take(bytes)?);
-        let record_count = (count_and_digest >> 32) as u32;
-        let digest = count_and_digest as u32;
-        Some(Self { index, first_seq, record_count, digest, time_ms: take(bytes)? })
+    fn decode(rest: &mut &[u8]) -> Option<Self> {
+        Some(Self {
+            index: rest.try_get_u64_le().ok()?,
+            first_seq: rest.try_get_u64_le().ok()?,
+            digest: rest.try_get_u32_le().ok()?,
+            record_count: rest.try_get_u32_le().ok()?,
+            time_ms: rest.try_get_u64_le().ok()?,
+        })
     }
 }
 
@@ -467,8 +463,8 @@ impl DedupTable {
     /// Returns a [`Checkpoint`] for the log up to `index`, an entry of `term`.
     pub(crate) fn encode(&self, index: u64, term: u64) -> Vec<u8> {
         let mut out = vec![0; 4];
-        put(&mut out, index);
-        put(&mut out, term);
+        out.put_u64_le(index);
+        out.put_u64_le(term);
         let none = ClientRequests::default();
         self.clients.get(&ClientName::ANONYMOUS).unwrap_or(&none).encode(index, &mut out);
         for (client, requests) in self.clients.iter().filter(|(name, _)| !name.is_anonymous()) {
@@ -481,30 +477,24 @@ impl DedupTable {
     }
 }
 
-fn put(out: &mut Vec<u8>, number: u64) {
-    out.extend_from_slice(&number.to_le_bytes());
-}
-
 impl ClientRequests {
-    #[expect(clippy::cast_possible_truncation, reason = "the two halves of a number")]
     fn encode(&self, index: u64, out: &mut Vec<u8>) {
         let is_kept = |record: &RequestRecord| record.index <= index;
         let sessions = || self.sessions.iter().filter(|(id, _)| opened_at(**id) <= index);
-        put(out, sessions().count() as u64);
+        out.put_u64_le(sessions().count() as u64);
         for (id, session) in sessions() {
             let requests = || session.requests.iter().filter(|(_, record)| is_kept(record));
-            for number in [*id as u64, (*id >> 64) as u64, session.answered_below, session.used_ms]
-            {
-                put(out, number);
-            }
-            put(out, requests().count() as u64);
+            out.put_u128_le(*id);
+            out.put_u64_le(session.answered_below);
+            out.put_u64_le(session.used_ms);
+            out.put_u64_le(requests().count() as u64);
             for (number, record) in requests() {
-                put(out, *number);
+                out.put_u64_le(*number);
                 record.encode(out);
             }
         }
         let keys = || self.keys_by_age.iter().map(|(_, key)| (key, &self.keys[key]));
-        put(out, keys().filter(|(_, record)| is_kept(record)).count() as u64);
+        out.put_u64_le(keys().filter(|(_, record)| is_kept(record)).count() as u64);
         for (key, record) in keys().filter(|(_, record)| is_kept(record)) {
             RequestId::Key(Arc::clone(key)).encode(out);
             record.encode(out);
@@ -513,21 +503,22 @@ impl ClientRequests {
 
     fn decode(rest: &mut &[u8]) -> Option<Self> {
         let mut table = Self::default();
-        for _ in 0..take(rest)? {
-            let id = u128::from(take(rest)?) | u128::from(take(rest)?) << 64;
+        for _ in 0..rest.try_get_u64_le().ok()? {
+            let id = rest.try_get_u128_le().ok()?;
             let mut session = Session {
-                answered_below: take(rest)?,
-                used_ms: take(rest)?,
+                answered_below: rest.try_get_u64_le().ok()?,
+                used_ms: rest.try_get_u64_le().ok()?,
                 requests: VecDeque::new(),
             };
-            for _ in 0..take(rest)? {
-                session.requests.push_back((take(rest)?, RequestRecord::decode(rest)?));
+            for _ in 0..rest.try_get_u64_le().ok()? {
+                session
+                    .requests
+                    .push_back((rest.try_get_u64_le().ok()?, RequestRecord::decode(rest)?));
             }
             table.sessions.insert(id, session);
         }
-        for _ in 0..take(rest)? {
-            let (RequestId::Key(key), after) = RequestId::decode(rest)? else { return None };
-            *rest = after;
+        for _ in 0..rest.try_get_u64_le().ok()? {
+            let RequestId::Key(key) = RequestId::decode(rest)? else { return None };
             let record = RequestRecord::decode(rest)?;
             table.keys_by_age.push_back((record.time_ms, Arc::clone(&key)));
             table.keys.insert(key, record);

@@ -13,8 +13,11 @@
 
 use std::collections::BTreeMap;
 
+use bytes::{Buf as _, BufMut as _};
 use tercet_raft::{Incarnation, LogPos, NodeId};
 use tercet_wal::{Disk, DiskFile};
+
+use crate::text::{get_text, put_text};
 
 /// The offset of the second copy, and the space for each copy, in bytes.
 const COPY_BYTES: usize = 4096;
@@ -161,46 +164,39 @@ impl Identity {
 
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        out.push(self.node.slot());
-        out.extend_from_slice(&self.incarnation.0.to_le_bytes());
-        out.push(match self.state {
+        out.put_u8(self.node.slot());
+        out.put_u128_le(self.incarnation.0);
+        out.put_u8(match self.state {
             IdentityState::Fresh => 0,
             IdentityState::Quarantined => 1,
             IdentityState::Voter => 2,
             IdentityState::Survivor => 3,
             IdentityState::Removed => 4,
         });
-        out.push(u8::from(self.cluster_id.is_some()));
-        out.extend_from_slice(&self.cluster_id.unwrap_or_default().to_le_bytes());
-        out.push(u8::try_from(self.cluster_name.len()).expect("a name has at most 64 bytes"));
-        out.extend_from_slice(self.cluster_name.as_bytes());
-        out.push(u8::try_from(self.members.len()).expect("a cluster has at most 7 members"));
+        out.put_u8(u8::from(self.cluster_id.is_some()));
+        out.put_u128_le(self.cluster_id.unwrap_or_default());
+        put_text(&mut out, &self.cluster_name);
+        out.put_u8(u8::try_from(self.members.len()).expect("a cluster has at most 7 members"));
         for (node, incarnation) in &self.members {
-            out.push(node.slot());
-            out.extend_from_slice(&incarnation.0.to_le_bytes());
+            out.put_u8(node.slot());
+            out.put_u128_le(incarnation.0);
         }
         let Generation { number, origin, recovery } = self.generation;
-        out.extend_from_slice(&number.to_le_bytes());
-        out.push(u8::from(origin.is_some()));
-        out.extend_from_slice(&origin.unwrap_or_default().to_le_bytes());
-        out.push(recovery.map_or(0, |recovery| recovery.survivor.slot()));
+        out.put_u64_le(number);
+        out.put_u8(u8::from(origin.is_some()));
+        out.put_u128_le(origin.unwrap_or_default());
+        out.put_u8(recovery.map_or(0, |recovery| recovery.survivor.slot()));
         let floor = self.generation.floor();
-        out.extend_from_slice(&floor.term.0.to_le_bytes());
-        out.extend_from_slice(&floor.index.0.to_le_bytes());
-        out.push(u8::from(self.has_remains));
+        out.put_u64_le(floor.term.0);
+        out.put_u64_le(floor.index.0);
+        out.put_u8(u8::from(self.has_remains));
         out
     }
 
-    fn decode(body: &[u8]) -> Option<Self> {
-        let mut rest = body;
-        let mut take = |n: usize| -> Option<&[u8]> {
-            let (head, tail) = rest.split_at_checked(n)?;
-            rest = tail;
-            Some(head)
-        };
-        let node = NodeId::new(take(1)?[0])?;
-        let incarnation = Incarnation(u128::from_le_bytes(take(16)?.try_into().ok()?));
-        let state = match take(1)?[0] {
+    fn decode(mut rest: &[u8]) -> Option<Self> {
+        let node = NodeId::new(rest.try_get_u8().ok()?)?;
+        let incarnation = Incarnation(rest.try_get_u128_le().ok()?);
+        let state = match rest.try_get_u8().ok()? {
             0 => IdentityState::Fresh,
             1 => IdentityState::Quarantined,
             2 => IdentityState::Voter,
@@ -208,27 +204,26 @@ impl Identity {
             4 => IdentityState::Removed,
             _ => return None,
         };
-        let has_cluster = take(1)?[0] == 1;
-        let cluster_id = u128::from_le_bytes(take(16)?.try_into().ok()?);
-        let name_bytes = usize::from(take(1)?[0]);
-        let cluster_name = String::from_utf8(take(name_bytes)?.to_vec()).ok()?;
-        let member_count = take(1)?[0];
+        let has_cluster = rest.try_get_u8().ok()? == 1;
+        let cluster_id = rest.try_get_u128_le().ok()?;
+        let cluster_name = get_text(&mut rest)?.to_owned();
+        let member_count = rest.try_get_u8().ok()?;
         let mut members = BTreeMap::new();
         for _ in 0..member_count {
-            let slot = NodeId::new(take(1)?[0])?;
-            members.insert(slot, Incarnation(u128::from_le_bytes(take(16)?.try_into().ok()?)));
+            let slot = NodeId::new(rest.try_get_u8().ok()?)?;
+            members.insert(slot, Incarnation(rest.try_get_u128_le().ok()?));
         }
         let cluster_id = has_cluster.then_some(cluster_id);
-        let number = u64::from_le_bytes(take(8)?.try_into().ok()?);
-        let has_origin = take(1)?[0] == 1;
-        let origin = u128::from_le_bytes(take(16)?.try_into().ok()?);
-        let survivor = take(1)?[0];
-        let term = u64::from_le_bytes(take(8)?.try_into().ok()?);
-        let index = u64::from_le_bytes(take(8)?.try_into().ok()?);
+        let number = rest.try_get_u64_le().ok()?;
+        let has_origin = rest.try_get_u8().ok()? == 1;
+        let origin = rest.try_get_u128_le().ok()?;
+        let survivor = rest.try_get_u8().ok()?;
+        let term = rest.try_get_u64_le().ok()?;
+        let index = rest.try_get_u64_le().ok()?;
         let floor = LogPos::new(term, index);
         let recovery = NodeId::new(survivor).map(|survivor| Recovery { survivor, floor });
         let generation = Generation { number, origin: has_origin.then_some(origin), recovery };
-        let has_remains = take(1)?[0] == 1;
+        let has_remains = rest.try_get_u8().ok()? == 1;
         Some(Self {
             node,
             incarnation,
@@ -284,13 +279,13 @@ impl Identity {
     pub fn store<D: Disk>(&self, disk: &mut D, count: u64) -> Result<(), IdentityError> {
         let body = self.encode();
         let mut copy = Vec::with_capacity(HEAD_BYTES + body.len());
-        copy.extend_from_slice(MAGIC);
-        copy.push(VERSION);
-        copy.extend_from_slice(&[0; 2]);
-        copy.extend_from_slice(&[0; 4]);
-        copy.extend_from_slice(&u32::try_from(body.len()).expect("below one page").to_le_bytes());
-        copy.extend_from_slice(&count.to_le_bytes());
-        copy.extend_from_slice(&body);
+        copy.put_slice(MAGIC);
+        copy.put_u8(VERSION);
+        copy.put_slice(&[0; 2]);
+        copy.put_slice(&[0; 4]);
+        copy.put_u32_le(u32::try_from(body.len()).expect("below one page"));
+        copy.put_u64_le(count);
+        copy.put_slice(&body);
         assert!(copy.len() <= COPY_BYTES, "an identity fits into its page");
         let crc = crc32c::crc32c(&copy[12..]);
         copy[8..12].copy_from_slice(&crc.to_le_bytes());
@@ -324,8 +319,9 @@ fn decode_copy(copy: &[u8]) -> Result<Option<(Identity, u64)>, IdentityError> {
     if &copy[..5] != MAGIC {
         return Ok(None);
     }
-    let crc = u32::from_le_bytes(copy[8..12].try_into().expect("4 bytes"));
-    let length = u32::from_le_bytes(copy[12..16].try_into().expect("4 bytes")) as usize;
+    let mut header = &copy[8..HEAD_BYTES];
+    let (crc, length, count) =
+        (header.get_u32_le(), header.get_u32_le() as usize, header.get_u64_le());
     let Some(covered) = copy.get(12..HEAD_BYTES.saturating_add(length)) else {
         return Ok(None);
     };
@@ -335,7 +331,6 @@ fn decode_copy(copy: &[u8]) -> Result<Option<(Identity, u64)>, IdentityError> {
     if copy[5] != VERSION {
         return Err(IdentityError::OtherFormat { found: copy[5] });
     }
-    let count = u64::from_le_bytes(copy[16..24].try_into().expect("8 bytes"));
     Ok(Identity::decode(&copy[HEAD_BYTES..HEAD_BYTES + length]).map(|identity| (identity, count)))
 }
 

@@ -38,6 +38,7 @@ pub mod report;
 mod request;
 #[cfg(test)]
 mod search;
+mod text;
 mod values;
 
 pub use client::{ClientName, Revoked};

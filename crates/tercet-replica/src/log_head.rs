@@ -17,12 +17,13 @@
 
 use std::collections::BTreeMap;
 
+use bytes::{Buf as _, BufMut as _};
 use tercet_raft::{Incarnation, Index, LogPos, Message, NodeId, Slot, Table};
 use tercet_wal::{Disk, Entry, Wal, WalError};
 
 use crate::client::ClientName;
 use crate::content::{KIND_TRIM, slot_state, slot_state_number};
-use crate::dedup::{Checkpoint, take};
+use crate::dedup::Checkpoint;
 
 /// The maximum size of a head in bytes. A peer receives it in one message.
 pub(crate) const HEAD_BYTES_MAX: usize = 15 << 20;
@@ -61,25 +62,25 @@ impl LogHead {
     ) -> Vec<u8> {
         let mut out = Vec::new();
         for number in [next_seq, time_ms, table.out.len() as u64] {
-            out.extend_from_slice(&number.to_le_bytes());
+            out.put_u64_le(number);
         }
         for disk in &table.out {
-            out.extend_from_slice(&disk.0.to_le_bytes());
+            out.put_u128_le(disk.0);
         }
-        out.extend_from_slice(&(revoked.len() as u64).to_le_bytes());
+        out.put_u64_le(revoked.len() as u64);
         for name in revoked {
             name.encode(&mut out);
         }
-        out.push(u8::try_from(table.slots.len()).expect("there are at most 63 slots"));
+        out.put_u8(u8::try_from(table.slots.len()).expect("there are at most 63 slots"));
         for (node, slot) in &table.slots {
             let address = addresses.get(node).map_or("", String::as_str);
             let length = u8::try_from(address.len()).expect("an address is short");
             let is_filled = u8::from(slot.disk.is_some());
             out.extend([node.slot(), slot_state_number(slot.state), is_filled, length]);
-            out.extend_from_slice(&slot.disk.map_or(0, |disk| disk.0).to_le_bytes());
-            out.extend_from_slice(address.as_bytes());
+            out.put_u128_le(slot.disk.map_or(0, |disk| disk.0));
+            out.put_slice(address.as_bytes());
         }
-        out.extend_from_slice(requests);
+        out.put_slice(requests);
         out
     }
 
@@ -90,31 +91,26 @@ impl LogHead {
             return None;
         }
         let rest = &mut entry.body();
-        let (next_seq, time_ms) = (take(rest)?, take(rest)?);
+        let (next_seq, time_ms) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
         let (mut table, mut addresses) = (Table::default(), BTreeMap::new());
-        for _ in 0..take(rest)? {
-            table.out.insert(take_disk(rest)?);
+        for _ in 0..rest.try_get_u64_le().ok()? {
+            table.out.insert(Incarnation(rest.try_get_u128_le().ok()?));
         }
         let mut revoked = Vec::new();
-        for _ in 0..take(rest)? {
-            let (name, after) = ClientName::decode_named(rest)?;
-            revoked.push(name);
-            *rest = after;
+        for _ in 0..rest.try_get_u64_le().ok()? {
+            revoked.push(ClientName::decode_named(rest)?);
         }
-        let (count, mut slots) = rest.split_first()?;
-        for _ in 0..*count {
-            let ([slot, state, is_filled, length], after) = slots.split_first_chunk()?;
-            slots = after;
-            let (node, state) = (NodeId::new(*slot)?, slot_state(*state)?);
-            let disk = take_disk(&mut slots)?;
-            let (address, after) = slots.split_at_checked(usize::from(*length))?;
-            slots = after;
-            table.slots.insert(node, Slot { state, disk: (*is_filled == 1).then_some(disk) });
+        for _ in 0..rest.try_get_u8().ok()? {
+            let [slot, state, is_filled, length] = rest.try_get_u32_le().ok()?.to_le_bytes();
+            let (node, state) = (NodeId::new(slot)?, slot_state(state)?);
+            let disk = Incarnation(rest.try_get_u128_le().ok()?);
+            let address = rest.split_off(..usize::from(length))?;
+            table.slots.insert(node, Slot { state, disk: (is_filled == 1).then_some(disk) });
             if !address.is_empty() {
                 addresses.insert(node, std::str::from_utf8(address).ok()?.to_owned());
             }
         }
-        let requests = Checkpoint::decode(slots)?;
+        let requests = Checkpoint::decode(rest)?;
         let head = Self { next_seq, time_ms, table, addresses, revoked, requests };
         let to = head.to();
         let is_possible = to.index > Index::ZERO
@@ -144,12 +140,6 @@ pub(crate) fn trimmed_head<D: Disk>(wal: &Wal<D>) -> Result<Option<LogHead>, Wal
 pub fn head_message(entry: &Entry) -> Option<Message> {
     let head = LogHead::of(entry)?;
     Some(Message::Head { to: head.to(), table: head.table })
-}
-
-fn take_disk(bytes: &mut &[u8]) -> Option<Incarnation> {
-    let (disk, rest) = bytes.split_first_chunk()?;
-    *bytes = rest;
-    Some(Incarnation(u128::from_le_bytes(*disk)))
 }
 
 #[cfg(test)]

@@ -105,8 +105,9 @@ struct Parts<'a> {
 fn parts_of(entry: &Entry) -> Result<Parts<'_>, RecordsError> {
     let body = entry.body();
     let error = RecordsError { index: entry.header.index, body_bytes: body.len() };
-    let (client, rest) = body.get(TIME_BYTES..).and_then(ClientName::decode).ok_or(error)?;
-    let (request, rest) = RequestId::decode(rest).ok_or(error)?;
+    let mut rest = body.get(TIME_BYTES..).ok_or(error)?;
+    let client = ClientName::decode(&mut rest).ok_or(error)?;
+    let request = RequestId::decode(&mut rest).ok_or(error)?;
     let opens_session = matches!(request, RequestId::OpenSession { .. });
     let head_bytes = (entry.header.record_count as usize).checked_mul(4).ok_or(error)?;
     let lengths = rest.get(..head_bytes).ok_or(error)?;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf as _, BufMut as _, Bytes};
 use tercet_raft::NodeId;
 
 use crate::client::ClientName;
+use crate::text::{get_text, put_text};
 
 /// The maximum length of a key that a user chooses, in bytes.
 pub const KEY_BYTES_MAX: usize = 64;
@@ -109,24 +110,21 @@ impl MemberRequest {
             Self::Move { .. } => 4,
             Self::Remove { .. } => 5,
         };
-        let address = self.address();
-        let length = u8::try_from(address.len()).expect("an address is short");
-        out.extend_from_slice(&[what, self.node().slot(), length]);
-        out.extend_from_slice(address.as_bytes());
+        out.put_slice(&[what, self.node().slot()]);
+        put_text(out, self.address());
     }
 
-    fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let ([what, slot, length], rest) = bytes.split_first_chunk()?;
-        let (address, rest) = rest.split_at_checked(usize::from(*length))?;
-        let (node, address) = (NodeId::new(*slot)?, Arc::from(std::str::from_utf8(address).ok()?));
-        let request = match what {
-            0 | 1 => Self::Add { node, address, is_learner: *what == 1 },
-            2 | 3 => Self::Replace { node, address, even_if_alive: *what == 3 },
+    fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let what = rest.try_get_u8().ok()?;
+        let node = NodeId::new(rest.try_get_u8().ok()?)?;
+        let address = Arc::from(get_text(rest)?);
+        Some(match what {
+            0 | 1 => Self::Add { node, address, is_learner: what == 1 },
+            2 | 3 => Self::Replace { node, address, even_if_alive: what == 3 },
             4 => Self::Move { node, address },
             5 => Self::Remove { node },
             _ => return None,
-        };
-        Some((request, rest))
+        })
     }
 }
 
@@ -188,8 +186,8 @@ impl RequestId {
     }
 
     /// Decodes a name. Returns `None` if the bytes are not exactly one name.
-    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        Self::decode(bytes).filter(|(_, rest)| rest.is_empty()).map(|(id, _)| id)
+    pub fn from_bytes(mut bytes: &[u8]) -> Option<Self> {
+        Self::decode(&mut bytes).filter(|_| bytes.is_empty())
     }
 
     /// Returns the number of bytes that [`Self::encode`] writes.
@@ -208,71 +206,49 @@ impl RequestId {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::OpenSession { nonce } => {
-                out.push(OPEN_SESSION);
-                out.extend_from_slice(&nonce.to_le_bytes());
+                out.put_u8(OPEN_SESSION);
+                out.put_u64_le(*nonce);
             }
             Self::Numbered(Numbered { session, number, answered_below }) => {
-                out.push(NUMBERED);
-                out.extend_from_slice(&session.to_le_bytes());
-                out.extend_from_slice(&number.to_le_bytes());
-                out.extend_from_slice(&answered_below.to_le_bytes());
+                out.put_u8(NUMBERED);
+                out.put_u128_le(*session);
+                out.put_u64_le(*number);
+                out.put_u64_le(*answered_below);
             }
             Self::Key(key) => {
-                out.push(KEY);
-                out.push(u8::try_from(key.len()).expect("a key is short"));
-                out.extend_from_slice(key.as_bytes());
+                out.put_u8(KEY);
+                put_text(out, key);
             }
             Self::Trim { before } => {
-                out.push(TRIM);
-                out.extend_from_slice(&before.to_le_bytes());
+                out.put_u8(TRIM);
+                out.put_u64_le(*before);
             }
             Self::Member(request) => {
-                out.push(MEMBER);
+                out.put_u8(MEMBER);
                 request.encode(out);
             }
             Self::Revoke(name) => {
-                out.push(REVOKE);
+                out.put_u8(REVOKE);
                 name.encode(out);
             }
         }
     }
 
-    /// Decodes the name at the beginning of `bytes`. Returns it with the bytes that follow it, or
-    /// `None` if the bytes do not begin with a name.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let (kind, rest) = bytes.split_first()?;
-        match *kind {
-            OPEN_SESSION => {
-                let (nonce, rest) = rest.split_first_chunk()?;
-                Some((Self::OpenSession { nonce: u64::from_le_bytes(*nonce) }, rest))
-            }
-            NUMBERED => {
-                let (session, rest) = rest.split_first_chunk()?;
-                let (number, rest) = rest.split_first_chunk()?;
-                let (answered_below, rest) = rest.split_first_chunk()?;
-                let numbered = Numbered {
-                    session: u128::from_le_bytes(*session),
-                    number: u64::from_le_bytes(*number),
-                    answered_below: u64::from_le_bytes(*answered_below),
-                };
-                Some((Self::Numbered(numbered), rest))
-            }
-            KEY => {
-                let (length, rest) = rest.split_first()?;
-                let (key, rest) = rest.split_at_checked(usize::from(*length))?;
-                Some((Self::from_key(std::str::from_utf8(key).ok()?).ok()?, rest))
-            }
-            TRIM => {
-                let (before, rest) = rest.split_first_chunk()?;
-                Some((Self::Trim { before: u64::from_le_bytes(*before) }, rest))
-            }
-            MEMBER => {
-                let (request, rest) = MemberRequest::decode(rest)?;
-                Some((Self::Member(request), rest))
-            }
-            REVOKE => ClientName::decode_named(rest).map(|(name, rest)| (Self::Revoke(name), rest)),
-            _ => None,
-        }
+    /// Takes a name from the beginning of `rest`. Returns `None` if there is none.
+    pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
+        Some(match rest.try_get_u8().ok()? {
+            OPEN_SESSION => Self::OpenSession { nonce: rest.try_get_u64_le().ok()? },
+            NUMBERED => Self::Numbered(Numbered {
+                session: rest.try_get_u128_le().ok()?,
+                number: rest.try_get_u64_le().ok()?,
+                answered_below: rest.try_get_u64_le().ok()?,
+            }),
+            KEY => Self::from_key(get_text(rest)?).ok()?,
+            TRIM => Self::Trim { before: rest.try_get_u64_le().ok()? },
+            MEMBER => Self::Member(MemberRequest::decode(rest)?),
+            REVOKE => Self::Revoke(ClientName::decode_named(rest)?),
+            _ => return None,
+        })
     }
 }
 
@@ -307,9 +283,15 @@ mod tests {
             let mut bytes = Vec::new();
             name.encode(&mut bytes);
             assert_eq!(bytes.len(), name.bytes());
-            assert_eq!(RequestId::decode(&bytes[..bytes.len() - 1]), None, "a name that is cut");
+            assert_eq!(
+                RequestId::decode(&mut &bytes[..bytes.len() - 1]),
+                None,
+                "a name that is cut"
+            );
             bytes.extend(b"rest");
-            assert_eq!(RequestId::decode(&bytes), Some((name, &b"rest"[..])));
+            let mut rest = &bytes[..];
+            assert_eq!(RequestId::decode(&mut rest), Some(name));
+            assert_eq!(rest, b"rest");
         }
     }
 
