@@ -36,7 +36,7 @@ pub struct Survey {
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The identity is missing or corrupt.
-    #[error("there is no whole identity here ({0}): this is not a directory to recover from")]
+    #[error("the identity file cannot be used ({0}): this is not a directory to recover from")]
     NoIdentity(String),
     /// The node was never a member of a cluster.
     #[error("this directory never belonged to a running cluster: there is nothing to recover")]
