@@ -757,11 +757,6 @@ impl World {
         self.ops.get(&id)?.answer.as_ref()
     }
 
-    /// Returns whether any request has no answer yet.
-    pub fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
-    }
-
     fn finish_read(&mut self, id: OpId, confirmed: bool) {
         let Some(Op { at, read: Some((from_seq, limit)), .. }) = self.ops.get(&id) else { return };
         let values = self.replica(*at).filter(|_| confirmed).and_then(|replica| {
@@ -1216,12 +1211,6 @@ impl World {
     /// sent. A copy of a message comes after the messages that were sent before the copy.
     pub fn flights(&self) -> &[Flight] {
         self.flights.all()
-    }
-
-    /// Returns how many messages are in flight.
-    pub fn on_their_way(&self) -> usize {
-        let dues = self.dues.iter().flatten();
-        dues.filter(|(_, due)| matches!(due, Due::Arrive { .. })).count()
     }
 
     /// Returns the identities that the nodes have once they have formed a cluster.
