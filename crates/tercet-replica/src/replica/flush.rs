@@ -1,5 +1,6 @@
 //! Writing and syncing what is staged.
 
+use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ impl<D: Disk> Replica<D> {
     /// Returns whether a flush is needed. The previous one must end before [`Self::begin_flush`] is
     /// called.
     pub fn needs_flush(&self) -> bool {
-        let waits = |log: &Log<D>| log.staged.is_some() || !log.repairs.is_empty();
+        let waits = |log: &Log<D>| log.staged.is_some() || log.repairs.has_copies();
         self.log().is_some_and(waits)
     }
 
@@ -116,5 +117,22 @@ impl<D: Disk> Replica<D> {
             self.step(now, Input::TransferLeadership { to: None }, Incoming::default())?;
         }
         Ok(())
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Records whether the disk is full, and reports a change.
+    pub(super) fn note_full(&mut self, full: bool, effects: &mut VecDeque<Effect>) {
+        if full != self.disk_full {
+            self.disk_full = full;
+            effects.push_back(Effect::warning(if full {
+                "the disk is full: new records are refused until there is space again"
+            } else {
+                "there is space on the disk again: new records are accepted"
+            }));
+        }
+        if !full {
+            self.values.retry();
+        }
     }
 }

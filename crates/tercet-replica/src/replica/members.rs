@@ -14,7 +14,8 @@ use tercet_raft::{
 use tercet_wal::{Disk, Entry};
 
 use super::submit::SubmitDecision;
-use super::{Log, PendingSubmit, Phase, ProposedSubmit, Replica};
+use super::waiters::PendingSubmit;
+use super::{Log, Phase, ProposedSubmit, Replica};
 use crate::content::{KIND_MEMBER, kind_of, member_body};
 use crate::dedup::RequestRecord;
 use crate::forming::{FormMessage, ROUND};
@@ -30,7 +31,7 @@ const NEXT_ADDRESS: u8 = 0xff;
 
 /// The peer address of each slot.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Homes {
+pub(super) struct PeerAddresses {
     /// The addresses in this node's configuration.
     configured: BTreeMap<NodeId, String>,
     /// Entries up to this index are of an earlier generation of the cluster, and do not count.
@@ -46,7 +47,7 @@ pub(super) struct Homes {
     asked_at: Option<Time>,
 }
 
-impl Homes {
+impl PeerAddresses {
     pub(super) fn new(configured: BTreeMap<NodeId, String>, floor: u64) -> Self {
         Self { configured, floor, ..Self::default() }
     }
@@ -122,8 +123,8 @@ impl<D: Disk> Replica<D> {
             && log.raft.role() == RoleKind::Follower
             && !log.raft.table().has_voter(self.config.node, self.identity.incarnation)
             && !self.config.rules.trust_wiped;
-        if is_silent && log.homes.asked_at.is_none_or(|at| now.since(at) >= ROUND) {
-            log.homes.asked_at = Some(now);
+        if is_silent && log.addresses.asked_at.is_none_or(|at| now.since(at) >= ROUND) {
+            log.addresses.asked_at = Some(now);
             for peer in self.peers() {
                 self.say(peer, FormMessage::Ask { round: 0, begins: None });
             }
@@ -134,8 +135,8 @@ impl<D: Disk> Replica<D> {
 impl<D: Disk> Log<D> {
     /// Returns the members, each with its address.
     pub(super) fn members(&self) -> Vec<Member> {
-        let logged = self.homes.logged_at(u64::MAX);
-        let address = |node| logged.get(node).or_else(|| self.homes.configured.get(node));
+        let logged = self.addresses.logged_at(u64::MAX);
+        let address = |node| logged.get(node).or_else(|| self.addresses.configured.get(node));
         let slots = self.raft.table().slots.iter();
         slots
             .map(|(node, slot)| Member {
@@ -154,7 +155,7 @@ impl<D: Disk> Log<D> {
         matches!(envelope.message, Message::Rejoin | Message::LearnerReply { .. })
             && !self.raft.table().is_filled_by(from, envelope.from_incarnation)
             && self.raft.role() == RoleKind::Leader
-            && self.homes.of(from).is_some_and(|address| address != home)
+            && self.addresses.of(from).is_some_and(|address| address != home)
     }
 
     /// Warns that a node asks for the slot of a member that lives elsewhere.
@@ -164,8 +165,8 @@ impl<D: Disk> Log<D> {
         home: &str,
         effects: &mut VecDeque<Effect>,
     ) {
-        let address = self.homes.of(from).unwrap_or_default();
-        if self.homes.strangers.insert(from, home.to_owned()).as_deref() != Some(home) {
+        let address = self.addresses.of(from).unwrap_or_default();
+        if self.addresses.strangers.insert(from, home.to_owned()).as_deref() != Some(home) {
             let slot = from.slot();
             effects.push_back(Effect::warning(format!(
                 "{home} asks for the place of {from}, which lives at {address}: if it is the new \
@@ -178,7 +179,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn describe(&self, kind: EntryKind) -> Option<String> {
         let EntryKind::Member { node, state, fresh } = kind else { return None };
         // The addresses of simulated nodes have no port, and only repeat the name.
-        let address = self.homes.of(node).filter(|address| address.contains(':'));
+        let address = self.addresses.of(node).filter(|address| address.contains(':'));
         let at = address.map_or(String::new(), |address| format!(" at {address}"));
         Some(match state {
             SlotState::Gone => format!("{node} is no member any more"),
@@ -199,7 +200,7 @@ impl<D: Disk> Log<D> {
         home: &str,
     ) -> Option<Effect> {
         let is_slot = self.raft.table().slots.contains_key(&node);
-        let is_removed = !is_slot || self.homes.of(node).is_some_and(|address| address != home);
+        let is_removed = !is_slot || self.addresses.of(node).is_some_and(|address| address != home);
         let message = FormMessage::Out { incarnation: disk, is_removed };
         let message = PeerMessage::Form { incarnation: own, message };
         (is_removed || self.raft.role() == RoleKind::Leader).then(|| Effect::SendOut {
@@ -226,7 +227,9 @@ impl<D: Disk> Log<D> {
                 let index = self.raft.last_change();
                 let pending = self.pending_change(submit.tag, index);
                 if index <= self.raft.commit() {
-                    SubmitDecision::Answer(Ok(self.submitted(&pending)))
+                    SubmitDecision::Answer(Ok(
+                        pending.submitted(&self.raft, self.encoder.log_time_ms)
+                    ))
                 } else {
                     SubmitDecision::Attach(pending)
                 }
@@ -240,7 +243,7 @@ impl<D: Disk> Log<D> {
             term: self.raft.term_at(index).map_or(0, |term| term.0),
             record: RequestRecord {
                 index: index.0,
-                first_seq: self.next_seq,
+                first_seq: self.encoder.next_seq,
                 ..RequestRecord::default()
             },
             duplicate: true,
@@ -258,11 +261,11 @@ impl<D: Disk> Log<D> {
         let table = self.raft.table();
         let node = request.node();
         let slot = table.slots.get(&node);
-        let is_at = |address: &str| self.homes.of(node).as_deref() == Some(address);
+        let is_at = |address: &str| self.addresses.of(node).as_deref() == Some(address);
         let check_address = |address: &str| {
             let others = table.slots.keys().filter(|other| **other != node);
             let taken_by =
-                others.copied().find(|other| self.homes.of(*other).as_deref() == Some(address));
+                others.copied().find(|other| self.addresses.of(*other).as_deref() == Some(address));
             taken_by.map_or(Ok(()), |by| Err(MemberError::AddressTaken { by }))
         };
         match (request, slot) {
@@ -335,14 +338,14 @@ impl<D: Disk> Log<D> {
         };
         let mut body = member_body(meta.kind, request.address());
         let others = self.raft.table().slots.keys().copied().filter(|node| *node != request.node());
-        self.homes.encode_unlogged(others, &mut body);
-        let entry = Entry::new(&self.header(meta, index, KIND_MEMBER, 0), &[&body]);
+        self.addresses.encode_unlogged(others, &mut body);
+        let entry = self.encoder.without_records(meta, index, KIND_MEMBER, &[&body]);
         let pending = PendingSubmit {
             term: meta.term.0,
             duplicate: false,
             ..self.pending_change(proposing.submit.tag, Index(index))
         };
-        self.pending.push_back(pending);
+        self.waiters.push(pending);
         entry
     }
 }

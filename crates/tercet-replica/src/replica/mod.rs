@@ -7,6 +7,7 @@
 //! messages and takes inputs. So a leader's entries are in flight to the followers while its own
 //! disk writes them.
 
+mod encoder;
 mod flush;
 mod form;
 mod members;
@@ -14,46 +15,47 @@ mod open;
 mod outputs;
 mod read;
 mod repair;
+mod requests;
 mod retention;
+mod send;
 mod submit;
 mod trim;
 mod values;
+mod waiters;
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use bytes::BytesMut;
 use tercet_raft::{
-    BarrierId, DropReason, Envelope, Event, Index, Input, Message, NodeId, NodeSet, Raft, RoleKind,
-    Time, TransferError, WriteId,
+    BarrierId, DropReason, Event, Index, Input, Message, NodeId, NodeSet, Raft, RoleKind, Time,
+    TransferError, WriteId,
 };
-use tercet_wal::{Disk, DiskFile, ENTRY_HEADER_BYTES, Entry, EntryRange, Room, Wal, WalError};
+use tercet_wal::{Disk, Entry, Room, Wal, WalError};
 
-use self::members::Homes;
+use self::encoder::Encoder;
+use self::members::PeerAddresses;
 use self::open::LOST_DIR;
 pub use self::read::{FoundRecords, PendingRecords, Reading};
-use self::repair::Scrub;
+use self::repair::Repairs;
+use self::requests::Requests;
 use self::retention::RetentionTimer;
-use self::submit::SubmitDecision;
+use self::send::PeerReads;
+pub use self::send::{CompletedRead, PendingRead};
 pub use self::values::UNKNOWN_VALUES_ADVICE;
-use self::values::unknown_values;
+use self::values::ValuesWriter;
+use self::waiters::Waiters;
 use crate::client::{Revocations, Revoked};
 use crate::config::ReplicaConfig;
 use crate::content::{LoggedContent, LoggedEntry, logged_entry, metas_match};
-use crate::dedup::{DedupTable, RequestRecord};
 use crate::error::{Fatal, fatal};
 use crate::forming::{FormMessage, Forming};
 use crate::generations::OtherGenerations;
 use crate::health::DiskHealth;
 use crate::identity::Identity;
 use crate::io::{
-    Alarms, Effect, LabInput, Level, Member, MemoryUse, NoticeKind, PeerMessage, ReadError, Record,
-    ReplicaStatus, Submit, SubmitError,
+    Alarms, Effect, LabInput, Member, MemoryUse, PeerMessage, ReadError, ReplicaStatus, Submit,
 };
 use crate::log_clock::LogClock;
-use crate::record::{digest_of, records_bytes};
-use crate::values::ValuesFile;
 
 /// The time between two checks whether files were deleted, replaced or shortened.
 const FILES_INTERVAL: Duration = Duration::from_millis(50);
@@ -61,17 +63,6 @@ const FILES_INTERVAL: Duration = Duration::from_millis(50);
 /// A member must hear no leader for this many times the longest election timeout before it agrees
 /// that its generation ends.
 const LEADERLESS_TIMEOUTS: u32 = 10;
-
-/// A submit whose records are in the log, and which has not been answered yet.
-#[derive(Clone, Copy, Debug)]
-struct PendingSubmit {
-    tag: u64,
-    term: u64,
-    record: RequestRecord,
-    duplicate: bool,
-    wait_all: bool,
-    has_key: bool,
-}
 
 /// A submit that was proposed to the core, and is not in the log yet.
 #[derive(Debug)]
@@ -91,30 +82,6 @@ struct Incoming {
     accepted: VecDeque<(u64, ProposedSubmit)>,
 }
 
-/// Entries for a peer that must be read from this node's disk. Read them on any thread, and pass
-/// the result to [`Replica::end_read`].
-#[derive(Debug)]
-pub struct PendingRead<F> {
-    to: NodeId,
-    number: u64,
-    stretch: EntryRange<F>,
-}
-
-impl<F: DiskFile> PendingRead<F> {
-    /// Reads the entries and verifies their checksums.
-    pub fn read(self) -> CompletedRead {
-        CompletedRead { to: self.to, number: self.number, entries: self.stretch.read() }
-    }
-}
-
-/// The result of a [`PendingRead`].
-#[derive(Debug)]
-pub struct CompletedRead {
-    to: NodeId,
-    number: u64,
-    entries: Result<Vec<Entry>, WalError>,
-}
-
 /// The log that this node shares with its cluster: the core, the entries on disk, the requests and
 /// records in them, and everything that waits for an entry. A node that knows no cluster has none.
 #[derive(Debug)]
@@ -123,33 +90,20 @@ struct Log<D: Disk> {
     /// The knowledge of this node about other generations.
     others: OtherGenerations,
     raft: Raft,
-    /// Where the members live.
-    homes: Homes,
+    addresses: PeerAddresses,
     wal: Wal<D>,
-    values: ValuesFile<D::File>,
-    values_error: Option<String>,
-    /// The requests that the log holds.
-    requests: DedupTable,
-    request_bytes_max: usize,
+    values: ValuesWriter<D>,
+    requests: Requests,
     revocations: Revocations,
-    /// The lowest applied index for the next checkpoint of `requests`. An earlier one would not shorten
-    /// a start.
-    checkpoint_at: u64,
-    /// The size of the entries that were appended since the last checkpoint, in bytes.
-    bytes_since_checkpoint: u64,
     log_clock: LogClock,
-    /// The log time of the latest submit or write. New entries get it.
-    log_time_ms: u64,
-    /// The time of day of the latest submit, in milliseconds since 1970. It is a label on records.
-    time_of_day_ms: u64,
-    /// The sequence number of the next record that is appended.
-    next_seq: u64,
+    encoder: Encoder,
+    waiters: Waiters,
+    peer_reads: PeerReads<D::File>,
+    repairs: Repairs,
     /// The sequence number of the first record that is not trimmed.
     first_seq: u64,
     /// The indexes of the entries that trim the log, as far as this node has not acted on them.
     trims: BTreeSet<u64>,
-    /// The files that are kept because they hold records which the log lacked.
-    unknown_values: Vec<String>,
     /// The last applied index. Readers see the records up to this entry.
     applied: u64,
     applied_next_seq: u64,
@@ -157,29 +111,7 @@ struct Log<D: Disk> {
     staged: Option<WriteId>,
     /// The last write of the core that is written, but not synced yet.
     unsynced: Option<WriteId>,
-    /// The submits that wait for their entries to be committed, in the order of the log.
-    pending: VecDeque<PendingSubmit>,
-    /// The submits that wait until all members have their committed entries, by index.
-    waiting_all: BTreeMap<u64, Vec<PendingSubmit>>,
-    /// The confirmed read barriers that wait for an index to be applied, by that index.
-    barriers: BTreeMap<u64, Vec<u64>>,
-    /// The reads for peers that the driver has not taken yet.
-    unread: VecDeque<PendingRead<D::File>>,
-    /// The message for each peer that waits for a read, with the number of that read.
-    reading: BTreeMap<NodeId, (u64, Envelope)>,
-    next_unread: u64,
-    /// The memory in which new entries are encoded. One allocation serves many entries.
-    arena: BytesMut,
-    /// A buffer for the part of an entry's body that precedes the values.
-    head: Vec<u8>,
     disk_full: bool,
-    /// Intact copies of corrupt entries. The next flush writes them.
-    repairs: Vec<Entry>,
-    /// The corrupt entries whose requests are unknown.
-    unknown_requests: BTreeSet<u64>,
-    /// An entry that a read found corrupt. [`Replica::tick`] reports it to the core.
-    suspect: Cell<Option<u64>>,
-    scrub: Scrub,
     health: DiskHealth,
     retention: RetentionTimer,
     check_files_at: Time,
@@ -301,11 +233,11 @@ impl<D: Disk> Replica<D> {
                 recovery: log.others.recovery(),
                 next_seq: log.applied_next_seq,
                 disk_full: log.disk_full,
-                values_index: log.values.written(),
-                remembered_requests: log.requests.len(),
+                values_index: log.values.file.written(),
+                remembered_requests: log.requests.table().len(),
                 slow_disk: log.health.slow(),
-                values_error: log.values_error.clone(),
-                unknown_values: log.unknown_values.clone(),
+                values_error: log.values.error().map(str::to_owned),
+                unknown_values: log.values.kept().to_vec(),
             },
         }
     }
@@ -319,7 +251,7 @@ impl<D: Disk> Replica<D> {
                 disk_full: log.disk_full,
                 damaged_entries: log.raft.faulty_count(),
                 quarantined: log.raft.role() == RoleKind::Quarantined,
-                unknown_values: log.unknown_values.len(),
+                unknown_values: log.values.kept().len(),
             },
         }
     }
@@ -333,8 +265,8 @@ impl<D: Disk> Replica<D> {
             tail_bytes_max: self.config.wal.tail_bytes,
             inflight_bytes: log.raft.inflight_bytes(),
             inflight_bytes_max: self.config.inflight_bytes_max * peers,
-            request_bytes: log.requests.bytes(),
-            request_bytes_max: log.request_bytes_max,
+            request_bytes: log.requests.table().bytes(),
+            request_bytes_max: self.config.request_bytes_max,
         }
     }
 
@@ -352,12 +284,18 @@ impl<D: Disk> Replica<D> {
             Phase::Running(log) => {
                 if now >= log.check_files_at {
                     log.check_files_at = now.after(FILES_INTERVAL);
-                    log.store_checkpoint(&mut self.disk, self.config.wal.segment_bytes);
+                    let segment_bytes = self.config.wal.segment_bytes;
+                    log.requests.maybe_checkpoint(
+                        &mut self.disk,
+                        &log.raft,
+                        log.applied,
+                        segment_bytes,
+                    );
                     log.others.forget(now);
                     self.check_files()?;
                     self.trim_log(now)?;
                     self.enforce_retention(now)?;
-                    self.look_for_damage(now)?;
+                    self.look_for_corruption(now)?;
                     self.ask_if_removed(now);
                 }
                 if self.log().is_some_and(|r| r.raft.poll_timeout().is_some_and(|at| at <= now)) {
@@ -466,85 +404,10 @@ impl<D: Disk> Replica<D> {
         match &mut self.phase {
             Phase::Forming(_) => Ok(()),
             Phase::Running(log) => {
-                log.reading.remove(&peer);
+                log.peer_reads.cancel(peer);
                 self.step(now, Input::LinkLost { peer }, Incoming::default())
             }
         }
-    }
-
-    /// Handles requests of clients to append records. `time_of_day_ms` is a label for the records,
-    /// in milliseconds since 1970. Each request is answered by one [`Effect::Submitted`].
-    ///
-    /// # Errors
-    /// Returns [`Fatal`] if the replica must stop.
-    pub fn submit(
-        &mut self,
-        now: Time,
-        time_of_day_ms: u64,
-        submits: Vec<Submit>,
-    ) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            for submit in submits {
-                let result = Err(SubmitError::NotLeader);
-                self.effects.push_back(Effect::Submitted { tag: submit.tag, result });
-            }
-            return Ok(());
-        };
-        log.time_of_day_ms = time_of_day_ms;
-        log.log_time_ms = log.log_clock.read(now);
-        let mut incoming = Incoming::default();
-        let mut sizes = Vec::with_capacity(submits.len());
-        // The next sequence number, if the core accepts all requests of this batch up to here.
-        let mut next_seq = log.next_seq;
-        let mut in_batch = BTreeSet::new();
-        for submit in submits {
-            let tag = submit.tag;
-            // If a request is in the batch twice, the first one must be in the log before the
-            // second one is looked up.
-            if in_batch.contains(&submit.request) {
-                self.propose(now, std::mem::take(&mut sizes), std::mem::take(&mut incoming))?;
-                in_batch.clear();
-            }
-            let Phase::Running(log) = &mut self.phase else { unreachable!("still running") };
-            if in_batch.is_empty() {
-                next_seq = log.next_seq;
-            }
-            let digest = digest_of(&submit.records);
-            match log.consider(&submit, digest, next_seq) {
-                SubmitDecision::Answer(result) => {
-                    self.effects.push_back(Effect::Submitted { tag, result });
-                }
-                SubmitDecision::Attach(pending) => log.attach(pending),
-                SubmitDecision::Propose => {
-                    let body = records_bytes(&submit);
-                    next_seq += submit.records.len() as u64;
-                    in_batch.insert(submit.request.clone());
-                    sizes.push((ENTRY_HEADER_BYTES + body) as u64);
-                    incoming.proposals.push_back(ProposedSubmit { submit, digest });
-                }
-                SubmitDecision::Change { node, state, fresh } => {
-                    // The core answers in the order of the inputs.
-                    self.propose(now, std::mem::take(&mut sizes), std::mem::take(&mut incoming))?;
-                    in_batch.clear();
-                    let proposals = [ProposedSubmit { submit, digest }].into();
-                    let change = Incoming { proposals, ..Incoming::default() };
-                    self.step(now, Input::ChangeMember { node, state, fresh }, change)?;
-                }
-                SubmitDecision::ProposeBody(body) => {
-                    sizes.push((ENTRY_HEADER_BYTES + body.len()) as u64);
-                    let submit = Submit { records: vec![body], ..submit };
-                    incoming.proposals.push_back(ProposedSubmit { submit, digest });
-                }
-            }
-        }
-        self.propose(now, sizes, incoming)
-    }
-
-    fn propose(&mut self, now: Time, sizes: Vec<u64>, incoming: Incoming) -> Result<(), Fatal> {
-        if sizes.is_empty() {
-            return Ok(());
-        }
-        self.step(now, Input::Propose { sizes }, incoming)
     }
 
     /// Requests a read barrier, for a linearizable read. It is answered by one
@@ -648,98 +511,6 @@ impl<D: Disk> Replica<D> {
         Ok(logged)
     }
 
-    /// Returns whether a call of [`Self::write_values`] is needed.
-    pub fn needs_values(&self) -> bool {
-        self.log().is_some_and(Log::values_behind)
-    }
-
-    /// Returns whether `values.log` still has lines from before the start that must be compared
-    /// with the log.
-    pub fn compares_values(&self) -> bool {
-        self.log().is_some_and(|log| log.values.is_unconfirmed())
-    }
-
-    /// Returns the index of the last entry whose lines were in `values.log` before the start. It is
-    /// final when [`Self::compares_values`] returns `false`.
-    pub fn values_before_start(&self) -> u64 {
-        self.log().map_or(0, |log| log.values.confirmed())
-    }
-
-    /// Writes the next slice of `values.log`. No client waits for it. So the driver calls it after
-    /// it has sent the messages and answers of its turn, and waits a few milliseconds for more
-    /// records.
-    ///
-    /// # Errors
-    /// Returns [`Fatal`] if the replica must stop.
-    pub fn write_values(&mut self) -> Result<(), Fatal> {
-        match &mut self.phase {
-            Phase::Running(log) if log.values_behind() => {
-                log.advance_values(&mut self.disk, &mut self.effects)
-            }
-            Phase::Running(_) | Phase::Forming(_) => Ok(()),
-        }
-    }
-
-    /// Returns entries that must be read from the disk before they can be sent to a peer. Read them
-    /// on any thread, and pass the result to [`Self::end_read`]. Each peer has at most one read in
-    /// progress, apart from reads that began before its connection was lost.
-    pub fn poll_unread(&mut self) -> Option<PendingRead<D::File>> {
-        match &mut self.phase {
-            Phase::Forming(_) => None,
-            Phase::Running(log) => log.unread.pop_front(),
-        }
-    }
-
-    /// Sends the entries of a [`PendingRead`] to the peer, if they are still needed.
-    ///
-    /// # Errors
-    /// Returns [`Fatal`] if the replica must stop.
-    pub fn end_read(&mut self, now: Time, was_read: CompletedRead) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            return Ok(());
-        };
-        log.send_read(now, was_read, &mut self.effects)?;
-        self.carry_out(now, Incoming::default())
-    }
-
-    /// Returns committed records from `from_seq` on: at most `limit` records, with values of about
-    /// `bytes_max` bytes (see [`Reading::new`]). The list is empty if there are none yet. Reads
-    /// from the disk on the calling thread if necessary.
-    ///
-    /// # Errors
-    /// Returns an error if the log cannot be read, or a wanted entry is corrupt.
-    pub fn read(
-        &self,
-        from_seq: u64,
-        limit: usize,
-        bytes_max: usize,
-    ) -> Result<Vec<Record>, ReadError> {
-        let mut reading = Reading::new(from_seq, limit, bytes_max);
-        loop {
-            match self.find(reading)? {
-                FoundRecords::All(records) => return Ok(records),
-                FoundRecords::OnDisk(unread) => reading = unread.read(),
-            }
-        }
-    }
-
-    /// Starts or continues a read of committed records without reading from the disk. If that is
-    /// necessary, it returns [`FoundRecords::OnDisk`].
-    ///
-    /// # Errors
-    /// Returns the same errors as [`Self::read`].
-    pub fn find(&self, reading: Reading) -> Result<FoundRecords<D::File>, ReadError> {
-        let Some(log) = self.log() else { return Ok(FoundRecords::All(Vec::new())) };
-        if let Some(index) = log.revocations.unread.first() {
-            return Err(ReadError::Damaged { index: *index });
-        }
-        let found = log.find_records(reading);
-        if let Err(ReadError::Damaged { index }) = found {
-            log.suspect.set(Some(index));
-        }
-        found
-    }
-
     fn log(&self) -> Option<&Log<D>> {
         match &self.phase {
             Phase::Forming(_) => None,
@@ -755,17 +526,7 @@ impl<D: Disk> Replica<D> {
         log.wal.check_files(&self.disk).map_err(fatal)?;
         let room = log.wal.room(&self.disk);
         log.note_full(room == Room::Full, &mut self.effects);
-        if !log.values.is_intact(&self.disk).unwrap_or(false) && log.values.pending_bytes() == 0 {
-            let text = "values.log was deleted, replaced or edited: it is made again from the log";
-            let notice = Effect::notice(Level::Warning, NoticeKind::ValuesRepaired, text);
-            self.effects.push_back(notice);
-            log.rebuild_values(&mut self.disk);
-        }
-        if !log.unknown_values.is_empty()
-            && let Ok(left) = unknown_values(&mut self.disk)
-        {
-            log.unknown_values = left;
-        }
+        log.values.check(&mut self.disk, (log.wal.first_index(), log.first_seq), &mut self.effects);
         Ok(())
     }
 }

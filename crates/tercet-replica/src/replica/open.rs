@@ -1,20 +1,23 @@
 //! Opening a node's directory, forming the cluster, and starting Raft.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tercet_raft::{Config, Incarnation, Index, LogPos, NodeId, NodeSet, Raft, Time};
 use tercet_wal::{Disk, DiskFile, Entry, Recovered, Wal, WalError};
 
-use super::members::{FoundChanges, Homes};
-use super::repair::{Scrub, entries};
+use super::encoder::Encoder;
+use super::members::{FoundChanges, PeerAddresses};
+use super::repair::{Repairs, entries};
+use super::requests::Requests;
 use super::retention::RetentionTimer;
-use super::values::unknown_values;
+use super::send::PeerReads;
+use super::values::ValuesWriter;
+use super::waiters::Waiters;
 use super::{FILES_INTERVAL, Log, Phase, Replica};
 use crate::client::Revocations;
 use crate::config::ReplicaConfig;
 use crate::content::{KIND_MEMBER, KIND_READMIT, KIND_REVOKE, KIND_TRIM, kind_of};
-use crate::dedup::{Checkpoint, DedupTable, KEPT_MS, LoggedRequest};
+use crate::dedup::{Checkpoint, KEPT_MS, LoggedRequest};
 use crate::error::{OpenError, io};
 use crate::forming::{FormStep, Forming};
 use crate::generations::OtherGenerations;
@@ -23,14 +26,10 @@ use crate::identity::{Generation, Identity, IdentityError, IdentityState};
 use crate::io::{Effect, Level, NoticeKind, PeerMessage};
 use crate::log_clock::LogClock;
 use crate::log_head::{LogHead, trimmed_head};
-use crate::values::{FILE, ValuesFile};
+use crate::values::FILE;
 
 /// The size of the entries that are read at a time, in bytes.
 const READ_BYTES: u64 = 4 << 20;
-/// The maximum size of a table that is stored as a checkpoint, in bytes. The driver could not
-/// answer its peers while it writes a larger one. A start then reads the entries of the last ten
-/// minutes.
-const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
 /// The directory for the files of a node that lost its state. They are kept for people, and no node
 /// reads them.
 pub(super) const LOST_DIR: &str = "lost";
@@ -246,52 +245,32 @@ impl<D: Disk> Replica<D> {
         let head = trimmed_head(&wal)?;
         let (base, first_seq) =
             head.as_ref().map_or((LogPos::ORIGIN, 1), |head| (head.to(), head.next_seq));
+        let start = (base.index.0 + 1, first_seq);
         let is_trim = |(index, kind): &(u64, u8)| (*kind == KIND_TRIM).then_some(*index);
         let mut log = Log {
             cluster_id: self.identity.cluster_id.expect("Raft runs in a cluster that is known"),
             others: OtherGenerations::default(),
             raft: Raft::new(self.raft_config(), tercet_raft::Recovered::default(), now),
-            homes: Homes::new(
+            addresses: PeerAddresses::new(
                 self.config.addresses.clone(),
                 self.identity.generation.floor().index.0,
             ),
             wal,
-            values: ValuesFile::open(
-                &mut self.disk,
-                recovered.last_index,
-                (base.index.0 + 1, first_seq),
-            )
-            .map_err(io("open values.log"))?,
-            values_error: None,
-            requests: DedupTable::default(),
-            request_bytes_max: self.config.request_bytes_max,
+            values: ValuesWriter::open(&mut self.disk, start, recovered.last_index)?,
+            requests: Requests::new(self.config.request_bytes_max),
             revocations: Revocations::default(),
-            checkpoint_at: 0,
-            bytes_since_checkpoint: 0,
             log_clock: LogClock::new(now),
-            log_time_ms: 0,
-            time_of_day_ms: 0,
-            next_seq: first_seq,
+            encoder: Encoder::new(first_seq),
+            waiters: Waiters::default(),
+            peer_reads: PeerReads::new(),
+            repairs: Repairs::new(now),
             first_seq,
             trims: recovered.marks.iter().filter_map(is_trim).collect(),
-            unknown_values: unknown_values(&mut self.disk).map_err(io("list lost"))?,
             applied: base.index.0,
             applied_next_seq: first_seq,
             staged: None,
             unsynced: None,
-            pending: VecDeque::new(),
-            waiting_all: BTreeMap::new(),
-            unread: VecDeque::new(),
-            reading: BTreeMap::new(),
-            next_unread: 0,
-            barriers: BTreeMap::new(),
-            arena: bytes::BytesMut::new(),
-            head: Vec::new(),
             disk_full: false,
-            repairs: Vec::new(),
-            unknown_requests: BTreeSet::new(),
-            suspect: Cell::new(None),
-            scrub: Scrub::new(now),
             health: DiskHealth::default(),
             retention: RetentionTimer::new(now),
             check_files_at: now.after(FILES_INTERVAL),
@@ -356,24 +335,6 @@ impl<D: Disk> Replica<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Stores a checkpoint of the table of requests each time the log has grown by a segment. So a
-    /// start reads about one segment, however long the log is.
-    pub(super) fn store_checkpoint(&mut self, disk: &mut D, segment_bytes: u64) {
-        // The checkpoints must not take more writing than the log does.
-        let table_bytes = self.requests.bytes();
-        let is_due = self.bytes_since_checkpoint > segment_bytes.max(table_bytes as u64)
-            && self.applied >= self.checkpoint_at;
-        // The table lacks the requests of corrupt entries until they are repaired.
-        if !is_due || table_bytes > CHECKPOINT_BYTES_MAX || !self.unknown_requests.is_empty() {
-            return;
-        }
-        let Some(term) = self.raft.term_at(Index(self.applied)) else { return };
-        self.checkpoint_at = self.applied + 1;
-        self.bytes_since_checkpoint = 0;
-        // An error does no harm: without the checkpoint, the next start reads more of the log.
-        let _ = Checkpoint::store(disk, &self.requests, self.applied, term.0);
-    }
-
     /// Reads the part of the log that must be known at the start. The changes of the members are
     /// returned, and the requests of the newest entries are added to the table. `head` is what is known of
     /// the trimmed entries. `marks` has the index and kind of each entry without records.
@@ -389,7 +350,7 @@ impl<D: Disk> Log<D> {
         let mut trimmed = None;
         if let Some(head) = head {
             self.log_clock.note(head.time_ms, now);
-            self.homes.trim(head.to().index.0, &head.addresses);
+            self.addresses.trim(head.to().index.0, &head.addresses);
             self.revocations.trim(head.to().index.0, head.revoked);
             trimmed = Some(head.requests.table);
         }
@@ -399,20 +360,16 @@ impl<D: Disk> Log<D> {
                 self.revocations.note(&entry);
             }
         }
-        let unknown_from = match checkpoint {
+        let (table, unknown_from) = match checkpoint {
             Some(checkpoint) if self.holds(checkpoint.index, checkpoint.term) => {
-                self.requests = checkpoint.table;
-                checkpoint.index + 1
+                (checkpoint.table, checkpoint.index + 1)
             }
             Some(_) | None => {
                 let from = self.first_remembered()?;
-                if let Some(table) = trimmed.filter(|_| from == self.wal.first_index()) {
-                    self.requests = table;
-                }
-                from
+                (trimmed.filter(|_| from == self.wal.first_index()).unwrap_or_default(), from)
             }
         };
-        self.checkpoint_at = unknown_from;
+        self.requests.restore(table, unknown_from);
         // Always read the last entry. It determines the next sequence number and the log time.
         let from = unknown_from.min(last);
         let is_earlier = |(index, kind): &(u64, u8)| changes_members(*kind) && *index < from;
@@ -425,7 +382,7 @@ impl<D: Disk> Log<D> {
             let read = self.read_around(next, last)?;
             if read.is_empty() {
                 let header = self.wal.header(next)?;
-                self.note_damaged_entry(&header, next >= unknown_from);
+                self.note_corrupt_at_start(&header, next >= unknown_from);
                 self.note_change(None, (next, header.kind), &mut changes);
                 next += 1;
             }
@@ -454,7 +411,7 @@ impl<D: Disk> Log<D> {
             _ if !changes_members(kind) => {}
             Some(entry) => {
                 changes.kinds.insert(Index(index), kind_of(entry));
-                self.homes.note(entry);
+                self.addresses.note(entry);
             }
             None => {
                 changes.unread.insert(Index(index));

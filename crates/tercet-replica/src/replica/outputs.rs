@@ -1,18 +1,15 @@
-//! Carrying out the outputs of the core: writing, sending and applying entries.
+//! Carrying out the outputs of the core: staging writes and applying entries.
 
 use std::collections::VecDeque;
 
 use tercet_raft::observer::{Invariant, require};
-use tercet_raft::{
-    EntryKind, EntryMeta, Envelope, Index, Input, Message, NodeId, Output, Refusal, RoleKind, Time,
-    Write,
-};
-use tercet_wal::{Batch, Disk, Entry, EntryHeader, HardState, StoredEntries, WalError};
+use tercet_raft::{EntryKind, Index, Input, NodeId, Output, Refusal, Time, Write};
+use tercet_wal::{Batch, Disk, Entry, HardState};
 
-use super::{CompletedRead, Incoming, Log, PendingRead, Phase, Replica};
-use crate::content::{KIND_MEMBER, KIND_NOOP, KIND_READMIT, KIND_TRIM, member_body, meta_of};
+use super::{Incoming, Log, Phase, Replica};
+use crate::content::KIND_TRIM;
 use crate::dedup::LoggedRequest;
-use crate::error::{Fatal, fatal};
+use crate::error::Fatal;
 use crate::identity::IdentityState;
 use crate::io::{Effect, MemberError, PeerMessage, SubmitError};
 
@@ -61,7 +58,7 @@ impl<D: Disk> Replica<D> {
                     let found = incoming.entries.iter().find(|entry| {
                         (entry.header.term, entry.header.index) == (pos.term.0, pos.index.0)
                     });
-                    log.repairs.extend(found.cloned());
+                    log.repairs.add_copies(found.cloned());
                 }
                 Output::Commit { last } => {
                     log.apply(last.0, &mut self.effects)?;
@@ -90,7 +87,7 @@ impl<D: Disk> Replica<D> {
                         let done = Effect::BarrierDone { tag: id.0, confirmed: true };
                         self.effects.push_back(done);
                     } else {
-                        log.barriers.entry(index.0).or_default().push(id.0);
+                        log.waiters.push_barrier(index.0, id.0);
                     }
                 }
                 Output::BarrierFailed { id } => {
@@ -105,8 +102,7 @@ impl<D: Disk> Replica<D> {
                          older copy of the directory restored?"
                     )));
                 }
-                Output::Admit { pos } => {
-                    let _ = pos;
+                Output::Admit { .. } => {
                     self.identity.state = IdentityState::Voter;
                     self.identity_count += 1;
                     self.identity
@@ -120,18 +116,16 @@ impl<D: Disk> Replica<D> {
             }
         }
         assert!(incoming.accepted.is_empty(), "every accepted proposal was written");
-        log.answer_committed(&mut self.effects);
-        log.lose_leadership(&mut self.effects);
-        log.answer_waiting_all(&mut self.effects);
+        log.waiters.answer_submits(&log.raft, log.encoder.log_time_ms, &mut self.effects);
         Ok(())
     }
 }
 
 impl<D: Disk> Log<D> {
-    /// Records the sequence number and the log time after an entry that is the new end of the log.
+    /// Records that an entry is the new end of the log.
     pub(super) fn note_appended(&mut self, entry: &Entry, now: Time) {
-        self.next_seq = entry.header.next_seq();
-        self.bytes_since_checkpoint += entry.frame.len() as u64;
+        self.encoder.next_seq = entry.header.next_seq();
+        self.requests.note_appended(entry);
         self.log_clock.note(entry.header.time_ms, now);
     }
 
@@ -143,7 +137,7 @@ impl<D: Disk> Log<D> {
         incoming: &mut Incoming,
         effects: &mut VecDeque<Effect>,
     ) -> Result<(), Fatal> {
-        self.log_time_ms = self.log_clock.read(now);
+        self.encoder.log_time_ms = self.log_clock.read(now);
         let new_head = write.new_base.map(|to| {
             let entry = incoming.entries.first().expect("a head comes with its entry");
             self.begin_after(now, to, entry, effects)
@@ -175,7 +169,7 @@ impl<D: Disk> Log<D> {
                     requests.extend(request);
                     entry
                 }
-                None => self.make_own(*meta, index),
+                None => self.encoder.own(*meta, index),
             };
             assert_eq!(
                 (entry.header.index, entry.header.term),
@@ -183,7 +177,7 @@ impl<D: Disk> Log<D> {
                 "the core and the bytes speak of the same entry"
             );
             self.note_appended(&entry, now);
-            self.homes.note(&entry);
+            self.addresses.note(&entry);
             self.revocations.note(&entry);
             if entry.header.kind == KIND_TRIM {
                 self.trims.insert(index);
@@ -218,147 +212,12 @@ impl<D: Disk> Log<D> {
         });
         self.requests.truncate(from);
         self.revocations.truncate(from);
-        self.values.note_truncated(from);
-        self.unknown_requests.split_off(&from);
+        self.values.file.note_truncated(from);
         self.trims.split_off(&from);
-        self.homes.truncate(from);
+        self.addresses.truncate(from);
         // A leader never truncates its own log, but a node that has just stopped leading may.
-        let kept = self.pending.partition_point(|pending| pending.record.index < from);
-        for pending in self.pending.split_off(kept) {
-            let result = Err(SubmitError::LeadershipLost);
-            effects.push_back(Effect::Submitted { tag: pending.tag, result });
-        }
-        self.next_seq = self.next_seq_after(from - 1)?;
-        Ok(())
-    }
-
-    pub(super) fn header(
-        &self,
-        meta: EntryMeta,
-        index: u64,
-        kind: u8,
-        record_count: u32,
-    ) -> EntryHeader {
-        EntryHeader {
-            term: meta.term.0,
-            index,
-            first_seq: self.next_seq,
-            record_count,
-            kind,
-            flags: 0,
-            log_id: 0,
-            time_ms: self.log_time_ms,
-            body_bytes: 0,
-            crc: 0,
-        }
-    }
-
-    /// Encodes an entry that a leader creates itself.
-    pub(super) fn make_own(&self, meta: EntryMeta, index: u64) -> Entry {
-        match meta.kind {
-            EntryKind::Noop => Entry::new(&self.header(meta, index, KIND_NOOP, 0), &[]),
-            EntryKind::Readmit { node, incarnation } => {
-                let header = self.header(meta, index, KIND_READMIT, 0);
-                Entry::new(&header, &[&[node.slot()], &incarnation.0.to_le_bytes()])
-            }
-            EntryKind::Member { .. } => {
-                let header = self.header(meta, index, KIND_MEMBER, 0);
-                Entry::new(&header, &[&member_body(meta.kind, "")])
-            }
-            EntryKind::Payload => unreachable!("entry {index} has no bytes"),
-        }
-    }
-
-    /// Sends the entries that the core requested, or as many as fit into `bytes_max`, and informs
-    /// the core. Entries that are not in memory are sent after a read from the disk
-    /// ([`Self::send_read`]).
-    #[allow(clippy::too_many_arguments, reason = "the parts of one output and of the replica")]
-    pub(super) fn send(
-        &mut self,
-        now: Time,
-        envelope: Envelope,
-        last: Index,
-        bytes_max: u64,
-        connected: bool,
-        effects: &mut VecDeque<Effect>,
-    ) -> Result<(), Fatal> {
-        let to = envelope.to;
-        let Message::Append { prev, .. } = &envelope.message else {
-            unreachable!("entries travel in an Append");
-        };
-        let first = prev.index.next();
-        if !connected {
-            // Nothing was sent. The core retries at the next heartbeat.
-            self.raft.step(now, Input::Sent { to, last: prev.index, bytes: 0 });
-            return Ok(());
-        }
-        let found = match self.wal.find(first.0, last.0, bytes_max) {
-            Ok(StoredEntries::OnDisk(stretch)) => {
-                let number = self.next_unread;
-                self.next_unread += 1;
-                self.unread.push_back(PendingRead { to, number, stretch });
-                self.reading.insert(to, (number, envelope));
-                return Ok(());
-            }
-            Ok(StoredEntries::InMemory(entries)) => Ok(entries),
-            Err(error) => Err(error),
-        };
-        self.send_found(now, envelope, found, effects)
-    }
-
-    /// Sends entries after their read from the disk, if they are still needed.
-    pub(super) fn send_read(
-        &mut self,
-        now: Time,
-        was_read: CompletedRead,
-        effects: &mut VecDeque<Effect>,
-    ) -> Result<(), Fatal> {
-        let CompletedRead { to, number, entries } = was_read;
-        // The connection was lost during the read, and the core may have requested other entries
-        // since.
-        if self.reading.get(&to).is_none_or(|(awaited, _)| *awaited != number) {
-            return Ok(());
-        }
-        let (_, envelope) = self.reading.remove(&to).expect("looked at above");
-        // The read began in an earlier leadership, and its entries may have been truncated since.
-        if self.raft.role() != RoleKind::Leader || self.raft.term() != envelope.term {
-            return Ok(());
-        }
-        self.send_found(now, envelope, entries, effects)
-    }
-
-    /// Sends the entries that were found, and informs the core. Sends nothing if the first one is
-    /// corrupt.
-    fn send_found(
-        &mut self,
-        now: Time,
-        mut envelope: Envelope,
-        found: Result<Vec<Entry>, WalError>,
-        effects: &mut VecDeque<Effect>,
-    ) -> Result<(), Fatal> {
-        let to = envelope.to;
-        let Message::Append { prev, entries: metas, .. } = &mut envelope.message else {
-            unreachable!("entries travel in an Append");
-        };
-        let entries = match found {
-            Err(WalError::Faulty { index, .. }) => {
-                self.note_damage(now, index)?;
-                Vec::new()
-            }
-            found => found.map_err(fatal)?,
-        };
-        let last = Index(prev.index.0 + entries.len() as u64);
-        let mut bytes = 0;
-        for entry in &entries {
-            metas.push(meta_of(entry));
-            bytes += entry.frame.len() as u64;
-        }
-        if !entries.is_empty() {
-            let cluster_id = self.cluster_id;
-            let message = PeerMessage::Raft { cluster_id, envelope, entries };
-            effects.push_back(Effect::Send { to, message });
-        }
-        self.raft.step(now, Input::Sent { to, last, bytes });
+        self.waiters.truncate(from, effects);
+        self.encoder.next_seq = self.next_seq_after(from - 1)?;
         Ok(())
     }
 
@@ -373,10 +232,7 @@ impl<D: Disk> Log<D> {
         }
         self.applied_next_seq = self.next_seq_after(last)?;
         self.applied = last;
-        let later = self.barriers.split_off(&(last + 1));
-        for tag in std::mem::replace(&mut self.barriers, later).into_values().flatten() {
-            effects.push_back(Effect::BarrierDone { tag, confirmed: true });
-        }
+        self.waiters.answer_barriers(last, effects);
         Ok(())
     }
 }

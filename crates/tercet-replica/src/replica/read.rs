@@ -2,7 +2,7 @@
 
 use tercet_wal::{Disk, DiskFile, Entry, EntryRange, StoredEntries};
 
-use super::Log;
+use super::{Log, Replica};
 use crate::io::{ReadError, Record};
 use crate::record::{RecordsError, values_of};
 
@@ -62,7 +62,7 @@ impl Reading {
     }
 }
 
-/// The result of [`Replica::find`](super::Replica::find).
+/// The result of [`Replica::find`].
 #[derive(Debug)]
 pub enum FoundRecords<F> {
     /// All wanted records, or all that are committed so far.
@@ -72,37 +72,74 @@ pub enum FoundRecords<F> {
 }
 
 /// Committed records that must be read from this node's disk. Read them on any thread, and pass the
-/// result to [`Replica::find`](super::Replica::find).
+/// result to [`Replica::find`].
 #[derive(Debug)]
 pub struct PendingRecords<F> {
     reading: Reading,
-    stretch: EntryRange<F>,
+    range: EntryRange<F>,
 }
 
 impl<F: DiskFile> PendingRecords<F> {
     /// Returns the number of bytes that must be read.
     pub fn bytes(&self) -> u64 {
-        self.stretch.bytes()
+        self.range.bytes()
     }
 
     /// Reads the records and verifies their checksums. If that fails, the next
-    /// [`Replica::find`](super::Replica::find) returns the error.
+    /// [`Replica::find`] returns the error.
     #[must_use]
     pub fn read(self) -> Reading {
-        let Self { mut reading, stretch } = self;
-        let entries = stretch.read().map_err(ReadError::from);
+        let Self { mut reading, range } = self;
+        let entries = range.read().map_err(ReadError::from);
         let taken = entries.and_then(|entries| Ok(reading.take(&entries)?));
         reading.failed = taken.err();
         reading
     }
 }
 
+impl<D: Disk> Replica<D> {
+    /// Returns committed records from `from_seq` on: at most `limit` records, with values of about
+    /// `bytes_max` bytes (see [`Reading::new`]). The list is empty if there are none yet. Reads
+    /// from the disk on the calling thread if necessary.
+    ///
+    /// # Errors
+    /// Returns an error if the log cannot be read, or a wanted entry is corrupt.
+    pub fn read(
+        &self,
+        from_seq: u64,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<Record>, ReadError> {
+        let mut reading = Reading::new(from_seq, limit, bytes_max);
+        loop {
+            match self.find(reading)? {
+                FoundRecords::All(records) => return Ok(records),
+                FoundRecords::OnDisk(pending) => reading = pending.read(),
+            }
+        }
+    }
+
+    /// Starts or continues a read of committed records without reading from the disk. If that is
+    /// necessary, it returns [`FoundRecords::OnDisk`].
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Self::read`].
+    pub fn find(&self, reading: Reading) -> Result<FoundRecords<D::File>, ReadError> {
+        let Some(log) = self.log() else { return Ok(FoundRecords::All(Vec::new())) };
+        if let Some(index) = log.revocations.unread.first() {
+            return Err(ReadError::Damaged { index: *index });
+        }
+        let found = log.find_records(reading);
+        if let Err(ReadError::Damaged { index }) = found {
+            log.repairs.suspect(index);
+        }
+        found
+    }
+}
+
 impl<D: Disk> Log<D> {
     /// Finds records in memory until the read is complete, or its next records are on the disk.
-    pub(super) fn find_records(
-        &self,
-        mut reading: Reading,
-    ) -> Result<FoundRecords<D::File>, ReadError> {
+    fn find_records(&self, mut reading: Reading) -> Result<FoundRecords<D::File>, ReadError> {
         loop {
             if let Some(error) = reading.failed {
                 return Err(error);
@@ -122,8 +159,8 @@ impl<D: Disk> Log<D> {
             let left = reading.bytes_max.saturating_sub(reading.bytes) as u64;
             match self.wal.find(index, last, left.clamp(1, READ_BYTES))? {
                 StoredEntries::InMemory(entries) => reading.take(&entries)?,
-                StoredEntries::OnDisk(stretch) => {
-                    return Ok(FoundRecords::OnDisk(PendingRecords { reading, stretch }));
+                StoredEntries::OnDisk(range) => {
+                    return Ok(FoundRecords::OnDisk(PendingRecords { reading, range }));
                 }
             }
         }

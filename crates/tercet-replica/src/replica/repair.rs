@@ -1,14 +1,14 @@
 //! Corrupt entries: finding them, and replacing them with intact copies.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tercet_raft::{Envelope, FetchOutcome, Index, Input, LogPos, Message, Time};
-use tercet_wal::{Disk, EntryHeader, StoredEntries, WalError};
+use tercet_wal::{Disk, Entry, EntryHeader, StoredEntries, Wal, WalError};
 
 use super::{FILES_INTERVAL, Incoming, Log, Phase, Replica};
 use crate::content::{KIND_RECORDS, kind_of, meta_of};
-use crate::dedup::LoggedRequest;
 use crate::error::{Fatal, fatal};
 use crate::io::{Effect, PeerMessage};
 
@@ -17,16 +17,62 @@ const SCRUB_PASS_MIN: Duration = Duration::from_secs(60);
 /// The maximum time for a scrub of the whole log. The scrubber reads a very long log faster.
 const SCRUB_PASS_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The position of the scrubber: the next index to read, and the time from which it may continue.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Scrub {
-    next: u64,
-    again_at: Time,
+/// The search for corrupt entries, and the copies that will replace them.
+#[derive(Debug)]
+pub(super) struct Repairs {
+    /// Intact copies of corrupt entries. The next flush writes them.
+    copies: Vec<Entry>,
+    /// An entry that a read found corrupt. A read does not change the replica otherwise.
+    suspect: Cell<Option<u64>>,
+    /// The next index that the scrubber reads.
+    scrub_next: u64,
+    /// The time from which the scrubber may continue.
+    scrub_at: Time,
 }
 
-impl Scrub {
+impl Repairs {
     pub(super) const fn new(now: Time) -> Self {
-        Self { next: 1, again_at: now }
+        Self { copies: Vec::new(), suspect: Cell::new(None), scrub_next: 1, scrub_at: now }
+    }
+
+    /// Records that a read found an entry corrupt. [`Replica::tick`] reports it to the core.
+    pub(super) fn suspect(&self, index: u64) {
+        self.suspect.set(Some(index));
+    }
+
+    pub(super) fn add_copies(&mut self, copies: impl IntoIterator<Item = Entry>) {
+        self.copies.extend(copies);
+    }
+
+    pub(super) const fn has_copies(&self) -> bool {
+        !self.copies.is_empty()
+    }
+
+    pub(super) fn drop_copies(&mut self) {
+        self.copies.clear();
+    }
+
+    /// Scrubs the next part of the log, at `per_second` bytes or more. Returns the entries that this
+    /// or a read found corrupt.
+    fn scrub<D: Disk>(
+        &mut self,
+        wal: &mut Wal<D>,
+        per_second: u64,
+        now: Time,
+    ) -> Result<Vec<u64>, WalError> {
+        let mut corrupt: Vec<u64> = self.suspect.take().into_iter().collect();
+        if per_second > 0 && self.scrub_at <= now {
+            let slices = Duration::from_secs(1).as_millis() / FILES_INTERVAL.as_millis();
+            let per_second = scrub_rate(per_second, wal.bytes());
+            let budget = (per_second / u64::try_from(slices).unwrap_or(1)).max(1);
+            let (next, found) = wal.scrub(self.scrub_next, budget)?;
+            self.scrub_next = next;
+            if next == 1 {
+                self.scrub_at = now.after(SCRUB_PASS_MIN);
+            }
+            corrupt.extend(found);
+        }
+        Ok(corrupt)
     }
 }
 
@@ -37,31 +83,19 @@ fn scrub_rate(per_second: u64, log_bytes: u64) -> u64 {
 
 impl<D: Disk> Replica<D> {
     /// Reports the entry that a read found corrupt, and scrubs the next part of the log.
-    pub(super) fn look_for_damage(&mut self, now: Time) -> Result<(), Fatal> {
+    pub(super) fn look_for_corruption(&mut self, now: Time) -> Result<(), Fatal> {
         let per_second = self.config.scrub_bytes_per_second;
         let Phase::Running(log) = &mut self.phase else {
             return Ok(());
         };
-        let mut damaged: Vec<u64> = log.suspect.take().into_iter().collect();
-        if per_second > 0 && log.scrub.again_at <= now {
-            let slices = Duration::from_secs(1).as_millis() / FILES_INTERVAL.as_millis();
-            let per_second = scrub_rate(per_second, log.wal.bytes());
-            let budget = (per_second / u64::try_from(slices).unwrap_or(1)).max(1);
-            let (next, found) = log.wal.scrub(log.scrub.next, budget).map_err(fatal)?;
-            log.scrub.next = next;
-            if next == 1 {
-                log.scrub.again_at = now.after(SCRUB_PASS_MIN);
-            }
-            damaged.extend(found);
-        }
-        for index in damaged {
-            self.found_damage(now, index)?;
+        for index in log.repairs.scrub(&mut log.wal, per_second, now).map_err(fatal)? {
+            self.begin_repair(now, index)?;
         }
         Ok(())
     }
 
     /// Records that an entry is corrupt, and starts its repair.
-    fn found_damage(&mut self, now: Time, index: u64) -> Result<(), Fatal> {
+    fn begin_repair(&mut self, now: Time, index: u64) -> Result<(), Fatal> {
         let Phase::Running(log) = &mut self.phase else {
             return Ok(());
         };
@@ -76,7 +110,7 @@ impl<D: Disk> Replica<D> {
         // The node has copies of its latest entries in memory, so it can repair them without a
         // peer.
         if let Ok(StoredEntries::InMemory(copy)) = log.wal.find(index, index, 0) {
-            log.repairs.extend(copy);
+            log.repairs.add_copies(copy);
         }
         self.step(now, Input::Faulty { index: Index(index) }, Incoming::default())
     }
@@ -87,10 +121,10 @@ impl<D: Disk> Replica<D> {
         let Phase::Running(log) = &mut self.phase else {
             return Ok(());
         };
-        if log.repairs.is_empty() {
+        if !log.repairs.has_copies() {
             return Ok(());
         }
-        let arrived = std::mem::take(&mut log.repairs);
+        let arrived = std::mem::take(&mut log.repairs.copies);
         let repaired = log.wal.repair(&arrived).map_err(fatal)?;
         for entry in arrived.iter().filter(|entry| repaired.contains(&entry.header.index)) {
             let EntryHeader { index, time_ms, .. } = entry.header;
@@ -98,13 +132,9 @@ impl<D: Disk> Replica<D> {
                 return Ok(());
             };
             log.log_clock.note(time_ms, now);
-            log.homes.note(entry);
+            log.addresses.note(entry);
             log.revocations.note(entry);
-            if log.unknown_requests.remove(&index)
-                && let Some(request) = LoggedRequest::of(entry)
-            {
-                log.requests.insert(request);
-            }
+            log.requests.note_repaired(entry);
             let input = Input::Repaired { index: Index(index), kind: kind_of(entry) };
             self.step(now, input, Incoming::default())?;
         }
@@ -118,7 +148,7 @@ impl<D: Disk> Replica<D> {
 
 impl<D: Disk> Log<D> {
     /// Records in the log and in the core that an entry is corrupt.
-    pub(super) fn note_damage(&mut self, now: Time, index: u64) -> Result<(), Fatal> {
+    pub(super) fn note_corrupt(&mut self, now: Time, index: u64) -> Result<(), Fatal> {
         self.wal.note_faulty(index).map_err(fatal)?;
         self.raft.step(now, Input::Faulty { index: Index(index) });
         Ok(())
@@ -130,7 +160,7 @@ impl<D: Disk> Log<D> {
         match self.wal.header(index) {
             Err(WalError::Faulty { .. }) => {
                 self.wal.note_faulty(index).map_err(fatal)?;
-                self.suspect.set(Some(index));
+                self.repairs.suspect(index);
                 self.wal.header(index).map_err(fatal)
             }
             header => header.map_err(fatal),
@@ -139,10 +169,10 @@ impl<D: Disk> Log<D> {
 
     /// Handles a corrupt entry while the start reads the log. `remember` is whether its request
     /// must be known.
-    pub(super) fn note_damaged_entry(&mut self, header: &EntryHeader, remember: bool) {
-        self.next_seq = header.first_seq + u64::from(header.record_count);
+    pub(super) fn note_corrupt_at_start(&mut self, header: &EntryHeader, remember: bool) {
+        self.encoder.next_seq = header.first_seq + u64::from(header.record_count);
         if header.kind == KIND_RECORDS && remember {
-            self.unknown_requests.insert(header.index);
+            self.requests.note_corrupt(header.index);
         }
     }
 
@@ -156,7 +186,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<(), Fatal> {
         let entries = match self.wal.read(pos.index.0, pos.index.0, u64::MAX) {
             Err(WalError::Faulty { index, .. }) => {
-                self.note_damage(now, index)?;
+                self.note_corrupt(now, index)?;
                 return Ok(());
             }
             read => read.map_err(fatal)?,

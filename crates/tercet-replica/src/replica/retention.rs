@@ -68,7 +68,7 @@ impl<D: Disk> Replica<D> {
         let Some(before) = log.first_to_keep(now, &limits, self.connected) else {
             return Ok(());
         };
-        let time_of_day_ms = log.time_of_day_ms;
+        let time_of_day_ms = log.encoder.time_of_day_ms;
         let submit = Submit {
             tag: OWN_TAG,
             records: Vec::new(),
@@ -137,7 +137,7 @@ impl<D: Disk> Log<D> {
             limits.records.map_or(0, |records| ends.partition_point(|end| is_beyond(end, records)));
         let by_size = limits.bytes.map_or(0, |bytes_max| self.count_too_many(&ends, bytes_max));
         let mut count = by_age.max(by_records).max(by_size);
-        if self.requests.bytes() > HEAD_BYTES_MAX {
+        if self.requests.table().bytes() > HEAD_BYTES_MAX {
             // The head may have no room for all requests. So only entries go whose requests are
             // forgotten.
             count = count.min(count_older(KEPT_MS));

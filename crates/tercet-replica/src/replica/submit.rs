@@ -1,21 +1,21 @@
-//! The handling of a submit, from the check whether the log holds it to its answer.
+//! The handling of a submit, from the check whether the log holds it to its entry. `waiters.rs`
+//! answers it.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tercet_raft::{EntryMeta, Index, NodeId, RoleKind, SlotState};
+use tercet_raft::{EntryMeta, Index, Input, NodeId, RoleKind, SlotState, Time};
 use tercet_wal::{Disk, ENTRY_HEADER_BYTES, Entry};
 
-use super::{Log, PendingSubmit, ProposedSubmit};
-use crate::content::{KIND_RECORDS, KIND_REVOKE, KIND_TRIM};
-use crate::dedup::{KEPT_MS, LoggedRequest, LookupResult, RequestRecord};
+use super::waiters::PendingSubmit;
+use super::{Incoming, Log, Phase, ProposedSubmit, Replica};
+use crate::content::{KIND_REVOKE, KIND_TRIM};
+use crate::dedup::{LoggedRequest, LookupResult, RequestRecord};
+use crate::error::Fatal;
 use crate::io::{Effect, Submit, SubmitError, Submitted};
 use crate::log_head::LogHead;
-use crate::record::{records_bytes, records_head};
+use crate::record::{digest_of, records_bytes};
 use crate::request::RequestId;
-
-/// The minimum size of an allocation for new entries, in bytes.
-const ARENA_BYTES: usize = 64 << 10;
 
 /// The decision how to handle a submit.
 pub(super) enum SubmitDecision {
@@ -31,10 +31,87 @@ pub(super) enum SubmitDecision {
     Change { node: NodeId, state: SlotState, fresh: bool },
 }
 
+impl<D: Disk> Replica<D> {
+    /// Handles requests of clients to append records. `time_of_day_ms` is a label for the records,
+    /// in milliseconds since 1970. Each request is answered by one [`Effect::Submitted`].
+    ///
+    /// # Errors
+    /// Returns [`Fatal`] if the replica must stop.
+    pub fn submit(
+        &mut self,
+        now: Time,
+        time_of_day_ms: u64,
+        submits: Vec<Submit>,
+    ) -> Result<(), Fatal> {
+        let Phase::Running(log) = &mut self.phase else {
+            for submit in submits {
+                let result = Err(SubmitError::NotLeader);
+                self.effects.push_back(Effect::Submitted { tag: submit.tag, result });
+            }
+            return Ok(());
+        };
+        log.encoder.time_of_day_ms = time_of_day_ms;
+        log.encoder.log_time_ms = log.log_clock.read(now);
+        let mut incoming = Incoming::default();
+        let mut sizes = Vec::with_capacity(submits.len());
+        // The next sequence number, if the core accepts all requests of this batch up to here.
+        let mut next_seq = log.encoder.next_seq;
+        let mut in_batch = BTreeSet::new();
+        for submit in submits {
+            let tag = submit.tag;
+            // If a request is in the batch twice, the first one must be in the log before the
+            // second one is looked up.
+            if in_batch.contains(&submit.request) {
+                self.propose(now, std::mem::take(&mut sizes), std::mem::take(&mut incoming))?;
+                in_batch.clear();
+            }
+            let Phase::Running(log) = &mut self.phase else { unreachable!("still running") };
+            if in_batch.is_empty() {
+                next_seq = log.encoder.next_seq;
+            }
+            let digest = digest_of(&submit.records);
+            match log.consider(&submit, digest, next_seq) {
+                SubmitDecision::Answer(result) => {
+                    self.effects.push_back(Effect::Submitted { tag, result });
+                }
+                SubmitDecision::Attach(pending) => log.waiters.attach(pending),
+                SubmitDecision::Propose => {
+                    let body = records_bytes(&submit);
+                    next_seq += submit.records.len() as u64;
+                    in_batch.insert(submit.request.clone());
+                    sizes.push((ENTRY_HEADER_BYTES + body) as u64);
+                    incoming.proposals.push_back(ProposedSubmit { submit, digest });
+                }
+                SubmitDecision::Change { node, state, fresh } => {
+                    // The core answers in the order of the inputs.
+                    self.propose(now, std::mem::take(&mut sizes), std::mem::take(&mut incoming))?;
+                    in_batch.clear();
+                    let proposals = [ProposedSubmit { submit, digest }].into();
+                    let change = Incoming { proposals, ..Incoming::default() };
+                    self.step(now, Input::ChangeMember { node, state, fresh }, change)?;
+                }
+                SubmitDecision::ProposeBody(body) => {
+                    sizes.push((ENTRY_HEADER_BYTES + body.len()) as u64);
+                    let submit = Submit { records: vec![body], ..submit };
+                    incoming.proposals.push_back(ProposedSubmit { submit, digest });
+                }
+            }
+        }
+        self.propose(now, sizes, incoming)
+    }
+
+    fn propose(&mut self, now: Time, sizes: Vec<u64>, incoming: Incoming) -> Result<(), Fatal> {
+        if sizes.is_empty() {
+            return Ok(());
+        }
+        self.step(now, Input::Propose { sizes }, incoming)
+    }
+}
+
 impl<D: Disk> Log<D> {
     /// Decides how to handle a submit. Only a leader appends, and only requests that its log does
     /// not hold. `next_seq` is the sequence number that the first record would get.
-    pub(super) fn consider(&self, submit: &Submit, digest: u32, next_seq: u64) -> SubmitDecision {
+    fn consider(&self, submit: &Submit, digest: u32, next_seq: u64) -> SubmitDecision {
         match self.raft.role() {
             RoleKind::Leader => {}
             RoleKind::Quarantined => return SubmitDecision::Answer(Err(SubmitError::Quarantined)),
@@ -58,12 +135,11 @@ impl<D: Disk> Log<D> {
         if let RequestId::Member(request) = &submit.request {
             return self.consider_member(submit, request);
         }
-        let Submit { client, request, .. } = submit;
-        let lookup = self.requests.find(client, request, self.log_time_ms, self.request_bytes_max);
+        let lookup = self.requests.find(submit, self.encoder.log_time_ms);
         if let LookupResult::Known(record) = lookup {
             return self.consider_again(submit, digest, record);
         }
-        if !self.unknown_requests.is_empty() {
+        if !self.requests.is_complete() {
             return SubmitDecision::Answer(Err(SubmitError::Repairing));
         }
         let opens_session = matches!(submit.request, RequestId::OpenSession { .. });
@@ -106,34 +182,14 @@ impl<D: Disk> Log<D> {
             has_key: matches!(submit.request, RequestId::Key(_)),
         };
         if record.index <= self.raft.commit().0 && !submit.wait_all {
-            return SubmitDecision::Answer(Ok(self.submitted(&pending)));
+            return SubmitDecision::Answer(Ok(
+                pending.submitted(&self.raft, self.encoder.log_time_ms)
+            ));
         }
         SubmitDecision::Attach(pending)
     }
 
-    /// Lets a submit wait for an entry that is already in the log.
-    pub(super) fn attach(&mut self, pending: PendingSubmit) {
-        let at = self.pending.partition_point(|other| other.record.index <= pending.record.index);
-        self.pending.insert(at, pending);
-    }
-
-    /// Returns the answer to a submit whose records are committed.
-    pub(super) fn submitted(&self, pending: &PendingSubmit) -> Submitted {
-        let RequestRecord { index, first_seq, record_count, time_ms, .. } = pending.record;
-        Submitted {
-            first_seq,
-            last_seq: (first_seq + u64::from(record_count)).saturating_sub(1),
-            term: pending.term,
-            index,
-            duplicate: pending.duplicate,
-            key_held_ms: pending
-                .has_key
-                .then(|| (time_ms + KEPT_MS).saturating_sub(self.log_time_ms)),
-            durable_on: self.raft.durable_on(Index(index)),
-        }
-    }
-
-    /// Encodes the entry of an accepted submit. The same bytes go to all disks and connections.
+    /// Encodes the entry of an accepted submit. The submit then waits for its commit.
     pub(super) fn make_records(
         &mut self,
         meta: EntryMeta,
@@ -147,18 +203,8 @@ impl<D: Disk> Log<D> {
         if let RequestId::Revoke(_) = submit.request {
             return (self.make_with_body(meta, index, KIND_REVOKE, &submit), None);
         }
-        let record_count = u32::try_from(submit.records.len()).expect("far below 4 billion");
-        let header = self.header(meta, index, KIND_RECORDS, record_count);
-        let bytes = ENTRY_HEADER_BYTES + records_bytes(&submit);
-        if self.arena.capacity() < bytes {
-            self.arena.reserve(bytes.max(ARENA_BYTES));
-        }
-        let Submit { client, request, records, .. } = &submit;
-        records_head(self.time_of_day_ms, client, request, records, &mut self.head);
-        let values = submit.records.iter().map(|value| &value[..]);
-        let body = std::iter::once(&self.head[..]).chain(values);
-        let entry = Entry::new_in(&mut self.arena, &header, body);
-        let record = RequestRecord::new(digest, &header);
+        let entry = self.encoder.records(meta, index, &submit);
+        let record = RequestRecord::new(digest, &entry.header);
         let pending = PendingSubmit {
             tag: submit.tag,
             term: meta.term.0,
@@ -167,18 +213,17 @@ impl<D: Disk> Log<D> {
             wait_all: submit.wait_all,
             has_key: matches!(submit.request, RequestId::Key(_)),
         };
-        self.pending.push_back(pending);
+        self.waiters.push(pending);
         (entry, Some(LoggedRequest { client: submit.client, id: submit.request, record }))
     }
 
     /// Encodes the entry of [`SubmitDecision::ProposeBody`]. Its answer names the first record that
     /// is left in the log.
     fn make_with_body(&mut self, meta: EntryMeta, index: u64, kind: u8, submit: &Submit) -> Entry {
-        let header = self.header(meta, index, kind, 0);
-        let entry = Entry::new(&header, &[&submit.records[0]]);
+        let entry = self.encoder.without_records(meta, index, kind, &[&submit.records[0]]);
         let first_seq = LogHead::of(&entry).map_or(self.first_seq, |head| head.next_seq);
-        let record = RequestRecord { first_seq, ..RequestRecord::new(0, &header) };
-        self.pending.push_back(PendingSubmit {
+        let record = RequestRecord { first_seq, ..RequestRecord::new(0, &entry.header) };
+        self.waiters.push(PendingSubmit {
             tag: submit.tag,
             term: meta.term.0,
             record,
@@ -187,56 +232,5 @@ impl<D: Disk> Log<D> {
             has_key: false,
         });
         entry
-    }
-
-    /// Answers the submits whose records are durable on a majority. This node need not be part of
-    /// the majority, because committed entries are kept in any case.
-    pub(super) fn answer_committed(&mut self, effects: &mut VecDeque<Effect>) {
-        let commit = self.raft.commit().0;
-        while let Some(pending) =
-            self.pending.pop_front_if(|pending| pending.record.index <= commit)
-        {
-            let index = pending.record.index;
-            // A repeated request may be older than the log.
-            let holds = self.raft.term_at(Index(index)).map_or(0, |term| term.0) == pending.term;
-            assert!(holds, "entry {index} of a leader is the one that was submitted");
-            if pending.wait_all {
-                self.waiting_all.entry(index).or_default().push(pending);
-            } else {
-                let result = Ok(self.submitted(&pending));
-                effects.push_back(Effect::Submitted { tag: pending.tag, result });
-            }
-        }
-    }
-
-    /// Answers the submits whose records are durable on all members, if they wait for that.
-    pub(super) fn answer_waiting_all(&mut self, effects: &mut VecDeque<Effect>) {
-        while let Some(entry) = self.waiting_all.first_entry() {
-            let index = *entry.key();
-            let on_all = self.raft.durable_on(Index(index)).len() == self.raft.member_count();
-            if !on_all || self.raft.role() != RoleKind::Leader {
-                return;
-            }
-            for pending in entry.remove() {
-                let result = Ok(self.submitted(&pending));
-                effects.push_back(Effect::Submitted { tag: pending.tag, result });
-            }
-        }
-    }
-
-    /// Answers all waiting submits if this node has stopped leading. It cannot know what becomes of
-    /// their records.
-    pub(super) fn lose_leadership(&mut self, effects: &mut VecDeque<Effect>) {
-        if self.raft.role() == RoleKind::Leader
-            || (self.pending.is_empty() && self.waiting_all.is_empty())
-        {
-            return;
-        }
-        let waiting = std::mem::take(&mut self.pending).into_iter();
-        let waiting_all = std::mem::take(&mut self.waiting_all).into_values();
-        for pending in waiting.chain(waiting_all.flatten()) {
-            let result = Err(SubmitError::LeadershipLost);
-            effects.push_back(Effect::Submitted { tag: pending.tag, result });
-        }
     }
 }

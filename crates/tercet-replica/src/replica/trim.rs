@@ -18,7 +18,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn consider_trim(&self, before: u64) -> SubmitDecision {
         let refuse = |why| SubmitDecision::Answer(Err(why));
         // The head must name all requests of the entries that go, and all readmissions.
-        if self.raft.faulty_count() > 0 || !self.unknown_requests.is_empty() {
+        if self.raft.faulty_count() > 0 || !self.requests.is_complete() {
             return refuse(SubmitError::Repairing);
         }
         let (next_seq, last) = (self.applied_next_seq, self.applied);
@@ -50,9 +50,9 @@ impl<D: Disk> Log<D> {
             header.next_seq(),
             header.time_ms,
             &table,
-            &self.homes.logged_at(to),
+            &self.addresses.logged_at(to),
             &self.revocations.up_to(to),
-            &self.requests.encode(to, header.term),
+            &self.requests.table().encode(to, header.term),
         );
         if body.len() > HEAD_BYTES_MAX {
             return refuse(SubmitError::TooManyRequests);
@@ -85,20 +85,16 @@ impl<D: Disk> Log<D> {
     ) -> Head {
         let head = LogHead::of(entry).expect("checked when it arrived");
         self.first_seq = head.next_seq;
-        self.next_seq = head.next_seq;
+        self.encoder.next_seq = head.next_seq;
         self.log_clock.note(head.time_ms, now);
-        self.homes.truncate(0);
-        self.homes.trim(to.index.0, &head.addresses);
+        self.addresses.truncate(0);
+        self.addresses.trim(to.index.0, &head.addresses);
         self.revocations.truncate(0);
         self.revocations.trim(to.index.0, head.revoked);
-        self.requests = head.requests.table;
-        self.unknown_requests.clear();
-        self.repairs.clear();
+        self.requests.begin_after(head.requests);
+        self.repairs.drop_copies();
         self.trims.clear();
-        for pending in self.pending.drain(..) {
-            let result = Err(SubmitError::LeadershipLost);
-            effects.push_back(Effect::Submitted { tag: pending.tag, result });
-        }
+        self.waiters.truncate(0, effects);
         effects.push_back(Effect::info(format!(
             "the other nodes have trimmed what this log lacks: it begins anew with record {}",
             head.next_seq
@@ -127,7 +123,7 @@ impl<D: Disk> Replica<D> {
             let entry: Entry = match log.wal.read(at, at, u64::MAX) {
                 Err(WalError::Faulty { index, .. }) => {
                     // The log is trimmed when the entry is repaired.
-                    log.suspect.set(Some(index));
+                    log.repairs.suspect(index);
                     return Ok(());
                 }
                 read => read.map_err(fatal)?.remove(0),
@@ -139,24 +135,22 @@ impl<D: Disk> Replica<D> {
                 continue;
             }
             let stored = Head { index: to.index.0, term: to.term.0, content };
-            let keeps_lines = log.values.can_keep_lines_before(head.next_seq);
+            let keeps_lines = log.values.file.can_keep_lines_before(head.next_seq);
             match log.wal.trim(&mut self.disk, stored) {
                 Err(WalError::Full) => return Ok(()),
                 trimmed => trimmed.map_err(fatal)?,
             }
             log.first_seq = head.next_seq;
-            // The head knows the requests of entries that were corrupt here.
-            log.requests.merge(head.requests.table);
+            log.requests.trim(head.requests);
             log.revocations.trim(to.index.0, head.revoked);
-            log.unknown_requests = log.unknown_requests.split_off(&(to.index.0 + 1));
             if !keeps_lines {
-                log.rebuild_values(&mut self.disk);
+                log.values.rebuild(&mut self.disk, (log.wal.first_index(), log.first_seq));
             }
             let text = format!("the log was trimmed, and begins with record {}", head.next_seq);
             self.effects.push_back(Effect::info(text));
             log.trims.remove(&at);
             log.trims = log.trims.split_off(&(to.index.0 + 1));
-            log.homes.trim(to.index.0, &head.addresses);
+            log.addresses.trim(to.index.0, &head.addresses);
             let input = Input::Trimmed { to: to.index, table: head.table };
             self.step(now, input, Incoming::default())?;
         }

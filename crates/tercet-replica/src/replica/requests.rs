@@ -1,0 +1,119 @@
+//! Keeps the table of requests (`dedup.rs`) in step with the log, and decides when to store a
+//! checkpoint of it.
+
+use std::collections::BTreeSet;
+
+use tercet_raft::{Index, Raft};
+use tercet_wal::{Disk, Entry};
+
+use crate::dedup::{Checkpoint, DedupTable, LoggedRequest, LookupResult};
+use crate::io::Submit;
+
+/// The maximum size of a table that is stored as a checkpoint, in bytes. The driver could not
+/// answer its peers while it writes a larger one. A start then reads the entries of the last ten
+/// minutes.
+const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
+
+/// The requests that the log holds.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    table: DedupTable,
+    /// The size of the table at which new keys and sessions are refused, in bytes.
+    bytes_max: usize,
+    /// The indexes of the corrupt entries whose requests the table lacks.
+    unknown: BTreeSet<u64>,
+    /// The lowest applied index for the next checkpoint. An earlier one would not shorten a start.
+    checkpoint_at: u64,
+    /// The size of the entries that were appended since the last checkpoint, in bytes.
+    bytes_since_checkpoint: u64,
+}
+
+impl Requests {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
+    /// Starts with a table that covers the entries before `next`.
+    pub(super) fn restore(&mut self, table: DedupTable, next: u64) {
+        self.table = table;
+        self.checkpoint_at = next;
+    }
+
+    pub(super) const fn table(&self) -> &DedupTable {
+        &self.table
+    }
+
+    /// Returns whether no corrupt entry hides a request. Only then is a request new if the table
+    /// lacks it.
+    pub(super) fn is_complete(&self) -> bool {
+        self.unknown.is_empty()
+    }
+
+    pub(super) fn find(&self, submit: &Submit, log_time_ms: u64) -> LookupResult {
+        self.table.find(&submit.client, &submit.request, log_time_ms, self.bytes_max)
+    }
+
+    pub(super) fn insert(&mut self, request: LoggedRequest) {
+        self.table.insert(request);
+    }
+
+    /// Counts an entry towards the next checkpoint.
+    pub(super) fn note_appended(&mut self, entry: &Entry) {
+        self.bytes_since_checkpoint += entry.frame.len() as u64;
+    }
+
+    /// Records that the request of an entry cannot be read.
+    pub(super) fn note_corrupt(&mut self, index: u64) {
+        self.unknown.insert(index);
+    }
+
+    /// Adds the request of a repaired entry, if the table lacks it.
+    pub(super) fn note_repaired(&mut self, entry: &Entry) {
+        if self.unknown.remove(&entry.header.index)
+            && let Some(request) = LoggedRequest::of(entry)
+        {
+            self.table.insert(request);
+        }
+    }
+
+    /// Forgets the requests of the entries from `from` on.
+    pub(super) fn truncate(&mut self, from: u64) {
+        self.table.truncate(from);
+        self.unknown.split_off(&from);
+    }
+
+    /// Adds the table of a head, which knows the requests of trimmed entries that were corrupt here.
+    pub(super) fn trim(&mut self, head: Checkpoint) {
+        self.table.merge(head.table);
+        self.unknown = self.unknown.split_off(&(head.index + 1));
+    }
+
+    /// Forgets all but the table of a head that replaces the whole log.
+    pub(super) fn begin_after(&mut self, head: Checkpoint) {
+        self.table = head.table;
+        self.unknown.clear();
+    }
+
+    /// Stores a checkpoint each time the log has grown by a segment. So a start reads about one
+    /// segment, however long the log is.
+    pub(super) fn maybe_checkpoint(
+        &mut self,
+        disk: &mut impl Disk,
+        raft: &Raft,
+        applied: u64,
+        segment_bytes: u64,
+    ) {
+        // The checkpoints must not take more writing than the log does.
+        let table_bytes = self.table.bytes();
+        let is_due = self.bytes_since_checkpoint > segment_bytes.max(table_bytes as u64)
+            && applied >= self.checkpoint_at;
+        if !is_due || table_bytes > CHECKPOINT_BYTES_MAX || !self.is_complete() {
+            return;
+        }
+        let Some(term) = raft.term_at(Index(applied)) else { return };
+        self.checkpoint_at = applied + 1;
+        self.bytes_since_checkpoint = 0;
+        // An error does no harm: without the checkpoint, the next start reads more of the log.
+        let _ = Checkpoint::store(disk, &self.table, applied, term.0);
+    }
+}

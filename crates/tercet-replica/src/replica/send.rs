@@ -1,0 +1,181 @@
+//! Sending entries to peers. Recent entries are in memory. The driver reads older ones from the
+//! disk, on any thread, while their message waits here.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use tercet_raft::{Envelope, Index, Input, Message, NodeId, RoleKind, Time};
+use tercet_wal::{Disk, DiskFile, Entry, EntryRange, StoredEntries, WalError};
+
+use super::{Incoming, Log, Phase, Replica};
+use crate::content::meta_of;
+use crate::error::{Fatal, fatal};
+use crate::io::{Effect, PeerMessage};
+
+/// Entries for a peer that must be read from this node's disk. Read them on any thread, and pass
+/// the result to [`Replica::end_read`].
+#[derive(Debug)]
+pub struct PendingRead<F> {
+    to: NodeId,
+    number: u64,
+    range: EntryRange<F>,
+}
+
+impl<F: DiskFile> PendingRead<F> {
+    /// Reads the entries and verifies their checksums.
+    pub fn read(self) -> CompletedRead {
+        CompletedRead { to: self.to, number: self.number, entries: self.range.read() }
+    }
+}
+
+/// The result of a [`PendingRead`].
+#[derive(Debug)]
+pub struct CompletedRead {
+    to: NodeId,
+    number: u64,
+    entries: Result<Vec<Entry>, WalError>,
+}
+
+/// The reads from the disk that messages to peers wait for.
+#[derive(Debug)]
+pub(super) struct PeerReads<F> {
+    /// The reads that the driver has not taken yet.
+    queued: VecDeque<PendingRead<F>>,
+    /// The message for each peer that waits for a read, with the number of that read.
+    waiting: BTreeMap<NodeId, (u64, Envelope)>,
+    next_number: u64,
+}
+
+impl<F> PeerReads<F> {
+    pub(super) const fn new() -> Self {
+        Self { queued: VecDeque::new(), waiting: BTreeMap::new(), next_number: 0 }
+    }
+
+    fn begin(&mut self, envelope: Envelope, range: EntryRange<F>) {
+        let (to, number) = (envelope.to, self.next_number);
+        self.next_number += 1;
+        self.queued.push_back(PendingRead { to, number, range });
+        self.waiting.insert(to, (number, envelope));
+    }
+
+    /// Drops the message for a peer whose connection was lost.
+    pub(super) fn cancel(&mut self, peer: NodeId) {
+        self.waiting.remove(&peer);
+    }
+
+    /// Returns the message that waits for this read, unless it was cancelled. The core may have
+    /// requested other entries for the peer since.
+    fn end(&mut self, read: &CompletedRead) -> Option<Envelope> {
+        self.waiting.get(&read.to).filter(|(number, _)| *number == read.number)?;
+        self.waiting.remove(&read.to).map(|(_, envelope)| envelope)
+    }
+}
+
+impl<D: Disk> Replica<D> {
+    /// Returns entries that must be read from the disk before they can be sent to a peer. Read them
+    /// on any thread, and pass the result to [`Self::end_read`]. Each peer has at most one read in
+    /// progress, apart from reads that began before its connection was lost.
+    pub fn poll_unread(&mut self) -> Option<PendingRead<D::File>> {
+        match &mut self.phase {
+            Phase::Forming(_) => None,
+            Phase::Running(log) => log.peer_reads.queued.pop_front(),
+        }
+    }
+
+    /// Sends the entries of a [`PendingRead`] to the peer, if they are still needed.
+    ///
+    /// # Errors
+    /// Returns [`Fatal`] if the replica must stop.
+    pub fn end_read(&mut self, now: Time, was_read: CompletedRead) -> Result<(), Fatal> {
+        let Phase::Running(log) = &mut self.phase else {
+            return Ok(());
+        };
+        log.send_read(now, was_read, &mut self.effects)?;
+        self.carry_out(now, Incoming::default())
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Sends the entries that the core requested, or as many as fit into `bytes_max`, and informs
+    /// the core. Entries that are not in memory are sent after a read from the disk
+    /// ([`Self::send_read`]).
+    #[allow(clippy::too_many_arguments, reason = "the parts of one output and of the replica")]
+    pub(super) fn send(
+        &mut self,
+        now: Time,
+        envelope: Envelope,
+        last: Index,
+        bytes_max: u64,
+        connected: bool,
+        effects: &mut VecDeque<Effect>,
+    ) -> Result<(), Fatal> {
+        let to = envelope.to;
+        let Message::Append { prev, .. } = &envelope.message else {
+            unreachable!("entries travel in an Append");
+        };
+        let first = prev.index.next();
+        if !connected {
+            // Nothing was sent. The core retries at the next heartbeat.
+            self.raft.step(now, Input::Sent { to, last: prev.index, bytes: 0 });
+            return Ok(());
+        }
+        let found = match self.wal.find(first.0, last.0, bytes_max) {
+            Ok(StoredEntries::OnDisk(range)) => {
+                self.peer_reads.begin(envelope, range);
+                return Ok(());
+            }
+            Ok(StoredEntries::InMemory(entries)) => Ok(entries),
+            Err(error) => Err(error),
+        };
+        self.send_found(now, envelope, found, effects)
+    }
+
+    /// Sends entries after their read from the disk, if they are still needed.
+    fn send_read(
+        &mut self,
+        now: Time,
+        was_read: CompletedRead,
+        effects: &mut VecDeque<Effect>,
+    ) -> Result<(), Fatal> {
+        let Some(envelope) = self.peer_reads.end(&was_read) else { return Ok(()) };
+        // The read began in an earlier leadership, and its entries may have been truncated since.
+        if self.raft.role() != RoleKind::Leader || self.raft.term() != envelope.term {
+            return Ok(());
+        }
+        self.send_found(now, envelope, was_read.entries, effects)
+    }
+
+    /// Sends the entries that were found, and informs the core. Sends nothing if the first one is
+    /// corrupt.
+    fn send_found(
+        &mut self,
+        now: Time,
+        mut envelope: Envelope,
+        found: Result<Vec<Entry>, WalError>,
+        effects: &mut VecDeque<Effect>,
+    ) -> Result<(), Fatal> {
+        let to = envelope.to;
+        let Message::Append { prev, entries: metas, .. } = &mut envelope.message else {
+            unreachable!("entries travel in an Append");
+        };
+        let entries = match found {
+            Err(WalError::Faulty { index, .. }) => {
+                self.note_corrupt(now, index)?;
+                Vec::new()
+            }
+            found => found.map_err(fatal)?,
+        };
+        let last = Index(prev.index.0 + entries.len() as u64);
+        let mut bytes = 0;
+        for entry in &entries {
+            metas.push(meta_of(entry));
+            bytes += entry.frame.len() as u64;
+        }
+        if !entries.is_empty() {
+            let cluster_id = self.cluster_id;
+            let message = PeerMessage::Raft { cluster_id, envelope, entries };
+            effects.push_back(Effect::Send { to, message });
+        }
+        self.raft.step(now, Input::Sent { to, last, bytes });
+        Ok(())
+    }
+}

@@ -1,0 +1,121 @@
+//! The requests that wait for the log: submits for their commit, and reads for an applied index.
+//! Each of them gets exactly one answer.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use tercet_raft::{Index, Raft, RoleKind};
+
+use crate::dedup::{KEPT_MS, RequestRecord};
+use crate::io::{Effect, SubmitError, Submitted};
+
+/// A submit whose records are in the log, and which has not been answered yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingSubmit {
+    pub(super) tag: u64,
+    pub(super) term: u64,
+    pub(super) record: RequestRecord,
+    pub(super) duplicate: bool,
+    pub(super) wait_all: bool,
+    pub(super) has_key: bool,
+}
+
+impl PendingSubmit {
+    /// Returns the answer to this submit. Its records must be committed.
+    pub(super) fn submitted(&self, raft: &Raft, log_time_ms: u64) -> Submitted {
+        let RequestRecord { index, first_seq, record_count, time_ms, .. } = self.record;
+        Submitted {
+            first_seq,
+            last_seq: (first_seq + u64::from(record_count)).saturating_sub(1),
+            term: self.term,
+            index,
+            duplicate: self.duplicate,
+            key_held_ms: self.has_key.then(|| (time_ms + KEPT_MS).saturating_sub(log_time_ms)),
+            durable_on: raft.durable_on(Index(index)),
+        }
+    }
+
+    const fn leadership_lost(self) -> Effect {
+        Effect::Submitted { tag: self.tag, result: Err(SubmitError::LeadershipLost) }
+    }
+}
+
+/// The requests that have no answer yet.
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    /// The submits that wait for their entries to be committed, in the order of the log.
+    for_commit: VecDeque<PendingSubmit>,
+    /// The submits that wait until all members have their committed entries, by index.
+    for_all: BTreeMap<u64, Vec<PendingSubmit>>,
+    /// The tags of the confirmed read barriers that wait for an index to be applied, by that index.
+    barriers: BTreeMap<u64, Vec<u64>>,
+}
+
+impl Waiters {
+    /// Lets a submit wait for the entry that is appended now.
+    pub(super) fn push(&mut self, pending: PendingSubmit) {
+        self.for_commit.push_back(pending);
+    }
+
+    /// Lets a submit wait for an entry that is already in the log.
+    pub(super) fn attach(&mut self, pending: PendingSubmit) {
+        let at =
+            self.for_commit.partition_point(|other| other.record.index <= pending.record.index);
+        self.for_commit.insert(at, pending);
+    }
+
+    /// Answers the submits whose records are durable on a majority, or on all members if they wait
+    /// for that. This node need not be part of the majority: committed entries are kept in any case.
+    pub(super) fn answer_submits(
+        &mut self,
+        raft: &Raft,
+        log_time_ms: u64,
+        effects: &mut VecDeque<Effect>,
+    ) {
+        let success = |pending: PendingSubmit| Effect::Submitted {
+            tag: pending.tag,
+            result: Ok(pending.submitted(raft, log_time_ms)),
+        };
+        let commit = raft.commit().0;
+        while let Some(pending) = self.for_commit.pop_front_if(|next| next.record.index <= commit) {
+            let index = pending.record.index;
+            // A repeated request may be older than the log.
+            let holds = raft.term_at(Index(index)).map_or(0, |term| term.0) == pending.term;
+            assert!(holds, "entry {index} of a leader is the one that was submitted");
+            if pending.wait_all {
+                self.for_all.entry(index).or_default().push(pending);
+            } else {
+                effects.push_back(success(pending));
+            }
+        }
+        if raft.role() != RoleKind::Leader {
+            // This node cannot know what becomes of the other records.
+            self.truncate(0, effects);
+            let for_all = std::mem::take(&mut self.for_all).into_values().flatten();
+            effects.extend(for_all.map(PendingSubmit::leadership_lost));
+        }
+        while let Some(first) = self.for_all.first_entry()
+            && raft.durable_on(Index(*first.key())).len() == raft.member_count()
+        {
+            effects.extend(first.remove().into_iter().map(success));
+        }
+    }
+
+    /// Fails the submits that wait for the commit of an entry from `from` on.
+    pub(super) fn truncate(&mut self, from: u64, effects: &mut VecDeque<Effect>) {
+        let kept = self.for_commit.partition_point(|pending| pending.record.index < from);
+        effects.extend(self.for_commit.drain(kept..).map(PendingSubmit::leadership_lost));
+    }
+
+    /// Lets a confirmed read barrier wait until `index` is applied.
+    pub(super) fn push_barrier(&mut self, index: u64, tag: u64) {
+        self.barriers.entry(index).or_default().push(tag);
+    }
+
+    /// Answers the read barriers that wait for an index up to `applied`.
+    pub(super) fn answer_barriers(&mut self, applied: u64, effects: &mut VecDeque<Effect>) {
+        let later = self.barriers.split_off(&(applied + 1));
+        for tag in std::mem::replace(&mut self.barriers, later).into_values().flatten() {
+            effects.push_back(Effect::BarrierDone { tag, confirmed: true });
+        }
+    }
+}
