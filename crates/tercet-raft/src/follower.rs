@@ -5,10 +5,10 @@ use crate::event::{DropReason, Event};
 use crate::io::{BarrierId, Output, TransferError};
 use crate::members::Table;
 use crate::message::{AppendOutcome, ConflictHint, DenyReason, Envelope, Message};
-use crate::observer::{Invariant, require};
 use crate::raft::{Quarantine, Raft, Role};
 use crate::rules::Rules;
 use crate::types::{EntryMeta, Incarnation, Index, LogPos, NodeId, Term, WriteId};
+use crate::violation::{Invariant, require};
 
 impl Raft {
     /// Records contact with a leader of the current term, and follows it. Returns `false` if the

@@ -2,9 +2,9 @@
 //! better than a node that lies. `observer.rs` checks the properties that involve several nodes.
 
 use crate::io::RoleKind;
-use crate::observer::{Invariant, require};
 use crate::raft::{Raft, Role};
 use crate::types::Index;
+use crate::violation::{Invariant, require};
 
 /// Checks one state: the order of the log positions, `applied ≤ min(commit, durable) ≤ last`, and
 /// the conditions of the node's role.

@@ -46,7 +46,12 @@
 //! gets a [`Message::Head`]. There are no snapshots.
 //!
 //! Members can be added, replaced and removed, one at a time (thesis §4.1, `members.rs`).
+//!
+//! # Cargo features
+//! `lab`, which is on by default, adds the modules `abstraction` and `observer`. They serve checks
+//! that see a whole cluster.
 
+#[cfg(feature = "lab")]
 pub mod abstraction;
 mod candidate;
 mod event;
@@ -56,6 +61,7 @@ mod io;
 mod leader;
 mod members;
 mod message;
+#[cfg(feature = "lab")]
 pub mod observer;
 mod progress;
 mod raft;
@@ -64,6 +70,7 @@ mod repair;
 mod rules;
 mod term_map;
 mod types;
+mod violation;
 
 pub use event::{DropReason, Event};
 pub use io::{
@@ -72,7 +79,6 @@ pub use io::{
 };
 pub use members::{Slot, SlotState, Table, quorum};
 pub use message::{AppendOutcome, ConflictHint, DenyReason, Envelope, FetchOutcome, Message};
-pub use observer::{Invariant, Violation};
 pub use raft::Raft;
 pub use random::Random;
 pub use rules::Rules;
@@ -81,3 +87,4 @@ pub use types::{
     EntryKind, EntryMeta, HardState, Incarnation, Index, LogPos, NodeId, NodeSet, Term, Time,
     WriteId,
 };
+pub use violation::{Invariant, Violation, require};

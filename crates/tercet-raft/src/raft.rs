@@ -12,7 +12,6 @@ use crate::io::{
 use crate::leader::Leader;
 use crate::members::{Members, Table};
 use crate::message::{Envelope, Message};
-use crate::observer::{Invariant, require};
 use crate::random::mix;
 use crate::repair::Repairs;
 use crate::term_map::TermMap;
@@ -20,6 +19,7 @@ use crate::types::{
     EntryKind, EntryMeta, HardState, Incarnation, Index, LogPos, NodeId, NodeSet, Term, Time,
     WriteId,
 };
+use crate::violation::{Invariant, require};
 
 /// The maximum number of terms by which one message raises this node's term. A message from further
 /// ahead raises the term by this step and is dropped.

@@ -16,6 +16,8 @@
 //!
 //! The crate uses no sockets, threads, clocks or random generators: the driver passes in the time
 //! and the random numbers.
+//!
+//! The cargo feature `lab`, which is on by default, adds the modules `gate` and `prepare`.
 
 mod client;
 mod config;
@@ -23,14 +25,15 @@ mod content;
 mod dedup;
 mod error;
 mod forming;
-pub mod gate;
 mod generations;
 mod health;
 mod identity;
 mod io;
+#[cfg(feature = "lab")]
+mod lab;
 mod log_clock;
 mod log_head;
-pub mod prepare;
+mod message_kind;
 mod record;
 mod recover;
 mod replica;
@@ -52,7 +55,10 @@ pub use io::{
     Alarms, Effect, LabInput, Level, Member, MemberError, MemoryUse, Notice, NoticeKind,
     PeerMessage, ReadError, Record, ReplicaStatus, Submit, SubmitError, Submitted,
 };
+#[cfg(feature = "lab")]
+pub use lab::{gate, prepare};
 pub use log_head::head_message;
+pub use message_kind::MessageKind;
 pub use record::{Records, RecordsError, records_body, records_of};
 pub use recover::{RecoverError, Survey, recover, survey};
 pub use replica::{

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use tercet_raft::{AppendOutcome, Message as Content, NodeId, SlotState, Table};
 
 use crate::content::{LoggedContent, LoggedEntry};
-use crate::gate::MessageKind;
 use crate::io::PeerMessage;
+use crate::message_kind::MessageKind;
 
 /// The time since the beginning of a run, in microseconds.
 pub type Micros = u64;

@@ -1,6 +1,5 @@
 //! The file operations that a node needs, on files inside one directory.
-//! [`FileDisk`](crate::FileDisk) works on real files; tests and the simulator use
-//! [`MemDisk`](crate::MemDisk).
+//! [`FileDisk`](crate::FileDisk) works on real files; tests and the simulator use `MemDisk`.
 
 use std::fmt;
 use std::io;

@@ -14,6 +14,8 @@
 //! The descriptors of a frame are a small second copy of its key facts. They are stored away from
 //! the frame and made durable by the same sync. With them, recovery can distinguish a write that a
 //! crash interrupted from corruption of acknowledged data.
+//!
+//! The cargo feature `lab`, which is on by default, adds `MemDisk`: a disk in memory that can fail.
 
 mod disk;
 mod entry;
@@ -24,6 +26,7 @@ mod format;
 mod head;
 #[cfg(unix)]
 pub mod inspect;
+#[cfg(feature = "lab")]
 mod mem_disk;
 mod recover;
 mod segment_index;
@@ -36,6 +39,7 @@ pub use entry_range::{EntryRange, StoredEntries};
 pub use file_disk::{FileDisk, OpenDirError};
 pub use format::HardState;
 pub use head::Head;
+#[cfg(feature = "lab")]
 pub use mem_disk::{CrashSurvival, MemDisk, MemFile};
 pub use wal::{
     Batch, PendingSync, Recovered, Room, SegmentEnd, TornTail, Wal, WalError, WalOptions,

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
-use tercet_raft::observer::{Invariant, require};
-use tercet_raft::{EntryKind, Index, Input, NodeId, Output, Refusal, Time, Write};
+use tercet_raft::{
+    EntryKind, Index, Input, Invariant, NodeId, Output, Refusal, Time, Write, require,
+};
 use tercet_wal::{Batch, Disk, Entry, HardState};
 
 use super::{Incoming, Log, Phase, Replica};

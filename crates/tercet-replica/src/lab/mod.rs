@@ -1,0 +1,4 @@
+//! What only the lab, the simulator and tests need: the cargo feature `lab`.
+
+pub mod gate;
+pub mod prepare;
