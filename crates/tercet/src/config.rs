@@ -21,7 +21,7 @@ use crate::toml_file::Report;
 /// The address for clients if neither the flags nor the file have one.
 const LISTEN_DEFAULT: ([u8; 4], u16) = ([127, 0, 0, 1], 7100);
 
-/// The configuration file. docs/operating.md describes its keys.
+/// The configuration file. docs/configuration.md describes its keys.
 #[derive(Deserialize, Debug, Default)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -253,6 +253,12 @@ fn member_here(members: &BTreeMap<u8, String>) -> Result<u8, String> {
         }
     };
     Err(format!("which node is this? {found}Say --id 1, or id = 1 under [node] in the file"))
+}
+
+/// Parses the name of a node: `n2`, or its number alone.
+pub(crate) fn parse_node(name: &str) -> Result<u32, String> {
+    let number = name.strip_prefix('n').unwrap_or(name).parse().ok();
+    number.filter(|id| (1..=63).contains(id)).ok_or_else(|| "a node is n1 to n63".to_owned())
 }
 
 /// Parses a duration such as `500ms`.

@@ -4,6 +4,7 @@ mod args;
 mod commands;
 mod config;
 mod dev;
+mod discovery;
 mod output;
 mod shell;
 mod toml_file;

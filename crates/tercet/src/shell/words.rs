@@ -1,5 +1,5 @@
-//! The words of the shell, which `help` lists and Tab completes. docs/lab.md has the full syntax of
-//! the words that belong to the `.lab` language.
+//! The words of the shell, which `help` lists and Tab completes. docs/lab-language.md has the
+//! full syntax of the words that belong to the `.lab` language.
 
 use crate::config::distance;
 

@@ -1,0 +1,84 @@
+//! The options of the commands that append and read, and `--node`, which names their cluster.
+
+use clap::Args as ClapArgs;
+
+use crate::discovery::{NODES, resolve_address};
+
+/// The addresses of a cluster.
+#[derive(ClapArgs, Debug, Clone)]
+pub(crate) struct Nodes {
+    /// Client addresses of the nodes; some of them are enough. n2 is the second one in TERCET_NODES,
+    /// or in the default [default: those in TERCET_URL, which `tercet token` prints for a cluster with
+    /// a secret, or else 127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103]
+    #[arg(
+        long = "node",
+        env = NODES,
+        value_delimiter = ',',
+        value_name = "ADDR",
+        value_parser = resolve_address
+    )]
+    pub(crate) nodes: Vec<String>,
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct SubmitArgs {
+    /// Values to append; `-` reads one value from each line of standard input. Options may come
+    /// before or after the values; a value that begins with a hyphen and is not a number must come
+    /// after `--`
+    #[arg(required = true, allow_negative_numbers = true)]
+    pub(crate) values: Vec<String>,
+    /// Wait until the values are on disk on a quorum, or on all nodes
+    #[arg(long, default_value = "quorum", value_parser = ["quorum", "all"])]
+    pub(crate) wait: String,
+    /// Key of the request; a repetition with the same key appends nothing and returns the first
+    /// result
+    #[arg(long)]
+    pub(crate) key: Option<String>,
+    /// Append only if the first value gets this sequence number
+    #[arg(long, value_name = "SEQ")]
+    pub(crate) expect: Option<u64>,
+    /// Time limit, including retries
+    #[arg(long, default_value = "10s", value_name = "TIME")]
+    pub(crate) timeout: String,
+    /// The values are escaped as `read --escaped` prints them: \n is a line break, \\ a backslash
+    #[arg(long)]
+    pub(crate) escaped: bool,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct ReadArgs {
+    /// First sequence number [default: the first that is left]
+    #[arg(long)]
+    pub(crate) from: Option<u64>,
+    /// Maximum number of values [default: all]
+    #[arg(long)]
+    pub(crate) limit: Option<u64>,
+    /// Read what one node has committed; other nodes may have more
+    #[arg(long)]
+    pub(crate) local: bool,
+    /// Escape line breaks, backslashes and bytes that are not text, as always on a terminal
+    #[arg(long)]
+    pub(crate) escaped: bool,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct TailArgs {
+    /// Keep printing new values as they come
+    #[arg(short, long)]
+    pub(crate) follow: bool,
+    /// Number of values to begin with
+    #[arg(short = 'n', long, default_value_t = 10)]
+    pub(crate) lines: u64,
+    /// Begin with this sequence number instead
+    #[arg(long, value_name = "SEQ", conflicts_with = "lines")]
+    pub(crate) from: Option<u64>,
+    /// Escape line breaks, backslashes and bytes that are not text, as always on a terminal
+    #[arg(long)]
+    pub(crate) escaped: bool,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}

@@ -1,0 +1,190 @@
+//! The commands, with their examples. Each also needs a group in `help`.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use clap_complete::Shell;
+
+use super::{
+    BenchArgs, ClusterPageArgs, ConfigCommand, DevArgs, DoArgs, InitArgs, LabCommand,
+    MemberCommand, MembersArgs, NodeArgs, Nodes, PageArgs, ReadArgs, ServeArgs, ShArgs, StatusArgs,
+    SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransferArgs, TrimArgs,
+};
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Run a cluster on this machine, with a prompt
+    #[command(
+        after_help = "Examples:\n  tercet dev\n  printf 'submit 1\\nstatus\\n' | tercet dev\n\n\
+With input from a pipe every line is run; the exit code is 1 if any of them failed."
+    )]
+    Dev(DevArgs),
+    /// Write the configuration file of a new cluster: its members, and a random secret by which they
+    /// trust each other
+    #[command(after_help = "Examples:\n  tercet init demo 10.0.0.1 10.0.0.2 10.0.0.3\n  \
+tercet serve --config demo.toml   (on each machine, with the same file)\n\n\
+Anyone who has the file can act as any of the nodes.")]
+    Init(InitArgs),
+    /// Make a token for a client of a cluster with a secret. Print it with the addresses of the nodes
+    /// as one string, which the client needs in TERCET_URL
+    #[command(
+        after_help = "Examples:\n  tercet token --config demo.toml --name billing --may append,read\n  \
+TERCET_URL=tercet://… tercet submit paid   (on any machine)\n\n\
+Anyone who has the token can use it. The file is needed only here: all nodes with the same secret accept the token."
+    )]
+    #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+    Token(TokenArgs),
+    /// Print a random secret, to replace that of a cluster (docs/security.md)
+    Secret,
+    /// Print the certificate by which other programs know the nodes of a cluster with a secret
+    #[command(after_help = "Example:\n  tercet ca --config demo.toml > ca.pem\n  \
+curl --cacert ca.pem -H \"Authorization: Bearer $TOKEN\" https://10.0.0.1:7101/v1/records")]
+    Ca {
+        /// Configuration file of the cluster
+        #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
+        config: PathBuf,
+    },
+    /// Run one node
+    #[command(
+        after_help = "Examples:\n  tercet serve --config demo.toml\n  tercet serve --id 1 --data ./n1 \
+--cluster 1=127.0.0.1:7201,2=127.0.0.1:7202,3=127.0.0.1:7203 --listen 127.0.0.1:7101\n\n\
+The same command is right for the first start, a restart, and after a lost disk. Flags go before TERCET_* variables, those before the file."
+    )]
+    Serve(ServeArgs),
+    /// Run one node of a lab class, in a window of its own
+    #[command(
+        after_help = "Examples, one in each window:\n  tercet node 1\n  tercet node 2\n  tercet node 3\n  tercet sh\n\n\
+On three machines, first say the same on each of them:\n  \
+export TERCET_NODES=10.0.0.1:7101,10.0.0.2:7101,10.0.0.3:7101 TERCET_LAB_TOKEN=our-class\n\n\
+`tercet lab sheet` shows what to do with them."
+    )]
+    Node(NodeArgs),
+    /// Append values; succeeds when they are on disk on a majority of the nodes
+    #[command(
+        after_help = "Examples:\n  tercet submit 1\n  tercet submit a b c          (all or none, next to each other)\n  \
+seq 1000 | tercet submit -   (one value per line)\n  tercet submit paid --key order-4711\n  \
+tercet submit -- -x --y      (values that begin with a hyphen)"
+    )]
+    Submit(SubmitArgs),
+    /// Print committed values, one on each line
+    #[command(after_help = "Examples:\n  tercet read --from 58 | jq .event\n  \
+tercet read --escaped > backup.txt\n  tercet submit --escaped - < backup.txt   (the same values, whatever is in them)")]
+    Read(ReadArgs),
+    /// Print the last values, and with -f the new ones as they come
+    #[command(
+        after_help = "Example:\n  tercet tail -f --from 58   (all values from the 58th on, and the new ones)"
+    )]
+    Tail(TailArgs),
+    /// Show the status of all nodes; works without a leader
+    Status(StatusArgs),
+    /// Describe the state of the cluster in words, and what to do about problems
+    Explain(Nodes),
+    /// Show the page of a running cluster on this machine. A browser that opens it needs no token and no
+    /// new certificate
+    #[command(
+        after_help = "Examples:\n  tercet page --config demo.toml --open\n  TERCET_URL=tercet://… tercet page\n\n\
+Everybody on this machine can open the page, and do there what --may or the token in TERCET_URL allows."
+    )]
+    Page(ClusterPageArgs),
+    /// Transfer leadership to another node
+    Transfer(TransferArgs),
+    /// Show the members of the cluster
+    Members(MembersArgs),
+    /// Add, replace, move or remove a member
+    #[command(subcommand)]
+    Member(MemberCommand),
+    /// Delete the oldest values from all nodes
+    #[command(
+        after_help = "Examples:\n  tercet trim --before 901   (the first value that is left is the 901st)\n  \
+tercet trim --keep 1000\n  tercet trim --older-than 7d\n\n\
+Nothing brings deleted values back: make a backup with `tercet read --escaped` first.\n\
+With age, size or records under [retention] in the configuration file, the leader does it by itself."
+    )]
+    Trim(TrimArgs),
+    /// Verify every checksum in the data directories of stopped nodes, and compare their logs
+    Verify {
+        /// Data directories
+        #[arg(required = true)]
+        dirs: Vec<PathBuf>,
+    },
+    /// Show the contents of a data directory
+    Inspect {
+        /// Data directory
+        dir: PathBuf,
+        /// List every entry
+        #[arg(long)]
+        entries: bool,
+    },
+    /// Recover a cluster from the directory of one node, after a majority of the nodes is lost
+    #[command(
+        after_help = "Example:\n  tercet recover --from ./n1                 (shows what it holds, changes nothing)\n  \
+tercet recover --from ./n1 --accept-loss\n\n\
+The node must not run. Acknowledged values can be lost by this: docs/runbook.md."
+    )]
+    Recover {
+        /// Data directory of the node to recover from
+        #[arg(long, value_name = "DIR")]
+        from: PathBuf,
+        /// Accept that acknowledged values may be lost if they are not in this log
+        #[arg(long)]
+        accept_loss: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Open a prompt on nodes that run, or on the simulator
+    #[command(
+        after_help = "Examples:\n  tercet sh --node 10.0.0.1:7101,10.0.0.2:7101,10.0.0.3:7101\n  tercet sh --sim --seed 7\n\n\
+On nodes that were started with --lab, the prompt takes the .lab language.\n\
+In the simulator time is virtual, and what was done can be undone: undo, back, fork, switch."
+    )]
+    Sh(ShArgs),
+    /// Run lines of the .lab language in order, and stop at the first that fails
+    #[command(
+        after_help = "Examples:\n  tercet do \"submit a\" status\n  tercet do --sim --json \"submit a\" \"crash leader\" \"submit b\" logs\n\n\
+Nodes without --lab understand submit, read, status, explain and transfer. With --json each line gives one object."
+    )]
+    Do(DoArgs),
+    /// Open the page that shows consensus over the simulator, or run scripts that reproduce
+    /// situations of the Raft paper, and other failures
+    #[command(args_conflicts_with_subcommands = true)]
+    Lab {
+        #[command(subcommand)]
+        command: Option<LabCommand>,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Simulate clusters with faults, and check every step
+    #[command(
+        after_help = "Examples:\n  tercet sim --seeds 1..10000\n  tercet sim --seeds 1..500 --nodes 5 --faults crash,cut,wipe\n  \
+tercet sim --list\n\n\
+A seed that fails is made smaller and told with the one command that replays it. The exit code is 1 if \
+an invariant was broken, or if a fault or a rare state was never met in 500 seeds or more."
+    )]
+    Sim(SwarmArgs),
+    /// Put load on a cluster, and measure its throughput and latency
+    #[command(
+        after_help = "Examples:\n  tercet bench submit --start 3                   (a cluster of its own, here)\n  \
+tercet bench submit --stream --clients 8 --in-flight 8\n  tercet bench read --clients 64 --node 10.0.0.1:7101\n  \
+tercet bench submit --rate 5000 --html report.html\n  tercet bench tail --clients 100 --start 3\n\n\
+It appends to the cluster's log for good. With --rate a request counts from when it was due, though the cluster kept \
+its client busy. Ctrl-C ends it early, with what was measured so far."
+    )]
+    Bench(BenchArgs),
+    /// Measure the disk and the clocks of this machine
+    Doctor {
+        /// Directory on the disk to measure
+        #[arg(default_value = ".")]
+        dir: PathBuf,
+    },
+    /// Check a configuration file
+    Config {
+        #[command(subcommand)]
+        command: ConfigCommand,
+    },
+    /// Print a completion script for a shell
+    Completions {
+        /// Name of the shell
+        shell: Shell,
+    },
+}

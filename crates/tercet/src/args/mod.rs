@@ -1,0 +1,77 @@
+//! The arguments of the command line. The doc comments of commands and flags are the text of
+//! `--help`.
+//!
+//! `command` lists the commands. Their options are in a file for each kind of user. docs/cli.md is
+//! generated from all of them (`reference`).
+
+mod bench;
+mod client;
+mod command;
+mod help;
+mod lab;
+mod operator;
+#[cfg(test)]
+mod reference;
+mod serve;
+#[cfg(test)]
+mod tests;
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
+
+pub(crate) use bench::{BenchArgs, BenchTarget, BenchWhat};
+pub(crate) use client::{Nodes, ReadArgs, SubmitArgs, TailArgs};
+pub(crate) use command::Command;
+pub(crate) use lab::{
+    DevArgs, DoArgs, LabCommand, LabRunArgs, NodeArgs, PageArgs, Real, ShArgs, SimArgs, SwarmArgs,
+};
+pub(crate) use operator::{
+    ClusterPageArgs, ConfigCommand, InitArgs, MemberAt, MemberCommand, MembersArgs, StatusArgs,
+    TokenArgs, TokenCommand, TransferArgs, TrimArgs,
+};
+pub(crate) use serve::ServeArgs;
+
+/// A replicated log on Raft
+#[derive(Parser, Debug)]
+#[command(name = "tercet", version, about, max_term_width = 100)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    pub(crate) command: Command,
+    /// Print JSON on standard output
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+    /// Level of the log on standard error (error, warn, info, debug), or a filter such as
+    /// tercet_server=debug [default: info; warn with the sentences of a lab class]
+    #[arg(long, global = true, env = "TERCET_LOG", value_name = "FILTER")]
+    pub(crate) log: Option<String>,
+    /// Write the log as JSON lines
+    #[arg(long, global = true, env = "TERCET_LOG_JSON")]
+    pub(crate) log_json: bool,
+}
+
+impl Args {
+    /// Parses the words of a command line. The first word is the program's name.
+    pub(crate) fn read(words: &[OsString]) -> Result<Self, clap::Error> {
+        let matches = help::grouped(Self::command()).try_get_matches_from(words);
+        Self::from_arg_matches(&matches.map_err(|error| with_whole_word(error, words))?)
+    }
+}
+
+/// Puts the whole word into the parser's error. The parser reads `-5 apples` as the option `-5`,
+/// and its error names only that option. The advice shows how to pass the word as a value.
+fn with_whole_word(mut error: clap::Error, words: &[OsString]) -> clap::Error {
+    if let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
+        && !option.starts_with("--")
+        && let Some(word) = words
+            .iter()
+            .filter_map(|word| word.to_str())
+            .find(|word| word.strip_prefix(option.as_str()).is_some_and(|rest| !rest.is_empty()))
+    {
+        let advice = format!("to pass it as a value, use -- '{word}'").into();
+        error.insert(ContextKind::InvalidArg, ContextValue::String(word.to_owned()));
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice]));
+    }
+    error
+}

@@ -1,0 +1,198 @@
+//! The options of the commands that set up a cluster, watch it and change it.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args as ClapArgs, Subcommand};
+use tercet_server::{ClientName, Right};
+
+use super::{Nodes, PageArgs};
+use crate::config::{parse_node, parse_time};
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct InitArgs {
+    /// Name of the cluster; the file is NAME.toml
+    #[arg(value_parser = parse_name)]
+    pub(crate) name: String,
+    /// Address of each node's machine, without a port
+    #[arg(required = true, num_args = 1..=7, value_name = "ADDRESS", value_parser = parse_host)]
+    pub(crate) hosts: Vec<String>,
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct TokenArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<TokenCommand>,
+    /// Configuration file of the cluster
+    #[arg(long, required = true, env = "TERCET_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Name of the client. Its entries, keys and audit events have it
+    #[arg(long, required = true)]
+    pub(crate) name: Option<ClientName>,
+    /// Rights of the client: read, append, or operate, which is everything
+    #[arg(long, required = true, value_delimiter = ',', value_name = "RIGHT,…")]
+    pub(crate) may: Vec<Right>,
+    /// Time after which the token is not valid any more, such as 90days [default: never]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub(crate) valid_for: Option<Duration>,
+    /// Print only the token, for the header "Authorization: Bearer TOKEN" and for passwords
+    #[arg(long)]
+    pub(crate) bearer: bool,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum TokenCommand {
+    /// Revoke all tokens and certificates with a name, on all nodes and for good
+    Revoke {
+        /// Name of the client
+        name: ClientName,
+        /// Configuration file of the cluster [default: TERCET_URL must have the right to operate]
+        #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
+        config: Option<PathBuf>,
+        #[command(flatten)]
+        nodes: Nodes,
+    },
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum ConfigCommand {
+    /// Check a file as `serve` does, and report what is wrong
+    Check {
+        /// Configuration file
+        file: PathBuf,
+    },
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct ClusterPageArgs {
+    /// Configuration file of a cluster with a secret, instead of TERCET_URL
+    #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// With --config: what the page may do (read, append, operate)
+    #[arg(
+        long,
+        requires = "config",
+        default_value = "read",
+        value_delimiter = ',',
+        value_name = "RIGHT,…"
+    )]
+    pub(crate) may: Vec<Right>,
+    #[command(flatten)]
+    pub(crate) page: PageArgs,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct MembersArgs {
+    /// Print the members as they stand in a configuration file
+    #[arg(long, conflicts_with = "json")]
+    pub(crate) toml: bool,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct StatusArgs {
+    /// Repeat every second
+    #[arg(short, long)]
+    pub(crate) watch: bool,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct TrimArgs {
+    /// First sequence number to keep; the next one that will be given deletes all values
+    #[arg(long, value_name = "SEQ", required_unless_present_any = ["keep", "older_than"])]
+    pub(crate) before: Option<u64>,
+    /// Number of the latest values to keep
+    #[arg(long, value_name = "N", conflicts_with = "before")]
+    pub(crate) keep: Option<u64>,
+    /// Age from which values go, such as 7d; it does not pass while no node runs
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["before", "keep"])]
+    pub(crate) older_than: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum MemberCommand {
+    /// Add a machine, which starts with an empty data directory
+    #[command(after_help = "Example:\n  tercet member add 4 --peer 10.0.0.4:7201\n\n\
+Start the node before or after this. It gets the log, and votes when it has all of it.")]
+    Add {
+        #[command(flatten)]
+        at: MemberAt,
+        /// Never give it a vote
+        #[arg(long)]
+        learner: bool,
+    },
+    /// Put a new machine, with an empty data directory, in the place of another one
+    #[command(after_help = "Example:\n  tercet member replace 3 --peer 10.0.0.9:7201")]
+    Replace {
+        #[command(flatten)]
+        at: MemberAt,
+        /// Even if the earlier machine is alive: its data directory then counts for nothing
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Change the address of a machine that keeps its data directory
+    Move {
+        #[command(flatten)]
+        at: MemberAt,
+    },
+    /// Remove a member; its node ends by itself
+    Remove {
+        /// Node, such as 4 or n4
+        #[arg(value_name = "NODE", value_parser = parse_node)]
+        node: u32,
+        #[command(flatten)]
+        nodes: Nodes,
+    },
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct MemberAt {
+    /// Node, such as 4 or n4
+    #[arg(value_name = "NODE", value_parser = parse_node)]
+    pub(crate) node: u32,
+    /// Address at which the machine listens for the other nodes
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) peer: String,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct TransferArgs {
+    /// Node that becomes the leader, such as n2 [default: the most up-to-date one]
+    #[arg(value_name = "NODE", value_parser = parse_node)]
+    pub(crate) leader: Option<u32>,
+    /// The same as NODE
+    #[arg(long, value_name = "NODE", value_parser = parse_node, conflicts_with = "leader")]
+    pub(crate) to: Option<u32>,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+/// Parses the name of a cluster that is also the name of a file.
+fn parse_name(name: &str) -> Result<String, String> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    if !name.chars().all(is_plain) {
+        return Err("a name has letters, digits, - and _".to_owned());
+    }
+    Ok(name.to_owned())
+}
+
+/// Parses the address of a machine, and returns it as it stands before a port.
+fn parse_host(host: &str) -> Result<String, String> {
+    match host.trim_matches(['[', ']']).parse() {
+        Ok(IpAddr::V6(address)) => Ok(format!("[{address}]")),
+        _ if host.is_empty() || host.contains([':', '/', '"', '\\']) => {
+            Err("a machine's address has no port, such as 10.0.0.1 or log1.example".to_owned())
+        }
+        _ => Ok(host.to_owned()),
+    }
+}

@@ -1,0 +1,103 @@
+//! The options of `tercet serve`. [`crate::config`] merges them with the configuration file.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args as ClapArgs;
+
+use crate::config::{parse_cluster, parse_listen, parse_range, parse_size, parse_time};
+
+#[derive(ClapArgs, Clone, Debug, Default)]
+pub(crate) struct ServeArgs {
+    /// Configuration file
+    #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Number of this node [default: the one whose address in the cluster belongs to this machine]
+    #[arg(long, env = "TERCET_ID")]
+    pub(crate) id: Option<u8>,
+    /// Data directory [default: for demo.toml, demo.data/n1 next to it]
+    #[arg(long, env = "TERCET_DATA", value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
+    /// All nodes with their peer addresses: 1=host1:7201,2=host2:7201,3=host3:7201
+    #[arg(long, env = "TERCET_CLUSTER", value_name = "ID=ADDR,…", value_parser = parse_cluster)]
+    pub(crate) cluster: Option<BTreeMap<u8, String>>,
+    /// Name of the cluster
+    #[arg(long, env = "TERCET_CLUSTER_NAME", value_name = "NAME")]
+    pub(crate) cluster_name: Option<String>,
+    /// Address to listen on for clients [default: that of the file with a secret or --insecure, else
+    /// its port on 127.0.0.1; without one 127.0.0.1:7100]
+    #[arg(long, env = "TERCET_LISTEN", value_name = "ADDR", value_parser = parse_listen)]
+    pub(crate) listen: Option<SocketAddr>,
+    /// Address to listen on for peers [default: this node's address in the cluster]
+    #[arg(long, env = "TERCET_PEER_LISTEN", value_name = "ADDR", value_parser = parse_listen)]
+    pub(crate) peer_listen: Option<SocketAddr>,
+    /// Client address that other nodes and clients are given [default: the one listened on]
+    #[arg(long, env = "TERCET_ADVERTISE", value_name = "ADDR")]
+    pub(crate) advertise: Option<String>,
+    /// Origins (scheme, host and port) whose web pages may use this node; requests may also address
+    /// the node by the host names of these origins
+    #[arg(long, env = "TERCET_ORIGINS", value_delimiter = ',', value_name = "ORIGIN,…")]
+    pub(crate) origins: Vec<String>,
+    /// Listen beyond this machine without a secret: anyone who can reach the node can read, append,
+    /// and pretend to be a node
+    #[arg(long, env = "TERCET_INSECURE")]
+    pub(crate) insecure: bool,
+    /// Interval between the heartbeats of a leader, such as 50ms
+    #[arg(long, env = "TERCET_HEARTBEAT", value_name = "TIME", value_parser = parse_time)]
+    pub(crate) heartbeat: Option<Duration>,
+    /// Range of the election timeout, such as 150ms..300ms
+    #[arg(long, env = "TERCET_ELECTION", value_name = "MIN..MAX", value_parser = parse_range)]
+    pub(crate) election: Option<(Duration, Duration)>,
+    /// Size of a segment of the log, such as 64MiB
+    #[arg(long, env = "TERCET_SEGMENT", value_name = "SIZE", value_parser = parse_size)]
+    pub(crate) segment: Option<u64>,
+    /// Disk space to keep free, such as 64MiB
+    #[arg(long, env = "TERCET_DISK_RESERVE", value_name = "SIZE", value_parser = parse_size)]
+    pub(crate) disk_reserve: Option<u64>,
+    /// Age from which the leader deletes records, such as 7d [default: all are kept]
+    #[arg(long, env = "TERCET_RETENTION_AGE", value_name = "TIME", value_parser = parse_time)]
+    pub(crate) retention_age: Option<Duration>,
+    /// Size of the log above which the leader deletes the oldest records, such as 10GiB
+    #[arg(long, env = "TERCET_RETENTION_SIZE", value_name = "SIZE", value_parser = parse_size)]
+    pub(crate) retention_size: Option<u64>,
+    /// Number of the latest records that the leader keeps
+    #[arg(long, env = "TERCET_RETENTION_RECORDS", value_name = "N")]
+    pub(crate) retention_records: Option<u64>,
+    /// How long the driver thread polls for more work before it sleeps; 0us disables polling
+    /// [default: 50us]
+    #[arg(long, env = "TERCET_BUSY_POLL", value_name = "TIME", value_parser = parse_time)]
+    pub(crate) busy_poll: Option<Duration>,
+    /// Print events in the plain sentences of a lab class ("node1 is now the leader.")
+    #[arg(long, env = "TERCET_CLASSIC")]
+    pub(crate) classic: bool,
+    /// With --classic: print each heartbeat, too
+    #[arg(long, requires = "classic")]
+    pub(crate) show_heartbeats: bool,
+    /// Allow anyone who has the lab's secret to stop this node, cut its links and delete its log;
+    /// the secret is TERCET_LAB_TOKEN, or else that of this user
+    #[arg(long, env = "TERCET_LAB")]
+    pub(crate) lab: bool,
+    /// Lab: variant of Raft, modern or paper (Figure 2 only)
+    #[arg(long, requires = "lab", value_parser = ["modern", "paper"], default_value = "modern", hide_short_help = true)]
+    pub(crate) lab_profile: String,
+    /// Lab: rules of the protocol to break, such as commit-old-terms,no-pre-vote
+    #[arg(
+        long,
+        requires = "lab",
+        default_value = "",
+        value_name = "RULES",
+        hide_short_help = true
+    )]
+    pub(crate) lab_broken_rules: String,
+    /// Lab: election timers fire only on command
+    #[arg(long, requires = "lab", hide_short_help = true)]
+    pub(crate) lab_frozen_timers: bool,
+    /// Lab: initial rule of the gate that filters messages to peers, such as "cut 2"
+    #[arg(long, requires = "lab", value_name = "RULE", hide = true)]
+    pub(crate) lab_gate: Vec<String>,
+    /// Stop when standard input ends, so that the node does not outlive its parent process
+    #[arg(long, hide = true)]
+    pub(crate) stop_with_stdin: bool,
+}
