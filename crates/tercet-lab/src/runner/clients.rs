@@ -1,12 +1,42 @@
 //! The clients of a script. They send requests, follow redirects, and wait for answers. Each answer
 //! is compared with what the script expects, and passed to the checker.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{LIMIT, Progress, ReadRequest, Request, Runner, Stepped, Wrong};
+use super::{DynRunner, LIMIT, Progress, StepError, Stepped};
 use crate::ast::{ClientState, NodeRef, Outcome};
-use crate::backend::{Backend, ClientAnswer, Ticket};
+use crate::backend::{ClientAnswer, Ticket};
 use tercet_raft::NodeId;
+
+/// A submit of a client, with one value.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    value: String,
+    /// The ids under which it was sent. There is only one, unless the mutant `no-request-ids` is
+    /// on.
+    pub(super) ids: Vec<u128>,
+    pub(super) ticket: Option<Ticket>,
+    /// Whether the script waits for the answer.
+    pub(super) awaited: bool,
+    pub(super) state: ClientState,
+}
+
+/// A read of a client.
+#[derive(Clone, Debug)]
+pub(super) struct ReadRequest {
+    ticket: Option<Ticket>,
+    /// The node that was asked.
+    at: NodeId,
+    /// Whether the script waits for the answer.
+    pub(super) awaited: bool,
+    pub(super) state: ClientState,
+    pub(super) values: Vec<String>,
+    /// The values that were acknowledged before the read began. It must return them.
+    owed: BTreeSet<String>,
+    /// Whether it is a stale read, which may miss acknowledged values.
+    stale: bool,
+}
 
 /// Returns the answer to a submit in words.
 pub(super) fn words(answer: &ClientAnswer) -> String {
@@ -42,7 +72,7 @@ impl ReadRequest {
     }
 }
 
-impl<B: Backend> Runner<'_, B> {
+impl DynRunner<'_, '_> {
     /// Takes the answers that have arrived, and passes them to the checker.
     pub(super) fn hear_clients(&mut self) -> Stepped {
         for request in &mut self.requests {
@@ -156,13 +186,13 @@ impl<B: Backend> Runner<'_, B> {
         expect: &[Outcome],
     ) -> Stepped {
         let mut at = match self.target(via) {
-            Err(Wrong::Found(found)) => {
+            Err(StepError::Found(found)) => {
                 // No node was asked, so the value is in no log.
                 self.requests[position].state = ClientState::Refused;
                 let value = self.requests[position].value.clone();
                 let text = format!("refused: {found}");
                 (self.tell)(Progress::Answered { value, state: ClientState::Refused, text });
-                return Err(Wrong::Found(found));
+                return Err(StepError::Found(found));
             }
             target => target?,
         };

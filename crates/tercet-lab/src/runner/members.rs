@@ -4,11 +4,11 @@
 use tercet_raft::NodeId;
 
 use super::clients::{word, words};
-use super::{LIMIT, Progress, Runner, Stepped};
+use super::{DynRunner, LIMIT, Progress, Stepped};
 use crate::ast::{Change, ClientState, NodeRef, NodeRefs, Outcome};
-use crate::backend::{Backend, ClientAnswer, NodeView, ViewContent, members_of};
+use crate::backend::{ClientAnswer, NodeView, ViewContent, members_of};
 
-impl<B: Backend> Runner<'_, B> {
+impl DynRunner<'_, '_> {
     /// Asks the leader for a change, and starts the machine that the change needs.
     pub(super) fn change_member(
         &mut self,
