@@ -641,6 +641,25 @@ impl RealBackend {
         };
         (ticket, note)
     }
+
+    /// Runs a client's request to a node in the background, unless the node is down.
+    fn request(
+        &mut self,
+        node: NodeId,
+        call: impl Future<Output = Result<ClientAnswer, Status>> + Send + 'static,
+    ) -> Ticket {
+        let (ticket, note) = self.new_ticket();
+        if !self.processes.is_running(node) {
+            note(ClientAnswer::Unknown(format!("{node} is down")));
+            return ticket;
+        }
+        let addresses: BTreeMap<String, NodeId> =
+            self.processes.addresses().iter().cloned().zip(self.nodes.keys().copied()).collect();
+        self.runtime.spawn(async move {
+            note(call.await.unwrap_or_else(|status| answer_of(&status, &addresses)));
+        });
+        ticket
+    }
 }
 
 async fn look_at(
@@ -921,13 +940,6 @@ impl Backend for RealBackend {
     }
 
     fn submit(&mut self, node: NodeId, request_id: u128, value: &str) -> Done<Ticket> {
-        let (ticket, note) = self.new_ticket();
-        if !self.processes.is_running(node) {
-            note(ClientAnswer::Unknown(format!("{node} is down")));
-            return Ok(ticket);
-        }
-        let addresses: BTreeMap<String, NodeId> =
-            self.processes.addresses().iter().cloned().zip(self.nodes.keys().copied()).collect();
         let mut client = LogClient::new(self.nodes[&node].channel.clone());
         let mut request = Request::new(v1::SubmitRequest {
             records: vec![bytes::Bytes::copy_from_slice(value.as_bytes())],
@@ -936,24 +948,13 @@ impl Backend for RealBackend {
             ..v1::SubmitRequest::default()
         });
         request.set_timeout(REQUEST);
-        self.runtime.spawn(async move {
-            note(match client.submit(request).await {
-                Ok(done) => {
-                    let done = done.into_inner();
-                    ClientAnswer::Ok { index: done.index, term: done.term }
-                }
-                Err(status) => answer_of(&status, &addresses),
-            });
-        });
-        Ok(ticket)
+        Ok(self.request(node, async move {
+            let done = client.submit(request).await?.into_inner();
+            Ok(ClientAnswer::Ok { index: done.index, term: done.term })
+        }))
     }
 
     fn read(&mut self, node: NodeId, stale: bool) -> Done<Ticket> {
-        let (ticket, note) = self.new_ticket();
-        if !self.processes.is_running(node) {
-            note(ClientAnswer::Unknown(format!("{node} is down")));
-            return Ok(ticket);
-        }
         let mut client = LogClient::new(self.nodes[&node].channel.clone());
         let consistency =
             if stale { v1::Consistency::Local } else { v1::Consistency::Linearizable };
@@ -963,7 +964,7 @@ impl Backend for RealBackend {
             ..v1::ReadRequest::default()
         });
         request.set_timeout(READ);
-        self.runtime.spawn(async move {
+        Ok(self.request(node, async move {
             let read = async {
                 let mut stream = client.read(request).await?.into_inner();
                 let mut values = Vec::new();
@@ -973,33 +974,22 @@ impl Backend for RealBackend {
                 }
                 Ok::<_, Status>(values)
             };
-            note(match read.await {
+            Ok(match read.await {
                 Ok(values) => ClientAnswer::Values(values),
                 Err(status) => ClientAnswer::Unknown(status.message().to_owned()),
-            });
-        });
-        Ok(ticket)
+            })
+        }))
     }
 
     fn trim(&mut self, node: NodeId, keep: u64) -> Done<Ticket> {
-        let (ticket, note) = self.new_ticket();
-        if !self.processes.is_running(node) {
-            note(ClientAnswer::Unknown(format!("{node} is down")));
-            return Ok(ticket);
-        }
-        let addresses: BTreeMap<String, NodeId> =
-            self.processes.addresses().iter().cloned().zip(self.nodes.keys().copied()).collect();
         let mut client = LogClient::new(self.nodes[&node].channel.clone());
         let what = v1::Trim::Before(self.nodes[&node].next_seq.saturating_sub(keep));
         let mut request = Request::new(v1::TrimRequest { what: Some(what) });
         request.set_timeout(REQUEST);
-        self.runtime.spawn(async move {
-            note(match client.trim(request).await {
-                Ok(_) => ClientAnswer::Ok { index: 0, term: 0 },
-                Err(status) => answer_of(&status, &addresses),
-            });
-        });
-        Ok(ticket)
+        Ok(self.request(node, async move {
+            client.trim(request).await?;
+            Ok(ClientAnswer::Ok { index: 0, term: 0 })
+        }))
     }
 
     fn change_member(&mut self, at: NodeId, change: Change, node: NodeId) -> Done<Ticket> {

@@ -318,23 +318,6 @@ fn check_address(address: &str) -> Result<(), String> {
     }
 }
 
-/// Returns how many letters have to be changed, added or removed to get from `a` to `b` (the
-/// Levenshtein distance).
-pub(crate) fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let change = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = change.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
-}
-
 fn lab_config(args: &ServeArgs) -> Result<LabConfig, String> {
     Ok(LabConfig {
         profile: if args.lab_profile == "paper" { Profile::Paper } else { Profile::Modern },

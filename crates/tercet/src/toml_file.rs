@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::de::DeserializeOwned;
+use strsim::levenshtein;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue, Deserializer, Error};
-
-use crate::config::distance;
 
 /// Parses a TOML file. An error begins with the number of the line.
 pub(crate) fn parse_toml<T: DeserializeOwned>(content: &str) -> Result<T, String> {
@@ -191,6 +190,6 @@ fn sentence(error: &Error) -> String {
 fn suggestion(message: &str) -> Option<String> {
     let mut quoted = message.strip_prefix("unknown field ")?.split('`').skip(1).step_by(2);
     let unknown = quoted.next()?;
-    let nearest = quoted.min_by_key(|key| distance(unknown, key))?;
-    (distance(unknown, nearest) <= 1 + unknown.len() / 3).then(|| nearest.to_owned())
+    let nearest = quoted.min_by_key(|key| levenshtein(unknown, key))?;
+    (levenshtein(unknown, nearest) <= 1 + unknown.len() / 3).then(|| nearest.to_owned())
 }

@@ -16,6 +16,8 @@ use tercet_raft::NodeId;
 use crate::backend::LabEvent;
 use tercet_replica::report::is_worth_telling;
 
+pub use svg::escape_xml;
+
 /// An item of a run. Diagrams are made of a sequence of them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Item {

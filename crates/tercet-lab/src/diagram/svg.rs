@@ -61,7 +61,7 @@ pub(super) fn write(diagram: &Diagram) -> String {
          viewBox=\"0 0 {width} {height}\" font-family=\"DejaVu Sans, Verdana, sans-serif\" font-size=\"11\">\n\
          <title>{0}</title>\n<rect width=\"100%\" height=\"100%\" fill=\"#ffffff\"/>\n\
          <text x=\"16\" y=\"26\" font-size=\"16\" font-weight=\"bold\" fill=\"#111111\">{0}</text>\n",
-        escaped(&diagram.title)
+        escape_xml(&diagram.title)
     );
     heads(&mut out);
     legend(&mut out);
@@ -151,7 +151,10 @@ fn heads(out: &mut String) {
 }
 
 fn label(out: &mut String, x: u32, y: u32, text: &str) {
-    out.push_str(&format!("<text x=\"{x}\" y=\"{y}\" fill=\"#333333\">{}</text>\n", escaped(text)));
+    out.push_str(&format!(
+        "<text x=\"{x}\" y=\"{y}\" fill=\"#333333\">{}</text>\n",
+        escape_xml(text)
+    ));
 }
 
 fn legend(out: &mut String) {
@@ -260,7 +263,7 @@ fn arrow(out: &mut String, diagram: &Diagram, mark: &Mark, places: &[u32], y: u3
         dashes(needed.carries),
         sender.event.node,
         mark.event.node,
-        escaped(&needed.label)
+        escape_xml(&needed.label)
     ));
 }
 
@@ -278,7 +281,7 @@ fn step_text(out: &mut String, step: &str, (x, y): (u32, u32)) {
     out.push_str(&format!(
         "<text x=\"{x}\" y=\"{}\" font-family=\"DejaVu Sans Mono, monospace\" fill=\"#333333\">{}</text>\n",
         y + 4,
-        escaped(step)
+        escape_xml(step)
     ));
 }
 
@@ -348,22 +351,12 @@ fn sentence(out: &mut String, mark: &Mark, (x, y): (u32, u32)) {
         "<text x=\"{x}\" y=\"{}\" fill=\"#222222\"{weight}><tspan font-weight=\"bold\">{}</tspan> {}</text>\n",
         y + 4,
         event.node,
-        escaped(&event.text)
+        escape_xml(&event.text)
     ));
 }
 
-/// Escapes text for XML. Characters that XML cannot hold become question marks.
-fn escaped(text: &str) -> String {
-    let mut escaped = String::new();
-    for c in text.chars() {
-        match c {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            c if c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}') => escaped.push('?'),
-            c => escaped.push(c),
-        }
-    }
-    escaped
+/// Escapes one line of text for XML. Characters that XML cannot hold become question marks.
+pub fn escape_xml(text: &str) -> String {
+    let is_invalid = |c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}');
+    quick_xml::escape::escape(text.replace(is_invalid, "?")).into_owned()
 }

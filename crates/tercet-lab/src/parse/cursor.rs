@@ -418,16 +418,9 @@ fn is_message_number(chars: &[char], at: usize) -> bool {
         && chars.get(at + 1).is_some_and(char::is_ascii_digit)
 }
 
+/// Parses a whole number with one unit. The language has no other durations: fractions and
+/// nanoseconds can be shorter than a tick of the simulator's clock.
 fn read_duration(text: &str) -> Option<Duration> {
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().ok()?;
-    match unit {
-        "us" => Some(Duration::from_micros(number)),
-        "ms" => Some(Duration::from_millis(number)),
-        "s" => Some(Duration::from_secs(number)),
-        "m" => number.checked_mul(60).map(Duration::from_secs),
-        "h" => number.checked_mul(3600).map(Duration::from_secs),
-        _ => None,
-    }
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    matches!(unit, "us" | "ms" | "s" | "m" | "h").then(|| humantime::parse_duration(text).ok())?
 }

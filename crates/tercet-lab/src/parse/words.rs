@@ -145,7 +145,7 @@ pub(super) fn nearest<S: AsRef<str>>(word: &str, known: &[S]) -> Option<String> 
         if candidate.chars().count().abs_diff(length) > FARTHEST {
             return None;
         }
-        let distance = edits(&word.to_lowercase(), &candidate.to_lowercase());
+        let distance = strsim::levenshtein(&word.to_lowercase(), &candidate.to_lowercase());
         (distance <= FARTHEST && distance < length).then_some(distance)
     };
     known
@@ -155,34 +155,16 @@ pub(super) fn nearest<S: AsRef<str>>(word: &str, known: &[S]) -> Option<String> 
         .map(|(_, candidate)| candidate.to_owned())
 }
 
-/// Returns the smallest number of letters to insert, delete or replace that turns `a` into `b`
-/// (Levenshtein distance).
-fn edits(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn edits_are_counted() {
-        for (a, b, distance) in
-            [("", "", 0), ("crash", "crash", 0), ("crsh", "crash", 1), ("kitten", "sitting", 3)]
-        {
-            assert_eq!(edits(a, b), distance, "{a} {b}");
-            assert_eq!(edits(b, a), distance, "{b} {a}");
+    fn a_misspelling_is_two_edits_away_at_most() {
+        for word in ["crash", "crsh", "crashh", "krash", "krsh"] {
+            assert_eq!(nearest(word, &["crash"]).as_deref(), Some("crash"), "{word}");
         }
+        assert_eq!(nearest("kitten", &["sitting"]), None);
     }
 
     #[test]

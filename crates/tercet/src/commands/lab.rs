@@ -8,17 +8,17 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use serde_json::json;
+use strsim::levenshtein;
 use tercet_cluster::{LabNodes, Plan, RealBackend, RealOptions};
 use tercet_lab::ast::{Requires, Script, World};
 use tercet_lab::backend::WorldError;
-use tercet_lab::diagram::Format;
+use tercet_lab::diagram::{Format, escape_xml};
 use tercet_lab::{Failure, Progress, Report, SimBackend, library, lint, parse};
 
 use super::lab_hosts;
 use super::play::{self, play};
 use super::trace::{self, Trace};
 use crate::args::{LabCommand, LabRunArgs, Real};
-use crate::config::distance;
 use crate::output::{self, line, note};
 
 /// A parsed script with the name that it was loaded by.
@@ -89,8 +89,8 @@ fn read(name: &str) -> anyhow::Result<(String, String)> {
     let path = Path::new(name);
     if path.extension().is_none() && !path.exists() {
         let names = library::SCENARIOS.iter().map(|scenario| scenario.name);
-        let nearest = names.min_by_key(|known| distance(name, known));
-        let meant = nearest.filter(|known| distance(name, known) <= 2).map_or_else(
+        let nearest = names.min_by_key(|known| levenshtein(name, known));
+        let meant = nearest.filter(|known| levenshtein(name, known) <= 2).map_or_else(
             || "`tercet lab list` shows what there is".to_owned(),
             |known| format!("did you mean \"{known}\"?"),
         );
@@ -436,16 +436,10 @@ struct JUnit {
 
 impl JUnit {
     fn note(&mut self, job: &Job<'_>, report: &Report, took: Duration) {
-        let escaped = |text: &str| {
-            text.replace('&', "&amp;")
-                .replace('<', "&lt;")
-                .replace('>', "&gt;")
-                .replace('"', "&quot;")
-        };
         self.count += 1;
         self.cases.push_str(&format!(
             "  <testcase name=\"{} (seed {})\" time=\"{:.3}\">",
-            escaped(&job.loaded.name),
+            escape_xml(&job.loaded.name),
             job.seed,
             took.as_secs_f64()
         ));
@@ -454,8 +448,8 @@ impl JUnit {
             self.cases.push_str(&format!(
                 "<failure message=\"line {}: {}\">{}</failure>",
                 failure.line,
-                escaped(&failure.step),
-                escaped(&failure.found)
+                escape_xml(&failure.step),
+                failure.found.lines().map(escape_xml).collect::<Vec<_>>().join("\n")
             ));
         }
         self.cases.push_str("</testcase>\n");

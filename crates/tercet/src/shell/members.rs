@@ -10,6 +10,7 @@ use tercet_raft::{NodeId, quorum};
 use super::plain::wait;
 use super::{Shell, misused};
 use crate::commands::members_text;
+use crate::config::parse_node;
 use crate::output::{Failure, api_failure};
 
 impl Shell<'_> {
@@ -39,7 +40,7 @@ impl Shell<'_> {
             ["replace", node, peer] => (Change::Replace, node, peer),
             _ => return Err(usage()),
         };
-        let node = node.strip_prefix('n').and_then(|slot| NodeId::new(slot.parse().ok()?));
+        let node = parse_node(node).ok().and_then(|slot| NodeId::new(slot.try_into().ok()?));
         let (node, peer) = node.zip(peer.strip_prefix("peer=")).ok_or_else(usage)?;
         let Some((client, runtime)) = self.world.client() else {
             return Err(Failure::new(2, "the simulator has no addresses: leave peer= out").into());

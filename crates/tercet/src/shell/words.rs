@@ -1,7 +1,7 @@
 //! The words of the shell, which `help` lists and Tab completes. docs/lab-language.md has the
 //! full syntax of the words that belong to the `.lab` language.
 
-use crate::config::distance;
+use strsim::levenshtein;
 
 /// The kind of a shell's world.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -309,8 +309,8 @@ pub(crate) fn needs_the_lab(what: &str) -> String {
 /// Returns the answer to an unknown word. It suggests a word that is similar and available.
 pub(crate) fn unknown(word: &str, kind: Kind) -> String {
     let known = WORDS.iter().filter(|word| word.is_for(kind)).map(|word| word.name);
-    let nearest = known.min_by_key(|name| distance(word, name));
-    match nearest.filter(|name| distance(word, name) <= 2) {
+    let nearest = known.min_by_key(|name| levenshtein(word, name));
+    match nearest.filter(|name| levenshtein(word, name) <= 2) {
         Some(name) => format!("\"{word}\" is unknown. Did you mean \"{name}\"?"),
         None => format!("\"{word}\" is unknown: help lists the words"),
     }
