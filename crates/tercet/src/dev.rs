@@ -20,9 +20,9 @@ use tercet_raft::{NodeId, Profile, Rules};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{DevArgs, DoArgs, Nodes, ShArgs, SimArgs};
-use crate::commands::{ELECTION, HEARTBEAT, leader_of, open, runtime, serve_nodes};
+use crate::commands::{ELECTION, HEARTBEAT, leader_of, open, serve_nodes};
 use crate::output::{self, Failure};
-use crate::shell::{self, Mode, Shell, SimOptions, Voice, World, do_lines};
+use crate::shell::{self, BlockingClient, Mode, Shell, SimOptions, Voice, World, do_lines};
 
 /// How long `tercet dev` waits for a leader before it reports what is wrong.
 const START: Duration = Duration::from_secs(20);
@@ -40,19 +40,15 @@ pub(crate) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
         plan.arguments.extend(args.classic.then(|| "--classic".to_owned()));
         return lab(plan, args, json);
     }
-    let runtime = runtime()?;
     let mut processes = Processes::new(plan)?;
     let dir = processes.dir().to_owned();
-    let client = {
-        let _inside = runtime.enter();
-        Client::new(processes.addresses()).map_err(|error| Failure::new(2, error.message))?
-    };
+    let client = BlockingClient::local(processes.addresses())?;
     end_on_signal()?;
     processes.start_all()?;
     let (page, _) = serve_nodes(processes.addresses(), None, false, args.open)?;
-    runtime.block_on(announce(&mut processes, &client, &page, json))?;
+    client.runtime.block_on(announce(&mut processes, &client.api, &page, json))?;
     let voice = Voice::new(Mode::Print, json);
-    let mut world = shell::Plain::new(client, runtime, Some(processes), voice.clone());
+    let mut world = shell::Plain::new(client, Some(processes), voice.clone());
     prompt(&mut world, voice, &dir.join(".history"))
 }
 
@@ -195,12 +191,8 @@ fn lab(plan: Plan, args: &DevArgs, json: bool) -> anyhow::Result<u8> {
     }
     let (page, link) = serve_nodes(&addresses, None, true, args.open)?;
     voice.say(places(&addresses, &page, &dir))?;
-    let runtime = runtime()?;
-    let client = {
-        let _inside = runtime.enter();
-        Client::new(&addresses).map_err(|error| Failure::new(2, error.message))?
-    };
-    let mut world = shell::Real::new(backend, client, runtime, &voice, true)?.with_page(link);
+    let client = BlockingClient::local(&addresses)?;
+    let mut world = shell::Real::new(backend, client, &voice, true)?.with_page(link);
     prompt(&mut world, voice, &dir.join(".lab-history"))
 }
 
@@ -238,23 +230,19 @@ fn world_of(
     if addresses.len() > 7 {
         return Err(Failure::new(2, "a cluster has at most 7 nodes").into());
     }
-    let runtime = runtime()?;
-    let client = {
-        let _inside = runtime.enter();
-        open(nodes)?
-    };
+    let client = BlockingClient::new(|| open(nodes))?;
     // Nodes of a lab class are slow. With their heartbeat interval, `settle` waits long enough on
     // all nodes.
     let options = RealOptions { heartbeat: HEARTBEAT, access, ..RealOptions::default() };
     let foreign = ForeignNodes(addresses.clone());
     let mut backend = RealBackend::attach(foreign, setup(Profile::Modern), options)?;
     if !backend.has_lab()? {
-        return Ok(Box::new(shell::Plain::new(client, runtime, None, voice.clone())));
+        return Ok(Box::new(shell::Plain::new(client, None, voice.clone())));
     }
     // Earlier events have nothing to do with the lines of this command.
     backend.views().and_then(|_| backend.take_events())?;
-    let access = client.access().cloned();
-    let world = shell::Real::new(backend, client, runtime, voice, false)?;
+    let access = client.api.access().cloned();
+    let world = shell::Real::new(backend, client, voice, false)?;
     if !has_page {
         return Ok(Box::new(world));
     }

@@ -7,16 +7,15 @@ use tercet_lab::ast::Change;
 use tercet_lab::backend::members_of;
 use tercet_raft::{NodeId, quorum};
 
-use super::plain::wait;
 use super::{Shell, misused};
 use crate::commands::members_text;
 use crate::config::parse_node;
-use crate::output::{Failure, api_failure};
+use crate::output::Failure;
 
 impl Shell<'_> {
     pub(super) fn members(&mut self) -> anyhow::Result<()> {
-        if let Some((client, runtime)) = self.world.client() {
-            let members = wait(runtime, client.members())?.map_err(|error| api_failure(&error))?;
+        if let Some(client) = self.world.client() {
+            let members = client.call(|api| api.members())?;
             return self.voice.show(json!(members), members_text(&members));
         }
         let views = self.lab()?.look()?;
@@ -42,13 +41,13 @@ impl Shell<'_> {
         };
         let node = parse_node(node).ok().and_then(|slot| NodeId::new(slot.try_into().ok()?));
         let (node, peer) = node.zip(peer.strip_prefix("peer=")).ok_or_else(usage)?;
-        let Some((client, runtime)) = self.world.client() else {
+        let Some(client) = self.world.client() else {
             return Err(Failure::new(2, "the simulator has no addresses: leave peer= out").into());
         };
         // This shell cannot know that the earlier machine is dead.
         let request = member_request(change, node, peer.to_owned());
         let request = v1::ChangeMemberRequest { even_if_alive: false, ..request };
-        wait(runtime, client.change_member(request))?.map_err(|error| api_failure(&error))?;
+        client.call(|api| api.change_member(request))?;
         self.voice.say(format!("{node} lives at {peer}: start it there with an empty directory"))
     }
 }

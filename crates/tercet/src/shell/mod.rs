@@ -4,6 +4,7 @@
 //! A [`World`] is what the shell runs on. If a world does not support a word, the shell answers
 //! with an alternative.
 
+mod client;
 mod export;
 mod input;
 mod members;
@@ -23,17 +24,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use serde_json::Value;
-use tercet_client::Client;
 use tercet_lab::ast::{Step, StepKind};
 use tercet_lab::backend::{NodeView, members_of};
 use tercet_lab::{Lab, SimBackend, interrupt, parse, parse_step};
 use tercet_raft::Profile;
 use tercet_replica::WAS_REMOVED;
-use tokio::runtime::Runtime;
 
 use crate::commands::{Audience, play, wait_for_key};
 use crate::output::{self, Failure};
 
+pub(crate) use client::BlockingClient;
 pub(crate) use input::{Input, PipedInput, Terminal, restore_terminal};
 pub(crate) use plain::Plain;
 pub(crate) use real::Real;
@@ -57,9 +57,11 @@ pub(crate) trait World {
     /// Returns the number of nodes.
     fn nodes(&self) -> u8;
     /// Returns the lab, if the world has one.
-    fn lab(&mut self) -> Option<&mut dyn Lab>;
-    /// Returns a client of the nodes with its runtime, if the nodes are real.
-    fn client(&self) -> Option<(&Client, &Runtime)> {
+    fn lab(&mut self) -> Option<&mut dyn Lab> {
+        None
+    }
+    /// Returns a client of the nodes, if the nodes are real.
+    fn client(&self) -> Option<&BlockingClient> {
         None
     }
     /// Runs a step of the language.

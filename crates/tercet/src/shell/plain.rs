@@ -1,5 +1,8 @@
 //! The shell's world for nodes without the lab. It offers the operations of a client. If this
 //! program started the nodes, the shell can also kill, restart and wipe them.
+//!
+//! The lab's runner cannot execute these steps: it reads the log and the events of each node after
+//! every change, and only the lab's service offers those.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
@@ -8,13 +11,13 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use tercet_client::{Client, SubmitOptions, v1};
+use tercet_client::{SubmitOptions, v1};
 use tercet_cluster::{ForeignNodes, Processes, StartOptions, member_request};
 use tercet_lab::ast::{Change, NodeRef, NodeRefs, Outcome, Step, StepKind, Wipe};
-use tercet_lab::{Lab, interrupt};
+use tercet_lab::interrupt;
 use tercet_raft::{NodeId, Profile};
-use tokio::runtime::Runtime;
 
+use super::client::{BlockingClient, Statuses};
 use super::input::Completions;
 use super::voice::Voice;
 use super::words::{Kind, needs_the_lab};
@@ -29,13 +32,12 @@ use crate::output::{self, Failure, api_failure};
 /// How long `restart` waits for an answer of the node.
 const START: Duration = Duration::from_secs(20);
 /// How long the prompt waits for the nodes' statuses.
-const GLANCE: Duration = Duration::from_millis(50);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(50);
 /// The most values that `read` prints on a terminal. If there are more, it prints the last ones.
 const SHOWN: u64 = 1000;
 
 pub(crate) struct Plain {
-    client: Client,
-    runtime: Runtime,
+    client: BlockingClient,
     /// The processes of the nodes, if this program started them.
     processes: Option<Processes>,
     nodes: u8,
@@ -49,15 +51,14 @@ pub(crate) struct Plain {
 
 impl Plain {
     pub(crate) fn new(
-        client: Client,
-        runtime: Runtime,
+        client: BlockingClient,
         mut processes: Option<Processes>,
         voice: Voice,
     ) -> Self {
-        let nodes = u8::try_from(client.addresses().count()).unwrap_or(7).min(7);
+        let nodes = u8::try_from(client.api.addresses().count()).unwrap_or(7).min(7);
         let is_removed = |id: &usize| processes.as_mut().is_some_and(|all| all.is_removed(*id));
         let removed = (1..=usize::from(nodes)).filter(is_removed).collect();
-        Self { client, runtime, processes, nodes, removed, voice, leader: None }
+        Self { client, processes, nodes, removed, voice, leader: None }
     }
 
     /// Returns the processes of the nodes. Fails if they were started elsewhere; `what` is the
@@ -85,7 +86,7 @@ impl Plain {
         match node {
             NodeRef::Node(node) => Ok(usize::from(node.slot())),
             NodeRef::Leader => {
-                let statuses = self.runtime.block_on(self.client.statuses());
+                let statuses = self.client.statuses();
                 match leader_of(&statuses) {
                     Some(status) => Ok(usize::try_from(status.node)?),
                     None => bail!("nobody leads now: explain says why"),
@@ -96,9 +97,10 @@ impl Plain {
     }
 
     /// Returns the leader and its term, if the nodes answer at once.
-    fn glance(&self) -> Option<(u32, u64)> {
-        let statuses = async { tokio::time::timeout(GLANCE, self.client.statuses()).await };
-        let statuses = self.runtime.block_on(statuses).ok()?;
+    fn current_leader(&self) -> Option<(u32, u64)> {
+        let statuses =
+            async { tokio::time::timeout(STATUS_TIMEOUT, self.client.api.statuses()).await };
+        let statuses = self.client.runtime.block_on(statuses).ok()?;
         leader_of(&statuses).map(|leader| (leader.node, leader.term))
     }
 
@@ -109,29 +111,25 @@ impl Plain {
         } else {
             START_A_CLUSTER
         };
-        check_reachable(self.client.addresses(), next_step)
-    }
-
-    fn wait<T>(&self, work: impl Future<Output = T>) -> anyhow::Result<T> {
-        wait(&self.runtime, work)
+        check_reachable(self.client.api.addresses(), next_step)
     }
 
     fn submit(&self, values: &[String]) -> anyhow::Result<()> {
         self.check_reachable()?;
         let values: Vec<Bytes> = values.iter().cloned().map(Bytes::from).collect();
-        let request = self.client.submit_with(values, SubmitOptions::default());
-        let done = self.wait(request).map_err(|_| anyhow!(SUBMIT_CANCELLED))?;
+        let request = self.client.api.submit_with(values, SubmitOptions::default());
+        let done = self.client.wait(request).map_err(|_| anyhow!(SUBMIT_CANCELLED))?;
         let done = done.map_err(|error| api_failure(&error))?.response;
         self.voice.show(serde_json::to_value(&done)?, submit_sentence(&done))
     }
 
     fn read(&self, local: bool) -> anyhow::Result<()> {
         self.check_reachable()?;
-        let mut seqs = self.wait(committed(&self.client, 0, u64::MAX, local))??;
+        let mut seqs = self.client.wait(committed(&self.client.api, 0, u64::MAX, local))??;
         let left_out = (seqs.end - seqs.start).saturating_sub(SHOWN);
         if left_out > 0 && std::io::stdout().is_terminal() {
             seqs.start += left_out;
-            let nodes: Vec<&str> = self.client.addresses().collect();
+            let nodes: Vec<&str> = self.client.api.addresses().collect();
             output::note(&format!(
                 "the first {left_out} values are left out; all: tercet read --node {}",
                 nodes.join(",")
@@ -146,7 +144,7 @@ impl Plain {
             let shown = output::shown(&record.value);
             self.voice.say(String::from_utf8_lossy(&shown).into_owned())
         };
-        self.wait(read_each(&self.client, seqs, local, &mut show))??;
+        self.client.wait(read_each(&self.client.api, seqs, local, &mut show))??;
         if self.voice.is_json() { self.voice.data(json!({ "values": values })) } else { Ok(()) }
     }
 
@@ -176,7 +174,7 @@ impl Plain {
     fn answers(&mut self, id: usize) -> anyhow::Result<bool> {
         let begun = Instant::now();
         while begun.elapsed() < START {
-            let statuses = self.runtime.block_on(self.client.statuses());
+            let statuses = self.client.statuses();
             if statuses.get(id - 1).is_some_and(|(_, status)| status.is_ok()) {
                 return Ok(true);
             }
@@ -203,8 +201,7 @@ impl Plain {
     }
 
     fn trim(&self, keep: u64) -> anyhow::Result<()> {
-        let first = self.wait(self.client.trim(v1::Trim::Keep(keep)))?;
-        let first = first.map_err(|error| api_failure(&error))?;
+        let first = self.client.call(|api| api.trim(v1::Trim::Keep(keep)))?;
         self.voice.say(format!("the log begins with record {first}"))
     }
 
@@ -217,8 +214,7 @@ impl Plain {
             Change::Add | Change::AddLearner | Change::Replace => self.machine_for(change, node)?,
         };
         self.processes.iter().try_for_each(Processes::keep_addresses)?;
-        let request = self.client.change_member(member_request(change, node, address));
-        self.wait(request)?.map_err(|error| api_failure(&error))?;
+        self.client.call(|api| api.change_member(member_request(change, node, address)))?;
         if change == Change::Remove && self.processes.is_some() {
             self.removed.insert(id);
         }
@@ -243,8 +239,8 @@ impl Plain {
             bail!("{node} runs: crash {node} first");
         }
         // A directory is deleted only after a majority has answered.
-        self.wait(self.client.tail(false))?.map_err(|error| api_failure(&error))?;
-        let known = self.wait(self.client.members())?.map_err(|error| api_failure(&error))?;
+        self.client.call(|api| api.tail(false))?;
+        let known = self.client.call(|api| api.members())?;
         let member = known.members.into_iter().find(|member| member.id == u32::from(node.slot()));
         match (member, change == Change::Replace) {
             (Some(member), false) => return Ok((member.peer_address, false)),
@@ -255,39 +251,21 @@ impl Plain {
         processes.new_machine(id)?;
         self.nodes = self.nodes.max(node.slot());
         self.removed.remove(&id);
-        let _inside = self.runtime.enter();
-        self.client = Client::new(processes.addresses())?;
+        self.client = BlockingClient::local(processes.addresses())?;
         Ok((processes.peer_addresses()[id - 1].clone(), true))
     }
 
     /// Returns the statuses of the members.
-    fn statuses(&self) -> Vec<(String, Result<v1::StatusResponse, String>)> {
-        let all = (1..).zip(self.runtime.block_on(self.client.statuses_of_members()));
+    fn statuses(&self) -> Statuses {
+        let all = (1..).zip(self.client.statuses_of_members());
         let is_asked = |id: &usize| *id > usize::from(self.nodes) || !self.removed.contains(id);
         all.filter(|(id, _)| is_asked(id)).map(|(_, status)| status).collect()
     }
 
     fn transfer(&self, to: Option<&NodeRef>) -> anyhow::Result<()> {
         let to = to.map(|node| self.id(node)).transpose()?.map(u32::try_from).transpose()?;
-        let leader = self.wait(self.client.transfer(to))?.map_err(|error| api_failure(&error))?;
+        let leader = self.client.call(|api| api.transfer(to))?;
         self.voice.say(format!("n{leader} leads"))
-    }
-}
-
-/// Waits for an answer, until Ctrl-C cancels the line.
-pub(super) fn wait<T>(runtime: &Runtime, work: impl Future<Output = T>) -> anyhow::Result<T> {
-    runtime.block_on(async {
-        tokio::select! {
-            done = work => Ok(done),
-            () = cancelled() => bail!("cancelled"),
-        }
-    })
-}
-
-/// Returns when Ctrl-C has cancelled the line.
-async fn cancelled() {
-    while !interrupt::is_requested() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -300,12 +278,8 @@ impl World for Plain {
         self.nodes
     }
 
-    fn client(&self) -> Option<(&Client, &Runtime)> {
-        Some((&self.client, &self.runtime))
-    }
-
-    fn lab(&mut self) -> Option<&mut dyn Lab> {
-        None
+    fn client(&self) -> Option<&BlockingClient> {
+        Some(&self.client)
     }
 
     #[allow(
@@ -343,7 +317,9 @@ impl World for Plain {
                 self.ids(nodes)?.into_iter().try_for_each(|id| self.wipe(id))
             }
             StepKind::Transfer(to) => self.transfer(to.as_ref()),
-            StepKind::Run(duration) => self.wait(async { tokio::time::sleep(*duration).await }),
+            StepKind::Run(duration) => {
+                self.client.wait(async { tokio::time::sleep(*duration).await })
+            }
             _ => Err(Failure::new(2, needs_the_lab(&step.text)).into()),
         }
     }
@@ -364,7 +340,7 @@ impl World for Plain {
                     if processes.is_running(id) { &mut offered.up } else { &mut offered.down };
                 place.push(format!("n{id}"));
             }
-            self.leader = self.glance().or(self.leader);
+            self.leader = self.current_leader().or(self.leader);
         }
         offered
     }
@@ -394,7 +370,7 @@ impl World for Plain {
             }
         }
         if self.leader.is_some()
-            && let Some((node, term)) = self.glance()
+            && let Some((node, term)) = self.current_leader()
             && self.leader.replace((node, term)) != Some((node, term))
         {
             news.push(format!("n{node} leads (term {term})"));

@@ -4,25 +4,23 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, anyhow};
 use serde_json::Value;
-use tercet_client::{Client, random_u64};
+use tercet_client::random_u64;
 use tercet_cluster::RealBackend;
 use tercet_lab::ast::{Step, StepKind};
 use tercet_lab::backend::members_of;
 use tercet_lab::{Lab, Runner, interrupt, parse};
 use tercet_raft::Profile;
-use tokio::runtime::Runtime;
 
 use super::input::Completions;
 use super::words::Kind;
-use super::{SUBMIT_CANCELLED, Voice, World, ended, offered_of, profile_name};
+use super::{BlockingClient, SUBMIT_CANCELLED, Voice, World, ended, offered_of, profile_name};
 use crate::commands::{PageLine, PageLink, explain_of, status_of};
 use crate::output::note;
 
 pub(crate) struct Real {
     runner: Runner<'static, RealBackend>,
     voice: Voice,
-    client: Client,
-    runtime: Runtime,
+    client: BlockingClient,
     /// The number of nodes when the shell began.
     nodes: u8,
     /// Whether this program started the nodes.
@@ -34,12 +32,11 @@ pub(crate) struct Real {
 impl Real {
     pub(crate) fn new(
         backend: RealBackend,
-        client: Client,
-        runtime: Runtime,
+        client: BlockingClient,
         voice: &Voice,
         owns: bool,
     ) -> anyhow::Result<Self> {
-        let nodes = u8::try_from(client.addresses().count()).context("at most 7 nodes")?;
+        let nodes = u8::try_from(client.api.addresses().count()).context("at most 7 nodes")?;
         let script = parse(&cluster_line(nodes, backend.profile(), "timers=auto"))
             .map_err(|errors| anyhow::anyhow!("{}", errors[0]))?;
         let mut runner = Runner::new(&script, backend, voice.teller());
@@ -47,7 +44,7 @@ impl Real {
         // A node that ends from now on is reported.
         Lab::observe(&mut runner).map_err(anyhow::Error::msg)?;
         let voice = voice.clone();
-        let mut world = Self { runner, voice, client, runtime, nodes, owns, page: None };
+        let mut world = Self { runner, voice, client, nodes, owns, page: None };
         world.follow_members()?;
         Ok(world)
     }
@@ -61,14 +58,10 @@ impl Real {
         let members = members_of(views);
         let asked: Vec<bool> = views.iter().map(|view| !members.lacks(view.node)).collect();
         let addresses = self.runner.backend().processes().addresses().iter().zip(asked);
-        let addresses: Vec<&String> =
-            addresses.filter_map(|(at, is_asked)| is_asked.then_some(at)).collect();
-        if self.owns
-            && !addresses.is_empty()
-            && !self.client.addresses().eq(addresses.iter().copied())
-        {
-            let _inside = self.runtime.enter();
-            self.client = Client::new(addresses)?;
+        let addresses: Vec<String> =
+            addresses.filter_map(|(at, is_asked)| is_asked.then_some(at)).cloned().collect();
+        if self.owns && !addresses.is_empty() && !self.client.api.addresses().eq(&addresses) {
+            self.client = BlockingClient::local(&addresses)?;
         }
         Ok(())
     }
@@ -95,8 +88,8 @@ impl World for Real {
         u8::try_from(self.runner.views().len()).expect("at most 7")
     }
 
-    fn client(&self) -> Option<(&Client, &Runtime)> {
-        Some((&self.client, &self.runtime))
+    fn client(&self) -> Option<&BlockingClient> {
+        Some(&self.client)
     }
 
     fn lab(&mut self) -> Option<&mut dyn Lab> {
@@ -117,11 +110,11 @@ impl World for Real {
     }
 
     fn status(&mut self) -> anyhow::Result<(Value, String)> {
-        Ok(status_of(&self.runtime.block_on(self.client.statuses_of_members())))
+        Ok(status_of(&self.client.statuses_of_members()))
     }
 
     fn explain(&mut self) -> anyhow::Result<(Value, String)> {
-        explain_of(&self.runtime.block_on(self.client.statuses_of_members()))
+        explain_of(&self.client.statuses_of_members())
     }
 
     fn starts_nodes(&self) -> bool {
