@@ -8,6 +8,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use serde_json::json;
 use tercet_client::v1::{self, Trim};
@@ -238,7 +239,8 @@ impl Format {
         let v1::Record { seq, value } = record;
         let mut line = match self {
             Self::Json => {
-                json!({ "seq": seq, "value": value_to_json(value) }).to_string().into_bytes()
+                // `json!` would build a map for each record, and this crate is not optimised.
+                format!(r#"{{"seq":{seq},"value":{}}}"#, value_to_json(value)).into_bytes()
             }
             Self::Escaped => shown(value),
             Self::Raw | Self::RawAfterWarning => value.to_vec(),
@@ -336,11 +338,15 @@ pub(crate) async fn read_each(
     Ok(())
 }
 
-/// Returns a value as JSON. A value that is not text is escaped.
+/// Returns a value as JSON. A value that is not text has two forms: that of the HTTP API, and that
+/// of `values.log`.
 pub(crate) fn value_to_json(value: &[u8]) -> serde_json::Value {
     match std::str::from_utf8(value) {
         Ok(text) => text.into(),
-        Err(_) => json!({ "escaped": String::from_utf8_lossy(&shown(value)) }),
+        Err(_) => json!({
+            "base64": BASE64_STANDARD.encode(value),
+            "escaped": String::from_utf8_lossy(&shown(value)),
+        }),
     }
 }
 
@@ -402,4 +408,23 @@ pub(crate) async fn transfer(args: TransferArgs, json: bool) -> anyhow::Result<u
         output::line(format!("n{leader} leads"))?;
     }
     Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_has_text_as_it_is_and_other_values_in_two_forms() {
+        for (value, expected) in [
+            (&b"a \"b\"\n"[..], r#"{"seq":7,"value":"a \"b\"\n"}"#),
+            (
+                b"a\xff\xfe\n",
+                r#"{"seq":7,"value":{"base64":"Yf/+Cg==","escaped":"a\\xff\\xfe\\n"}}"#,
+            ),
+        ] {
+            let line = Format::Json.line(&v1::Record { seq: 7, value: Bytes::from_static(value) });
+            assert_eq!(String::from_utf8(line).unwrap(), format!("{expected}\n"));
+        }
+    }
 }
