@@ -1,6 +1,7 @@
 //! `tercet verify` and `tercet inspect`, which read the data directories of stopped nodes.
 
 use std::collections::BTreeMap;
+use std::io::BufRead;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -115,13 +116,18 @@ fn check_values(dir: &Path, first_seq: u64, lines: &[u8], is_all: bool) -> Resul
     let path = dir.join("values.log");
     let file = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
     let values = lines_from(&file, first_seq).unwrap_or(&file);
-    let same = values.iter().zip(lines).take_while(|(a, b)| a == b).count();
-    if same < values.len() && (is_all || same < lines.len()) {
-        let before = &file[..file.len() - values.len() + same];
-        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        return Err(format!("{}:{line}: the log says something else", path.display()));
+    if lines.starts_with(values) || (!is_all && values.starts_with(lines)) {
+        return Ok(count_lines(values) as u64);
     }
-    Ok(values.split_inclusive(|byte| *byte == b'\n').count() as u64)
+    let split = |bytes| BufRead::split(bytes, b'\n').map_while(Result::ok);
+    let same = split(values).zip(split(lines)).take_while(|(a, b)| a == b).count();
+    let line = count_lines(&file[..file.len() - values.len()]) + same + 1;
+    Err(format!("{}:{line}: this line does not match the records in wal/", path.display()))
+}
+
+/// Counts lines with the standard library's search, which is optimised even if this crate is not.
+fn count_lines(mut bytes: &[u8]) -> usize {
+    std::iter::from_fn(|| bytes.skip_until(b'\n').ok().filter(|length| *length > 0)).count()
 }
 
 pub(crate) fn verify(dirs: &[PathBuf], json: bool) -> anyhow::Result<u8> {
@@ -132,7 +138,9 @@ pub(crate) fn verify(dirs: &[PathBuf], json: bool) -> anyhow::Result<u8> {
         let mut rendered: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
         let mut first_seq = 1;
         let summary = read(dir, |entry| {
-            rendered.split_off(&entry.header.index);
+            if rendered.last_key_value().is_some_and(|(last, _)| *last >= entry.header.index) {
+                rendered.split_off(&entry.header.index);
+            }
             let mut lines = Vec::new();
             if rendered.is_empty() {
                 first_seq = entry.header.first_seq;
@@ -155,7 +163,8 @@ pub(crate) fn verify(dirs: &[PathBuf], json: bool) -> anyhow::Result<u8> {
         if let Some(first) = first_damaged {
             rendered.split_off(&first);
         }
-        let lines: Vec<u8> = rendered.into_values().flatten().collect();
+        let mut lines = Vec::new();
+        rendered.into_values().for_each(|more| lines.extend_from_slice(&more));
         let values = match check_values(dir, first_seq, &lines, first_damaged.is_none()) {
             Ok(count) => count,
             Err(fault) => {

@@ -347,7 +347,7 @@ fn summary(swarm: &Swarm, count: u64, took: Duration, threads: usize) -> anyhow:
         swarm.by_nodes.iter().map(|(nodes, runs)| format!("{runs} of {nodes} nodes")).collect();
     line(format!(
         "{count} clusters ({}), {hours:.1} hours of them in {seconds:.1} s on {threads} threads \
-         ({:.2} hours a second); {} lived twice alike",
+         ({:.2} hours a second); {} repeated to check determinism",
         sizes.join(", "),
         hours / seconds.max(0.001),
         swarm.twice
