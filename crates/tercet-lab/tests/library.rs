@@ -79,7 +79,8 @@ fn every_scenario_passes_in_the_simulator() {
             continue;
         }
         let own = script.header.seed;
-        for seed in std::iter::once(own).chain((1..=5).filter(|seed| *seed != own)) {
+        let last = if crate::is_full() { 5 } else { 2 };
+        for seed in std::iter::once(own).chain((1..=last).filter(|seed| *seed != own)) {
             let report = simulate(&script, seed);
             assert!(report.checked > 0, "{} checks nothing", scenario.name);
             for failure in &report.failures {

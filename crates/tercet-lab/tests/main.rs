@@ -7,3 +7,8 @@ mod language;
 mod library;
 mod members;
 mod traces;
+
+/// Returns whether `TERCET_FULL` asks for the long repetitions, as the nightly does.
+fn is_full() -> bool {
+    std::env::var_os("TERCET_FULL").is_some()
+}

@@ -1,9 +1,12 @@
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use quick_xml::events::Event as Xml;
 
 use super::*;
 use crate::{Progress, SimBackend, library, parse, run};
+
+static DIAGRAMS: LazyLock<Vec<(String, Diagram)>> = LazyLock::new(diagrams);
 
 /// Draws every path through every scenario of the library.
 fn diagrams() -> Vec<(String, Diagram)> {
@@ -51,7 +54,7 @@ fn is_before(a: &[u64], b: &[u64]) -> bool {
 #[test]
 fn what_is_received_was_sent_before() {
     let mut arrows = BTreeMap::new();
-    for (name, diagram) in diagrams() {
+    for (name, diagram) in DIAGRAMS.iter() {
         for (place, mark) in diagram.marks().iter().enumerate() {
             let Some(needed) = &mark.needed else { continue };
             let sent = &diagram.marks()[needed.mark];
@@ -105,7 +108,7 @@ fn a_leader_commits_what_it_heard_of() {
 
 #[test]
 fn svg_is_well_formed() {
-    for (name, diagram) in diagrams() {
+    for (name, diagram) in DIAGRAMS.iter() {
         let text = diagram.write(Format::Svg);
         let mut reader = quick_xml::Reader::from_str(&text);
         reader.config_mut().check_end_names = true;
@@ -204,8 +207,8 @@ fn check_mermaid(name: &str, text: &str, nodes: u8) {
 
 #[test]
 fn mermaid_is_well_formed() {
-    for (name, diagram) in diagrams() {
-        check_mermaid(&name, &diagram.write(Format::Mermaid), diagram.nodes);
+    for (name, diagram) in DIAGRAMS.iter() {
+        check_mermaid(name, &diagram.write(Format::Mermaid), diagram.nodes);
     }
 }
 
@@ -237,7 +240,7 @@ fn shiviz_events(text: &str) -> Vec<(String, BTreeMap<String, u64>)> {
 
 #[test]
 fn shiviz_reads_what_is_written() {
-    for (name, diagram) in diagrams() {
+    for (name, diagram) in DIAGRAMS.iter() {
         let events = shiviz_events(&diagram.write(Format::Shiviz));
         assert_eq!(events.len(), diagram.marks().len(), "{name}");
         let mut own: BTreeMap<String, u64> = BTreeMap::new();

@@ -1,8 +1,9 @@
 //! The parser accepts or refuses any text, and does so fast.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proptest::prelude::*;
+use rustix::time::{ClockId, clock_gettime};
 use tercet_lab::{lint, parse, parse_step};
 
 use super::SCRIPTS;
@@ -67,7 +68,7 @@ fn changed(script: &str, at: prop::sample::Index, change: &Change) -> String {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2000))]
+    #![proptest_config(ProptestConfig::with_cases(if crate::is_full() { 2000 } else { 200 }))]
 
     #[test]
     fn random_bytes(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
@@ -115,6 +116,11 @@ proptest! {
     }
 }
 
+/// Returns the processor time of this thread. It does not pass while a busy machine runs others.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
+}
+
 /// Large and hostile texts are parsed in a moment. The limit is generous: it is there to find
 /// quadratic algorithms, not small regressions.
 #[test]
@@ -148,11 +154,11 @@ fn large_texts_are_fast() {
             + "expect count append since nowhere = 1\n",
     ];
     for text in texts {
-        let begun = Instant::now();
+        let begun = cpu_time();
         survives(&text);
-        let took = begun.elapsed();
+        let took = cpu_time() - begun;
         let head: String = text.chars().take(60).collect();
-        // A quadratic parser takes minutes. A busy machine must not fail.
+        // A quadratic parser takes minutes.
         assert!(took < Duration::from_secs(20), "{took:?} for {head:?}");
     }
 }

@@ -93,7 +93,8 @@ mod tests {
         let settings = settings(&args(2, &nodes)).unwrap();
         assert!(settings.lab && settings.classic && !settings.insecure);
         assert_eq!(settings.data, Some(PathBuf::from("data/n2")));
-        let config = server_config(&settings).unwrap();
+        // With the lab, this would create its token in the user's home directory.
+        let config = server_config(&ServeArgs { lab: false, ..settings }).unwrap();
         assert_eq!(config.listen.to_string(), "127.0.0.1:7102");
         let peers: Vec<&str> = config.members.values().map(String::as_str).collect();
         assert_eq!(peers, ["10.0.0.1:7201", "127.0.0.1:7202", "10.0.0.3:7201"]);
