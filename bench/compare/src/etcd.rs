@@ -1,6 +1,5 @@
 //! etcd, loaded with puts of new keys and linearizable gets.
 
-use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
@@ -10,7 +9,7 @@ use crate::System;
 use crate::grpc::Client;
 use crate::life::Restartable;
 use crate::load::{Kind, Load, Sample, VALUE, closed_loop};
-use crate::peers::{Cluster, Peer, Processes, free_ports, until};
+use crate::peers::{Cluster, Peer, until};
 
 /// The part of etcd's schema that is used here (`etcdserverpb`, `mvccpb`).
 mod schema {
@@ -105,9 +104,7 @@ impl System for Etcd {
         warm_up: Duration,
         length: Duration,
     ) -> anyhow::Result<Vec<Sample>> {
-        let cluster = self.start(&[])?;
-        let runtime = tokio::runtime::Runtime::new()?;
-        let leader = cluster.ports[runtime.block_on(Self::leader(&cluster.ports))?];
+        let (_cluster, leader) = self.start_with_leader()?;
         loads.iter().map(|load| self.one(leader, *load, warm_up, length)).collect()
     }
 }
@@ -120,35 +117,23 @@ impl Restartable for Etcd {
         Some(&["--heartbeat-interval", "15", "--election-timeout", "150"]);
 
     fn start(&self, more: &[&str]) -> anyhow::Result<Cluster> {
-        let dir = tempfile::Builder::new().prefix("compare-etcd-").tempdir_in(&self.peer.dir)?;
-        let (ports, peers) = (free_ports(3)?, free_ports(3)?);
         let url = |port: &u16| format!("http://127.0.0.1:{port}");
-        let cluster: Vec<String> =
-            (1..).zip(&peers).map(|(id, port)| format!("n{id}={}", url(port))).collect();
-        let mut processes = Processes::new();
-        for (id, (client, peer)) in (1..).zip(ports.iter().zip(&peers)) {
-            let mut command = Command::new(&self.peer.program);
+        self.peer.start(self.name(), |command, node| {
+            let cluster: Vec<String> = (1..)
+                .zip(node.peer_ports)
+                .map(|(id, port)| format!("n{id}={}", url(port)))
+                .collect();
+            let (client, peer) = (url(&node.client_port), url(&node.peer_port));
             command
-                .args(["--name", &format!("n{id}"), "--initial-cluster", &cluster.join(",")])
+                .args(["--name", &format!("n{}", node.id), "--initial-cluster", &cluster.join(",")])
                 .arg("--data-dir")
-                .arg(dir.path().join(format!("n{id}")))
-                .args([
-                    "--listen-client-urls",
-                    &url(client),
-                    "--advertise-client-urls",
-                    &url(client),
-                ])
-                .args([
-                    "--listen-peer-urls",
-                    &url(peer),
-                    "--initial-advertise-peer-urls",
-                    &url(peer),
-                ])
+                .arg(&node.data)
+                .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
+                .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
                 .args(["--quota-backend-bytes", "8589934592"])
                 .args(more);
-            processes.start(command, &dir.path().join(format!("n{id}.log")))?;
-        }
-        Ok(Cluster { processes, ports, dir })
+            Ok(())
+        })
     }
 
     async fn leader(ports: &[u16]) -> anyhow::Result<usize> {

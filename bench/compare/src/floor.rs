@@ -12,7 +12,6 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -20,7 +19,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::System;
 use crate::load::{Kind, Load, Sample, VALUE, sample};
-use crate::peers::{Processes, free_ports};
+use crate::peers::Peer;
 
 /// The size of a record on the wire to followers and on disk: sequence number, checksum, value.
 const RECORD: usize = 16 + VALUE;
@@ -299,7 +298,7 @@ impl Leader {
 }
 
 pub(crate) struct Floor {
-    pub(crate) dir: PathBuf,
+    pub(crate) peer: Peer,
 }
 
 impl System for Floor {
@@ -317,21 +316,17 @@ impl System for Floor {
         warm_up: Duration,
         length: Duration,
     ) -> anyhow::Result<Vec<Sample>> {
-        let dir = tempfile::Builder::new().prefix("compare-floor-").tempdir_in(&self.dir)?;
-        let ports = free_ports(3)?;
-        let mut processes = Processes::new();
-        for (number, port) in ports.iter().enumerate() {
-            let mut command = Command::new(std::env::current_exe()?);
-            command.args(["floor", "--port", &port.to_string(), "--file"]);
-            command.arg(dir.path().join(format!("f{number}")));
-            if number == 0 {
-                for follower in &ports[1..] {
-                    command.args(["--follower", &follower.to_string()]);
-                }
+        let cluster = self.peer.start(self.name(), |command, node| {
+            command.args(["floor", "--file"]).arg(&node.data);
+            if node.id == 1 {
+                command.arg(format!("--port={}", node.client_port));
+                command.args(node.peer_ports[1..].iter().map(|port| format!("--follower={port}")));
+            } else {
+                command.arg(format!("--port={}", node.peer_port));
             }
-            processes.start(command, &dir.path().join(format!("f{number}.log")))?;
-        }
-        loads.iter().map(|load| self.one(ports[0], *load, warm_up, length)).collect()
+            Ok(())
+        })?;
+        loads.iter().map(|load| self.one(cluster.ports[0], *load, warm_up, length)).collect()
     }
 }
 

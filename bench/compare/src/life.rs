@@ -60,6 +60,14 @@ pub(crate) trait Restartable: System + 'static {
     /// Waits until a node leads, and returns it, counted from 0.
     fn leader(ports: &[u16]) -> impl Future<Output = anyhow::Result<usize>>;
 
+    /// Starts three nodes, and waits until one leads. Returns them, and the leader's client port.
+    fn start_with_leader(&self) -> anyhow::Result<(Cluster, u16)> {
+        let cluster = self.start(&[])?;
+        let leader = tokio::runtime::Runtime::new()?.block_on(Self::leader(&cluster.ports))?;
+        let port = cluster.ports[leader];
+        Ok((cluster, port))
+    }
+
     fn connect(port: u16) -> impl Future<Output = anyhow::Result<Self::Client>> + Send;
 
     /// Appends a value durably. `count` is different in each call.

@@ -127,8 +127,8 @@ fn main() -> anyhow::Result<()> {
         program.display()
     );
     let load = args.load.unwrap_or_else(|| program.clone());
-    let tercet = tercet::Tercet { program, load, dir: dir.clone() };
     let peer = |program| Peer { program, dir: dir.clone() };
+    let tercet = tercet::Tercet { peer: peer(program), load };
     let etcd = find("etcd", args.etcd).map(|program| etcd::Etcd { peer: peer(program) });
     let nats = find("nats-server", args.nats).map(|program| nats::Nats { peer: peer(program) });
     let absent: Vec<String> =
@@ -152,7 +152,7 @@ fn main() -> anyhow::Result<()> {
         }
         (table::Table::of_figures(&figures), serde_json::to_string_pretty(&figures)?)
     } else {
-        let floor = floor::Floor { dir };
+        let floor = floor::Floor { peer: peer(std::env::current_exe()?) };
         let mut systems: Vec<&dyn System> = vec![&tercet];
         systems.extend(etcd.iter().map(|etcd| etcd as &dyn System));
         systems.extend(nats.iter().map(|nats| nats as &dyn System));

@@ -2,7 +2,6 @@
 //! acknowledged.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -13,7 +12,7 @@ use bytes::Bytes;
 use crate::System;
 use crate::life::Restartable;
 use crate::load::{Kind, Load, Sample, VALUE, closed_loop};
-use crate::peers::{Cluster, Peer, Processes, free_ports, until};
+use crate::peers::{Cluster, Node, Peer, until};
 
 pub(crate) struct Nats {
     pub(crate) peer: Peer,
@@ -34,9 +33,7 @@ impl System for Nats {
         warm_up: Duration,
         length: Duration,
     ) -> anyhow::Result<Vec<Sample>> {
-        let cluster = self.start(&[])?;
-        let runtime = tokio::runtime::Runtime::new()?;
-        let leader = cluster.ports[runtime.block_on(Self::leader(&cluster.ports))?];
+        let (_cluster, leader) = self.start_with_leader()?;
         loads.iter().map(|load| self.one(leader, *load, warm_up, length)).collect()
     }
 }
@@ -47,27 +44,22 @@ impl Restartable for Nats {
     const FAILOVER: Option<&'static [&'static str]> = None;
 
     fn start(&self, more: &[&str]) -> anyhow::Result<Cluster> {
-        let dir = tempfile::Builder::new().prefix("compare-nats-").tempdir_in(&self.peer.dir)?;
-        let (ports, peers) = (free_ports(3)?, free_ports(3)?);
-        let routes: Vec<String> =
-            peers.iter().map(|port| format!("nats://127.0.0.1:{port}")).collect();
-        let mut processes = Processes::new();
-        for (id, (client, peer)) in (1..).zip(ports.iter().zip(&peers)) {
-            let store = dir.path().join(format!("n{id}"));
+        self.peer.start(self.name(), |command, node| {
+            let Node { id, data, client_port: client, peer_port: peer, peer_ports } = node;
+            let routes: Vec<String> =
+                peer_ports.iter().map(|port| format!("nats://127.0.0.1:{port}")).collect();
             let config = format!(
                 "server_name: n{id}\nlisten: 127.0.0.1:{client}\njetstream {{\n  store_dir: \"{}\"\n  \
 max_file_store: 20GB\n  sync_interval: always\n}}\ncluster {{\n  name: compare\n  listen: 127.0.0.1:{peer}\n  \
 routes: [{}]\n}}\n",
-                store.display(),
+                data.display(),
                 routes.join(", ")
             );
-            let file = dir.path().join(format!("n{id}.conf"));
+            let file = data.with_extension("conf");
             fs::write(&file, config)?;
-            let mut command = Command::new(&self.peer.program);
             command.arg("-c").arg(&file).args(more);
-            processes.start(command, &dir.path().join(format!("n{id}.log")))?;
-        }
-        Ok(Cluster { processes, ports, dir })
+            Ok(())
+        })
     }
 
     async fn leader(ports: &[u16]) -> anyhow::Result<usize> {

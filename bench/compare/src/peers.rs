@@ -37,12 +37,8 @@ pub(crate) fn find(name: &str, given: Option<PathBuf>) -> Result<PathBuf, String
 pub(crate) struct Processes(Vec<(Command, Child)>);
 
 impl Processes {
-    pub(crate) fn new() -> Self {
-        Self(Vec::new())
-    }
-
     /// Starts a process. Its output goes to the file `log`.
-    pub(crate) fn start(&mut self, mut command: Command, log: &Path) -> anyhow::Result<()> {
+    fn start(&mut self, mut command: Command, log: &Path) -> anyhow::Result<()> {
         let log = File::create(log).with_context(|| log.display().to_string())?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = spawn(&mut command)?;
@@ -110,10 +106,44 @@ pub(crate) struct Cluster {
     pub(crate) dir: TempDir,
 }
 
+/// What the command line of a node is made of.
+pub(crate) struct Node<'a> {
+    /// Its number, from 1.
+    pub(crate) id: usize,
+    /// The path for its data. Nothing is there yet.
+    pub(crate) data: PathBuf,
+    pub(crate) client_port: u16,
+    pub(crate) peer_port: u16,
+    /// The peer ports of all nodes, in the order of their numbers.
+    pub(crate) peer_ports: &'a [u16],
+}
+
+impl Peer {
+    /// Starts three nodes on free ports, in a new directory. `arguments` completes the command of
+    /// each.
+    pub(crate) fn start(
+        &self,
+        system: &str,
+        arguments: impl Fn(&mut Command, &Node<'_>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Cluster> {
+        let dir = TempDir::with_prefix_in(format!("compare-{system}-"), &self.dir)?;
+        let (ports, peer_ports) = (free_ports(3)?, &free_ports(3)?);
+        let mut processes = Processes(Vec::new());
+        for (id, (&client_port, &peer_port)) in (1..).zip(ports.iter().zip(peer_ports)) {
+            let data = dir.path().join(format!("n{id}"));
+            let node = Node { id, data, client_port, peer_port, peer_ports };
+            let mut command = Command::new(&self.program);
+            arguments(&mut command, &node)?;
+            processes.start(command, &node.data.with_extension("log"))?;
+        }
+        Ok(Cluster { processes, ports, dir })
+    }
+}
+
 /// Returns free ports, and each of them only once. They lie below those that the kernel assigns to
 /// outgoing connections. Otherwise a connection attempt to a node that is down could take the
 /// node's port.
-pub(crate) fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
+fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     // Two comparisons at the same time begin at different ports.
     let first = 10_000 + u16::try_from(std::process::id() % 20_000)?;

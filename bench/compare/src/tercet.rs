@@ -12,7 +12,7 @@ use crate::System;
 use crate::grpc::Client;
 use crate::life::Restartable;
 use crate::load::{Kind, Load, Sample, VALUE};
-use crate::peers::{Cluster, Processes, free_ports, until};
+use crate::peers::{Cluster, Peer, until};
 
 /// The part of Tercet's schema that is used here (`tercet.v1`).
 mod schema {
@@ -40,10 +40,9 @@ mod schema {
 use schema::{Status, StatusDone, Submit, SubmitDone};
 
 pub(crate) struct Tercet {
-    pub(crate) program: PathBuf,
+    pub(crate) peer: Peer,
     /// The program whose `bench` is the load.
     pub(crate) load: PathBuf,
-    pub(crate) dir: PathBuf,
 }
 
 impl System for Tercet {
@@ -61,11 +60,10 @@ impl System for Tercet {
         warm_up: Duration,
         length: Duration,
     ) -> anyhow::Result<Vec<Sample>> {
-        let cluster = self.start(&[])?;
+        let (cluster, _) = self.start_with_leader()?;
         let nodes: Vec<String> =
             cluster.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let (nodes, dir) = (nodes.join(","), cluster.dir.path());
-        self.await_leader(&nodes)?;
         loads.iter().map(|load| self.one(&nodes, *load, warm_up, length, dir)).collect()
     }
 }
@@ -76,22 +74,19 @@ impl Restartable for Tercet {
     const FAILOVER: Option<&'static [&'static str]> = Some(&[]);
 
     fn start(&self, more: &[&str]) -> anyhow::Result<Cluster> {
-        let dir = tempfile::Builder::new().prefix("compare-tercet-").tempdir_in(&self.dir)?;
-        let (ports, peers) = (free_ports(3)?, free_ports(3)?);
-        let cluster: Vec<String> =
-            (1..).zip(&peers).map(|(id, port)| format!("{id}=127.0.0.1:{port}")).collect();
-        let mut processes = Processes::new();
-        for (id, port) in (1..).zip(&ports) {
-            let mut command = Command::new(&self.program);
+        self.peer.start(self.name(), |command, node| {
+            let cluster: Vec<String> = (1..)
+                .zip(node.peer_ports)
+                .map(|(id, port)| format!("{id}=127.0.0.1:{port}"))
+                .collect();
             command
-                .args(["serve", "--id", &format!("{id}"), "--cluster", &cluster.join(",")])
-                .args(["--listen", &format!("127.0.0.1:{port}")])
+                .args(["serve", "--id", &node.id.to_string(), "--cluster", &cluster.join(",")])
+                .args(["--listen", &format!("127.0.0.1:{}", node.client_port)])
                 .arg("--data")
-                .arg(dir.path().join(format!("n{id}")))
+                .arg(&node.data)
                 .args(more);
-            processes.start(command, &dir.path().join(format!("n{id}.log")))?;
-        }
-        Ok(Cluster { processes, ports, dir })
+            Ok(())
+        })
     }
 
     async fn leader(ports: &[u16]) -> anyhow::Result<usize> {
@@ -121,15 +116,6 @@ async fn leader(ports: &[u16]) -> anyhow::Result<usize> {
 }
 
 impl Tercet {
-    /// Waits for a leader. An acknowledged submit shows that there is one.
-    fn await_leader(&self, nodes: &str) -> anyhow::Result<()> {
-        let output = Command::new(&self.program)
-            .args(["submit", "--timeout", "30s", "--node", nodes, "first"])
-            .output()?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
-    }
-
     fn one(
         &self,
         nodes: &str,
