@@ -1,5 +1,5 @@
 //! A command-line tool that runs targets with given inputs, and prepares the inputs of a fuzzer. It
-//! needs no fuzzer itself: `cargo run --release -p tercet-fuzz -- replay TARGET FILE…`.
+//! needs no fuzzer itself: `cargo run --profile bench -p tercet-fuzz -- replay TARGET FILE…`.
 #![allow(clippy::print_stdout, reason = "a tool for people")]
 
 use std::path::{Path, PathBuf};

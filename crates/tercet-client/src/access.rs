@@ -153,6 +153,15 @@ impl Channel {
         access: Option<&Access>,
         set: impl FnOnce(Endpoint) -> Endpoint,
     ) -> Result<Self, String> {
+        Self::open(address, access, Box::new(set))
+    }
+
+    /// Is not generic, so that HTTP/2 and TLS are compiled here, and not again for each caller.
+    fn open(
+        address: &str,
+        access: Option<&Access>,
+        set: Box<dyn FnOnce(Endpoint) -> Endpoint + '_>,
+    ) -> Result<Self, String> {
         let bad = |error: &dyn fmt::Display| format!("{address} is no address: {error}");
         let endpoint =
             Endpoint::from_shared(format!("http://{address}")).map_err(|error| bad(&error))?;

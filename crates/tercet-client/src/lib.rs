@@ -35,12 +35,25 @@ pub use submitter::{Submission, Submitter, SubmitterOptions};
 #[allow(missing_docs, unused_qualifications, reason = "generated; the schema file documents it")]
 #[allow(clippy::all, clippy::allow_attributes_without_reason, reason = "generated")]
 pub mod v1 {
-    tonic::include_proto!("tercet.v1");
+    include!("generated/tercet.v1.rs");
 
     pub use trim_request::What as Trim;
 
     pub use crate::read_response::ReadResponse;
 
     /// The schema as a serialized `FileDescriptorSet`, for server reflection.
-    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/tercet.bin"));
+    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/tercet.bin");
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_generated_code_is_fresh() {
+        let schema = crc32c::crc32c(include_bytes!("../proto/tercet/v1/tercet.proto"));
+        assert_eq!(
+            format!("{schema:08x}\n"),
+            include_str!("generated/schema.crc32c"),
+            "the schema has changed: cargo run -p tercet-codegen"
+        );
+    }
 }

@@ -11,6 +11,7 @@ use axum::http::uri::Authority;
 use tercet_replica::Retention;
 use tokio::sync::watch;
 
+#[cfg(feature = "lab")]
 use crate::lab::LabConfig;
 use crate::peer::frame::FRAME_BYTES_MAX;
 use crate::security::{Security, Trust};
@@ -59,8 +60,10 @@ pub struct ServerConfig {
     /// this node.
     pub origins: Vec<String>,
     /// The configuration of the lab; `None` without `--lab`.
+    #[cfg(feature = "lab")]
     pub lab: Option<LabConfig>,
     /// Output in the wording of a Raft lab class, if it is wanted.
+    #[cfg(feature = "lab")]
     pub classic: Option<ClassicOutput>,
     /// The seed of the random election timeouts; by default derived from the node's incarnation.
     pub seed: Option<u64>,
@@ -171,7 +174,9 @@ impl ServerConfig {
             disk_reserve_bytes: 64 << 20,
             retention: Retention::default(),
             origins: Vec::new(),
+            #[cfg(feature = "lab")]
             lab: None,
+            #[cfg(feature = "lab")]
             classic: None,
             seed: None,
         }
@@ -253,6 +258,7 @@ impl ServerConfig {
             );
             found(&["node.busy_poll"], why);
         }
+        #[cfg(feature = "lab")]
         if self.lab.as_ref().is_some_and(|lab| lab.token.len() < 8) {
             let why = "anyone who knows the lab's secret can cut this node off and delete its log: \
                        set TERCET_LAB_TOKEN to 8 characters at least";

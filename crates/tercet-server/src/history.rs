@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use tercet_raft::{Event as CoreEvent, NodeId, Status};
-use tercet_replica::gate::MessageKind;
+use tercet_replica::MessageKind;
 use tercet_replica::report::{
     Entry, Event, Message, Micros, Peer, State, is_worth_telling, micros,
 };

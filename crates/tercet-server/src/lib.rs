@@ -17,6 +17,12 @@
 //! A cluster has three, five or seven nodes. Each is a process with the same list of nodes and a
 //! number of its own. `examples/kv.rs` builds a key-value store on that.
 //!
+//! # Features
+//! All are on by default. With `default-features = false` a node has none of them.
+//! - `lab`: fault injection (`ServerConfig::lab`) and the classic output (`ServerConfig::classic`).
+//! - `page`: the page at `/`.
+//! - `fuzzing`: entry points for the fuzz targets and benchmarks. It needs `lab`.
+//!
 //! # Inside
 //! The driver owns the state of the node. It has links to the peers, and the client API sends
 //! commands to it. This is a node's only async crate.
@@ -24,14 +30,15 @@
 mod api;
 mod budget;
 mod busy_poll;
-mod classic;
 pub mod config;
 mod driver;
 mod embedded;
+#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod for_fuzzing;
 mod forward;
 mod history;
+#[cfg_attr(not(feature = "lab"), path = "lab/disabled.rs")]
 mod lab;
 pub mod metrics;
 pub mod node;
@@ -47,8 +54,10 @@ mod worker;
 
 pub use config::{ClassicOutput, Limits, ServerConfig, Timing};
 pub use embedded::Node;
+#[cfg(feature = "lab")]
 pub use lab::{LabConfig, broken_rules};
 pub use node::NodeHandle;
+#[cfg(feature = "page")]
 pub use page::page_service;
 pub use run::{Listening, ServeError, random_u128, run};
 pub use security::{Right, Secret, Security};

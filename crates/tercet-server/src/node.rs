@@ -16,7 +16,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::api::Origins;
 use crate::budget::{self, Budget, Reservation};
-use crate::config::Limits;
 use crate::history::History;
 use crate::metrics::Metrics;
 use crate::security::Guard;
@@ -158,8 +157,10 @@ pub(crate) enum Command {
     /// Describe the members.
     Members { reply: oneshot::Sender<v1::MembersResponse> },
     /// Describe the node for the lab, with the lab's events from this number on.
+    #[cfg(feature = "lab")]
     Look { events_from: u64, reply: oneshot::Sender<Result<v1::LookResponse, ApiError>> },
     /// Carry out an action of the lab.
+    #[cfg(feature = "lab")]
     Interfere { action: crate::lab::Action, reply: oneshot::Sender<Result<(), ApiError>> },
     /// Report what a client did, or that it was refused. There is no answer.
     Audit { client: ClientName, text: String },
@@ -189,32 +190,18 @@ pub struct NodeHandle {
     /// This node's slot.
     pub(crate) id: u8,
     /// The access control of the lab; `None` without `--lab`.
-    pub(crate) lab: Option<LabAccess>,
+    #[cfg(feature = "lab")]
+    pub(crate) lab: Option<crate::lab::LabAccess>,
     /// The web pages that may use this node.
     pub(crate) origins: Arc<Origins>,
     /// The check of clients.
     pub(crate) guard: Guard,
 }
 
-/// The secret that a caller of the lab must present.
-#[derive(Clone, Debug)]
-pub(crate) struct LabAccess {
-    pub(crate) token: Arc<str>,
-}
-
-impl LabAccess {
-    /// Returns whether this is the token. The comparison takes the same time wherever the two
-    /// differ.
-    pub(crate) fn allows(&self, given: &[u8]) -> bool {
-        let token = self.token.as_bytes();
-        let differ = token.iter().zip(given).fold(0, |differ, (a, b)| differ | (a ^ b));
-        token.len() == given.len() && differ == 0
-    }
-}
-
 impl NodeHandle {
     /// Returns the handle of a node with slot 1 that has no driver. The caller answers the
     /// commands. It is used for tests and fuzzing.
+    #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn of_stand_in(
         commands: mpsc::UnboundedSender<Command>,
         progress: watch::Receiver<Progress>,
@@ -226,10 +213,11 @@ impl NodeHandle {
             serves: watch::channel(true).1,
             is_pipelined: false,
             history: Arc::new(History::new(Instant::now())),
-            budget: metrics.budget(Limits::default().inflight_bytes_max),
+            budget: metrics.budget(crate::Limits::default().inflight_bytes_max),
             metrics,
             sessions: Arc::default(),
             id: 1,
+            #[cfg(feature = "lab")]
             lab: None,
             origins: Arc::default(),
             guard: Guard::default(),

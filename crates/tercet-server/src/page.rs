@@ -1,24 +1,56 @@
 //! The page that shows consensus: its files, which are part of the program.
 
-use axum::Router;
-use axum::http::{HeaderName, HeaderValue, StatusCode, Uri, header};
-use axum::middleware::from_fn;
+use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use rust_embed::RustEmbed;
 
-use crate::api::own_pages_only;
+macro_rules! files {
+    ($($name:literal,)*) => {
+        &[$(#[cfg(feature = "page")] ($name, include_bytes!(concat!("../../../web/", $name))),)*]
+    };
+}
 
-/// The files in `web/`. A debug build reads them anew for each request.
-#[derive(RustEmbed)]
-#[folder = "../../web"]
-#[allow_missing = true]
-#[exclude = "**/*.test.js"]
-#[exclude = "**/*.json"]
-#[exclude = "**/*.d.ts"]
-#[exclude = "**/.*"]
-#[exclude = "node_modules/**"]
-#[exclude = "test/**"]
-struct Files;
+/// The files in `web/`; none without the feature `page`.
+static FILES: &[(&str, &[u8])] = files![
+    "app.js",
+    "board.js",
+    "clock.js",
+    "cluster.js",
+    "flights.js",
+    "fonts/LICENSE.txt",
+    "fonts/atkinson-hyperlegible-mono-latin-wght-normal.woff2",
+    "fonts/atkinson-hyperlegible-next-latin-wght-normal.woff2",
+    "frame.js",
+    "hands.js",
+    "icon.svg",
+    "index.html",
+    "lanes.js",
+    "layout.js",
+    "link.js",
+    "live.js",
+    "log.js",
+    "marks.js",
+    "messages.js",
+    "pace.js",
+    "page.css",
+    "play.js",
+    "player.js",
+    "reasons.js",
+    "screen.js",
+    "script.js",
+    "sentence.js",
+    "simulator.js",
+    "source.js",
+    "spans.js",
+    "story.js",
+    "table.js",
+    "trace.js",
+    "vendor/preact.LICENSE.txt",
+    "vendor/preact.js",
+    "visit.js",
+    "watch.js",
+    "widths.js",
+    "words.js",
+];
 
 /// The page may load only its own files, so that a value with markup in it can do no harm. It may ask
 /// other nodes: it goes on at the next one when its own dies.
@@ -28,8 +60,9 @@ const POLICY: &str = "default-src 'self'; script-src 'self' 'wasm-unsafe-eval'; 
 
 /// Returns the service of a program on this machine that shows the page without being a node: the
 /// files of the page, and the requests in `api`. Pages of other origins are refused.
-pub fn page_service(api: Router) -> Router {
-    api.fallback(file).layer(from_fn(own_pages_only))
+#[cfg(feature = "page")]
+pub fn page_service(api: axum::Router) -> axum::Router {
+    api.fallback(file).layer(axum::middleware::from_fn(crate::api::own_pages_only))
 }
 
 /// Answers a request for a file of the page.
@@ -42,13 +75,45 @@ pub(crate) async fn file(uri: Uri) -> Response {
 /// Returns the file of the page at this path.
 pub(crate) fn find(path: &str) -> Option<Response> {
     let path = path.trim_start_matches('/');
-    let file = Files::get(if path.is_empty() { "index.html" } else { path })?;
-    let kind = HeaderValue::from_str(file.metadata.mimetype());
-    let kind = kind.unwrap_or(HeaderValue::from_static("application/octet-stream"));
-    let headers: [(HeaderName, HeaderValue); 3] = [
-        (header::CONTENT_TYPE, kind),
-        (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
-        (header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY)),
+    let path = if path.is_empty() { "index.html" } else { path };
+    let (_, content) = FILES.iter().find(|(name, _)| *name == path)?;
+    let headers = [
+        (header::CONTENT_TYPE, content_type(path)?),
+        (header::CACHE_CONTROL, "no-cache"),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
     ];
-    Some((headers, file.data.into_owned()).into_response())
+    Some((headers, *content).into_response())
+}
+
+fn content_type(name: &str) -> Option<&'static str> {
+    Some(match name.rsplit_once('.')?.1 {
+        "css" => "text/css",
+        "html" => "text/html",
+        "js" => "text/javascript",
+        "svg" => "image/svg+xml",
+        "txt" => "text/plain",
+        "woff2" => "font/woff2",
+        _ => return None,
+    })
+}
+
+#[cfg(all(test, feature = "page"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_file_of_the_page_is_served() {
+        let mut served = 0;
+        for folder in ["", "fonts/", "vendor/"] {
+            for file in std::fs::read_dir(format!("../../web/{folder}")).unwrap() {
+                let name = format!("{folder}{}", file.unwrap().file_name().display());
+                if content_type(&name).is_some() {
+                    assert!(find(&name).is_some(), "add {name} to FILES");
+                    served += 1;
+                }
+            }
+        }
+        assert_eq!(served, FILES.len());
+        assert!(find("/").is_some() && find("/package.json").is_none());
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,9 +19,9 @@ use crate::api::{self, Intake};
 use crate::config::ServerConfig;
 use crate::driver::{self, DriverChannels, DriverError, Ended};
 use crate::history::{History, Reporter};
-use crate::lab::Lab;
+use crate::lab;
 use crate::metrics::Metrics;
-use crate::node::{LabAccess, NodeHandle, Progress};
+use crate::node::{NodeHandle, Progress};
 use crate::security::{Guard, Trust};
 
 /// How often a node may lose its state within [`LOSSES_IN`]. After that it gives up, because
@@ -110,6 +111,15 @@ pub fn run(
     shutdown: impl Future<Output = ()> + Send + 'static,
     on_ready: impl FnOnce(Listening) + Send + 'static,
 ) -> Result<(), ServeError> {
+    run_boxed(config, Box::pin(shutdown), Box::new(on_ready))
+}
+
+/// Is not generic, so that the node is compiled once, here, and not in every crate that calls it.
+fn run_boxed(
+    config: ServerConfig,
+    shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
+    on_ready: Box<dyn FnOnce(Listening) + Send>,
+) -> Result<(), ServeError> {
     let mistakes: Vec<String> = config.check().into_iter().map(|mistake| mistake.why).collect();
     if !mistakes.is_empty() {
         return Err(ServeError::Config(mistakes.join("\n")));
@@ -169,7 +179,8 @@ pub fn run(
         metrics: Arc::clone(&metrics),
         sessions: Arc::default(),
         id: config.node,
-        lab: config.lab.as_ref().map(|lab| LabAccess { token: lab.token.as_str().into() }),
+        #[cfg(feature = "lab")]
+        lab: config.lab.as_ref().map(|lab| lab::LabAccess { token: lab.token.as_str().into() }),
         origins: Arc::new(api::Origins::new(&config)),
         guard: guard.clone(),
         client: ClientName::ANONYMOUS,
@@ -185,7 +196,7 @@ pub fn run(
         stop,
         started,
         reporter: Reporter::new(NodeId::new(config.node).expect("the config was checked"), history),
-        lab: config.lab.as_ref().map(Lab::new),
+        lab: lab::Hooks::new(&config),
     };
 
     api_runtime.spawn(async move {

@@ -67,9 +67,9 @@ mod tests {
     #[test]
     fn elections_are_found_with_their_times() {
         let told = LogTimeline::new([
-            "n1 serves clients\n2026-11-25T10:00:00.100000Z  INFO leader term=1 leader=Some(1)\n",
-            "2026-11-25T10:00:00.050000Z  INFO follower term=1 leader=Some(1)\n\
-             2026-11-25T10:00:00.500000Z  INFO leader term=2 leader=Some(2)\n\
+            "n1 serves clients\n2026-11-25T10:00:00.100000Z  INFO leader term=1 leader=1\n",
+            "2026-11-25T10:00:00.050000Z  INFO follower term=1 leader=1\n\
+             2026-11-25T10:00:00.500000Z  INFO leader term=2 leader=2\n\
              2026-11-25T10:00:00.900000Z ERROR the log was deleted\n",
         ]);
         let at = |ms: u64| {

@@ -196,16 +196,12 @@ fn duration(params: &Params, name: &str) -> Result<Option<Duration>, ApiError> {
     let Some(text) = params.get(name) else {
         return Ok(None);
     };
-    let bad = || invalid(format!("{name}=\"{text}\" is not a duration such as 30s or 500ms"));
-    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let count: u64 = text[..split].parse().map_err(|_| bad())?;
-    match &text[split..] {
-        "ms" => Ok(Some(Duration::from_millis(count))),
-        "" | "s" => Ok(Some(Duration::from_secs(count))),
-        "m" => Ok(Some(Duration::from_secs(count.saturating_mul(60)))),
-        "h" => Ok(Some(Duration::from_secs(count.saturating_mul(3600)))),
-        "d" => Ok(Some(Duration::from_secs(count.saturating_mul(86_400)))),
-        _ => Err(bad()),
+    match text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text)) {
+        Ok(duration) => Ok(Some(duration)),
+        Err(humantime::DurationError::NumberOverflow) if !text.contains('.') => {
+            Ok(Some(Duration::from_secs(u64::MAX)))
+        }
+        Err(_) => Err(invalid(format!("{name}=\"{text}\" is not a duration such as 30s or 500ms"))),
     }
 }
 
@@ -440,7 +436,7 @@ async fn explain(context: Context) -> Result<Response, Problem> {
 
 /// Returns the slot in a text such as `n4` or `4`.
 fn slot_in(text: &str) -> Result<u8, ApiError> {
-    let number = text.strip_prefix('n').unwrap_or(text);
+    let number = text.trim_start_matches('n');
     number.parse().map_err(|_| invalid(format!("{text:?} is no node, such as n2")))
 }
 
@@ -488,11 +484,7 @@ async fn revoke(context: Context, Query(params): Query<Params>) -> Result<Respon
 /// Transfers leadership to the node in `to`, or to the most up-to-date one.
 async fn transfer(context: Context, Query(params): Query<Params>) -> Result<Response, Problem> {
     known(&params, &["to"])?;
-    let slot = |text: &String| {
-        let slot = text.trim_start_matches('n').parse();
-        slot.map_err(|_| invalid(format!("to=\"{text}\" is not a node such as n2")))
-    };
-    let leader = context.node.transfer(params.get("to").map(slot).transpose()?).await?;
+    let leader = context.node.transfer(params.get("to").map(|to| slot_in(to)).transpose()?).await?;
     Ok(axum::Json(json!({"leader": leader})).into_response())
 }
 

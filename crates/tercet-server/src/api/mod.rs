@@ -8,7 +8,6 @@ mod grpc;
 mod http;
 mod intake;
 mod json;
-mod lab;
 mod openapi;
 mod origin;
 mod places;
@@ -16,7 +15,7 @@ mod rights;
 mod tail;
 #[cfg(test)]
 mod tests;
-mod xmlrpc;
+pub(crate) mod xmlrpc;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -42,7 +41,6 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tower::Service as _;
 
 use crate::budget::Budget;
-use crate::config::Limits;
 use crate::metrics::Metrics;
 use crate::node::NodeHandle;
 use crate::peer::transport::TLS_HANDSHAKE;
@@ -50,7 +48,9 @@ use crate::security::{Principal, Proof};
 use connection::Connection;
 pub use http::wanted;
 pub(crate) use intake::Intake;
-pub(crate) use origin::{Origins, own_pages_only};
+pub(crate) use origin::Origins;
+#[cfg(feature = "page")]
+pub(crate) use origin::own_pages_only;
 pub(crate) use places::OPERATORS;
 use places::Places;
 use rights::Arrival;
@@ -97,7 +97,7 @@ impl Context {
 
     /// Returns the context for the client of a request. A handler that asks the node for something
     /// must use it.
-    fn of(&self, request: &Extensions) -> Self {
+    pub(crate) fn of(&self, request: &Extensions) -> Self {
         let mut context = self.clone();
         if let Some(Principal { name, .. }) = request.get() {
             context.node = context.node.for_client(name);
@@ -188,7 +188,9 @@ async fn greet(mut stream: TcpStream, node: &NodeHandle, served: Served) -> Resu
     let (mut first, from) = ([0], stream.peer_addr()?.ip());
     let connection = Arc::clone(&served.connection);
     if stream.peek(&mut first).await? == 0 || first != [TLS_HANDSHAKE] {
-        return served.serve(stream, Arrival { connection, from, proof: Proof::Plain }).await;
+        return served
+            .serve(Box::new(stream), Arrival { connection, from, proof: Proof::Plain })
+            .await;
     }
     let refuse = |why: &str| {
         rights::audit_refusal(
@@ -210,7 +212,7 @@ async fn greet(mut stream: TcpStream, node: &NodeHandle, served: Served) -> Resu
             refuse(&tls_advice(error));
         }
     })?;
-    served.serve(stream, Arrival { connection, from, proof }).await
+    served.serve(Box::new(stream), Arrival { connection, from, proof }).await
 }
 
 /// Everything that serves a client but its socket.
@@ -221,11 +223,13 @@ struct Served {
     stop: Watcher,
 }
 
+/// A socket, with or without TLS. One type for both halves the code of the HTTP server.
+trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
+
 impl Served {
-    async fn serve<S>(self, stream: S, arrival: Arrival) -> Result<(), BoxError>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn serve(self, stream: Box<dyn Socket>, arrival: Arrival) -> Result<(), BoxError> {
         let Self { builder, router, connection, stop } = self;
         let service = service_fn(move |request| {
             let of = Arc::clone(&connection);
@@ -302,20 +306,15 @@ fn router(
     let log = v1::log_server::LogServer::new(log)
         .max_decoding_message_size(bytes_max)
         .max_encoding_message_size(usize::MAX);
-    let lab = context.node.lab.clone().map(|access| {
-        v1::lab_server::LabServer::new(lab::LabService::new(context.clone(), access))
-            .max_encoding_message_size(usize::MAX)
-    });
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(v1::FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
     let other = std::io::Error::other;
-    let mut routes = tonic::service::Routes::new(log);
-    if let Some(lab) = lab {
-        routes = routes.add_service(lab);
-    }
+    let routes = tonic::service::Routes::new(log);
+    #[cfg(feature = "lab")]
+    let routes = crate::lab::grpc::add_service(routes, context);
     let grpc = routes
         .add_service(cluster(context))
         .add_service(health)
@@ -345,9 +344,10 @@ fn checked(router: axum::Router, context: &Context) -> axum::Router {
 }
 
 /// Returns the routes of the client port without a socket, for fuzzing.
+#[cfg(feature = "fuzzing")]
 pub(crate) fn for_fuzzing(
     node: NodeHandle,
-    limits: Limits,
+    limits: crate::Limits,
     metrics: Arc<Metrics>,
 ) -> Result<axum::Router, std::io::Error> {
     let intake = Arc::new(Intake::new(limits, metrics));

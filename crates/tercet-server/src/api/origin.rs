@@ -84,6 +84,7 @@ pub(super) async fn check(
 
 /// Refuses the requests of foreign web pages, for a service on this machine that is not a node. It
 /// has no name but `localhost` and its IP addresses, and no pages but its own.
+#[cfg(feature = "page")]
 pub(crate) async fn own_pages_only(request: Request, next: Next) -> Response {
     let (head, body) = request.into_parts();
     let why = match caller_of(&Origins::default(), &head) {

@@ -1,13 +1,13 @@
 //! XML-RPC, for clients that have nothing else, such as Python's `xmlrpc.client`.
 //!
-//! [`METHODS`] lists everything that can be called; `system.listMethods` uses it, too. The library
+//! [`methods`] lists everything that can be called; `system.listMethods` uses it, too. The library
 //! `dxr` reads and writes XML-RPC. This file defines the methods, the conversion between values and
 //! records, and the faults. Like every protocol, it uses the node only through
 //! [`NodeHandle`](crate::NodeHandle).
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use axum::Extension;
 use axum::body::Body;
@@ -16,16 +16,13 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use dxr::{Fault, FaultResponse, MethodCall, MethodResponse, Value};
 use tercet_client::{ApiError, Outcome, Reason, v1};
-use tercet_raft::NodeId;
-use tercet_replica::gate::GateChange;
-use tercet_replica::{LabInput, Record};
+use tercet_replica::Record;
 
 use super::Context;
 use super::http::{Problem, whole_body};
 use super::intake;
-use super::lab::{self, TOKEN};
 use super::rights::allow;
-use crate::lab::Action;
+use crate::lab::xmlrpc as lab;
 use crate::node::Submit;
 use crate::security::{Principal, Right};
 
@@ -35,8 +32,6 @@ const SUCCESS: &str = "Success: Value logged and distributed.";
 const LOG_LIMIT: (u64, u64) = (1000, 10_000);
 /// The most bytes of values in one answer.
 const LOG_BYTES: u64 = 4 << 20;
-/// The longest heartbeat interval, in seconds: a day.
-const HEARTBEAT_MAX_S: f64 = 86_400.0;
 /// Bodies with more bytes than this are parsed on a thread for blocking work.
 const LONG: usize = 64 << 10;
 
@@ -50,21 +45,19 @@ const BAD_PARAMS: (i32, &str) = (-32602, "INVALID_PARAMS");
 type Answer = Pin<Box<dyn Future<Output = Result<Value, Fault>> + Send>>;
 
 /// A method that clients can call.
-struct Method {
-    name: &'static str,
+pub(crate) struct Method {
+    pub(crate) name: &'static str,
     /// The ways to call the method. Each lists the type of the result, then the types of the
     /// parameters.
-    signatures: &'static [&'static str],
-    help: &'static str,
-    /// Whether the method exists only with `--lab`, and needs the lab's token.
-    lab: bool,
+    pub(crate) signatures: &'static [&'static str],
+    pub(crate) help: &'static str,
     /// The right that the caller needs in a cluster with a secret.
-    right: Right,
-    call: fn(Context, Vec<Value>) -> Answer,
+    pub(crate) right: Right,
+    pub(crate) call: fn(Context, Vec<Value>) -> Answer,
 }
 
-/// All methods, in the order of `system.listMethods`.
-static METHODS: [Method; 11] = [
+/// The methods for the log.
+static METHODS: [Method; 4] = [
     Method {
         name: "SubmitValue",
         signatures: &[
@@ -86,7 +79,6 @@ static METHODS: [Method; 11] = [
         help: "SubmitValue(value[, key]): appends the value's plain text as one record and returns \
                when it is on disk on a majority of the nodes. With a key of 1 to 64 characters the \
                call can be repeated: the record is appended once.",
-        lab: false,
         right: Right::Append,
         call: |context, params| Box::pin(submit_value(context, params)),
     },
@@ -95,7 +87,6 @@ static METHODS: [Method; 11] = [
         signatures: &["struct"],
         help: "GetLeader(): the leader that this node knows, as {node, address}; a fault NO_LEADER \
                if it knows none.",
-        lab: false,
         right: Right::Read,
         call: |context, params| Box::pin(get_leader(context, params)),
     },
@@ -103,7 +94,6 @@ static METHODS: [Method; 11] = [
         name: "GetStatus",
         signatures: &["struct"],
         help: "GetStatus(): how this node sees itself and its peers.",
-        lab: false,
         right: Right::Read,
         call: |context, params| Box::pin(get_status(context, params)),
     },
@@ -113,69 +103,39 @@ static METHODS: [Method; 11] = [
         help: "GetLog([from[, limit]]): committed records from a sequence number on (1 if not \
                given), at most limit (1000 if not given, 10000 at most) and about 4 MiB, as \
                {seq, value}: a string, or base64 if XML cannot carry it as text.",
-        lab: false,
         right: Right::Read,
         call: |context, params| Box::pin(get_log(context, params)),
     },
-    Method {
-        name: "SetHeartbeatInterval",
-        signatures: &["string int", "string double"],
-        help: "SetHeartbeatInterval(seconds): how far apart the heartbeats of this node are for as \
-               long as it leads now; 0: as configured. A fault NOT_LEADER if it does not lead.",
-        lab: true,
-        right: Right::Operate,
-        call: |context, params| Box::pin(set_heartbeat_interval(context, params)),
-    },
-    Method {
-        name: "SimulateReplicationFailure",
-        signatures: &["string boolean"],
-        help: "SimulateReplicationFailure(fails): with true, all that this node sends to the others \
-               is lost; with false, nothing is any more.",
-        lab: true,
-        right: Right::Operate,
-        call: |context, params| Box::pin(simulate_replication_failure(context, params)),
-    },
-    Method {
-        name: "DeleteLogFile",
-        signatures: &["string"],
-        help: "DeleteLogFile(): deletes the files of this node's log while it runs.",
-        lab: true,
-        right: Right::Operate,
-        call: |context, params| Box::pin(delete_log_file(context, params)),
-    },
-    Method {
-        name: "RestartElection",
-        signatures: &["string"],
-        help: "RestartElection(): this node's election timer fires now.",
-        lab: true,
-        right: Right::Operate,
-        call: |context, params| Box::pin(restart_election(context, params)),
-    },
+];
+
+/// The methods that describe the others.
+static SYSTEM_METHODS: [Method; 3] = [
     Method {
         name: "system.listMethods",
         signatures: &["array"],
         help: "system.listMethods(): the names of all methods.",
-        lab: false,
         right: Right::Read,
-        call: |context, params| Box::pin(async move { list_methods(has_lab(&context), &params) }),
+        call: |context, params| {
+            Box::pin(async move { list_methods(lab::methods(&context), &params) })
+        },
     },
     Method {
         name: "system.methodHelp",
         signatures: &["string string"],
         help: "system.methodHelp(name): what a method does.",
-        lab: false,
         right: Right::Read,
-        call: |context, params| Box::pin(async move { method_help(has_lab(&context), &params) }),
+        call: |context, params| {
+            Box::pin(async move { method_help(lab::methods(&context), &params) })
+        },
     },
     Method {
         name: "system.methodSignature",
         signatures: &["array string"],
         help: "system.methodSignature(name): the ways to call a method, each a list of the type of \
                the result and those of the parameters.",
-        lab: false,
         right: Right::Read,
         call: |context, params| {
-            Box::pin(async move { method_signature(has_lab(&context), &params) })
+            Box::pin(async move { method_signature(lab::methods(&context), &params) })
         },
     },
 ];
@@ -235,17 +195,13 @@ fn not_taken(headers: &HeaderMap) -> Option<&'static str> {
     None
 }
 
-const fn has_lab(context: &Context) -> bool {
-    context.node.lab.is_some()
+/// Returns the methods of a node that offers these of the lab.
+fn methods(lab: &'static [Method]) -> impl Iterator<Item = &'static Method> {
+    METHODS.iter().chain(lab).chain(&SYSTEM_METHODS)
 }
 
-/// Returns the methods that a node offers.
-fn methods(has_lab: bool) -> impl Iterator<Item = &'static Method> {
-    METHODS.iter().filter(move |method| has_lab || !method.lab)
-}
-
-fn find(has_lab: bool, name: &str) -> Result<&'static Method, Fault> {
-    methods(has_lab).find(|method| method.name == name).ok_or_else(|| {
+fn find(lab: &'static [Method], name: &str) -> Result<&'static Method, Fault> {
+    methods(lab).find(|method| method.name == name).ok_or_else(|| {
         fault_in_call(UNKNOWN_METHOD, "there is no such method: see system.listMethods")
     })
 }
@@ -257,18 +213,13 @@ fn called_method(
     headers: &HeaderMap,
     name: &str,
 ) -> Result<&'static Method, Fault> {
-    let method = find(has_lab(context), name)?;
+    let method = find(lab::methods(context), name)?;
     if !caller.name.is_anonymous() {
         allow(&context.node, caller, method.right, format_args!("{name}"))
             .map_err(|error| fault_of(&error))?;
         return Ok(method);
     }
-    let given = headers.get(TOKEN).map_or(&[][..], |value| value.as_bytes());
-    if method.lab && !context.node.lab.as_ref().is_some_and(|access| access.allows(given)) {
-        let why = "this node's lab asks for its token, which XML-RPC has no place for: send it as \
-                   the HTTP header lab-token, or use the gRPC service tercet.v1.Lab";
-        return Err(fault_of(&ApiError::new(Reason::Invalid, why)));
-    }
+    lab::check_token(context, headers, name)?;
     Ok(method)
 }
 
@@ -344,102 +295,29 @@ async fn get_log(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
     Ok(Value::Array(records.iter().map(record_to_value).collect()))
 }
 
-/// Lets the driver carry out an action of the lab, and returns the sentence `done`.
-async fn interfere(context: &Context, action: Action, done: &str) -> Result<Value, Fault> {
-    lab::interfere(&context.node, action).await.map_err(|error| fault_of(&error))?;
-    Ok(text(done))
-}
-
-async fn set_heartbeat_interval(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
-    let seconds = match params.as_slice() {
-        [Value::Integer(seconds)] => f64::from(*seconds),
-        [Value::Double(seconds)] => *seconds,
-        _ => f64::NAN,
-    };
-    if !(0.0..=HEARTBEAT_MAX_S).contains(&seconds) {
-        return Err(bad_params("SetHeartbeatInterval takes a number of seconds, from 0 to 86400"));
-    }
-    let status = context.node.status().await.map_err(|error| fault_of(&error))?;
-    if status.role != "leader" {
-        let why = match status.leader {
-            Some(leader) => format!("only a leader sends heartbeats: that is node {leader}"),
-            None => "only a leader sends heartbeats, and none is known".to_owned(),
-        };
-        return Err(fault_of(&ApiError::new(Reason::NotLeader, why)));
-    }
-    // More than one heartbeat per millisecond would only keep the node busy.
-    let interval = Duration::from_secs_f64(seconds).max(Duration::from_millis(1));
-    let interval = (seconds > 0.0).then_some(interval);
-    let action = LabInput::SetHeartbeatInterval { interval, until_stepdown: true };
-    let done = match interval {
-        Some(_) => format!("The heartbeat interval is {seconds} s until this node steps down."),
-        None => "The heartbeat interval is as configured.".to_owned(),
-    };
-    interfere(&context, Action::Replica(action), &done).await
-}
-
-async fn simulate_replication_failure(
-    context: Context,
-    params: Vec<Value>,
-) -> Result<Value, Fault> {
-    let [Value::Boolean(fails)] = params.as_slice() else {
-        return Err(bad_params("SimulateReplicationFailure takes a boolean"));
-    };
-    if !fails {
-        let done = "This node's messages arrive again.";
-        return interfere(&context, Action::Gate(GateChange::Heal), done).await;
-    }
-    let status = context.node.status().await.map_err(|error| fault_of(&error))?;
-    let slots = status.peers.iter().filter_map(|peer| u8::try_from(peer.id).ok());
-    for peer in slots.filter_map(NodeId::new) {
-        interfere(&context, Action::Gate(GateChange::Cut(peer)), "").await?;
-    }
-    Ok(text("All that this node sends to the others is lost now."))
-}
-
-async fn delete_log_file(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
-    takes_nothing(&params)?;
-    let done = "The files of this node's log are deleted: it loses its state and rejoins.";
-    interfere(&context, Action::DeleteLog, done).await
-}
-
-async fn restart_election(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
-    takes_nothing(&params)?;
-    let status = context.node.status().await.map_err(|error| fault_of(&error))?;
-    if !matches!(status.role.as_str(), "follower" | "pre-candidate" | "candidate") {
-        let why = match status.role.as_str() {
-            "leader" => "this node leads, so no election timer runs here: ask a follower",
-            _ => "this node may not vote, so no election timer runs here: ask another one",
-        };
-        return Err(fault_of(&ApiError::new(Reason::Invalid, why)));
-    }
-    let done = "The election timer of this node has fired.";
-    interfere(&context, Action::Replica(LabInput::Campaign), done).await
-}
-
-fn list_methods(has_lab: bool, params: &[Value]) -> Result<Value, Fault> {
+fn list_methods(lab: &'static [Method], params: &[Value]) -> Result<Value, Fault> {
     takes_nothing(params)?;
-    Ok(Value::Array(methods(has_lab).map(|method| text(method.name)).collect()))
+    Ok(Value::Array(methods(lab).map(|method| text(method.name)).collect()))
 }
 
-fn method_help(has_lab: bool, params: &[Value]) -> Result<Value, Fault> {
-    Ok(text(named_in(has_lab, params)?.help))
+fn method_help(lab: &'static [Method], params: &[Value]) -> Result<Value, Fault> {
+    Ok(text(named_in(lab, params)?.help))
 }
 
-fn method_signature(has_lab: bool, params: &[Value]) -> Result<Value, Fault> {
+fn method_signature(lab: &'static [Method], params: &[Value]) -> Result<Value, Fault> {
     let types = |signature: &&str| Value::Array(signature.split(' ').map(text).collect());
-    Ok(Value::Array(named_in(has_lab, params)?.signatures.iter().map(types).collect()))
+    Ok(Value::Array(named_in(lab, params)?.signatures.iter().map(types).collect()))
 }
 
 /// Returns the method whose name is the only parameter.
-fn named_in(has_lab: bool, params: &[Value]) -> Result<&'static Method, Fault> {
+fn named_in(lab: &'static [Method], params: &[Value]) -> Result<&'static Method, Fault> {
     match params {
-        [Value::String(name)] => find(has_lab, name),
+        [Value::String(name)] => find(lab, name),
         _ => Err(bad_params("the one parameter is the name of a method")),
     }
 }
 
-fn takes_nothing(params: &[Value]) -> Result<(), Fault> {
+pub(crate) fn takes_nothing(params: &[Value]) -> Result<(), Fault> {
     if params.is_empty() { Ok(()) } else { Err(bad_params("this method takes no parameters")) }
 }
 
@@ -564,7 +442,7 @@ fn optional(value: Option<u64>) -> Value {
 
 /// Returns text as a string, or as base64 if XML cannot carry it. XML does not allow most control
 /// characters, not even escaped.
-fn text(text: &str) -> Value {
+pub(crate) fn text(text: &str) -> Value {
     if text.chars().all(is_xml) {
         Value::String(text.to_owned())
     } else {
@@ -578,7 +456,7 @@ const fn is_xml(c: char) -> bool {
 }
 
 /// Returns the fault for an error of the API.
-fn fault_of(error: &ApiError) -> Fault {
+pub(crate) fn fault_of(error: &ApiError) -> Fault {
     fault(code_of(error.reason), error.reason.as_str(), &error.message, error.outcome)
 }
 
@@ -587,7 +465,7 @@ fn fault_in_call((code, name): (i32, &str), why: &str) -> Fault {
     fault(code, name, why, Outcome::NotAppended)
 }
 
-fn bad_params(why: &str) -> Fault {
+pub(crate) fn bad_params(why: &str) -> Fault {
     fault_in_call(BAD_PARAMS, why)
 }
 
@@ -905,11 +783,11 @@ mod tests {
     /// The codes are stable. The documentation lists each of them with its name.
     #[test]
     fn faults_are_as_documented() {
-        let page = include_str!("../../../../docs/xml-rpc.md");
+        let page = include_str!("../../../../docs/errors.md");
         let calls = [NOT_A_CALL, BAD_ENCODING, UNKNOWN_METHOD, BAD_PARAMS];
         let reasons = Reason::ALL.map(|reason| (code_of(reason), reason.as_str()));
         for (code, name) in calls.into_iter().chain(reasons) {
-            assert!(page.contains(&format!("| {code} | `{name}` |")), "{code} {name}");
+            assert!(page.contains(&format!("| `{name}` | {code} |")), "{code} {name}");
         }
         let error = ApiError::new(Reason::NoLeader, "no leader is known\0");
         let xml = encode(Err(fault_of(&error)));
@@ -921,24 +799,28 @@ mod tests {
     #[test]
     fn methods_describe_themselves() {
         let page = include_str!("../../../../docs/xml-rpc.md");
-        let Ok(Value::Array(names)) = list_methods(true, &[]) else { panic!("a list") };
-        assert_eq!(names.len(), METHODS.len());
-        let Ok(Value::Array(names)) = list_methods(false, &[]) else { panic!("a list") };
-        assert_eq!(names.len() + 4, METHODS.len());
-        for method in &METHODS {
+        let Ok(Value::Array(names)) = list_methods(&lab::METHODS, &[]) else { panic!("a list") };
+        assert_eq!(names.len(), 11);
+        let Ok(Value::Array(names)) = list_methods(&[], &[]) else { panic!("a list") };
+        assert_eq!(names.len(), 7);
+        for method in methods(&lab::METHODS) {
             assert!(page.contains(&format!("| `{}(", method.name)), "{}", method.name);
             assert!(method.help.starts_with(&format!("{}(", method.name)), "{}", method.name);
             let name = [text(method.name)];
-            assert_eq!(method_help(true, &name), Ok(text(method.help)));
-            let Ok(Value::Array(ways)) = method_signature(true, &name) else { panic!("a list") };
+            assert_eq!(method_help(&lab::METHODS, &name), Ok(text(method.help)));
+            let Ok(Value::Array(ways)) = method_signature(&lab::METHODS, &name) else {
+                panic!("a list")
+            };
             assert_eq!(ways.len(), method.signatures.len());
-            let is_hidden = method_help(false, &name).is_err_and(|fault| fault.code() == -32601);
-            assert_eq!(is_hidden, method.lab, "{}", method.name);
+            let is_hidden = method_help(&[], &name).is_err_and(|fault| fault.code() == -32601);
+            assert_eq!(is_hidden, method.right == Right::Operate, "{}", method.name);
         }
-        assert_eq!(method_help(true, &[text("secret")]).unwrap_err().code(), -32601);
-        assert!(!method_help(true, &[text("secret")]).unwrap_err().string().contains("secret"));
-        assert_eq!(method_help(true, &[]).unwrap_err().code(), -32602);
-        assert_eq!(list_methods(true, &[Value::Nil]).unwrap_err().code(), -32602);
+        assert_eq!(method_help(&lab::METHODS, &[text("secret")]).unwrap_err().code(), -32601);
+        assert!(
+            !method_help(&lab::METHODS, &[text("secret")]).unwrap_err().string().contains("secret")
+        );
+        assert_eq!(method_help(&lab::METHODS, &[]).unwrap_err().code(), -32602);
+        assert_eq!(list_methods(&lab::METHODS, &[Value::Nil]).unwrap_err().code(), -32602);
     }
 
     #[test]

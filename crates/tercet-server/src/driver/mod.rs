@@ -14,7 +14,6 @@
 //! [`Driver`] for one subject.
 
 mod errors;
-mod lab;
 mod notes;
 mod peers;
 mod reads;
@@ -29,26 +28,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tercet_client::{ApiError, Reason};
-use tercet_raft::{Index, NodeId, NodeSet, RoleKind, Term, Time};
+use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
-    ClientName, CompletedRead, Effect, Fatal, IdentityState, Notice, OpenError, PeerMessage,
-    PendingRead, PendingRecords, Reading, Replica, ReplicaConfig,
+    ClientName, CompletedRead, Effect, Fatal, IdentityState, Notice, OpenError, PendingRead,
+    PendingRecords, Reading, Replica, ReplicaConfig,
 };
 use tercet_wal::{FileDisk, WalOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::errors::read_error;
-use self::peers::{Forwarded, PeerLink};
+use self::peers::{Forwarded, MembersVersion, PeerLink};
 use self::reads::{BarrierWaiter, read_records};
 use self::view::role_name;
 use crate::api::Intake;
 use crate::budget::{Budget, Reservation};
 use crate::busy_poll::BusyPoll;
-use crate::classic::{self, Classic};
 use crate::config::ServerConfig;
 use crate::history::Reporter;
-use crate::lab::Lab;
+use crate::lab;
 use crate::metrics::Metrics;
 use crate::node::{Answered, Command, Progress, ReadReply, Submit};
 use crate::peer::hello::Local;
@@ -96,8 +94,7 @@ pub(crate) struct DriverChannels {
     pub(crate) started: Instant,
     /// Writes down what happens, for those who watch the node.
     pub(crate) reporter: Reporter,
-    /// The state of the lab; `None` without `--lab`.
-    pub(crate) lab: Option<Lab>,
+    pub(crate) lab: lab::Hooks,
 }
 
 /// The reason for which the driver ended without an error.
@@ -148,9 +145,8 @@ struct Driver<'a> {
     links: Links,
     local: Rc<Local>,
     peers: BTreeMap<NodeId, PeerLink>,
-    /// The entry that last changed the members for which the links were made, the base of the log, and
-    /// whether all changes could be read.
-    members_of: Option<(Index, Option<Term>, Index, bool)>,
+    /// The members for which the links were made.
+    members_of: Option<MembersVersion>,
     /// The receivers of the answers to submits, by tag.
     replies: BTreeMap<u64, ReplyTo>,
     /// The receivers of the answers to read barriers, by tag.
@@ -170,7 +166,6 @@ struct Driver<'a> {
     refusals: BTreeMap<String, Instant>,
     /// The role that was logged last.
     role: Option<RoleKind>,
-    classic: Option<Classic>,
 }
 
 /// Runs a node until it is stopped or loses its state. Must run inside a `LocalSet`.
@@ -243,14 +238,12 @@ pub(crate) async fn run(
         next_tag: 1,
         refusals: BTreeMap::new(),
         role: None,
-        classic: config.classic.clone().map(Classic::new),
     };
-    let last = driver.replica.raft().map(|raft| raft.last());
-    driver.say_classic("log_loaded", classic::loaded(node, last));
+    driver.desk.lab.on_open(config, &driver.replica);
     driver.desk.reporter.opened();
     match driver.serve(mailbox).await {
         Ok(()) => {
-            driver.say_classic("shut_down", format!("node{} shut down cleanly.", node.slot()));
+            driver.desk.lab.on_stop(driver.term());
             Ok(Ended::Stopped)
         }
         Err(Fatal::StateLost(why)) => Ok(Ended::StateLost(why)),
@@ -265,14 +258,15 @@ fn replica_config(config: &ServerConfig) -> ReplicaConfig {
     let mut replica = ReplicaConfig::new(node(&config.node), members, config.cluster_name.clone());
     let address = |(slot, address): (&u8, &String)| (node(slot), address.clone());
     replica.addresses = config.members.iter().map(address).collect();
-    // The lab may show why a cluster should not have an even number of nodes.
-    replica.forms_any_size = config.lab.is_some();
     replica.heartbeat_interval = config.timing.heartbeat;
     replica.election_timeout_min = config.timing.election_min;
     replica.election_timeout_max = config.timing.election_max;
     replica.seed = config.seed;
     replica.request_bytes_max = config.limits.key_memory_bytes;
+    #[cfg(feature = "lab")]
     if let Some(lab) = &config.lab {
+        // The lab may show why a cluster should not have an even number of nodes.
+        replica.forms_any_size = true;
         replica.profile = lab.profile;
         replica.rules = lab.rules;
         replica.election_timer_frozen = lab.timers_frozen;
@@ -425,14 +419,11 @@ impl Driver<'_> {
     /// Returns when the loop must run again even if nothing arrives.
     fn due(&self, stop_at: Option<Instant>) -> Instant {
         let due = self.desk.started + Duration::from_micros(self.replica.poll_timeout().0);
-        let held = self.desk.lab.as_ref().and_then(Lab::due);
-        let classic = self.classic.as_ref().filter(|_| !self.replica.compares_values());
-        let untold = classic.and_then(|classic| classic.due(self.applied()));
+        let lab = self.desk.lab.due(&self.replica);
         let stalled = self.syncer.since.map(|since| since + self.config.timing.heartbeat);
         let unreported = self.desk.reporter.due();
-        held.into_iter()
+        lab.into_iter()
             .chain(unreported)
-            .chain(untold)
             .chain(stop_at)
             .chain(stalled)
             .chain(self.values_due)
@@ -466,14 +457,7 @@ impl Driver<'_> {
 
     /// Returns the wall-clock time in milliseconds since 1970, as the lab may have shifted it.
     fn wall_ms(&self) -> u64 {
-        let jumped = self.desk.lab.as_ref().map_or(0, |lab| lab.clock_ms);
-        wall_ms().saturating_add_signed(jumped)
-    }
-
-    fn send_all(&self, messages: Vec<(NodeId, PeerMessage)>) {
-        for (to, message) in messages {
-            self.links.send(to, &message);
-        }
+        wall_ms().saturating_add_signed(self.desk.lab.clock_shift_ms())
     }
 
     /// Ends a turn: collects finished disk work, appends the new submits, runs due timers, sends
@@ -504,8 +488,7 @@ impl Driver<'_> {
         if now >= self.replica.poll_timeout() {
             self.replica.tick(now)?;
         }
-        let late = self.desk.lab.as_mut().map(Lab::take_due);
-        self.send_all(late.unwrap_or_default());
+        self.desk.lab.send_delayed(&self.links);
         self.act();
         self.timing.sent(&self.desk.metrics);
         self.flush()
@@ -517,7 +500,7 @@ impl Driver<'_> {
         if self.syncer.since.is_some() || !self.replica.needs_flush() {
             return Ok(());
         }
-        let delay = self.desk.lab.as_ref().map_or(Duration::ZERO, |lab| lab.sync_delay);
+        let delay = self.desk.lab.sync_delay();
         let entries = self.replica.staged_count();
         let Some(unsynced) = self.replica.begin_flush(self.now())? else {
             self.act();
@@ -590,11 +573,16 @@ impl Driver<'_> {
             Command::Members { reply } => {
                 let _ = reply.send(self.members());
             }
+            #[cfg(feature = "lab")]
             Command::Look { events_from, reply } => {
-                let _ = reply.send(self.look(events_from));
+                let (status, members) = (self.status(), self.members().members);
+                let _ = reply.send(self.desk.lab.look(events_from, &self.replica, status, members));
             }
+            #[cfg(feature = "lab")]
             Command::Interfere { action, reply } => {
-                let _ = reply.send(self.interfere(action)?);
+                let (now, lab) = (self.now(), &mut self.desk.lab);
+                let done = lab.interfere(action, now, self.config, &mut self.replica, &self.links);
+                let _ = reply.send(done?);
             }
             Command::Transfer { to, reply } => match to.map(NodeId::new) {
                 Some(None) => {
@@ -622,20 +610,7 @@ impl Driver<'_> {
         }
         while let Some(effect) = self.replica.poll_effect() {
             match effect {
-                Effect::Send { to, message } => {
-                    if let Some(classic) = &mut self.classic {
-                        classic.sent(self.local.node, to, &message);
-                    }
-                    match &mut self.desk.lab {
-                        None => {
-                            self.links.send(to, &message);
-                        }
-                        Some(lab) => {
-                            let passed = lab.send(to, message);
-                            self.send_all(passed);
-                        }
-                    }
-                }
+                Effect::Send { to, message } => self.desk.lab.send(&self.links, to, message),
                 Effect::SendOut { to, home, message } => self.links.send_to(to, home, &message),
                 Effect::Submitted { tag, result } => {
                     let Some(reply) = self.replies.remove(&tag) else {
@@ -665,14 +640,7 @@ impl Driver<'_> {
                 }
                 Effect::Event(event) => {
                     self.desk.metrics.note_event(&event);
-                    if self.desk.lab.is_some() {
-                        let node = self.local.node;
-                        let (fields, classic) = (event.fields(node), event.classic(node));
-                        self.note_for_lab(event.kind(), fields, &event.to_string(), classic);
-                    }
-                    if let Some(classic) = &mut self.classic {
-                        classic.event(self.local.node, &event);
-                    }
+                    self.desk.lab.on_event(self.term(), &event);
                     self.desk.reporter.event(self.term(), &event);
                 }
                 Effect::Notice(Notice { level, text, .. }) => self.notice(level, text),
@@ -689,12 +657,7 @@ impl Driver<'_> {
             | IdentityState::Removed => identity.generation.origin,
         };
         self.links.pump();
-        self.tell_applied();
-    }
-
-    /// Returns the last index that is applied.
-    fn applied(&self) -> u64 {
-        self.replica.raft().map_or(0, |raft| raft.commit().min(raft.durable()).0)
+        self.desk.lab.on_applied(&self.replica);
     }
 
     fn leader(&self) -> Option<NodeId> {

@@ -1,66 +1,16 @@
 //! What the node reports while it runs: to the log for people, to those who watch it, to the lab
 //! and to the metrics.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use tercet_raft::{NodeId, RoleKind};
 use tercet_replica::Level;
 
 use super::{Driver, role_name};
-use crate::classic::ENTRIES_MAX;
 use crate::node::Progress;
 
+/// The most entries that are read at once for a report.
+const ENTRIES_MAX: usize = 128;
+
 impl Driver<'_> {
-    /// Reports something in the classic wording that is no event of the core.
-    pub(super) fn say_classic(&mut self, kind: &str, sentence: String) {
-        self.note_for_lab(kind, Vec::new(), &sentence, Some(sentence.clone()));
-        if let Some(classic) = &mut self.classic {
-            classic.say(sentence);
-        }
-    }
-
-    /// Prints newly applied records in the classic wording, if the configuration asks for it.
-    /// Records that were in `values.log` before the start are not printed again.
-    pub(super) fn tell_applied(&mut self) {
-        let applied = self.applied();
-        let Some(classic) = &mut self.classic else { return };
-        if self.replica.compares_values() {
-            return;
-        }
-        classic.skip(self.replica.values_before_start());
-        let next = classic.next();
-        let count = usize::try_from((applied + 1).saturating_sub(next)).unwrap_or(usize::MAX);
-        if count == 0 {
-            return;
-        }
-        match self.replica.logged(next, count.min(ENTRIES_MAX)) {
-            Ok(entries) => {
-                for line in classic.applied(self.local.node, &entries) {
-                    self.note_for_lab("applied", Vec::new(), &line, Some(line.clone()));
-                }
-            }
-            // The log cannot be read. Only the printing ends here; the replica handles the failure
-            // when it needs the entries itself.
-            Err(_) => self.classic = None,
-        }
-    }
-
-    /// Adds an event to those that the lab can query. Does nothing without `--lab`.
-    pub(super) fn note_for_lab(
-        &mut self,
-        kind: &str,
-        fields: Vec<(&'static str, String)>,
-        text: &str,
-        classic: Option<String>,
-    ) {
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let at_us = u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX);
-        let term = self.term();
-        if let Some(lab) = &mut self.desk.lab {
-            lab.note(at_us, term, kind, fields, text.to_owned(), classic);
-        }
-    }
-
     pub(super) fn warn(&mut self, text: String) {
         self.notice(Level::Warning, text);
     }
@@ -68,7 +18,7 @@ impl Driver<'_> {
     /// Logs a message for people and reports it to those who watch the node.
     pub(super) fn notice(&mut self, level: Level, text: String) {
         let kind = if level == Level::Info { "notice" } else { "warning" };
-        self.note_for_lab(kind, Vec::new(), &text, None);
+        self.desk.lab.on_notice(self.term(), kind, &text);
         match level {
             Level::Info => tracing::info!("{text}"),
             Level::Warning => tracing::warn!("{text}"),
@@ -83,7 +33,7 @@ impl Driver<'_> {
             return;
         }
         let status = self.replica.raft().map(|raft| raft.status());
-        let cut = |peer: &&NodeId| self.desk.lab.as_ref().is_some_and(|lab| lab.is_cut(**peer));
+        let cut = |peer: &&NodeId| self.desk.lab.is_cut(**peer);
         let cut = self.peers.keys().filter(cut).map(|peer| peer.slot()).collect();
         let replica = &self.replica;
         // A log that cannot be read stops the node at another place.
@@ -127,7 +77,7 @@ impl Driver<'_> {
         if role != self.role {
             self.role = role;
             let name = role_name(role);
-            tracing::info!(term = next.term, leader = ?next.leader, "{name}");
+            tracing::info!(term = next.term, leader = next.leader, "{name}");
             self.desk.metrics.note_role(name, next.term);
         }
         self.desk.metrics.note_alarms(self.replica.alarms());

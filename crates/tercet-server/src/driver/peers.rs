@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason};
-use tercet_raft::NodeId;
+use tercet_raft::{Index, NodeId, Term};
 use tercet_replica::{ClientName, Fatal, Submitted};
 use tokio::sync::oneshot;
 
@@ -45,14 +45,24 @@ pub(super) struct Forwarded {
     pub(super) reply: oneshot::Sender<Answered>,
 }
 
+/// A value that changes whenever the members may have changed.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct MembersVersion {
+    /// The entry that last changed the members, and its term.
+    index: Index,
+    term: Option<Term>,
+    /// The base of the log: a head brings its members along.
+    base: Index,
+    /// Whether all changes can be read: a corrupt entry may hide one until it is repaired.
+    is_complete: bool,
+}
+
 impl Driver<'_> {
     pub(super) fn on_arrived(&mut self, arrived: ReceivedMessage) -> Result<(), Fatal> {
         let from = arrived.from.node;
         match arrived.body {
             Body::Replica(message) => {
-                if let Some(classic) = &mut self.classic {
-                    classic.received(self.local.node, from, &message);
-                }
+                self.desk.lab.on_message(from, &message);
                 self.desk.reporter.message(from, &message);
                 let now = self.now();
                 self.replica.receive(now, from, &arrived.from.home, message)?;
@@ -80,14 +90,11 @@ impl Driver<'_> {
 
     /// Opens and closes links if the members have changed.
     pub(super) fn follow_members(&mut self) {
-        // The members also change when a head arrives, and when a corrupt entry is repaired.
-        let last = self.replica.raft().map(|raft| {
-            (
-                raft.last_change(),
-                raft.term_at(raft.last_change()),
-                raft.base().index,
-                raft.knows_members(),
-            )
+        let last = self.replica.raft().map(|raft| MembersVersion {
+            index: raft.last_change(),
+            term: raft.term_at(raft.last_change()),
+            base: raft.base().index,
+            is_complete: raft.knows_members(),
         });
         if last == self.members_of {
             return;
@@ -149,7 +156,7 @@ impl Driver<'_> {
         let id = self.tag();
         let message = forward::encode_submit(id, client, submit);
         // Forwarded submits do not pass the lab's gate, so a cut link must be checked here.
-        let is_cut = self.desk.lab.as_ref().is_some_and(|lab| lab.is_cut(peer));
+        let is_cut = self.desk.lab.is_cut(peer);
         if !is_cut && self.links.send_frame(peer, Kind::Forward, &message) {
             self.forwarded.insert(id, Forwarded { to: peer, reply });
         } else {

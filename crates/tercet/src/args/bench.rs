@@ -17,16 +17,6 @@ pub(crate) enum BenchWhat {
     Tail,
 }
 
-impl BenchWhat {
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Submit => "submit",
-            Self::Read => "read",
-            Self::Tail => "tail",
-        }
-    }
-}
-
 /// The nodes that take the load of a bench.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum BenchTarget {

@@ -35,7 +35,7 @@ pub(super) fn grouped(program: Command) -> Command {
     for ((heading, names), number) in GROUPS.into_iter().zip(1..) {
         let summary = |name: &&'static str| {
             let about = program.find_subcommand(name)?.get_about()?;
-            Some(Command::new(name).about(about))
+            Some(Command::new(name).about(about.clone()))
         };
         // Clap has one heading for all commands, so it renders each group as a program of its own.
         let list = Command::new(heading)

@@ -1,9 +1,6 @@
 //! `tercet bench`: puts load on a cluster, and measures its throughput and latency.
 
-mod load;
-mod measure;
 mod report;
-mod threads;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -12,16 +9,14 @@ use anyhow::Context as _;
 use tercet_client::Client;
 use tercet_client::v1::StatusResponse;
 use tercet_cluster::{Plan, Processes};
+use tercet_load::{Load, Measured, Operation, STAMP, Threads};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{BenchArgs, BenchTarget, BenchWhat};
 use crate::commands::leader_of;
 use crate::config::{parse_size, parse_time};
 use crate::output::{self, Failure};
-use load::Load;
-use measure::Measured;
 use report::Report;
-use threads::Threads;
 
 /// How long the bench waits for a leader of the cluster that it has started.
 const START: Duration = Duration::from_secs(20);
@@ -109,10 +104,9 @@ fn load_of(args: &BenchArgs) -> anyhow::Result<Load> {
     if args.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
         return Err(usage("--rate: it is above 0"));
     }
-    if args.what == BenchWhat::Tail && size < load::STAMP {
+    if args.what == BenchWhat::Tail && size < STAMP {
         return Err(usage(format!(
-            "--size: a tail wants {} bytes at least: they tell the time",
-            load::STAMP
+            "--size: a tail wants {STAMP} bytes at least: they tell the time"
         )));
     }
     if args.submitter && args.what != BenchWhat::Submit {
@@ -124,7 +118,11 @@ fn load_of(args: &BenchArgs) -> anyhow::Result<Load> {
     // Followers need new values. Without `--rate`, they get them at a steady rate.
     let rate = args.rate.or((args.what == BenchWhat::Tail).then_some(1000.0));
     Ok(Load {
-        what: args.what,
+        what: match args.what {
+            BenchWhat::Submit => Operation::Submit,
+            BenchWhat::Read => Operation::Read,
+            BenchWhat::Tail => Operation::Tail,
+        },
         clients: args.clients,
         connections,
         in_flight: args.in_flight,
@@ -188,7 +186,7 @@ async fn measure(
     let (mut interrupted, mut terminated) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let bar = output::progress(duration.as_secs(), load.what.name());
-    let mut measured = Measured::new();
+    let mut measured = Measured::default();
     let mut at = from;
     loop {
         tokio::select! {

@@ -5,10 +5,8 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use serde_json::json;
-
-use super::load::Load;
-use super::measure::{Measured, Second, per_second};
-use crate::args::BenchWhat;
+use tercet_lab::diagram::escape_xml;
+use tercet_load::{Load, Measured, Operation, Second, per_second};
 
 /// The percentiles that are reported.
 const TOLD: [(&str, f64); 4] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999)];
@@ -90,9 +88,9 @@ impl Report {
     fn what(&self) -> String {
         let load = &self.load;
         let how = match load.what {
-            BenchWhat::Submit if load.submitter => " through submitters",
-            BenchWhat::Submit | BenchWhat::Read if load.stream => " over streams",
-            BenchWhat::Submit | BenchWhat::Read | BenchWhat::Tail => "",
+            Operation::Submit if load.submitter => " through submitters",
+            Operation::Submit | Operation::Read if load.stream => " over streams",
+            Operation::Submit | Operation::Read | Operation::Tail => "",
         };
         let mut text = format!(
             "{}{how}: {} on {}",
@@ -100,7 +98,7 @@ impl Report {
             several(load.clients, "client"),
             several(load.connections, "connection")
         );
-        if load.what != BenchWhat::Tail {
+        if load.what != Operation::Tail {
             let _ = write!(text, ", {} in flight each", load.in_flight);
         }
         let _ = write!(text, "; values of {} bytes", load.size);
@@ -223,10 +221,10 @@ impl Report {
             "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<title>tercet bench</title>\n<style>{STYLE}</style>\n\
 <h1>tercet bench</h1>\n<p>{}</p>\n<table><tr><th>throughput</th><td>{:.0} values/s, {:.1} MiB/s</td></tr>{rows}\
 <tr><th>errors</th><td>{}</td></tr></table>\n{}{}{}</html>\n",
-            escape(&self.what()),
+            escape_xml(&self.what()),
             self.rate(),
             self.mib_per_second(),
-            if errors.is_empty() { "0".to_owned() } else { escape(&errors) },
+            if errors.is_empty() { "0".to_owned() } else { escape_xml(&errors) },
             chart("Throughput, values a second", "seconds", &throughput, &plain),
             chart("Latency, milliseconds", "seconds", &latency, &plain),
             chart("Latency of the slowest, milliseconds", "slower than this", &tail, &decade),
@@ -241,10 +239,6 @@ fn several(count: usize, what: &str) -> String {
 #[allow(clippy::cast_precision_loss, reason = "it is shown with a few digits")]
 fn ms(us: u64) -> f64 {
     us as f64 / 1000.0
-}
-
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 const STYLE: &str = "body{font:16px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;padding:0 1rem;\
@@ -350,11 +344,11 @@ fn number(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::bench::measure::SampleSink;
+    use tercet_load::SampleSink;
 
     fn report() -> Report {
-        let desk = SampleSink::new();
-        let mut measured = Measured::new();
+        let desk = SampleSink::default();
+        let mut measured = Measured::default();
         for second in 1..=3 {
             for us in 1..=100 {
                 desk.took(Duration::from_micros(us * 10 * second), 2);
@@ -363,7 +357,7 @@ mod tests {
             measured.add(desk.take(), Duration::from_secs(second));
         }
         let load = Load {
-            what: BenchWhat::Submit,
+            what: Operation::Submit,
             clients: 8,
             connections: 4,
             in_flight: 2,

@@ -10,12 +10,13 @@ use anyhow::Context as _;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-use super::measure::{SampleSink, Samples};
+use crate::measure::{SampleSink, Samples};
 
 /// A thread, and the place where its clients record their measurements.
-pub(super) struct Thread {
-    pub(super) runtime: Handle,
-    pub(super) desk: SampleSink,
+#[derive(Debug)]
+pub(crate) struct Thread {
+    pub(crate) runtime: Handle,
+    pub(crate) sink: SampleSink,
     stop: Option<oneshot::Sender<()>>,
     ended: Option<JoinHandle<()>>,
 }
@@ -30,7 +31,12 @@ impl Thread {
             let _ = runtime.block_on(stopped);
         };
         let ended = std::thread::Builder::new().name(format!("load-{number}")).spawn(run)?;
-        Ok(Self { runtime: handle, desk: SampleSink::new(), stop: Some(stop), ended: Some(ended) })
+        Ok(Self {
+            runtime: handle,
+            sink: SampleSink::default(),
+            stop: Some(stop),
+            ended: Some(ended),
+        })
     }
 }
 
@@ -45,23 +51,28 @@ impl Drop for Thread {
 }
 
 /// All threads of a load. There is at least one.
-pub(super) struct Threads(Vec<Thread>);
+#[derive(Debug)]
+pub struct Threads(Vec<Thread>);
 
 impl Threads {
-    pub(super) fn start(count: usize) -> anyhow::Result<Self> {
+    /// Starts so many threads.
+    ///
+    /// # Errors
+    /// Fails if the system refuses a thread.
+    pub fn start(count: usize) -> anyhow::Result<Self> {
         let threads = (1..=count.max(1)).map(Thread::start).collect::<Result<_, _>>();
         Ok(Self(threads.context("no thread for the load")?))
     }
 
     /// Returns the thread that runs the clients of a connection.
-    pub(super) fn of(&self, connection: usize) -> &Thread {
+    pub(crate) fn of(&self, connection: usize) -> &Thread {
         &self.0[connection % self.0.len()]
     }
 
     /// Returns the measurements of all threads since the last call.
-    pub(super) fn take(&self) -> Samples {
-        let mut seen = Samples::new();
-        self.0.iter().for_each(|thread| seen.add(thread.desk.take()));
+    pub fn take(&self) -> Samples {
+        let mut seen = Samples::default();
+        self.0.iter().for_each(|thread| seen.add(thread.sink.take()));
         seen
     }
 }

@@ -6,6 +6,7 @@
 //! measurement would miss most of the delay ("coordinated omission").
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -22,13 +23,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 use tonic::{Status, Streaming};
 
-use super::measure::SampleSink;
-use super::threads::{Thread, Threads};
-use crate::args::BenchWhat;
+use crate::measure::SampleSink;
+use crate::threads::{Thread, Threads};
 
 /// The length of the stamp at the start of a value for followers. It contains the number of the
 /// run, and the time when the value was due.
-pub(super) const STAMP: usize = 16;
+pub const STAMP: usize = 16;
 
 /// The pause after an error. It keeps clients from flooding a cluster that has no leader.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -40,31 +40,58 @@ const FEED: usize = 256;
 /// The number of values that are read one by one, from the start of the log.
 const READ_FROM: u64 = 1000;
 
+/// What the clients of a load do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Operation {
+    /// Append values.
+    Submit,
+    /// Read single values, linearizably.
+    Read,
+    /// Follow the log while one more client appends.
+    Tail,
+}
+
+impl Operation {
+    /// Returns the name in reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Submit => "submit",
+            Self::Read => "read",
+            Self::Tail => "tail",
+        }
+    }
+}
+
 /// The parameters of a load.
 #[derive(Clone, Debug)]
-pub(super) struct Load {
-    pub(super) what: BenchWhat,
-    pub(super) clients: usize,
-    pub(super) connections: usize,
+pub struct Load {
+    /// What each client does.
+    pub what: Operation,
+    /// The number of clients.
+    pub clients: usize,
+    /// The number of connections that the clients share.
+    pub connections: usize,
     /// The number of requests that each client has in flight.
-    pub(super) in_flight: usize,
+    pub in_flight: usize,
     /// Whether each client sends its requests over one stream.
-    pub(super) stream: bool,
+    pub stream: bool,
     /// Whether each client submits through a submitter of the client library.
-    pub(super) submitter: bool,
+    pub submitter: bool,
     /// The size of a value in bytes.
-    pub(super) size: usize,
+    pub size: usize,
     /// The number of values in a request.
-    pub(super) records: usize,
+    pub records: usize,
     /// The number of requests per second, of all clients together. `None` means a closed loop.
-    pub(super) rate: Option<f64>,
+    pub rate: Option<f64>,
 }
 
 /// The clients while they run.
-pub(super) struct Running(JoinSet<()>);
+#[derive(Debug)]
+pub struct Running(JoinSet<()>);
 
 impl Running {
-    pub(super) async fn stop(mut self) {
+    /// Cancels the clients, and waits until they have ended.
+    pub async fn stop(mut self) {
         self.0.shutdown().await;
     }
 }
@@ -124,16 +151,31 @@ impl Connection {
     }
 
     /// Counts an error, and switches to the next node.
-    async fn turn(&mut self, desk: &SampleSink, status: &Status) {
-        desk.failed(&from_status(status).reason.to_string());
+    async fn turn(&mut self, sink: &SampleSink, status: &Status) {
+        sink.failed(&from_status(status).reason.to_string());
         self.at = (self.at + 1) % self.logs.len();
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 impl Load {
-    /// Starts the clients.
-    pub(super) async fn start(
+    /// Starts the clients. Each of `targets` lists a node that takes load, then its substitutes.
+    ///
+    /// # Errors
+    /// Fails if an address is invalid, or if the log cannot be prepared for reads.
+    pub fn start<'a>(
+        &'a self,
+        client: &'a Client,
+        targets: &'a [Vec<String>],
+        begun: Instant,
+        end: Instant,
+        threads: &'a Threads,
+    ) -> Pin<Box<dyn Future<Output = anyhow::Result<Running>> + 'a>> {
+        // An `async fn` would be compiled in the caller's crate, and all clients with it.
+        Box::pin(self.spawn_clients(client, targets, begun, end, threads))
+    }
+
+    async fn spawn_clients(
         &self,
         client: &Client,
         targets: &[Vec<String>],
@@ -152,65 +194,65 @@ impl Load {
         let thread = |client: usize| threads.of(client % connections.len());
         let mut tasks = JoinSet::new();
         match self.what {
-            BenchWhat::Submit if self.stream => {
+            Operation::Submit if self.stream => {
                 for number in 0..self.clients {
                     let pace = self.pace(number, self.clients, begun, end);
                     let submits = Submits { load: self.clone(), value: self.value(), run: None };
-                    let Thread { runtime, desk, .. } = thread(number);
-                    let client = self.stream(connection(number), pace, desk.clone(), submits);
+                    let Thread { runtime, sink, .. } = thread(number);
+                    let client = self.stream(connection(number), pace, sink.clone(), submits);
                     tasks.spawn_on(client, runtime);
                 }
             }
-            BenchWhat::Submit if self.submitter => {
+            Operation::Submit if self.submitter => {
                 let clients = self.clients(client.access(), targets, threads)?;
                 for number in 0..self.clients {
                     let pace = self.pace(number, self.clients, begun, end);
-                    let Thread { runtime, desk, .. } = thread(number);
+                    let Thread { runtime, sink, .. } = thread(number);
                     let _there = runtime.enter();
                     let submitter = clients[number % clients.len()].submitter();
-                    let client = self.clone().submit_through(submitter, pace, desk.clone());
+                    let client = self.clone().submit_through(submitter, pace, sink.clone());
                     tasks.spawn_on(client, runtime);
                 }
             }
-            BenchWhat::Submit => {
+            Operation::Submit => {
                 let clients = self.clients(client.access(), targets, threads)?;
                 let workers = self.clients * self.in_flight;
                 for number in 0..workers {
                     let pace = self.pace(number, workers, begun, end);
                     let client = number / self.in_flight;
-                    let Thread { runtime, desk, .. } = thread(client);
+                    let Thread { runtime, sink, .. } = thread(client);
                     let client = clients[client % clients.len()].clone();
-                    let worker = self.clone().submit_each(client, pace, desk.clone());
+                    let worker = self.clone().submit_each(client, pace, sink.clone());
                     tasks.spawn_on(worker, runtime);
                 }
             }
-            BenchWhat::Read if self.stream => {
+            Operation::Read if self.stream => {
                 let count = self.fill(client).await?;
                 for number in 0..self.clients {
                     let pace = self.pace(number, self.clients, begun, end);
                     let reads = Reads { count };
-                    let Thread { runtime, desk, .. } = thread(number);
-                    let client = self.stream(connection(number), pace, desk.clone(), reads);
+                    let Thread { runtime, sink, .. } = thread(number);
+                    let client = self.stream(connection(number), pace, sink.clone(), reads);
                     tasks.spawn_on(client, runtime);
                 }
             }
-            BenchWhat::Read => {
+            Operation::Read => {
                 let count = self.fill(client).await?;
                 let workers = self.clients * self.in_flight;
                 for number in 0..workers {
                     let pace = self.pace(number, workers, begun, end);
                     let client = number / self.in_flight;
-                    let Thread { runtime, desk, .. } = thread(client);
-                    let worker = read_each(connection(client), pace, desk.clone(), count);
+                    let Thread { runtime, sink, .. } = thread(client);
+                    let worker = read_each(connection(client), pace, sink.clone(), count);
                     tasks.spawn_on(worker, runtime);
                 }
             }
-            BenchWhat::Tail => {
+            Operation::Tail => {
                 let next = client.tail(false).await.context("the end of the log")?.next_seq;
                 let run = Run { begun, end, number: random() };
                 for number in 0..self.clients {
-                    let Thread { runtime, desk, .. } = thread(number);
-                    let client = follow(connection(number), next, run, desk.clone());
+                    let Thread { runtime, sink, .. } = thread(number);
+                    let client = follow(connection(number), next, run, sink.clone());
                     tasks.spawn_on(client, runtime);
                 }
                 let pace = self.pace(0, 1, begun, end);
@@ -222,7 +264,7 @@ impl Load {
                 let feed = Self { in_flight: self.in_flight.max(FEED), ..self.clone() };
                 let run = Some(run.number);
                 let submits = Submits { load: feed.clone(), value: self.value(), run };
-                tasks.spawn_on(feed.stream(source, pace, SampleSink::new(), submits), runtime);
+                tasks.spawn_on(feed.stream(source, pace, SampleSink::default(), submits), runtime);
             }
         }
         Ok(Running(tasks))
@@ -260,21 +302,21 @@ impl Load {
     }
 
     /// Submits one request at a time.
-    async fn submit_each(self, client: Client, mut pace: Pace, desk: SampleSink) {
+    async fn submit_each(self, client: Client, mut pace: Pace, sink: SampleSink) {
         let value = self.value();
         while !pace.is_over() {
             pace.wait().await;
             let due = pace.due();
             match client.submit(vec![value.clone(); self.records]).await {
-                Ok(_) => desk.done(due, self.records),
-                Err(error) => desk.failed(&error.reason.to_string()),
+                Ok(_) => sink.done(due, self.records),
+                Err(error) => sink.failed(&error.reason.to_string()),
             }
             pace.count = pace.count.saturating_add(1);
         }
     }
 
     /// Submits through a submitter of the client library, with several values in flight.
-    async fn submit_through(self, submitter: Submitter, mut pace: Pace, desk: SampleSink) {
+    async fn submit_through(self, submitter: Submitter, mut pace: Pace, sink: SampleSink) {
         let value = self.value();
         let mut under_way: VecDeque<(Instant, Submission)> = VecDeque::new();
         while !pace.is_over() {
@@ -286,8 +328,8 @@ impl Load {
                 }
                 answer = first(&mut under_way) => {
                     match answer {
-                        Ok(due) => desk.done(due, 1),
-                        Err(error) => desk.failed(&error.reason.to_string()),
+                        Ok(due) => sink.done(due, 1),
+                        Err(error) => sink.failed(&error.reason.to_string()),
                     }
                 }
             }
@@ -299,7 +341,7 @@ impl Load {
         &self,
         mut connection: Connection,
         mut pace: Pace,
-        desk: SampleSink,
+        sink: SampleSink,
         streamed: S,
     ) -> impl Future<Output = ()> + Send + use<S> {
         let in_flight = self.in_flight;
@@ -310,7 +352,7 @@ impl Load {
                 {
                     Ok(answers) => answers,
                     Err(status) => {
-                        connection.turn(&desk, &status).await;
+                        connection.turn(&sink, &status).await;
                         continue;
                     }
                 };
@@ -333,11 +375,11 @@ impl Load {
                             Some(Ok(answer)) => {
                                 let at = S::position(&answer, &pending);
                                 if let Some((_, due)) = at.and_then(|at| pending.remove(at)) {
-                                    streamed.note(&desk, due, &answer);
+                                    streamed.note(&sink, due, &answer);
                                 }
                             }
                             Some(Err(status)) => {
-                                connection.turn(&desk, &status).await;
+                                connection.turn(&sink, &status).await;
                                 break;
                             }
                             None => break,
@@ -400,7 +442,7 @@ trait Streamed: Send + 'static {
     fn position(answer: &Self::Response, pending: &VecDeque<(u64, Instant)>) -> Option<usize>;
 
     /// Records the answer to a request that was due at this time.
-    fn note(&self, desk: &SampleSink, due: Instant, answer: &Self::Response);
+    fn note(&self, sink: &SampleSink, due: Instant, answer: &Self::Response);
 }
 
 /// Requests that submit values.
@@ -436,10 +478,10 @@ impl Streamed for Submits {
         pending.iter().position(|(number, _)| *number == answer.id)
     }
 
-    fn note(&self, desk: &SampleSink, due: Instant, answer: &v1::SubmitStreamResponse) {
+    fn note(&self, sink: &SampleSink, due: Instant, answer: &v1::SubmitStreamResponse) {
         match &answer.result {
-            Some(Answer::Error(error)) => desk.failed(&error.reason),
-            Some(Answer::Done(_)) | None => desk.done(due, self.load.records),
+            Some(Answer::Error(error)) => sink.failed(&error.reason),
+            Some(Answer::Done(_)) | None => sink.done(due, self.load.records),
         }
     }
 }
@@ -470,13 +512,13 @@ impl Streamed for Reads {
         (!pending.is_empty()).then_some(0)
     }
 
-    fn note(&self, desk: &SampleSink, due: Instant, answer: &v1::ReadResponse) {
-        desk.done(due, answer.records.len());
+    fn note(&self, sink: &SampleSink, due: Instant, answer: &v1::ReadResponse) {
+        sink.done(due, answer.records.len());
     }
 }
 
 /// Reads one value at a time. Each read is linearizable.
-async fn read_each(mut connection: Connection, mut pace: Pace, desk: SampleSink, count: u64) {
+async fn read_each(mut connection: Connection, mut pace: Pace, sink: SampleSink, count: u64) {
     while !pace.is_over() {
         pace.wait().await;
         let due = pace.due();
@@ -488,8 +530,8 @@ async fn read_each(mut connection: Connection, mut pace: Pace, desk: SampleSink,
         });
         request.set_timeout(TIMEOUT);
         match read(connection.log(), request).await {
-            Ok(records) => desk.done(due, records),
-            Err(status) => connection.turn(&desk, &status).await,
+            Ok(records) => sink.done(due, records),
+            Err(status) => connection.turn(&sink, &status).await,
         }
         pace.count = pace.count.saturating_add(1);
     }
@@ -530,14 +572,14 @@ fn random() -> u64 {
 }
 
 /// Follows the log from a sequence number on, and records the age of each value when it arrives.
-async fn follow(mut connection: Connection, mut next: u64, run: Run, desk: SampleSink) {
+async fn follow(mut connection: Connection, mut next: u64, run: Run, sink: SampleSink) {
     while Instant::now() < run.end {
         let request =
             v1::ReadRequest { from_seq: next, follow: true, ..v1::ReadRequest::default() };
         let mut answers = match connection.log().read(request).await {
             Ok(response) => response.into_inner(),
             Err(status) => {
-                connection.turn(&desk, &status).await;
+                connection.turn(&sink, &status).await;
                 continue;
             }
         };
@@ -547,12 +589,12 @@ async fn follow(mut connection: Connection, mut next: u64, run: Run, desk: Sampl
                     for record in answer.records {
                         next = record.seq + 1;
                         if let Some(age) = run.age(&record.value) {
-                            desk.took(age, 1);
+                            sink.took(age, 1);
                         }
                     }
                 }
                 Err(status) => {
-                    connection.turn(&desk, &status).await;
+                    connection.turn(&sink, &status).await;
                     break;
                 }
             }
@@ -566,7 +608,7 @@ mod tests {
 
     fn load(rate: Option<f64>) -> Load {
         Load {
-            what: BenchWhat::Submit,
+            what: Operation::Submit,
             clients: 4,
             connections: 2,
             in_flight: 1,

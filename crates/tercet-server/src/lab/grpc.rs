@@ -4,28 +4,32 @@
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, to_status, v1};
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::Context;
-use crate::lab::Action;
-use crate::node::{Command, LabAccess, NodeHandle};
+use super::{Action, LabAccess};
+use crate::api::Context;
+use crate::node::{Command, NodeHandle};
 
 /// The name of the gRPC metadata, and of the HTTP header, that carries the token.
 pub(super) const TOKEN: &str = "lab-token";
 /// How long the driver may take. It may be blocked by a sync delay that the lab has set.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Adds the service if the node runs with `--lab`.
+pub(crate) fn add_service(routes: Routes, context: &Context) -> Routes {
+    let Some(access) = context.node.lab.clone() else { return routes };
+    let service = v1::lab_server::LabServer::new(LabService { context: context.clone(), access });
+    routes.add_service(service.max_encoding_message_size(usize::MAX))
+}
 
 #[derive(Clone, Debug)]
-pub(crate) struct LabService {
+struct LabService {
     context: Context,
     access: LabAccess,
 }
 
 impl LabService {
-    pub(crate) const fn new(context: Context, access: LabAccess) -> Self {
-        Self { context, access }
-    }
-
     fn check<T>(&self, request: Request<T>) -> Result<(NodeHandle, T), Status> {
         let node = self.context.of(request.extensions()).node;
         let given = request.metadata().get(TOKEN).map_or(&[][..], |value| value.as_bytes());
@@ -48,7 +52,7 @@ impl v1::lab_server::Lab for LabService {
         request: Request<v1::LookRequest>,
     ) -> Result<Response<v1::LookResponse>, Status> {
         let (node, v1::LookRequest { events_from }) = self.check(request)?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let look = node.ask(deadline, |reply| Command::Look { events_from, reply }).await;
         look.and_then(|answer| answer).map(Response::new).map_err(status)
     }
@@ -72,7 +76,7 @@ pub(crate) async fn interfere(node: &NodeHandle, action: Action) -> Result<(), A
     if node.lab.is_none() {
         return Err(ApiError::new(Reason::Invalid, "this node runs without --lab"));
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let what = format!("use the lab: {action:?}");
     let done = node.ask(deadline, |reply| Command::Interfere { action, reply });
     node.operate(what, async { done.await? }).await

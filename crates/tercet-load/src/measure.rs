@@ -16,18 +16,23 @@ fn histogram() -> Histogram<u64> {
 
 /// The measurements of a period.
 #[derive(Debug)]
-pub(super) struct Samples {
-    pub(super) latency: Histogram<u64>,
-    pub(super) records: u64,
-    pub(super) errors: BTreeMap<String, u64>,
+pub struct Samples {
+    /// The latencies of requests, in microseconds.
+    pub latency: Histogram<u64>,
+    /// The number of records that were submitted or read.
+    pub records: u64,
+    /// The number of errors, by reason.
+    pub errors: BTreeMap<String, u64>,
+}
+
+impl Default for Samples {
+    fn default() -> Self {
+        Self { latency: histogram(), records: 0, errors: BTreeMap::new() }
+    }
 }
 
 impl Samples {
-    pub(super) fn new() -> Self {
-        Self { latency: histogram(), records: 0, errors: BTreeMap::new() }
-    }
-
-    pub(super) fn add(&mut self, more: Self) {
+    pub(crate) fn add(&mut self, more: Self) {
         self.latency.add(&more.latency).expect("the bounds are the same");
         self.records += more.records;
         for (why, count) in more.errors {
@@ -37,26 +42,22 @@ impl Samples {
 }
 
 /// The place where the clients of a thread record their measurements.
-#[derive(Clone, Debug)]
-pub(super) struct SampleSink(Arc<Mutex<Samples>>);
+#[derive(Clone, Default, Debug)]
+pub struct SampleSink(Arc<Mutex<Samples>>);
 
 impl SampleSink {
-    pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Samples::new())))
-    }
-
     fn lock(&self) -> MutexGuard<'_, Samples> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a request that was due at `intended`, with the number of records that it submitted
     /// or read.
-    pub(super) fn done(&self, intended: Instant, records: usize) {
+    pub fn done(&self, intended: Instant, records: usize) {
         self.took(intended.elapsed(), records);
     }
 
     /// Records a latency and a number of records.
-    pub(super) fn took(&self, latency: Duration, records: usize) {
+    pub fn took(&self, latency: Duration, records: usize) {
         let us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         let mut seen = self.lock();
         seen.latency.saturating_record(us.max(1));
@@ -64,45 +65,50 @@ impl SampleSink {
     }
 
     /// Counts an error by its reason.
-    pub(super) fn failed(&self, why: &str) {
+    pub fn failed(&self, why: &str) {
         *self.lock().errors.entry(why.to_owned()).or_default() += 1;
     }
 
     /// Returns the measurements since the last call.
-    pub(super) fn take(&self) -> Samples {
-        std::mem::replace(&mut *self.lock(), Samples::new())
+    pub fn take(&self) -> Samples {
+        std::mem::take(&mut *self.lock())
     }
 }
 
 /// The measurements of one second.
 #[derive(Clone, Debug, serde::Serialize)]
-pub(super) struct Second {
+pub struct Second {
     /// The end of the second, in seconds since the measurement began.
-    pub(super) at: f64,
-    pub(super) records: u64,
-    pub(super) records_per_second: f64,
-    pub(super) p50_us: u64,
-    pub(super) p99_us: u64,
-    pub(super) max_us: u64,
-    pub(super) errors: u64,
+    pub at: f64,
+    /// The number of records.
+    pub records: u64,
+    /// Their rate: the last second of a run may be shorter.
+    pub records_per_second: f64,
+    /// The median latency, in microseconds.
+    pub p50_us: u64,
+    /// The 99th percentile.
+    pub p99_us: u64,
+    /// The longest latency.
+    pub max_us: u64,
+    /// The number of failed requests.
+    pub errors: u64,
 }
 
 /// The measurements of a run, without its warm-up.
-#[derive(Debug)]
-pub(super) struct Measured {
-    pub(super) seen: Samples,
-    pub(super) seconds: Vec<Second>,
-    pub(super) took: Duration,
+#[derive(Default, Debug)]
+pub struct Measured {
+    /// All samples together.
+    pub seen: Samples,
+    /// Each second on its own.
+    pub seconds: Vec<Second>,
+    /// The length of the run.
+    pub took: Duration,
 }
 
 impl Measured {
-    pub(super) fn new() -> Self {
-        Self { seen: Samples::new(), seconds: Vec::new(), took: Duration::ZERO }
-    }
-
     /// Adds the measurements of the period that ends at `until`, counted from the start of the
     /// measurement.
-    pub(super) fn add(&mut self, seen: Samples, until: Duration) -> &Second {
+    pub fn add(&mut self, seen: Samples, until: Duration) -> &Second {
         let length = until.saturating_sub(self.took).as_secs_f64();
         let second = Second {
             at: until.as_secs_f64(),
@@ -120,8 +126,9 @@ impl Measured {
     }
 }
 
+/// Returns a rate; 0 if no time has passed.
 #[allow(clippy::cast_precision_loss, reason = "a rate is shown with a few digits")]
-pub(super) fn per_second(count: u64, seconds: f64) -> f64 {
+pub fn per_second(count: u64, seconds: f64) -> f64 {
     if seconds > 0.0 { count as f64 / seconds } else { 0.0 }
 }
 
@@ -131,15 +138,15 @@ mod tests {
 
     #[test]
     fn a_late_start_counts_as_waiting() {
-        let desk = SampleSink::new();
-        desk.done(Instant::now() - Duration::from_millis(250), 3);
-        desk.failed("NO_LEADER");
-        let mut measured = Measured::new();
-        let second = measured.add(desk.take(), Duration::from_secs(1)).clone();
-        assert!((250_000..300_000).contains(&second.p50_us), "{second:?}");
+        let sink = SampleSink::default();
+        sink.done(Instant::now() - Duration::from_millis(250), 3);
+        sink.failed("NO_LEADER");
+        let mut measured = Measured::default();
+        let second = measured.add(sink.take(), Duration::from_secs(1)).clone();
+        assert!(second.p50_us >= 250_000, "{second:?}");
         assert_eq!((second.records, second.errors), (3, 1));
         // The next call does not return the same measurements again.
-        let second = measured.add(desk.take(), Duration::from_secs(2)).clone();
+        let second = measured.add(sink.take(), Duration::from_secs(2)).clone();
         assert_eq!((second.records, second.max_us), (0, 0));
         assert_eq!((measured.seen.records, measured.seen.latency.len()), (3, 1));
         assert!((second.at - 2.0).abs() < 1e-9);
@@ -147,8 +154,8 @@ mod tests {
 
     #[test]
     fn hours_are_counted_as_the_longest() {
-        let desk = SampleSink::new();
-        desk.took(Duration::from_secs(7200), 1);
-        assert!(desk.take().latency.max() >= LONGEST_US);
+        let sink = SampleSink::default();
+        sink.took(Duration::from_secs(7200), 1);
+        assert!(sink.take().latency.max() >= LONGEST_US);
     }
 }

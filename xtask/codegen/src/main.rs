@@ -1,11 +1,21 @@
-//! Compiles the wire schema without `protoc`.
+//! Compiles the wire schema without `protoc`: `cargo run -p tercet-codegen [OUTPUT_DIRECTORY]`.
+//!
+//! The result is checked in, so that nobody else has to build the compiler.
+
+use std::path::{Path, PathBuf};
+
+const SCHEMA: &str = "tercet/v1/tercet.proto";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo:rerun-if-changed=proto");
-    let descriptors = protox::compile(["tercet/v1/tercet.proto"], ["proto"])?;
-    let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
+    let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/tercet-client");
+    let out =
+        std::env::args_os().nth(1).map_or_else(|| client.join("src/generated"), PathBuf::from);
+    let proto = client.join("proto");
+    let descriptors = protox::compile([SCHEMA], [&proto])?;
+    std::fs::create_dir_all(&out)?;
     std::fs::write(out.join("tercet.bin"), prost::Message::encode_to_vec(&descriptors))?;
     tonic_prost_build::configure()
+        .out_dir(&out)
         .bytes(".tercet.v1")
         .extern_path(".tercet.v1.ReadResponse", "crate::v1::ReadResponse")
         .type_attribute(".tercet.v1.StatusResponse", "#[derive(serde::Serialize)]")
@@ -21,5 +31,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .type_attribute(".tercet.v1.TailResponse", "#[derive(serde::Serialize)]")
         .type_attribute(".tercet.v1.ExplainResponse", "#[derive(serde::Serialize)]")
         .compile_fds(descriptors)?;
+    // A test of the client compares this, to find stale code without a compiler of schemas.
+    let checksum = crc32c::crc32c(&std::fs::read(proto.join(SCHEMA))?);
+    std::fs::write(out.join("schema.crc32c"), format!("{checksum:08x}\n"))?;
     Ok(())
 }

@@ -2,60 +2,23 @@
 //! the disk is slow. It exists only on nodes that were started with `--lab`.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_raft::{NodeId, Profile, Rules};
+use tercet_raft::NodeId;
 use tercet_replica::gate::{Gate, GateChange, ReleasedMessage, describe};
 use tercet_replica::{LoggedContent, LoggedEntry, PeerMessage, RequestId};
+
+use super::{LabConfig, broken_rules};
 
 /// How many of the latest events are kept for queries.
 const EVENTS_MAX: usize = 100_000;
 /// How many of the latest log entries are shown.
 pub(crate) const LOG_MAX: u64 = 10_000;
 
-/// The configuration of a node for the lab.
-#[derive(Clone, Debug)]
-pub struct LabConfig {
-    /// The variant of Raft that the node runs.
-    pub profile: Profile,
-    /// The rules of Raft that the node breaks from the start.
-    pub rules: Rules,
-    /// Whether the election timer is frozen from the start.
-    pub timers_frozen: bool,
-    /// The rules of the message gate from the start.
-    pub gate: Vec<GateChange>,
-    /// The secret that every caller must present. It has at least 8 characters.
-    pub token: String,
-}
-
-/// Parses a list of rules to break, such as `commit-old-terms,no-pre-vote`.
-///
-/// # Errors
-/// Returns a sentence that names the first unknown rule.
-pub fn broken_rules(names: &str) -> Result<Rules, String> {
-    let mut rules = Rules::default();
-    for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-        let rule = match name {
-            "commit-old-terms" => &mut rules.commit_old_terms,
-            "truncate-always" => &mut rules.truncate_always,
-            "ignore-log-in-votes" => &mut rules.ignore_log_in_votes,
-            "speak-before-durable" => &mut rules.speak_before_durable,
-            "trust-wiped" => &mut rules.trust_wiped,
-            "no-pre-vote" => &mut rules.no_pre_vote,
-            "no-check-quorum" => &mut rules.no_check_quorum,
-            "changes-at-once" => &mut rules.changes_at_once,
-            "change-before-own-commit" => &mut rules.change_before_own_commit,
-            other => return Err(format!("there is no rule \"{other}\" that can be switched off")),
-        };
-        *rule = true;
-    }
-    Ok(rules)
-}
-
 /// The fault-injection state of a running node.
 #[derive(Debug)]
-pub(crate) struct Lab {
+pub(crate) struct Faults {
     gate: Gate,
     /// Messages that the gate delays, by the time at which they are due and a number that keeps
     /// their order.
@@ -70,7 +33,7 @@ pub(crate) struct Lab {
     events_next: u64,
 }
 
-impl Lab {
+impl Faults {
     pub(crate) fn new(config: &LabConfig) -> Self {
         let mut gate = Gate::default();
         for change in &config.gate {
@@ -138,7 +101,6 @@ impl Lab {
     /// Records an event, and drops the oldest one if there are too many.
     pub(crate) fn note(
         &mut self,
-        at_us: u64,
         term: u64,
         kind: &str,
         fields: Vec<(&'static str, String)>,
@@ -148,10 +110,11 @@ impl Lab {
         if self.events.len() == EVENTS_MAX {
             self.events.pop_front();
         }
+        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let field = |(name, value): (&str, String)| v1::LabField { name: name.to_owned(), value };
         self.events.push_back(v1::LabEvent {
             number: self.events_next,
-            at_us,
+            at_us: u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX),
             term,
             kind: kind.to_owned(),
             fields: fields.into_iter().map(field).collect(),

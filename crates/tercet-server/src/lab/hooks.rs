@@ -1,0 +1,227 @@
+//! The points at which the driver lets the lab observe a node or interfere with it.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use rustix::process::{Signal, getpid, kill_process};
+use tercet_client::{ApiError, Reason, v1};
+use tercet_raft::{Event, NodeId, Time};
+use tercet_replica::{Fatal, PeerMessage, Replica};
+use tercet_wal::FileDisk;
+
+use super::classic::{self, Classic, ENTRIES_MAX};
+use super::faults::{Action, Faults, LOG_MAX, logged};
+use crate::config::ServerConfig;
+use crate::peer::link::Links;
+
+/// The lab's state in a node. It outlives the driver, so faults last when the node loses its log.
+#[derive(Debug)]
+pub(crate) struct Hooks {
+    node: NodeId,
+    /// `None` without `--lab`.
+    faults: Option<Faults>,
+    /// `None` unless the configuration asks for the classic wording.
+    classic: Option<Classic>,
+}
+
+impl Hooks {
+    pub(crate) fn new(config: &ServerConfig) -> Self {
+        let node = NodeId::new(config.node).expect("the config was checked");
+        Self { node, faults: config.lab.as_ref().map(Faults::new), classic: None }
+    }
+
+    /// Sends a message to a peer, unless the gate holds, delays or drops it.
+    pub(crate) fn send(&mut self, links: &Links, to: NodeId, message: PeerMessage) {
+        if let Some(classic) = &mut self.classic {
+            classic.sent(self.node, to, &message);
+        }
+        match &mut self.faults {
+            None => send_all(links, [(to, message)]),
+            Some(faults) => send_all(links, faults.send(to, message)),
+        }
+    }
+
+    /// Sends the messages whose delay is over.
+    pub(crate) fn send_delayed(&mut self, links: &Links) {
+        if let Some(faults) = &mut self.faults {
+            send_all(links, faults.take_due());
+        }
+    }
+
+    /// Returns when there is a delayed message to send, or a record to print.
+    pub(crate) fn due(&self, replica: &Replica<FileDisk>) -> Option<Instant> {
+        let classic = self.classic.as_ref().filter(|_| !replica.compares_values());
+        let print = classic.and_then(|classic| classic.due(applied(replica)));
+        self.faults.as_ref().and_then(Faults::due).into_iter().chain(print).min()
+    }
+
+    pub(crate) fn clock_shift_ms(&self) -> i64 {
+        self.faults.as_ref().map_or(0, |faults| faults.clock_ms)
+    }
+
+    pub(crate) fn sync_delay(&self) -> Duration {
+        self.faults.as_ref().map_or(Duration::ZERO, |faults| faults.sync_delay)
+    }
+
+    pub(crate) fn is_cut(&self, peer: NodeId) -> bool {
+        self.faults.as_ref().is_some_and(|faults| faults.is_cut(peer))
+    }
+
+    /// The data directory was opened: at the start, or after the node lost its state.
+    pub(crate) fn on_open(&mut self, config: &ServerConfig, replica: &Replica<FileDisk>) {
+        self.classic = config.classic.clone().map(Classic::new);
+        let last = replica.raft().map(|raft| raft.last());
+        self.say(term(replica), "log_loaded", classic::loaded(self.node, last));
+    }
+
+    /// A planned stop is complete.
+    pub(crate) fn on_stop(&mut self, term: u64) {
+        self.say(term, "shut_down", format!("node{} shut down cleanly.", self.node.slot()));
+    }
+
+    pub(crate) fn on_message(&mut self, from: NodeId, message: &PeerMessage) {
+        if let Some(classic) = &mut self.classic {
+            classic.received(self.node, from, message);
+        }
+    }
+
+    pub(crate) fn on_event(&mut self, term: u64, event: &Event) {
+        if let Some(faults) = &mut self.faults {
+            let (fields, classic) = (event.fields(self.node), event.classic(self.node));
+            faults.note(term, event.kind(), fields, event.to_string(), classic);
+        }
+        if let Some(classic) = &mut self.classic {
+            classic.event(self.node, event);
+        }
+    }
+
+    pub(crate) fn on_notice(&mut self, term: u64, kind: &str, text: &str) {
+        self.note(term, kind, text, None);
+    }
+
+    /// Prints newly applied records. Those that `values.log` had before the start are left out.
+    pub(crate) fn on_applied(&mut self, replica: &Replica<FileDisk>) {
+        let Some(classic) = &mut self.classic else { return };
+        if replica.compares_values() {
+            return;
+        }
+        classic.skip(replica.values_before_start());
+        let next = classic.next();
+        let count =
+            usize::try_from((applied(replica) + 1).saturating_sub(next)).unwrap_or(usize::MAX);
+        if count == 0 {
+            return;
+        }
+        match replica.logged(next, count.min(ENTRIES_MAX)) {
+            Ok(entries) => {
+                for line in classic.applied(self.node, &entries) {
+                    self.note(term(replica), "applied", &line, Some(line.clone()));
+                }
+            }
+            // The log cannot be read. Only the printing ends here; the replica handles the failure
+            // when it needs the entries itself.
+            Err(_) => self.classic = None,
+        }
+    }
+
+    /// Reports something in the classic wording that is no event of the core.
+    fn say(&mut self, term: u64, kind: &str, sentence: String) {
+        self.note(term, kind, &sentence, Some(sentence.clone()));
+        if let Some(classic) = &mut self.classic {
+            classic.say(sentence);
+        }
+    }
+
+    fn note(&mut self, term: u64, kind: &str, text: &str, classic: Option<String>) {
+        if let Some(faults) = &mut self.faults {
+            faults.note(term, kind, Vec::new(), text.to_owned(), classic);
+        }
+    }
+
+    /// Carries out an action of the lab.
+    pub(crate) fn interfere(
+        &mut self,
+        action: Action,
+        now: Time,
+        config: &ServerConfig,
+        replica: &mut Replica<FileDisk>,
+        links: &Links,
+    ) -> Result<Result<(), ApiError>, Fatal> {
+        let Some(faults) = &mut self.faults else { return Ok(Ok(())) };
+        match action {
+            Action::Replica(input) => replica.interfere(now, input)?,
+            Action::Gate(change) => send_all(links, faults.change_gate(change)),
+            Action::SyncDelay(delay) => faults.sync_delay = delay,
+            Action::DiskFull(full) => {
+                let usual = config.disk_reserve_bytes;
+                replica.set_disk_reserve_bytes(if full { u64::MAX } else { usual });
+            }
+            Action::JumpClock(by) => faults.clock_ms = faults.clock_ms.saturating_add(by),
+            Action::ResetLinks(peer) => links.reset(peer),
+            Action::Crash => {
+                // Nothing may run after this point: it must be like a crash at any other moment.
+                let killed = kill_process(getpid(), Signal::KILL);
+                unreachable!("a process can kill itself: {killed:?}");
+            }
+            Action::DeleteLog => {
+                // The replica is not informed: it has to notice, as if a person had deleted the
+                // files.
+                return Ok(delete_files(&config.data.join("wal")).map_err(|error| {
+                    let why = format!("the files of the log cannot be deleted: {error}");
+                    ApiError::new(Reason::Internal, why)
+                }));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Describes the node for the lab, with the lab's events from this number on.
+    pub(crate) fn look(
+        &self,
+        events_from: u64,
+        replica: &Replica<FileDisk>,
+        status: v1::StatusResponse,
+        members: Vec<v1::Member>,
+    ) -> Result<v1::LookResponse, ApiError> {
+        let raft = replica.raft();
+        let last = raft.map_or(0, |raft| raft.last().index.0);
+        let log = replica
+            .logged(last.saturating_sub(LOG_MAX) + 1, usize::MAX)
+            .map_err(|error| ApiError::new(Reason::Internal, error.to_string()))?;
+        let heartbeat = raft.and_then(|raft| raft.heartbeat_override());
+        let mut response = v1::LookResponse {
+            status: Some(status),
+            members,
+            log: log.into_iter().map(logged).collect(),
+            heartbeat_ms: heartbeat.map(|by| u64::try_from(by.as_millis()).unwrap_or(u64::MAX)),
+            ..v1::LookResponse::default()
+        };
+        if let Some(faults) = &self.faults {
+            faults.look(events_from, &mut response);
+        }
+        Ok(response)
+    }
+}
+
+fn send_all(links: &Links, messages: impl IntoIterator<Item = (NodeId, PeerMessage)>) {
+    for (to, message) in messages {
+        links.send(to, &message);
+    }
+}
+
+fn term(replica: &Replica<FileDisk>) -> u64 {
+    replica.raft().map_or(0, |raft| raft.term().0)
+}
+
+/// Returns the last index that is applied.
+fn applied(replica: &Replica<FileDisk>) -> u64 {
+    replica.raft().map_or(0, |raft| raft.commit().min(raft.durable()).0)
+}
+
+fn delete_files(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        fs::remove_file(entry?.path())?;
+    }
+    Ok(())
+}
