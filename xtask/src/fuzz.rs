@@ -66,7 +66,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if !exists("c++") {
         bail!(
             "a C++ compiler is missing, which builds libFuzzer: apt-get install g++. (The stored \
-             inputs are replayed without it: cargo test --release -p tercet-fuzz)"
+             inputs are replayed without it: cargo test --test replay)"
         );
     }
     let targets = build(&options.targets)?;
@@ -290,7 +290,7 @@ fn keep(target: &Target, crash: &Path) -> anyhow::Result<()> {
     let shown = kept.strip_prefix(root).unwrap_or(&kept);
     bail!(
         "an input of {} bytes breaks a promise. It is kept, and every test run replays it from now \
-         on. Repeat it with\n\n       cargo run --release -p tercet-fuzz -- replay {} {}\n",
+         on. Repeat it with\n\n       cargo run --profile bench -p tercet-fuzz -- replay {} {}\n",
         input.len(),
         target.name,
         shown.display()

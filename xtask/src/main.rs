@@ -1,21 +1,23 @@
 //! The commands of a maintainer. Only `fix`, `tables --write`, `bench-guard --update` and `fuzz --update`
 //! write into the source tree.
 //!
-//! The tests are built with the profile `dev`, and long searches with `release`.
+//! The tests are built with the profile `dev`, and long searches with `release` or `bench`.
 #![allow(clippy::print_stdout, reason = "a tool for people")]
 
-mod dependencies;
+mod check;
 mod dist;
 mod fuzz;
 mod guard;
+mod lint;
 mod mutants;
 mod nightly;
 mod page;
 mod seeded;
 mod site;
+mod skipped;
 mod wasm;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
@@ -31,16 +33,22 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Everything that a change must pass: verify, the quick seeded bugs, 500 seeds of the
-    /// simulator, then faults on real processes
-    Test,
-    /// Format, lints, unit and scenario tests, docs, the page, dependencies: minutes
+    /// Everything that a change must pass: verify, more seeds of the simulator, and each fault on real
+    /// processes once
+    Test {
+        /// Leave out `cargo test`, which has just passed
+        #[arg(long)]
+        rest: bool,
+    },
+    /// `cargo test`, then lint, wasm and page
     Verify,
+    /// Format, lints, features, documentation, dependencies, workflows, and the patches of seeded bugs
+    Lint,
     /// The end-to-end faults alone
     E2e {
         /// Only tests whose name contains this
         name: Option<String>,
-        /// Repetitions, as a multiple of the usual number
+        /// Repetitions, as a multiple of each test's own number; without it, each fault once
         #[arg(long)]
         scale: Option<String>,
         /// The seed of a run that failed
@@ -62,7 +70,7 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Put the bugs of crates/tercet-seeded in, one at a time, and count what finding them takes
+    /// Apply the patches of seeded-bugs/ to a copy, one at a time, and count what finding them takes
     SeededBugs {
         /// Only this one (4b), or all of this number (4)
         #[arg(long)]
@@ -73,7 +81,7 @@ enum Task {
         /// From so many starts
         #[arg(long, default_value_t = 5)]
         starts: u64,
-        /// Only those that every change must find (class F)
+        /// Only those that a short search finds
         #[arg(long)]
         fast: bool,
     },
@@ -113,12 +121,10 @@ enum Task {
 
 fn main() -> ExitCode {
     let result = match Args::parse().task {
-        Task::Test => verify()
-            .and_then(|()| seeded::run(None, None, 1, true))
-            .and_then(|()| swarm())
-            .and_then(|()| e2e(None, None, None)),
-        Task::Verify => verify(),
-        Task::E2e { name, scale, seed } => e2e(name, scale, seed),
+        Task::Test { rest } => check::all(!rest),
+        Task::Verify => check::verify(true),
+        Task::Lint => lint::all(),
+        Task::E2e { name, scale, seed } => check::e2e(name, scale, seed),
         Task::Tables { arguments } => step("tables", tables_command().args(arguments)),
         Task::Model { arguments } => step("model check", model_command().args(arguments)),
         Task::SeededBugs { bug, budget, starts, fast } => {
@@ -140,7 +146,7 @@ fn main() -> ExitCode {
         Task::Page => page::check(),
         Task::Fix => fix(),
     };
-    match result {
+    match result.and(skipped::report()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             println!("\nxtask: FAILED: {error:#}");
@@ -149,51 +155,27 @@ fn main() -> ExitCode {
     }
 }
 
-/// Says what is missing before something fails for want of it.
-fn check_tools() -> anyhow::Result<()> {
-    let tools = [
-        ("cc", "a C compiler: apt-get install build-essential"),
-        ("git", "git: apt-get install git"),
-    ];
-    for (tool, how) in tools {
-        if !exists(tool) {
-            bail!("{tool} is missing. It is needed for {how}");
-        }
-    }
-    let wanted = [
-        ("strace", "the tests with failing syncs"),
-        ("npm", "the checks of the page"),
-        ("chromium", "the test of the page in a browser"),
-        ("ip", "the test with three network namespaces"),
-        ("curl", "the test with a foreign HTTP client"),
-        ("openssl", "the tests with foreign certificates"),
-        ("script", "the test of the shell in a terminal"),
-        ("mkfs.ext4", "the test with power cuts"),
-        ("python3", "the test with power cuts"),
-        ("node", "the comparison of the program with the build for WebAssembly"),
-    ];
-    for (tool, what) in wanted {
-        if !exists(tool) {
-            println!("xtask: {tool} is missing: {what} will say that they were not run");
-        }
-    }
-    Ok(())
+fn exists(tool: &str) -> bool {
+    find(tool).is_some()
 }
 
-fn exists(tool: &str) -> bool {
-    let found = |dir: &Path| dir.join(tool).is_file();
-    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| found(&dir)))
-        || ["/sbin", "/usr/sbin"].iter().any(|dir| found(Path::new(dir)))
+/// Returns the path of an installed program.
+fn find(tool: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    std::env::split_paths(&path).map(|dir| dir.join(tool)).find(|file| file.is_file())
 }
 
 fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // These settings shorten a build from nothing. Cargo.toml has the settings for small edits.
-    command.args(arguments).envs([
-        ("CARGO_INCREMENTAL", "0"),
-        ("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1"),
-        ("CARGO_PROFILE_DEV_DEBUG", "false"),
-    ]);
+    // `cargo run` has set these for xtask. Build scripts watch them, so Cargo would build again what a
+    // plain `cargo test` has built.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(name);
+        }
+    }
+    command.args(arguments).env("TERCET_SKIPPED", skipped::file());
     command
 }
 
@@ -218,41 +200,6 @@ fn output(mut command: Command) -> anyhow::Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-fn verify() -> anyhow::Result<()> {
-    check_tools()?;
-    step("format", &mut cargo(&["fmt", "--all", "--", "--check"]))?;
-    step(
-        "lints",
-        &mut cargo(&[
-            "clippy",
-            "--workspace",
-            "--all-targets",
-            // It is not among all targets, because `cargo test` alone leaves it out.
-            "--test",
-            "faults",
-            "--locked",
-            "--quiet",
-            "--",
-            "-D",
-            "warnings",
-        ]),
-    )?;
-    step(
-        "tests",
-        &mut cargo(&["test", "--workspace", "--locked", "--lib", "--bins", "--tests", "--quiet"]),
-    )?;
-    step("doc tests", &mut cargo(&["test", "--workspace", "--locked", "--doc", "--quiet"]))?;
-    step(
-        "docs",
-        cargo(&["doc", "--workspace", "--no-deps", "--locked", "--quiet"])
-            .env("RUSTDOCFLAGS", "-D warnings"),
-    )?;
-    wasm::check()?;
-    page::check()?;
-    println!("\n== dependencies");
-    dependencies::check()
-}
-
 /// Measurements of other systems, whose clients the product does not need: workspaces of their own.
 const COMPARISONS: [&str; 2] = ["bench/core/Cargo.toml", "bench/compare/Cargo.toml"];
 
@@ -268,19 +215,14 @@ fn comparisons() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs enough seeds of the simulator to meet every fault and every rare state.
-fn swarm() -> anyhow::Result<()> {
-    step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))
-}
-
 fn swarm_command() -> Command {
-    cargo(&["run", "--release", "--locked", "--quiet", "--package", "tercet", "--", "sim"])
+    cargo(&["run", "--release", "--locked", "--quiet", "--", "sim"])
 }
 
-/// The arguments that follow are those of the test program. With `--workspace` it shares what the other
-/// tests have built: for one package alone, Cargo builds most dependencies again, with fewer features.
+/// The arguments that follow are those of the test program. It is the one that `cargo test` builds: for
+/// one package alone, Cargo would build most dependencies again, with fewer features.
 fn e2e_command() -> Command {
-    cargo(&["test", "--workspace", "--test", "faults", "--locked", "--"])
+    cargo(&["test", "--test", "faults", "--locked", "--", "--include-ignored"])
 }
 
 /// Builds the program as the end-to-end tests run it, and returns its path.
@@ -291,7 +233,7 @@ fn program() -> anyhow::Result<PathBuf> {
 /// Builds a test, and returns the path of the program that Cargo builds with it. So the program shares
 /// the dependencies of all tests.
 fn built_with(test: &str, program: &str) -> anyhow::Result<PathBuf> {
-    let build = ["test", "--workspace", "--test", test, "--locked", "--quiet", "--no-run"];
+    let build = ["test", "--test", test, "--locked", "--quiet", "--no-run"];
     step(&format!("build of {program}"), &mut cargo(&build))?;
     Ok(std::path::absolute(target().join("debug").join(program))?)
 }
@@ -301,28 +243,8 @@ fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from)
 }
 
-/// The end-to-end tests that keep the disk busy. Beside them, the syncs of other tests would stall and
-/// cause elections that no scenario expects.
-const HEAVY: [&str; 5] = ["memory::", "bench::", "doctor::", "a_long_read", "a_long_life"];
-
-fn e2e(name: Option<String>, scale: Option<String>, seed: Option<String>) -> anyhow::Result<()> {
-    let run = |what, filters: &[&str]| {
-        // They mostly wait for elections and disks.
-        let mut command = e2e_command();
-        command.args(["--test-threads=3", "--nocapture"]).args(filters);
-        command.envs(scale.iter().map(|scale| ("TERCET_E2E_SCALE", scale)));
-        command.envs(seed.iter().map(|seed| ("TERCET_E2E_SEED", seed)));
-        step(what, &mut command)
-    };
-    if let Some(name) = name {
-        return run("end-to-end faults", &[&name]);
-    }
-    run("end-to-end faults", HEAVY.map(|name| ["--skip", name]).as_flattened())?;
-    run("end-to-end loads", &HEAVY)
-}
-
 fn model_command() -> Command {
-    cargo(&["run", "--release", "--locked", "--quiet", "--package", "tercet-model", "--"])
+    cargo(&["run", "--profile=bench", "--locked", "--quiet", "--bin", "tercet-model", "--"])
 }
 
 fn tables_command() -> Command {

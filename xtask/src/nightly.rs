@@ -14,13 +14,15 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use crate::{
-    cargo, comparisons, dist, e2e_command, exists, fuzz, guard, model_command, seeded, site,
-    swarm_command, tables_command,
+    cargo, comparisons, dist, e2e_command, exists, fuzz, guard, lint, model_command, page, seeded,
+    site, swarm_command, tables_command,
 };
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
 /// The ones that take longest come last: they have what the others leave.
-const PROCESSES: [(&str, &str); 17] = [
+const PROCESSES: [(&str, &str); 19] = [
+    ("one_node_reports_what_happens_on_all", "kill -9 of a watched node"),
+    ("a_submitter_keeps_its_order_through_leaders", "kill -9 under a submitter"),
     ("fill_a_disk", "disk full"),
     ("restore_an_old_directory", "old directory restored"),
     ("cut_the_power", "power cut"),
@@ -39,7 +41,7 @@ const PROCESSES: [(&str, &str); 17] = [
     ("kill_random_nodes", "kill -9 of random nodes"),
     ("pause_the_leader", "leader stopped for 10 s"),
 ];
-/// The full counts, as a multiple of those in the test command.
+/// The full counts, as a multiple of each test's own number.
 const SCALE: &str = "50";
 /// How many seeds say how fast this machine lives them.
 const SEEDS_FIRST: u64 = 100;
@@ -53,8 +55,11 @@ const SEEDS_PER_SECOND: u64 = 1000;
 /// The parts of a night.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Part {
-    /// The bugs of crates/tercet-seeded are found
+    /// The bugs of seeded-bugs/ are found
     SeededBugs,
+    /// The tests of all crates at their full counts, every scenario on real processes, and the
+    /// generated code
+    Tests,
     /// The cases of docs/reliability-tables.md
     Tables,
     /// All behaviours of the core within bounds
@@ -78,9 +83,9 @@ impl Part {
     /// How much of the time, in parts of what all take together.
     const fn weight(self) -> u32 {
         match self {
-            Self::SeededBugs => 2,
+            Self::SeededBugs => 4,
             Self::Tables | Self::Model | Self::Fuzz => 3,
-            Self::Packages | Self::Site | Self::Benches => 0,
+            Self::Tests | Self::Packages | Self::Site | Self::Benches => 0,
             Self::Processes => 5,
             Self::Swarm => 6,
         }
@@ -104,7 +109,7 @@ impl Part {
             Self::Fuzz => fuzz::build(&[]).map(drop),
             Self::Processes => build(e2e_command().arg("--list")),
             Self::Packages => dist::build(),
-            Self::Site | Self::Benches => Ok(()),
+            Self::Tests | Self::Site | Self::Benches => Ok(()),
             Self::Swarm => build(swarm_command().arg("--list")),
         }
     }
@@ -112,6 +117,7 @@ impl Part {
     fn run(self, seed: u64, ends: Instant, out: &mut Outcome) -> anyhow::Result<()> {
         match self {
             Self::SeededBugs => seeded_bugs(ends, out),
+            Self::Tests => tests_in_full(out),
             Self::Tables => all_tables(seed, ends, out),
             Self::Model => model(ends, out),
             Self::Fuzz => fuzz_targets(ends, out),
@@ -129,7 +135,7 @@ impl Part {
                     None => {
                         site::run()?;
                         out.done = out.asked.clone();
-                        if !exists("chromium") {
+                        if page::chromium().is_none() {
                             out.not_run.push("the site in a browser: no chromium".to_owned());
                         }
                     }
@@ -363,6 +369,21 @@ fn seeded_bugs(ends: Instant, out: &mut Outcome) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn tests_in_full(out: &mut Outcome) -> anyhow::Result<()> {
+    out.asked = "all crates, all scenarios".to_owned();
+    if !cargo(&["test", "--locked", "--quiet"]).env("TERCET_FULL", "1").status()?.success() {
+        out.fail("the tests at their full counts", "TERCET_FULL=1 cargo test");
+    }
+    let scenarios =
+        ["run", "--release", "--locked", "--quiet", "--", "lab", "run", "--all", "--real"];
+    if !cargo(&scenarios).status()?.success() {
+        out.fail("the scenarios on real processes", format!("cargo {}", scenarios.join(" ")));
+    }
+    lint::generated_code()?;
+    out.done = out.asked.clone();
+    Ok(())
+}
+
 fn all_tables(seed: u64, ends: Instant, out: &mut Outcome) -> anyhow::Result<()> {
     let minutes = format!("{:.3}", left(ends).as_secs_f64() / 60.0);
     let mut command = tables_command();
@@ -498,11 +519,6 @@ fn processes(seed: u64, ends: Instant, out: &mut Outcome) -> anyhow::Result<()> 
 }
 
 fn swarm(seed: u64, ends: Instant, out: &mut Outcome) -> anyhow::Result<()> {
-    let tests = ["test", "--release", "--locked", "--package", "tercet-sim", "--test", "tests"];
-    if !cargo(&tests).env("TERCET_FULL", "1").status()?.success() {
-        let repeat = "TERCET_FULL=1 cargo test --release --package tercet-sim";
-        out.fail("the simulator's tests in full".to_owned(), repeat.to_owned());
-    }
     let first = seed.saturating_mul(SEEDS_PER_SECOND);
     let (mut next, mut hours) = (first, 0.0);
     let begun = Instant::now();

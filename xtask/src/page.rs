@@ -1,29 +1,51 @@
 //! Checks the page in `web/`: its types, its drawing, and the whole of it in Chromium.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 
-use crate::{exists, step};
+use crate::skipped::{self, has_tool};
+use crate::{find, lint, program, step, wasm};
 
-/// The simulator that the tests of the page run: the build for WebAssembly.
-const SIMULATOR: &str = "target/wasm32-unknown-unknown/wasm/tercet_wasm.wasm";
-
-/// Runs the checks. Says what is missing if it cannot.
+/// Runs the checks, and lists those as skipped that this machine cannot run.
 pub(crate) fn check() -> anyhow::Result<()> {
-    if !exists("npm") {
-        println!("\nnot run: the checks of the page: they need npm");
+    if !has_tool("the page", "npm")? {
         return Ok(());
     }
-    npm("packages of the page", &["ci", "--no-audit", "--no-fund"])?;
+    if let Err(error) = npm("packages of the page", &["ci", "--no-audit", "--no-fund"]) {
+        return skipped::add("the page", &format!("npm cannot install the {error}"));
+    }
     npm("types of the page", &["run", "--silent", "check"])?;
-    if !Path::new(SIMULATOR).is_file() {
-        println!("\nnot run: the tests of the page: there is no {SIMULATOR}");
-        return Ok(());
+    if has_tool("lints of JavaScript", "git")? {
+        let mut eslint = Command::new("web/node_modules/.bin/eslint");
+        eslint.args(["--config=web/eslint.config.mjs", "--max-warnings=0"]);
+        step(
+            "lints of JavaScript",
+            eslint.args(lint::files_to_lint(&["*.js", "*.mjs", "*.cjs"])?),
+        )?;
     }
-    npm("tests of the page", &["test", "--silent"])?;
-    npm("the page in a browser", &["run", "--silent", "browser"])
+    if let Some(command) = wasm::missing()? {
+        return skipped::add("tests of the page", &format!("run `{command}`"));
+    }
+    let built = [("TERCET_WASM", wasm::build()?), ("TERCET", program()?)];
+    step("tests of the page", command(&["test", "--silent"]).envs(built.clone()))?;
+    if chromium().is_none() {
+        return skipped::add("the page in a browser", NO_CHROMIUM);
+    }
+    step("the page in a browser", command(&["run", "--silent", "browser"]).envs(built))
+}
+
+pub(crate) const NO_CHROMIUM: &str = "chromium is not on the PATH, and CHROMIUM is not set";
+
+pub(crate) fn chromium() -> Option<PathBuf> {
+    std::env::var_os("CHROMIUM").map(PathBuf::from).or_else(|| find("chromium"))
 }
 
 pub(crate) fn npm(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
-    step(name, Command::new("npm").args(arguments).current_dir("web"))
+    step(name, &mut command(arguments))
+}
+
+fn command(arguments: &[&str]) -> Command {
+    let mut npm = Command::new("npm");
+    npm.args(arguments).current_dir("web");
+    npm
 }

@@ -26,11 +26,11 @@ codegen-units = 256
 lto = "off"
 
 [profile.seeded.package]
-tercet-model = { opt-level = 1, codegen-units = 256 }
-tercet-raft = { opt-level = 1, codegen-units = 256 }
-tercet-replica = { opt-level = 1, codegen-units = 256 }
-tercet-sim = { opt-level = 1, codegen-units = 256 }
-tercet-wal = { opt-level = 1, codegen-units = 256 }
+tercet-model = { opt-level = 1, codegen-units = 256, incremental = true }
+tercet-raft = { opt-level = 1, codegen-units = 256, incremental = true }
+tercet-replica = { opt-level = 1, codegen-units = 256, incremental = true }
+tercet-sim = { opt-level = 1, codegen-units = 256, incremental = true }
+tercet-wal = { opt-level = 1, codegen-units = 256, incremental = true }
 "#;
 
 /// A patch, and what its header says.

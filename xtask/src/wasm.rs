@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::{cargo, exists, output, program, step, target};
+use crate::{cargo, output, program, skipped, step, target};
 
 const TARGET: &str = "wasm32-unknown-unknown";
 /// The largest size of the compressed module, in bytes.
@@ -14,15 +14,13 @@ pub(crate) const SIZE_MAX: usize = 600_000;
 /// Builds the module, and checks it. Says what is missing if it cannot.
 pub(crate) fn check() -> anyhow::Result<()> {
     if let Some(command) = missing()? {
-        println!("\nnot run: the build for WebAssembly: {command}");
-        return Ok(());
+        return skipped::add("build for WebAssembly", &format!("run `{command}`"));
     }
     let module = build()?;
     let size = Command::new("gzip").args(["-9", "-c"]).arg(&module).output()?.stdout.len();
     println!("the module has {size} bytes, compressed");
     ensure!(size <= SIZE_MAX, "the module is larger than {SIZE_MAX} bytes");
-    if !exists("node") {
-        println!("\nnot run: the traces of the build for WebAssembly: they need Node.js");
+    if !skipped::has_tool("traces of the build for WebAssembly", "node")? {
         return Ok(());
     }
     let mut node = Command::new("node");
@@ -48,5 +46,5 @@ pub(crate) fn build() -> anyhow::Result<PathBuf> {
         "build for WebAssembly",
         command.args(["--profile", "wasm"]).env("RUSTFLAGS", "-D warnings"),
     )?;
-    Ok(target().join(TARGET).join("wasm/tercet_wasm.wasm"))
+    Ok(std::path::absolute(target().join(TARGET).join("wasm/tercet_wasm.wasm"))?)
 }

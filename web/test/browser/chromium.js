@@ -1,19 +1,19 @@
-/** Starts Chromium. Ends the tests with a word about it where there is none. */
+/** Starts Chromium. */
 import { existsSync } from 'node:fs'
 import { chromium } from 'playwright-core'
 
-const CHROMIUM = process.env.CHROMIUM ?? '/usr/bin/chromium'
+const CHROMIUM =
+  process.env.CHROMIUM ??
+  process.env.PATH?.split(':')
+    .map(dir => `${dir}/chromium`)
+    .find(existsSync)
 
-/** @param {string} tests what is not run without it */
+/** @param {string} tests what needs it */
 export function launch(tests) {
-  if (!existsSync(CHROMIUM)) {
-    console.log(`not run: ${tests}: there is no ${CHROMIUM}`)
-    process.exit()
-  }
+  if (!CHROMIUM) throw new Error(`${tests}: install chromium, or set CHROMIUM to its path`)
   return chromium.launch({
     executablePath: CHROMIUM,
     args: [
-      '--no-sandbox',
       '--disable-gpu',
       '--disable-quic',
       '--no-first-run',

@@ -8,10 +8,7 @@ import { fileURLToPath } from 'node:url'
 /** @import { TestContext } from 'node:test' */
 
 const TERCET = process.env.TERCET ?? fileURLToPath(new URL('../../../target/debug/tercet', import.meta.url))
-if (!existsSync(TERCET)) {
-  console.log(`not run: the page over real nodes: there is no ${TERCET}`)
-  process.exit()
-}
+if (!existsSync(TERCET)) throw new Error(`There is no ${TERCET}: cargo build makes it.`)
 
 /**
  * Starts three nodes for a test, and waits until they serve. `enter` types a line at their prompt.

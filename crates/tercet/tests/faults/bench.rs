@@ -19,6 +19,7 @@ fn bench(dir: &Path, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
 
 /// Checks that each kind of load is measured, and that the bench deletes the data of its cluster.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_bench_starts_a_cluster_of_its_own() {
     let dir = tempfile::tempdir().expect("a directory");
     let run = |arguments: &[&str]| {
@@ -61,6 +62,7 @@ fn a_bench_starts_a_cluster_of_its_own() {
 /// Checks that the log of a running cluster has everything that was acknowledged to the bench, and
 /// that the bench reports a missing leader.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_bench_of_a_cluster_that_is_there() {
     on_three("a_bench_of_a_cluster_that_is_there", 1, |cluster, _| {
         cluster.start_all()?;

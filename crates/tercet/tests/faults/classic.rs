@@ -14,6 +14,7 @@ fn told(log: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn classic_lines_tell_what_happens() {
     on_three_with("classic_lines_tell_what_happens", 1, &["--classic"], |cluster, _| {
         cluster.start_all()?;
@@ -46,6 +47,7 @@ fn classic_lines_tell_what_happens() {
 /// Checks that a node prints classic lines only with `--classic`, and that they also work with the
 /// lab and as JSON.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn classic_lines_are_asked_for() {
     on_three("classic_lines_are_asked_for", 1, |cluster, _| {
         cluster.start(1)?;
@@ -69,6 +71,7 @@ fn classic_lines_are_asked_for() {
 /// Checks that a restarted node does not print again what it printed before, and that a leader counts
 /// only the entries that it has sent.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn classic_lines_are_told_once() {
     on_three_with("classic_lines_are_told_once", 1, &["--classic"], |cluster, _| {
         cluster.start_all()?;
@@ -102,6 +105,7 @@ fn classic_lines_are_told_once() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_lab_speaks_classic_words() {
     let run = |arguments: &[&str]| {
         let output = Command::new(TERCET).args(["lab", "run"]).args(arguments).output();

@@ -1,6 +1,7 @@
 //! Tests of clients: the Rust client and its example, curl, Python's gRPC by reflection, and
 //! `tercet read`.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
@@ -18,6 +19,7 @@ pub(crate) fn curl(arguments: &[&str]) -> anyhow::Result<String> {
 /// The runtime of a prompt does not run while nobody types, so its client learns late that a
 /// connection has ended. The next request must work all the same.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_client_that_stood_still_finds_a_node_that_was_restarted() {
     on_three("a_client_that_stood_still_finds_a_node_that_was_restarted", 1, |cluster, _| {
         cluster.start_all()?;
@@ -42,6 +44,7 @@ fn a_client_that_stood_still_finds_a_node_that_was_restarted() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn curl_submits_and_reads() {
     if !has("curl") {
         return not_run("curl_submits_and_reads", "curl is not installed");
@@ -200,6 +203,7 @@ print("fine", status.version)
 "#;
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn python_calls_by_reflection() {
     let python = std::env::var("TERCET_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned());
     let imports = Command::new(&python)
@@ -269,6 +273,7 @@ fn values_go_through_pipes() {
 
 /// Checks that `tercet read` returns the whole log, even if the node that it reads from is killed.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_backup_has_every_record() {
     on_three("a_backup_has_every_record", 1, |cluster, _| {
         // This is far more than the pipes and connections between a node and its reader can hold.
@@ -311,6 +316,31 @@ fn a_backup_has_every_record() {
         let ended = backup.wait_with_output()?;
         ensure!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
         ensure!(first == value(COUNT), "it ends with {}", first.trim_start_matches('0'));
+        Ok(())
+    });
+}
+
+#[test]
+fn the_metrics_are_as_documented() {
+    on_three("the_metrics_are_as_documented", 1, |cluster, _| {
+        cluster.start_all()?;
+        let text = crate::metrics(cluster, cluster.await_leader()?)?;
+        let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
+        let exposed: BTreeSet<String> = types
+            .map(|(name, kind)| match kind {
+                "counter" => format!("{name}_total"),
+                "info" => format!("{name}_info"),
+                _ => name.to_owned(),
+            })
+            .collect();
+        let documented: BTreeSet<String> = include_str!("../../../../docs/metrics.md")
+            .lines()
+            .filter_map(|line| line.strip_prefix("| `")?.split(['`', '{']).next())
+            .filter(|name| name.starts_with("tercet_"))
+            .map(str::to_owned)
+            .collect();
+        let differ = &exposed ^ &documented;
+        ensure!(differ.is_empty() && !exposed.is_empty(), "docs/metrics.md: {differ:?}");
         Ok(())
     });
 }

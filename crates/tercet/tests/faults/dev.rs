@@ -54,6 +54,7 @@ fn text(bytes: &[u8]) -> String {
 
 /// The next start finds the machines that came later, and does without the one that was removed.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn dev_changes_members() {
     let dir = tempfile::tempdir().expect("a directory");
     let run = |lines: &str| {
@@ -126,6 +127,7 @@ fn dev_takes_its_lines_from_a_pipe() {
 /// Sends the signal of Ctrl-C to the program. It must stop the nodes and end, and the data must be
 /// intact.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn dev_ends_by_ctrl_c() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut child: Child = dev(dir.path())
@@ -161,6 +163,7 @@ fn dev_ends_by_ctrl_c() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn dev_says_what_is_wrong() {
     let dir = tempfile::tempdir().expect("a directory");
     let two = Command::new(TERCET).args(["dev", "--nodes", "2"]).output().expect("it starts");
@@ -192,6 +195,7 @@ fn check_values(dir: &Path, values: &[&str]) {
 
 /// Ctrl-C drops the line that is half typed, or cancels the line that runs. The cluster stays.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn ctrl_c_at_the_prompt_ends_no_node() {
     if !has("script") {
         return not_run("ctrl_c_at_the_prompt_ends_no_node", "script (bsdutils) is not installed");
@@ -225,6 +229,7 @@ fn ctrl_c_at_the_prompt_ends_no_node() {
 
 /// Lines that come faster than they are run, and pasted lines, run in order.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn pasted_and_typed_ahead_lines_run_in_order() {
     if !has("script") {
         return not_run(
@@ -259,6 +264,7 @@ fn pasted_and_typed_ahead_lines_run_in_order() {
 
 /// The nodes do not get the signals of the terminal, but they end with the program.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn nodes_end_with_a_killed_dev() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut child = dev(dir.path())
@@ -283,6 +289,7 @@ fn nodes_end_with_a_killed_dev() {
 
 /// Two clusters in one directory, without options, get ports and directories of their own.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_second_dev_finds_its_place() {
     let dir = tempfile::tempdir().expect("a directory");
     let start = || {
@@ -316,6 +323,7 @@ fn a_second_dev_finds_its_place() {
 
 /// If no node listens, every command says so, and names the next step.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn commands_do_not_wait_for_a_cluster_that_is_down() {
     let port = free_ports(1).expect("there are ports")[0];
     let node = format!("--node=127.0.0.1:{port}");

@@ -9,9 +9,7 @@ use anyhow::ensure;
 use tercet_client::{Reason, SubmitOptions};
 use tercet_testkit::{History, Load, LoadOptions, StartOptions};
 
-use crate::{
-    PATIENCE, TERCET, await_metric, has, is_root, metric, not_run, on_three, on_three_with,
-};
+use crate::{PATIENCE, TERCET, await_metric, has, metric, not_run, on_three, on_three_with};
 
 /// Lets a sync fail. The node must stop at once, report the reason, and acknowledge nothing after
 /// that. It must never try the sync again, because the kernel may have dropped the pages after the
@@ -22,6 +20,7 @@ use crate::{
 /// driver thread may have been sending something else at that moment.) The data alone would not
 /// show an error, because this kernel keeps the pages.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn fail_a_sync() {
     if !has("strace") {
         return not_run("fail_a_sync", "strace is not installed");
@@ -32,6 +31,7 @@ fn fail_a_sync() {
         cluster.await_healed()?;
         let load = Load::start(cluster.addresses(), 4, run.seed);
         let (mut sent, mut leaders, mut running) = (0, 0, 0);
+        run.variants(2);
         while run.again() {
             load.await_progress(10, PATIENCE);
             let id = run.random.node(cluster.count());
@@ -118,6 +118,7 @@ fn calls_around_a_failure(path: &Path) -> anyhow::Result<(usize, Vec<String>)> {
 /// Changes bytes on the disk of a node. The node must fetch the corrupt entries from the others and
 /// write them back. Nothing may be lost, and no node may have to rejoin.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn damage_a_log() {
     const HEADER: usize = 4096;
     on_three("damage_a_log", 3, |cluster, run| {
@@ -126,6 +127,7 @@ fn damage_a_log() {
         let before = cluster.statuses();
         let load = Load::start(cluster.addresses(), 4, run.seed);
         let mut repaired = 0.0;
+        run.variants(2);
         while run.again() {
             load.await_progress(20, PATIENCE);
             let id = run.random.node(cluster.count());
@@ -174,6 +176,7 @@ fn damage_a_log() {
 
 /// Slows the leader's disk down. The leader must hand over leadership, and report the reason.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn slow_a_disk() {
     if !has("strace") {
         return not_run("slow_a_disk", "strace is not installed");
@@ -268,9 +271,14 @@ impl Drop for SmallDisk {
 /// as long as a majority has space. A node without space must refuse new values with a reason, and
 /// must continue by itself when there is space again. Nothing may be lost.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn fill_a_disk() {
-    if !is_root() {
-        return not_run("fill_a_disk", "mounting a small disk needs root");
+    let probe = tempfile::tempdir().expect("a directory");
+    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
+        return not_run(
+            "fill_a_disk",
+            &format!("it needs root with the right to mount: {error:#}"),
+        );
     }
     let small = ["--segment=4MiB", "--disk-reserve=4MiB"];
     on_three_with("fill_a_disk", 2, &small, |cluster, run| {

@@ -17,6 +17,7 @@ fn is_empty(dir: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_doctor_says_what_it_measured_and_what_that_means() {
     let dir = tempfile::tempdir().expect("a directory");
     let output = Command::new(TERCET)
@@ -50,6 +51,7 @@ fn a_doctor_says_what_it_measured_and_what_that_means() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_doctor_that_is_interrupted_leaves_nothing_behind() {
     for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let dir = tempfile::tempdir().expect("a directory");

@@ -49,6 +49,7 @@ fn refused(output: &Output, code: i32, words: &[&str]) -> anyhow::Result<()> {
 /// Checks that a node that cannot run reports the reason, has a distinct exit code, and does not
 /// disturb the cluster.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_start_that_cannot_work_is_refused() {
     on_three("a_start_that_cannot_work_is_refused", 1, |cluster, _| {
         cluster.start_all()?;
@@ -112,6 +113,7 @@ fn a_start_that_cannot_work_is_refused() {
 /// Checks that the error for a wrong configuration names the file and the line, and suggests a
 /// correction.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_wrong_configuration_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let check = |name: &str, content: &str| {
@@ -146,6 +148,7 @@ fn a_wrong_configuration_is_refused() {
 /// Checks that the status and the logs name peers that are missing, or that have another list of
 /// members.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_cluster_that_cannot_form_says_why() {
     on_three("a_cluster_that_cannot_form_says_why", 1, |cluster, _| {
         cluster.start(1)?;
@@ -198,6 +201,7 @@ fn reason(result: &Result<tercet_client::Submitted, ApiError>) -> Option<Reason>
 
 /// Submits empty values, arbitrary bytes, the largest value, and one that is a byte larger.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn any_value_comes_back() {
     on_three("any_value_comes_back", 1, |cluster, run| {
         cluster.start_all()?;
@@ -257,6 +261,7 @@ fn resident_kib(pid: u32) -> anyhow::Result<u64> {
 /// Checks that a request of 100 MB is refused because of its header, over HTTP and over gRPC. The
 /// memory of the node must not grow with the announced size.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_huge_request_is_refused_from_its_header() {
     on_three("a_huge_request_is_refused_from_its_header", 1, |cluster, _| {
         cluster.start_all()?;
@@ -290,6 +295,7 @@ fn a_huge_request_is_refused_from_its_header() {
 /// Sends garbage to both ports, and opens connections that send nothing. Other clients must still
 /// be served.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn garbage_and_silence_harm_nobody() {
     on_three("garbage_and_silence_harm_nobody", 1, |cluster, run| {
         cluster.start_all()?;
@@ -333,6 +339,7 @@ fn garbage_and_silence_harm_nobody() {
 
 /// Checks that a node rebuilds `values.log` from its log, whatever happens to the file.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn values_log_is_made_again() {
     on_three("values_log_is_made_again", 1, |cluster, _| {
         cluster.start_all()?;
@@ -372,6 +379,7 @@ fn values_log_is_made_again() {
 
 /// Checks that a repeated request has no second effect, and that a condition prevents an append.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn requests_are_idempotent_and_conditional() {
     on_three_with("requests_are_idempotent_and_conditional", 1, &[], |cluster, _| {
         cluster.start_all()?;

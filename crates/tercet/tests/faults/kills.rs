@@ -74,6 +74,7 @@ fn delete_the_leader() {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         let mut lagged = 0;
+        run.variants(3);
         while run.again() {
             load.await_progress(10, PATIENCE);
             let mut leader = cluster.await_leader()?;
@@ -110,11 +111,13 @@ fn delete_the_leader() {
 /// Deletes the log of a running node, which is a follower or the leader. The node must notice this,
 /// stop sending messages, and rejoin with a new incarnation.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn delete_a_running_log() {
     on_three("delete_a_running_log", 3, |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         let mut deletions = Vec::new();
+        run.variants(2);
         while run.again() {
             // A process gives up when it loses its files more than ten times in a minute.
             if run.begun % 10 == 0 {
@@ -158,6 +161,7 @@ fn delete_a_running_log() {
 /// Operators report pauses of ten seconds. So the first pause is as long, and all pauses are if the
 /// test runs more often than in the test command.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn pause_the_leader() {
     const READERS: u64 = 2;
     on_three("pause_the_leader", 2, |cluster, run| {
@@ -208,6 +212,7 @@ fn pause_the_leader() {
 /// Deletes the directories of two of three nodes. Nobody can know what these two had acknowledged.
 /// So they must never form a new, empty cluster, and the third node must not serve requests alone.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn delete_two_of_three() {
     on_three("delete_two_of_three", 1, |cluster, run| {
         cluster.start_all()?;
@@ -262,6 +267,7 @@ fn delete_two_of_three() {
 /// have the records of that node and a new cluster id, and must append new records after the old
 /// ones.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn recover_from_one_of_three() {
     on_three("recover_from_one_of_three", 1, |cluster, run| {
         cluster.start_all()?;
@@ -332,6 +338,7 @@ fn recover_from_one_of_three() {
 /// more entries than the recovered node. When both are up again, the recovered node must rejoin
 /// them.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn recover_by_mistake() {
     on_three("recover_by_mistake", 1, |cluster, run| {
         cluster.start_all()?;

@@ -52,6 +52,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn scenarios_on_real_processes() {
     let mut arguments = vec!["run"];
     arguments.extend(SCENARIOS);
@@ -123,6 +124,7 @@ fn a_failure_leaves_a_trace() {
 /// Interrupts a run on real processes by Ctrl-C. No process may be left, and the message must name
 /// the directory of the data.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn an_interrupted_run_leaves_no_process() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut child = Command::new(TERCET)
@@ -167,6 +169,7 @@ fn dev_lab(dir: &Path) -> Vec<String> {
 
 /// Records the typed lines. The recorded script must pass.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn what_was_typed_becomes_a_script() {
     let dir = tempfile::tempdir().expect("a directory");
     let script = dir.path().join("my.lab");
@@ -299,6 +302,7 @@ impl Terminal {
 
 /// Uses the shell in a terminal: completion, the menu, a crash and a restart, and Ctrl-D.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_shell_in_a_terminal() {
     if !has("script") {
         return not_run("the_shell_in_a_terminal", "script (bsdutils) is not installed");
@@ -346,6 +350,7 @@ fn the_shell_in_a_terminal() {
 
 /// Events appear while a line is being typed, and do not damage it.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn events_appear_above_the_prompt() {
     if !has("script") {
         return not_run("events_appear_above_the_prompt", "script (bsdutils) is not installed");
@@ -372,6 +377,7 @@ fn events_appear_above_the_prompt() {
 
 /// On nodes without the lab, the shell has the words of a client, and names what the others need.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_shell_on_nodes_without_the_lab() {
     on_three("a_shell_on_nodes_without_the_lab", 1, |cluster, _| {
         cluster.start_all()?;

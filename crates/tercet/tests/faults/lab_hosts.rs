@@ -139,6 +139,7 @@ fn nodes_under(dir: &Path) -> usize {
 
 /// Kills a caller. The agent must end the nodes of that caller by itself, and serve the next one.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn nodes_of_a_silent_caller_end() {
     println!("nodes_of_a_silent_caller_end");
     let test = || -> anyhow::Result<()> {
@@ -173,6 +174,7 @@ fn nodes_of_a_silent_caller_end() {
 
 /// Interrupts a caller. No node may outlive it, and the message must name the data.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn an_interrupted_caller_ends_its_nodes() {
     println!("an_interrupted_caller_ends_its_nodes");
     let test = || -> anyhow::Result<()> {
@@ -207,6 +209,7 @@ fn an_interrupted_caller_ends_its_nodes() {
 
 /// Ends an agent by a signal. Its nodes must end with it, and the caller must fail.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn an_agent_that_ends_takes_its_nodes_along() {
     println!("an_agent_that_ends_takes_its_nodes_along");
     let test = || -> anyhow::Result<()> {
@@ -234,6 +237,7 @@ fn an_agent_that_ends_takes_its_nodes_along() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn scripts_run_on_three_agents() {
     println!("scripts_run_on_three_agents");
     three_agents().unwrap_or_else(|error| panic!("{error:#}"));
@@ -310,6 +314,7 @@ fn three_agents() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_script_runs_on_three_machines() {
     let name = "a_script_runs_on_three_machines";
     if !is_root() || !has("ip") {

@@ -124,6 +124,7 @@ impl Drop for Machines {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn three_machines_by_address() {
     let name = "three_machines_by_address";
     if !is_root() || !has("ip") {

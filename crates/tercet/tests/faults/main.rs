@@ -1,13 +1,15 @@
 //! End-to-end tests with real processes, real disks and real kills. Several clients put load on the
 //! cluster, and the checker of `tercet-testkit` verifies their answers.
 //!
-//! `cargo xtask e2e [NAME] [--seed N] [--scale X]` runs them. If a machine does not support a test,
-//! the test prints "not run: …" with the reason.
+//! `cargo test` runs the few that are not marked `#[ignore]`. These must need no other program than
+//! `sh`, and pass on a busy machine and on macOS. `cargo xtask e2e [NAME] [--seed N] [--scale X]`
+//! runs all. A test that this machine cannot run calls [`not_run`].
 //!
 //! A test with repetitions ends with a line for `cargo xtask nightly`:
-//! `table: NAME done/asked lost=0 phantom=0 …`, followed by the test's own measurements. `--scale`
-//! multiplies the number of repetitions. No further repetition begins after `TERCET_E2E_SECONDS`
-//! seconds. The measured times do not make a test fail.
+//! `table: NAME done/asked lost=0 phantom=0 …`, followed by the test's own measurements. Each
+//! fault happens once, unless `--scale` asks for a multiple of the test's number of repetitions. No
+//! further repetition begins after `TERCET_E2E_SECONDS` seconds. The measured times do not make a
+//! test fail.
 #![allow(clippy::print_stdout, reason = "tests talk to people")]
 
 mod bench;
@@ -38,6 +40,7 @@ mod trim;
 mod watch;
 mod xmlrpc;
 
+use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -70,6 +73,11 @@ struct Run {
 }
 
 impl Run {
+    /// Declares that so many repetitions in a row differ in their fault. Each runs at least once.
+    fn variants(&mut self, count: u64) {
+        self.asked = self.asked.max(count);
+    }
+
     /// Returns whether to begin another repetition. The first one always begins.
     fn again(&mut self) -> bool {
         let is_over = self.ends.is_some_and(|ends| Instant::now() >= ends);
@@ -129,7 +137,7 @@ fn on_cluster(
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
         u64::from(now.subsec_nanos()) ^ now.as_secs() << 20
     });
-    let scale: f64 = variable("TERCET_E2E_SCALE").unwrap_or(1.0);
+    let scale: f64 = variable("TERCET_E2E_SCALE").unwrap_or(0.0);
     let seconds: Option<u64> = variable("TERCET_E2E_SECONDS");
     #[allow(
         clippy::cast_possible_truncation,
@@ -138,8 +146,11 @@ fn on_cluster(
         reason = "a number of repetitions is small and positive"
     )]
     let asked = ((repetitions as f64 * scale).round() as u64).max(1);
-    println!("{name}: seed {seed}, {asked} times");
+    println!("{name}: seed {seed}");
     options.repeat = format!("cargo xtask e2e {name} --seed {seed}");
+    if scale > 0.0 {
+        options.repeat += &format!(" --scale {scale}");
+    }
     let mut cluster =
         Cluster::new(Path::new(TERCET), options).expect("the machine gives a cluster its place");
     let mut run = Run {
@@ -155,8 +166,9 @@ fn on_cluster(
     let found = result.as_ref().err().and_then(|error| error.downcast_ref::<Violations>());
     if run.begun > 0 {
         println!(
-            "table: {name} {}/{asked} lost={} phantom={} {}",
+            "table: {name} {}/{} lost={} phantom={} {}",
             run.begun,
+            run.asked,
             found.map_or(0, Violations::lost),
             found.map_or(0, Violations::phantom),
             if result.is_err() { "FAILED".to_owned() } else { run.figures.join("; ") }
@@ -177,14 +189,28 @@ fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
     Some(text.parse().ok().unwrap_or_else(|| panic!("{name}={text} is not a number")))
 }
 
+/// Sends a request such as `GET /metrics`, and returns the body of the answer, which must be a 200.
+fn http(address: &str, request: &str, kind: &str, body: &str) -> anyhow::Result<String> {
+    let mut stream = std::net::TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    // An answer of HTTP/1.0 has no chunks, and ends with the connection.
+    let head = format!("{request} HTTP/1.0\r\nHost: {address}\r\nContent-Type: {kind}");
+    stream
+        .write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    let parts = answer.split_once("\r\n\r\n").filter(|(head, _)| head.contains(" 200 OK"));
+    Ok(parts.with_context(|| format!("{request}: {answer}"))?.1.to_owned())
+}
+
+/// Returns a node's `/metrics`.
+fn metrics(cluster: &Cluster, id: usize) -> anyhow::Result<String> {
+    http(&cluster.address(id), "GET /metrics", "text/plain", "")
+}
+
 /// Returns the value of a metric from a node's `/metrics`.
 fn metric(cluster: &Cluster, id: usize, name: &str) -> anyhow::Result<f64> {
-    use std::io::{Read as _, Write as _};
-    let mut stream = std::net::TcpStream::connect(cluster.address(id))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text)?;
+    let text = metrics(cluster, id)?;
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     let value = value.with_context(|| format!("n{id} has no {name}: {text}"))?;
     Ok(value.trim().parse()?)
@@ -213,9 +239,16 @@ fn await_logged(cluster: &Cluster, id: usize, text: &str, times: usize) -> anyho
     Ok(())
 }
 
-/// Prints why a test cannot run on this machine.
+/// Reports that a test cannot run on this machine. `cargo xtask` collects these reports in the file
+/// `TERCET_SKIPPED`, lists them at its end, and fails if `CI=true`. Without it, the test fails.
 fn not_run(name: &str, why: &str) {
     println!("{name}: not run: {why}");
+    let Some(path) = std::env::var_os("TERCET_SKIPPED") else {
+        panic!("{name} cannot run here: {why}");
+    };
+    let list = std::fs::File::options().create(true).append(true).open(path);
+    let line = format!("{name}: {}\n", why.trim().replace('\n', " "));
+    list.and_then(|mut list| list.write_all(line.as_bytes())).expect("the list can be written");
 }
 
 /// Returns whether a program is installed.

@@ -54,6 +54,7 @@ fn add(cluster: &mut Cluster, id: usize) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn grow_shrink_and_replace() {
     let body = || -> anyhow::Result<()> {
         let repeat = "cargo xtask e2e grow_shrink_and_replace".to_owned();
@@ -160,6 +161,7 @@ fn change_and_kill(
 
 /// Five nodes become three, one of these is replaced, and they become five again.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn change_members_and_kill() {
     let options = Options { nodes: 5, ..Options::three("") };
     on_cluster("change_members_and_kill", 1, options, |cluster, run| {

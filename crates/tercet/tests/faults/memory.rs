@@ -15,7 +15,7 @@ use tokio_stream::StreamExt as _;
 use tonic::client::GrpcService as _;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{metric, not_run, on_three};
+use crate::{metric, metrics, not_run, on_three};
 
 /// The number of records in a request, each of 64 KiB.
 const RECORDS: usize = 16;
@@ -42,13 +42,6 @@ pub(crate) fn resident_mib(cluster: &Cluster, id: usize) -> anyhow::Result<u64> 
 fn gauge(metrics: &str, name: &str) -> anyhow::Result<u64> {
     let value = |line: &str| line.strip_prefix(name)?.trim().parse().ok();
     metrics.lines().find_map(value).with_context(|| name.to_owned())
-}
-
-fn metrics(cluster: &Cluster, id: usize) -> anyhow::Result<String> {
-    let url = format!("http://{}/metrics", cluster.address(id));
-    let output = std::process::Command::new("curl").args(["-sS", "-m", "5", &url]).output()?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Runs the clients. Returns the most memory that the leader used meanwhile, in MiB.
@@ -90,6 +83,7 @@ fn await_level(cluster: &Cluster, id: usize) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn memory_stays_within_its_budgets() {
     on_three("memory_stays_within_its_budgets", 1, |cluster, run| {
         cluster.start_all()?;
@@ -183,6 +177,7 @@ fn leave_unfinished(address: &str, begun: &mut JoinSet<Option<TcpStream>>) {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn clients_that_leave_all_unfinished_harm_nobody() {
     const NAME: &str = "clients_that_leave_all_unfinished_harm_nobody";
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
@@ -259,6 +254,7 @@ fn processor_ticks(cluster: &Cluster, id: usize) -> anyhow::Result<u64> {
 
 /// The driver thread polls for work before it sleeps. This test checks that it does sleep.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_node_with_nothing_to_do_sleeps() {
     on_three("a_node_with_nothing_to_do_sleeps", 1, |cluster, run| {
         cluster.start_all()?;

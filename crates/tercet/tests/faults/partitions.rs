@@ -47,6 +47,7 @@ fn partition(name: &str, cuts: impl Fn(&mut Run, usize) -> Vec<Cut>) {
         let mut gates = Gates::of(cluster)?;
         let load = Load::start(cluster.addresses(), 4, run.seed);
         let mut times = Vec::new();
+        run.variants(2);
         while run.again() {
             load.await_progress(10, PATIENCE);
             let leader = cluster.await_leader()?;
@@ -74,6 +75,7 @@ fn partition(name: &str, cuts: impl Fn(&mut Run, usize) -> Vec<Cut>) {
 
 /// Cuts all links of a node in both directions. Every other time, this node is the leader.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn cut_a_node_off() {
     partition("cut_a_node_off", |run, leader| {
         let id = if run.begun % 2 == 1 { leader } else { run.random.node(3) };
@@ -85,6 +87,7 @@ fn cut_a_node_off() {
 /// Cuts the links of a node in one direction, to or from the other nodes. Sometimes it cuts the
 /// link with only one of them.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn cut_one_way() {
     partition("cut_one_way", |run, leader| {
         let id = if run.begun % 2 == 1 { leader } else { run.random.node(3) };
@@ -101,6 +104,7 @@ fn cut_one_way() {
 /// Cuts the link between two nodes, which both still reach the third one. The leader is one of the
 /// two, or the third node.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn cut_all_but_a_bridge() {
     partition("cut_all_but_a_bridge", |run, leader| {
         let bridge = if run.begun % 2 == 1 { 1 + leader % 3 } else { run.random.node(3) };

@@ -55,6 +55,7 @@ fn overheard(cluster: &mut Cluster) -> anyhow::Result<(usize, BTreeSet<Vec<u8>>)
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn half_sent_frames_take_little_memory() {
     on_three("half_sent_frames_take_little_memory", 1, |cluster, run| {
         let (id, hellos) = overheard(cluster)?;
@@ -78,6 +79,7 @@ fn half_sent_frames_take_little_memory() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn copied_hellos_keep_no_peer_out() {
     on_three("copied_hellos_keep_no_peer_out", 1, |cluster, _| {
         let (id, hellos) = overheard(cluster)?;
@@ -102,6 +104,7 @@ fn copied_hellos_keep_no_peer_out() {
 
 /// Checks that the limits of the leader apply to a request that another node has forwarded.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_leader_has_limits_of_its_own() {
     on_three("a_leader_has_limits_of_its_own", 1, |cluster, _| {
         cluster.start_all()?;

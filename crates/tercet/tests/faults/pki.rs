@@ -79,6 +79,7 @@ fn try_certificates(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_cluster_uses_its_own_pki() {
     let name = "a_cluster_uses_its_own_pki";
     if !has("curl") || !has("openssl") {

@@ -106,6 +106,7 @@ fn can_cut() -> anyhow::Result<()> {
 /// Cuts the power of one, two or all three nodes under load. Every other time, it is all three.
 /// Afterwards, every acknowledged value must be there.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn cut_the_power() {
     if let Err(error) = can_cut() {
         return not_run(NAME, &format!("{error:#}"));
@@ -118,6 +119,7 @@ fn cut_the_power() {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), 4, run.seed);
         let (mut forgot, mut cuts, mut all) = (0, 0, 0);
+        run.variants(2);
         while run.again() {
             load.await_progress(20, PATIENCE);
             std::thread::sleep(run.random.millis(0, 50));

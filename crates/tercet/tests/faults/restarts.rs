@@ -13,6 +13,7 @@ use crate::{PATIENCE, TERCET, on_three};
 
 /// Stops and starts every node in turn, as for an upgrade. No operation of a client may fail.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn restart_one_after_the_other() {
     on_three("restart_one_after_the_other", 2, |cluster, run| {
         cluster.start_all()?;
@@ -54,6 +55,7 @@ fn restart_one_after_the_other() {
 /// acknowledged entries that are not in the copy. The leader that got these acknowledgements
 /// notices this, and the node rejoins as if it had been wiped.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn restore_an_old_directory() {
     on_three("restore_an_old_directory", 1, |cluster, run| {
         cluster.start_all()?;
@@ -119,6 +121,7 @@ fn copy_files(from: &Path, to: &Path) -> std::io::Result<()> {
 /// `values.log` gets its lines a little later than clients get their answers. After a stop, it must
 /// be complete.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_node_that_is_stopped_leaves_its_values_whole() {
     let body = || -> anyhow::Result<()> {
         let repeat = "cargo xtask e2e a_node_that_is_stopped_leaves_its_values_whole";
@@ -146,6 +149,7 @@ fn a_node_that_is_stopped_leaves_its_values_whole() {
 /// A new log is a segment of zeros. The node must not read it in search of entries.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_new_node_does_not_read_its_log_back() {
     on_three("a_new_node_does_not_read_its_log_back", 1, |cluster, run| {
         cluster.start_all()?;
@@ -167,6 +171,7 @@ fn a_new_node_does_not_read_its_log_back() {
 /// disk, so that the driver thread stays free for submits.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_long_read_is_read_beside_the_owner() {
     const MIB: usize = 1 << 20;
     on_three("a_long_read_is_read_beside_the_owner", 1, |cluster, run| {

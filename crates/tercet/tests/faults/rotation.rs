@@ -76,6 +76,7 @@ fn is_refused(cluster: &mut Cluster, access: Option<Access>) -> anyhow::Result<(
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn secrets_change_while_the_cluster_runs() {
     on_three("secrets_change_while_the_cluster_runs", 1, |cluster, _| {
         let (old, new) = (Secret::random(), Secret::random());

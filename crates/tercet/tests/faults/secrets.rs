@@ -63,6 +63,7 @@ fn run_a_stranger(cluster: &Cluster, file: &Path, expected: [&str; 2]) -> anyhow
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn nodes_with_a_secret_accept_nobody_else() {
     let name = "nodes_with_a_secret_accept_nobody_else";
     let dir = tempfile::tempdir().expect("a directory");
@@ -183,6 +184,7 @@ fn see_page(cluster: &Cluster, url: &str) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn clients_need_tls_and_a_token() {
     let name = "clients_need_tls_and_a_token";
     if !has("curl") || !has("openssl") || !has("python3") {
@@ -288,6 +290,7 @@ fn clients_need_tls_and_a_token() {
 
 /// A client that expects a secret where there is none must not stay in the dark.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn tls_on_a_plain_port_is_named() {
     let dir = tempfile::tempdir().expect("a directory");
     init(dir.path(), "demo").expect("a file is written");
@@ -311,6 +314,7 @@ fn tls_on_a_plain_port_is_named() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_name_has_its_own_keys_until_it_is_revoked() {
     let dir = tempfile::tempdir().expect("a directory");
     init(dir.path(), "demo").expect("a file is written");
@@ -367,5 +371,29 @@ fn a_name_has_its_own_keys_until_it_is_revoked() {
         ensure!(refused.reason == Reason::Unauthenticated, "{refused}");
         ensure!(cluster.run(shop.read(1, 10))?.len() == 3);
         Ok(())
+    });
+}
+
+#[test]
+fn a_rust_client_needs_only_the_url() {
+    let dir = tempfile::tempdir().expect("a directory");
+    init(dir.path(), "demo").expect("a file is written");
+    let file = dir.path().join("demo.toml");
+    let config = format!("--config={}", file.display());
+    on_three_with("a_rust_client_needs_only_the_url", 1, &[&config], |cluster, _| {
+        cluster.start_all()?;
+        cluster.await_leader()?;
+        let url = told("token", &file, &["--name=billing", "--may=append"])?;
+        let mut url: ClusterUrl = url.parse().map_err(anyhow::Error::msg)?;
+        url.addresses = cluster.addresses();
+        cluster.run(async {
+            let client = Client::from_url(&url.to_string())?;
+            ensure!(client.submit(["paid"]).await?.first_seq == 1);
+            let read = client.read(1, 1).await;
+            ensure!(read.is_err_and(|error| error.message.contains("the right to read")));
+            let refused = Client::from_url("127.0.0.1:7101");
+            ensure!(refused.is_err_and(|error| error.reason == Reason::Invalid));
+            Ok(())
+        })
     });
 }

@@ -12,11 +12,11 @@ use anyhow::{Context as _, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use tercet_testkit::cluster::free_ports;
 
-use crate::clients::curl;
 use crate::lab::text;
-use crate::{TERCET, has, not_run};
+use crate::{TERCET, has, http, not_run};
 
 const SHEET: &str = include_str!("../../../../docs/lab-sheet.md");
+const SUCCESS: &str = "Success: Value logged and distributed.";
 /// How long a window may take to show a line.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -95,6 +95,15 @@ impl Windows {
         }
     }
 
+    /// Calls `SubmitValue` on the first node, as Python does.
+    fn submit_value(&self, value: u32) -> anyhow::Result<String> {
+        let call = format!(
+            "<?xml version='1.0'?><methodCall><methodName>SubmitValue</methodName><params><param>\
+             <value><int>{value}</int></value></param></params></methodCall>"
+        );
+        http(self.addresses.split(',').next().unwrap_or_default(), "POST /RPC2", "text/xml", &call)
+    }
+
     /// Enters a line on the page of `tercet sh`. Returns what the page shows.
     fn enter_on_page(&self, line: &str) -> anyhow::Result<String> {
         let mut shell = Command::new(TERCET)
@@ -106,8 +115,8 @@ impl Windows {
         let mut said = BufReader::new(shell.stdout.take().context("piped")?);
         let mut address = String::new();
         said.read_line(&mut address)?;
-        let page = address.trim().strip_prefix("page: ").with_context(|| address.clone())?;
-        let shown = curl(&["-d", line, &format!("{page}v1/lab")])?;
+        let page = address.trim().strip_prefix("page: http://").with_context(|| address.clone())?;
+        let shown = http(page.trim_end_matches('/'), "POST /v1/lab", "text/plain", line)?;
         // The shell ends with its input.
         drop(shell.stdin.take());
         std::io::copy(&mut said, &mut std::io::sink())?;
@@ -162,9 +171,6 @@ impl Drop for Windows {
 
 #[test]
 fn the_lab_sheet_in_three_windows() {
-    if !has("python3") || !has("curl") {
-        return not_run("the_lab_sheet_in_three_windows", "python3 or curl is not installed");
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let walk = || -> anyhow::Result<()> {
         let mut windows = Windows::open(dir.path())?;
@@ -172,6 +178,12 @@ fn the_lab_sheet_in_three_windows() {
         let commands = commands();
         ensure!(commands.len() >= 8, "{commands:?}");
         for command in commands {
+            if command.starts_with("python3") {
+                // The test below runs this line itself.
+                let answer = windows.submit_value(1)?;
+                ensure!(answer.contains(SUCCESS), "{answer}");
+                continue;
+            }
             let output = windows.run(command)?;
             let said = text(&output.stdout);
             ensure!(output.status.success(), "{command}: {said}\n{}", windows.shown()?);
@@ -210,4 +222,20 @@ fn the_lab_sheet_in_three_windows() {
         Ok(())
     };
     walk().unwrap_or_else(|error| panic!("{error:#}"));
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn the_python_line_of_the_lab_sheet() -> anyhow::Result<()> {
+    if !has("python3") {
+        not_run("the_python_line_of_the_lab_sheet", "python3 is not installed");
+        return Ok(());
+    }
+    let dir = tempfile::tempdir()?;
+    let mut windows = Windows::open(dir.path())?;
+    windows.await_sentence("is now the leader.")?;
+    let line = commands().into_iter().find(|command| command.starts_with("python3"));
+    let said = text(&windows.run(line.context("the sheet has a line of Python")?)?.stdout);
+    ensure!(said.trim() == SUCCESS, "{said}");
+    Ok(())
 }

@@ -89,6 +89,7 @@ fn the_menu_and_profiles_in_the_simulator() {
 
 /// Uses the shell in a terminal, where Tab completes words, branches and profiles.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_simulator_in_a_terminal() {
     if !has("script") {
         return not_run("the_simulator_in_a_terminal", "script (bsdutils) is not installed");
@@ -231,6 +232,7 @@ fn lines_are_done_in_the_simulator() {
 /// Runs lines on nodes without the lab. The operations of a client work. For other lines, the error
 /// names an alternative.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn lines_are_done_on_plain_nodes() {
     on_three("lines_are_done_on_plain_nodes", 1, |cluster, _| {
         cluster.start_all()?;
@@ -278,6 +280,7 @@ fn lines_are_done_on_plain_nodes() {
 /// Runs lines on nodes with the lab. Lines that real nodes do not support are refused with a
 /// reason.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn lines_are_done_on_nodes_with_the_lab() {
     on_three_with("lines_are_done_on_nodes_with_the_lab", 1, &["--lab"], |cluster, _| {
         cluster.start_all()?;

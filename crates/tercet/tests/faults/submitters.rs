@@ -37,6 +37,7 @@ async fn submit(client: Client, number: u64, ends: Instant) -> anyhow::Result<Ve
 /// at the sequence number that its submission returned. The values of each submitter must be in
 /// order.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_submitter_keeps_its_order_through_leaders() {
     on_three("a_submitter_keeps_its_order_through_leaders", 1, |cluster, run| {
         cluster.start_all()?;
@@ -84,6 +85,7 @@ fn a_submitter_keeps_its_order_through_leaders() {
 /// Checks that a value that is too large fails alone, that values fail with a reason if there is no
 /// majority, and that a submitter with a full buffer waits.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_submitter_tells_what_became_of_each_value() {
     on_three("a_submitter_tells_what_became_of_each_value", 1, |cluster, _| {
         cluster.start_all()?;

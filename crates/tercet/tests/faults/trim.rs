@@ -26,6 +26,7 @@ fn tercet(cluster: &Cluster, arguments: &[&str]) -> anyhow::Result<String> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn trim_while_a_node_is_away() {
     let body = || -> anyhow::Result<()> {
         let repeat = "cargo xtask e2e trim_while_a_node_is_away";
@@ -88,6 +89,7 @@ fn trim_while_a_node_is_away() {
 
 /// Trims the log under load, and kills a node by `kill -9` at a random moment of each trim.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn trim_and_kill() {
     on_three_with("trim_and_kill", 12, &["--segment=1MiB"], |cluster, run| {
         cluster.start_all()?;
@@ -123,6 +125,7 @@ fn length(dir: &Path, ending: &str) -> u64 {
 /// Appends many times what the log may hold. A node that has lived for long takes no more disk and
 /// memory than a new one.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_long_life_within_limits() {
     const LIMIT: u64 = 16 << 20;
     /// The most memory that a node may take, in MiB, as in the tests of memory.

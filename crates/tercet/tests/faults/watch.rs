@@ -52,6 +52,7 @@ impl Drop for Stream {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn one_node_reports_what_happens_on_all() {
     const NAME: &str = "one_node_reports_what_happens_on_all";
     if !has("curl") {

@@ -231,6 +231,7 @@ print("fine")
 "#;
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn xmlrpc_carries_every_type() {
     let Some(python) = python("xmlrpc_carries_every_type") else { return };
     on_three("xmlrpc_carries_every_type", 1, |cluster, _| {
@@ -245,6 +246,7 @@ fn xmlrpc_carries_every_type() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn xmlrpc_refuses_with_reasons() {
     let Some(python) = python("xmlrpc_refuses_with_reasons") else { return };
     on_three("xmlrpc_refuses_with_reasons", 1, |cluster, _| {
@@ -285,6 +287,7 @@ fn example(
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_python_example_runs() {
     let Some(python) = python("the_python_example_runs") else { return };
     on_three("the_python_example_runs", 1, |cluster, _| {
@@ -435,6 +438,7 @@ print("fine")
 "#;
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn xmlrpc_stages_failures_in_the_lab() {
     let Some(python) = python("xmlrpc_stages_failures_in_the_lab") else { return };
     let lab = ["--lab", "--lab-profile=paper"];
@@ -451,6 +455,7 @@ fn xmlrpc_stages_failures_in_the_lab() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn xmlrpc_asks_for_the_token_of_the_lab() {
     let Some(python) = python("xmlrpc_asks_for_the_token_of_the_lab") else { return };
     on_three_with("xmlrpc_asks_for_the_token_of_the_lab", 1, &["--lab"], |cluster, _| {
@@ -462,6 +467,7 @@ fn xmlrpc_asks_for_the_token_of_the_lab() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_menu_of_the_python_example_stages_failures() {
     let Some(python) = python("the_menu_of_the_python_example_stages_failures") else { return };
     let lab = ["--lab"];
@@ -512,6 +518,7 @@ print("fine")
 /// Checks what the client says of a value that its leader commits after the network has healed. The
 /// timers are frozen, so that nobody replaces the leader meanwhile.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_python_example_finds_a_late_commit() {
     let Some(python) = python("the_python_example_finds_a_late_commit") else { return };
     let lab = ["--lab", "--lab-profile=paper", "--lab-frozen-timers"];
