@@ -28,7 +28,7 @@ fn started_with(program: &Path, arguments: &[&str]) -> anyhow::Result<Cluster> {
     let arguments = arguments.iter().map(ToString::to_string).collect();
     Cluster::started(
         program,
-        Options { arguments, ..Options::three("cargo run --release -p tercet-bench") },
+        Options { arguments, ..Options::three("cargo run --profile bench -p tercet-bench") },
     )
 }
 

@@ -138,7 +138,7 @@ fn main() -> anyhow::Result<()> {
 }
 
 fn cluster(program: &Path, nodes: usize) -> anyhow::Result<Cluster> {
-    let repeat = "cargo run --release -p tercet-bench".to_owned();
+    let repeat = "cargo run --profile bench -p tercet-bench".to_owned();
     Cluster::new(program, Options { nodes, spares: 0, arguments: Vec::new(), repeat })
 }
 

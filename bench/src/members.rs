@@ -57,7 +57,7 @@ pub(crate) fn members(program: &Path, settings: &Settings) -> anyhow::Result<()>
     let [mut before, mut during, mut pause, mut filled]: [Runs; 4] = Default::default();
     for run in 1..=settings.runs {
         note(&format!("run {run} of {}", settings.runs));
-        let repeat = "cargo run --release -p tercet-bench members".to_owned();
+        let repeat = "cargo run --profile bench -p tercet-bench members".to_owned();
         let options = Options { nodes: 5, spares: 2, arguments: Vec::new(), repeat };
         let mut cluster = Cluster::new(program, options)?;
         for id in 1..=3 {
