@@ -16,21 +16,13 @@ use crate::{cargo, target};
 const PATCHES: &str = "seeded-bugs";
 
 /// The profile of the finders. Each bug costs a build and mostly a short search, so the build is
-/// incremental, and only what the search spends its time in is optimised, lightly.
+/// incremental.
 const PROFILE: &str = r#"
 [profile.seeded]
 inherits = "dev"
-debug = false
 incremental = true
 codegen-units = 256
 lto = "off"
-
-[profile.seeded.package]
-tercet-model = { opt-level = 1, codegen-units = 256, incremental = true }
-tercet-raft = { opt-level = 1, codegen-units = 256, incremental = true }
-tercet-replica = { opt-level = 1, codegen-units = 256, incremental = true }
-tercet-sim = { opt-level = 1, codegen-units = 256, incremental = true }
-tercet-wal = { opt-level = 1, codegen-units = 256, incremental = true }
 "#;
 
 /// A patch, and what its header says.
