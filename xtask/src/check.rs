@@ -13,6 +13,10 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
     // So many seeds meet every fault and every rare state.
     step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))?;
     // `cargo test` has run the others.
+    step(
+        "long searches",
+        &mut cargo(&["test", "--test", "tests", "--locked", "--quiet", "--", "--ignored"]),
+    )?;
     faults(|| cargo(&["test", "--test", "faults", "--locked", "--", "--ignored"]))
 }
 

@@ -183,7 +183,7 @@ fn check_message(name: &str, message: &Message) {
 
 #[test]
 fn the_same_script_and_seed_give_the_same_bytes() {
-    for scenario in SCENARIOS {
+    for scenario in SCENARIOS.iter().step_by(if crate::is_full() { 1 } else { 4 }) {
         let trace = |seed| to_text(&simulate(scenario.text, Some(seed)));
         let first = trace(5);
         assert_eq!(first, trace(5), "{}", scenario.name);

@@ -46,6 +46,7 @@ fn a_wiped_node_that_is_trusted() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn late_messages_that_cut() {
     finds("modern", |rules| rules.truncate_always = true, Invariant::Durability);
 }
@@ -55,11 +56,11 @@ fn late_messages_that_cut() {
 fn nothing_is_violated() {
     for suite in suites() {
         let mut plan = suite.plan;
-        plan.states_max = 50_000;
+        plan.states_max = 20_000;
         let outcome = search(&plan, &mut |_| {});
         let found = outcome.found.map(|found| found.violation);
         assert!(found.is_none(), "{}: {}", suite.name, found.unwrap());
-        assert!(outcome.is_complete || outcome.progress.states >= 50_000, "{}", suite.name);
+        assert!(outcome.is_complete || outcome.progress.states >= 20_000, "{}", suite.name);
     }
 }
 

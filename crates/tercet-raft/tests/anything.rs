@@ -414,7 +414,9 @@ fn a_core_survives_anything() {
         if let Err(failure) = TestRunner::new(config.clone()).run(&start, survives) {
             panic!("{failure}");
         }
-        if kinds.iter().all(|kind| met.borrow().contains(kind)) {
+        // The nightly goes on until it has met every event.
+        let is_full = std::env::var_os("TERCET_FULL").is_some();
+        if !is_full || kinds.iter().all(|kind| met.borrow().contains(kind)) {
             return;
         }
     }

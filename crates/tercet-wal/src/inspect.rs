@@ -80,6 +80,11 @@ pub enum InspectedItem {
 /// Returns the file system's error if the segments cannot be listed. All other problems are
 /// reported as [`InspectedItem::Fault`].
 pub fn walk(dir: &Path, mut found: impl FnMut(InspectedItem)) -> std::io::Result<()> {
+    walk_dyn(dir, &mut found)
+}
+
+/// Is not generic, so that it is optimised even if its caller is not.
+fn walk_dyn(dir: &Path, found: &mut dyn FnMut(InspectedItem)) -> std::io::Result<()> {
     let mut names: Vec<String> = Vec::new();
     for entry in std::fs::read_dir(dir.join("wal"))? {
         if let Ok(name) = entry?.file_name().into_string()
