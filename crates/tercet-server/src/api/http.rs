@@ -50,6 +50,7 @@ pub(super) fn router(context: Context) -> Router {
         .route("/v1/transfer", post(transfer))
         .route("/v1/revoke", post(revoke))
         .route("/v1/watch", get(watch_all))
+        .route_layer(axum::middleware::map_response(locate))
         .with_state(context.clone())
         .merge(router_for_operators(context))
 }
@@ -157,14 +158,28 @@ impl Problem {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(ms.div_ceil(1000)));
         }
         if status == StatusCode::TEMPORARY_REDIRECT
-            && let Some(leader) = &error.leader
-            // Without a scheme, the client keeps to http or https.
-            && let Ok(location) = HeaderValue::from_str(&format!("//{leader}/v1/records"))
+            && let Some(leader) = error.leader
         {
-            headers.insert(header::LOCATION, location);
+            response.extensions_mut().insert(RedirectTo(leader));
         }
         response
     }
+}
+
+/// The client address of the node to which an answer redirects.
+#[derive(Clone)]
+struct RedirectTo(String);
+
+/// Adds the `Location` of a redirect: the same path and query, at the other node.
+async fn locate(uri: Uri, mut response: Response) -> Response {
+    if let Some(RedirectTo(address)) = response.extensions_mut().remove()
+        && let Some(target) = uri.path_and_query()
+        // Without a scheme, the client keeps to http or https.
+        && let Ok(location) = HeaderValue::from_str(&format!("//{address}{target}"))
+    {
+        response.headers_mut().insert(header::LOCATION, location);
+    }
+    response
 }
 
 type Params = BTreeMap<String, String>;
@@ -196,13 +211,18 @@ fn duration(params: &Params, name: &str) -> Result<Option<Duration>, ApiError> {
     let Some(text) = params.get(name) else {
         return Ok(None);
     };
-    match text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text)) {
-        Ok(duration) => Ok(Some(duration)),
-        Err(humantime::DurationError::NumberOverflow) if !text.contains('.') => {
-            Ok(Some(Duration::from_secs(u64::MAX)))
-        }
-        Err(_) => Err(invalid(format!("{name}=\"{text}\" is not a duration such as 30s or 500ms"))),
-    }
+    // Only one number with one unit: humantime panics on some sums of several.
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    let parsed = match unit {
+        "" => text.parse().ok().map(Duration::from_secs),
+        "ms" | "s" | "m" | "h" | "d" => match humantime::parse_duration(text) {
+            Err(humantime::DurationError::NumberOverflow) => Some(Duration::from_secs(u64::MAX)),
+            parsed => parsed.ok(),
+        },
+        _ => None,
+    };
+    let bad = || invalid(format!("{name}=\"{text}\" is not a duration such as 30s or 500ms"));
+    parsed.map(Some).ok_or_else(bad)
 }
 
 async fn submit(
@@ -589,6 +609,8 @@ mod tests {
         assert_eq!(of("5").unwrap(), Some(Duration::from_secs(5)));
         assert_eq!(of("250ms").unwrap(), Some(Duration::from_millis(250)));
         assert_eq!(of("7d").unwrap(), of("168h").unwrap());
+        assert!(of("18446744073709551615s1000ms").is_err());
+        assert_eq!(of("18446744073709551615d").unwrap(), Some(Duration::from_secs(u64::MAX)));
         assert!(of("soon").is_err() && of("1h30").is_err() && of("").is_err());
     }
 }
