@@ -4,7 +4,7 @@ use tercet_client::{ApiError, Outcome, Reason};
 use tercet_raft::{NodeId, Profile, RoleKind, TransferError};
 use tercet_replica::{MemberError, ReadError, SubmitError};
 
-use super::Driver;
+use super::{Driver, replica_config};
 
 impl Driver<'_> {
     /// Returns an error for reads if they would wait until somebody appends a record, or `None`.
@@ -12,8 +12,9 @@ impl Driver<'_> {
     /// A new leader can confirm reads only after it has committed an entry of its own term (thesis
     /// §6.4). In the Raft of the paper, only a client's record is such an entry.
     pub(super) fn needs_a_record(&self) -> Option<ApiError> {
-        let is_paper = self.config.lab.as_ref().is_some_and(|lab| lab.profile == Profile::Paper);
-        let raft = self.replica.raft().filter(|raft| is_paper && raft.last().term < raft.term())?;
+        let is_paper = || replica_config(self.config).profile == Profile::Paper;
+        let raft =
+            self.replica.raft().filter(|raft| raft.last().term < raft.term() && is_paper())?;
         let why = format!(
             "submit a value first: {} leads term {}, but has committed nothing in it yet",
             raft.leader()?,

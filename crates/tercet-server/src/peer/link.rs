@@ -361,6 +361,7 @@ impl Links {
     }
 
     /// Closes the links that this node dialled to a peer. They are dialled again.
+    #[cfg(feature = "lab")]
     pub(crate) fn reset(&self, peer: NodeId) {
         for (_, link) in self.outgoing.iter().filter(|((to, _), _)| *to == peer) {
             link.reset();
@@ -722,6 +723,7 @@ async fn greet<S: Stream>(
 
 /// Reads these bytes as an accepted connection that ends after them. Returns the messages that
 /// would reach the driver, and the event that the connection causes.
+#[cfg(feature = "fuzzing")]
 pub(crate) async fn receive_bytes(
     bytes: &[u8],
     local: &Local,
@@ -740,6 +742,7 @@ pub(crate) async fn receive_bytes(
 }
 
 /// Reads these bytes as the answer to this node's HELLO.
+#[cfg(feature = "fuzzing")]
 pub(crate) async fn dial_bytes(
     bytes: &[u8],
     peer: NodeId,
