@@ -1,32 +1,57 @@
 //! The full check, which every change must pass. It begins with `cargo test`, and reuses its artifacts.
 
+use std::fs::{self, File};
 use std::process::Command;
 
-use crate::{cargo, e2e_command, lint, page, program, step, wasm};
+use anyhow::{Context as _, ensure};
+
+use crate::{cargo, e2e_command, page, program, skipped, step, target, wasm};
 
 /// The end-to-end tests that keep the disk busy. Beside them, the syncs of other tests would stall and
 /// cause elections that no scenario expects.
 const HEAVY: [&str; 5] = ["memory::", "bench::", "doctor::", "a_long_read", "a_long_life"];
 
 pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
-    verify(with_cargo_test)?;
-    // So many seeds meet every fault and every rare state.
-    step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))?;
-    // `cargo test` has run the others.
-    step(
-        "long searches",
-        &mut cargo(&["test", "--test", "tests", "--locked", "--quiet", "--", "--ignored"]),
-    )?;
-    faults(|| cargo(&["test", "--test", "faults", "--locked", "--", "--ignored"]))
+    if with_cargo_test {
+        cargo_test()?;
+    }
+    beside_lints(|| {
+        wasm::check()?;
+        page::check()?;
+        // So many seeds meet every fault and every rare state.
+        step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))?;
+        let ignored = |test| cargo(&["test", "--test", test, "--locked", "--", "--ignored"]);
+        step("long searches", &mut ignored("tests"))?;
+        faults(|| ignored("faults"))
+    })
 }
 
-pub(crate) fn verify(with_cargo_test: bool) -> anyhow::Result<()> {
-    if with_cargo_test {
-        step("cargo test", &mut cargo(&["test", "--locked", "--quiet"]))?;
-    }
-    lint::all()?;
-    wasm::check()?;
-    page::check()
+pub(crate) fn verify() -> anyhow::Result<()> {
+    cargo_test()?;
+    beside_lints(|| wasm::check().and_then(|()| page::check()))
+}
+
+fn cargo_test() -> anyhow::Result<()> {
+    step("cargo test", &mut cargo(&["test", "--locked", "--quiet"]))
+}
+
+/// Runs the lints in the processor time that these tests leave while they wait, and prints their
+/// output afterwards.
+fn beside_lints(tests: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let path = target().join("lint.log");
+    let log = File::create(&path)?;
+    println!("\n== the lints run in the background: {}", path.display());
+    let mut lints = Command::new("nice");
+    lints.args(["-n", "19"]).arg(std::env::current_exe()?).arg("lint");
+    lints.env(skipped::VARIABLE, skipped::file()).stdout(log.try_clone()?).stderr(log);
+    let mut lints = lints.spawn().context("the lints cannot be started")?;
+    let tested =
+        tests().inspect_err(|error| println!("\nFAILED: {error:#}; waiting for the lints"));
+    let status = lints.wait()?;
+    print!("{}", fs::read_to_string(path)?);
+    tested?;
+    ensure!(status.success(), "lints ({status})");
+    Ok(())
 }
 
 pub(crate) fn e2e(

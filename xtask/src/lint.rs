@@ -38,14 +38,21 @@ fn rust() -> anyhow::Result<()> {
         let clippy = |name, selection: &[&str]| {
             step(
                 name,
-                cargo(&["clippy", "--locked", "--quiet"]).args(selection).args(["--", warnings]),
+                compile(&["clippy", "--locked", "--quiet"]).args(selection).args(["--", warnings]),
             )
         };
         clippy("lints", &["--workspace", "--all-targets"])?;
         clippy("lints without features", &["--package=tercet-server", "--no-default-features"])?;
     }
     let docs = ["doc", "--workspace", "--no-deps", "--locked", "--quiet"];
-    step("docs", cargo(&docs).env("RUSTDOCFLAGS", warnings))
+    step("docs", compile(&docs).env("RUSTDOCFLAGS", warnings))
+}
+
+/// The lints have a directory of their own, so that tests need not wait for Cargo's lock.
+fn compile(arguments: &[&str]) -> Command {
+    let mut command = cargo(arguments);
+    command.env("CARGO_TARGET_DIR", target().join("lint"));
+    command
 }
 
 fn has_component(command: &str, component: &str) -> anyhow::Result<bool> {

@@ -122,7 +122,7 @@ enum Task {
 fn main() -> ExitCode {
     let result = match Args::parse().task {
         Task::Test { rest } => check::all(!rest),
-        Task::Verify => check::verify(true),
+        Task::Verify => check::verify(),
         Task::Lint => lint::all(),
         Task::E2e { name, scale, seed } => check::e2e(name, scale, seed),
         Task::Tables { arguments } => step("tables", tables_command().args(arguments)),
@@ -175,7 +175,7 @@ fn cargo(arguments: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
-    command.args(arguments).env("TERCET_SKIPPED", skipped::file());
+    command.args(arguments).env(skipped::VARIABLE, skipped::file());
     command
 }
 

@@ -10,15 +10,23 @@ use anyhow::ensure;
 
 use crate::exists;
 
-/// Returns the path of this process's list.
+/// Names the list for a child process.
+pub(crate) const VARIABLE: &str = "TERCET_SKIPPED";
+
+/// Returns the path of the list: that of the xtask that started this one, or its own.
 pub(crate) fn file() -> PathBuf {
+    std::env::var_os(VARIABLE).map_or_else(own_file, PathBuf::from)
+}
+
+fn own_file() -> PathBuf {
     let program = std::env::current_exe().expect("xtask is a file");
     program.with_file_name(format!("skipped-{}.txt", std::process::id()))
 }
 
 pub(crate) fn add(check: &str, why: &str) -> anyhow::Result<()> {
     println!("\n== {check}: skipped: {why}");
-    Ok(writeln!(File::options().create(true).append(true).open(file())?, "{check}: {why}")?)
+    let mut list = File::options().create(true).append(true).open(file())?;
+    Ok(list.write_all(format!("{check}: {why}\n").as_bytes())?)
 }
 
 /// Returns whether a tool is installed. If not, the check is listed as skipped.
@@ -34,13 +42,13 @@ pub(crate) fn is_ci() -> bool {
     std::env::var_os("CI").is_some_and(|value| value == "true")
 }
 
-/// Prints the list and deletes it.
+/// Prints this process's own list, and deletes it.
 pub(crate) fn report() -> anyhow::Result<()> {
-    let list = match fs::read_to_string(file()) {
+    let list = match fs::read_to_string(own_file()) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         list => list?,
     };
-    fs::remove_file(file())?;
+    fs::remove_file(own_file())?;
     println!("\n== {} skipped (.ci/run installs missing tools)\n{list}", list.lines().count());
     ensure!(!is_ci(), "with CI=true, no check may be skipped");
     Ok(())
