@@ -125,14 +125,19 @@ impl Load {
     /// Waits until `count` more submits are acknowledged.
     ///
     /// # Panics
-    /// If this takes longer than `patience`.
+    /// If none is acknowledged for `patience`. A limit for all of them would assert a speed.
     pub fn await_progress(&self, count: u64, patience: Duration) {
-        let wanted = self.acknowledged() + count;
-        let deadline = Instant::now() + patience;
-        while self.acknowledged() < wanted {
+        let mut seen = self.acknowledged();
+        let wanted = seen + count;
+        let mut deadline = Instant::now() + patience;
+        while seen < wanted {
+            if self.acknowledged() > seen {
+                seen = self.acknowledged();
+                deadline = Instant::now() + patience;
+            }
             assert!(
                 Instant::now() < deadline,
-                "no {count} more submits were acknowledged within {patience:?}: the cluster does not serve"
+                "no submit was acknowledged within {patience:?}: the cluster does not serve"
             );
             std::thread::sleep(Duration::from_millis(2));
         }
