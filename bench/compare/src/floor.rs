@@ -16,9 +16,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use rustix::event::{PollFd, PollFlags, poll};
+use tercet_load::SampleSink;
 
 use crate::System;
-use crate::load::{Kind, Load, Sample, VALUE, sample};
+use crate::load::{Kind, Load, Sample, VALUE};
 use crate::peers::Peer;
 
 /// The size of a record on the wire to followers and on disk: sequence number, checksum, value.
@@ -362,7 +363,7 @@ impl Floor {
             pending.extend((0..each).map(|_| Instant::now()));
             client.send(&values);
         }
-        let mut latencies = Vec::new();
+        let sink = SampleSink::default();
         while Instant::now() < from + length {
             let is_ready = ready(clients.iter().map(|(client, _)| &client.stream), None)?;
             for (client, pending) in
@@ -376,14 +377,13 @@ impl Floor {
                 for _ in 0..answers {
                     let begun = pending.pop_front().context("an answer to nothing")?;
                     if begun >= from {
-                        latencies.push(now - begun);
+                        sink.took(now - begun, 1);
                     }
                     pending.push_back(now);
                 }
                 client.send(&values[..answers * VALUE]);
             }
         }
-        let took = from.elapsed();
-        Ok(sample(self.name(), load, latencies, took, 0))
+        Ok(Sample::new(self.name(), load, &sink.take(), from.elapsed()))
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use tokio::task::JoinSet;
+use tercet_load::{SampleSink, Samples, Thread, Threads, per_second};
 
 /// The size of each value in bytes.
 pub(crate) const VALUE: usize = 256;
@@ -94,97 +94,61 @@ impl fmt::Display for Sample {
     }
 }
 
-/// Computes the result from the latencies of all requests.
-pub(crate) fn sample(
-    system: &'static str,
-    load: Load,
-    mut latencies: Vec<Duration>,
-    took: Duration,
-    errors: u64,
-) -> Sample {
-    latencies.sort_unstable();
-    let at = |percent: usize| {
-        let last = latencies.len().saturating_sub(1);
-        latencies.get(last * percent / 100).map_or(f64::NAN, |time| time.as_secs_f64() * 1e6)
-    };
-    Sample {
-        system,
-        load,
-        per_second: latencies.len() as f64 / took.as_secs_f64(),
-        p50_us: at(50),
-        p99_us: at(99),
-        errors,
+impl Sample {
+    /// Sums up the requests of a period.
+    pub(crate) fn new(system: &'static str, load: Load, seen: &Samples, took: Duration) -> Self {
+        Self {
+            system,
+            load,
+            per_second: per_second(seen.records, took.as_secs_f64()),
+            p50_us: seen.latency.value_at_quantile(0.5) as f64,
+            p99_us: seen.latency.value_at_quantile(0.99) as f64,
+            errors: seen.errors.values().sum(),
+        }
     }
 }
 
-/// Runs clients that each send the next request as soon as the last one is answered. Each thread
-/// runs the clients of some connections, as `tercet bench` does. So the load costs the same for
-/// every system.
+/// Runs clients that each send the next request as soon as the last one is answered. They use the
+/// threads and the measurements of `tercet bench`, so the load costs the same for every system.
 pub(crate) fn closed_loop<K, C, F>(
     system: &'static str,
     load: Load,
     warm_up: Duration,
     length: Duration,
-    connect: impl AsyncFn() -> anyhow::Result<K> + Sync,
-    client: impl Fn(K, usize) -> C + Sync,
+    connect: impl AsyncFn() -> anyhow::Result<K>,
+    client: impl Fn(K, usize) -> C,
 ) -> anyhow::Result<Sample>
 where
     K: Clone,
     C: FnMut(u64) -> F + Send + 'static,
     F: Future<Output = bool> + Send + 'static,
 {
-    let threads = std::thread::available_parallelism()?.get().min(load.connections);
-    let from = Instant::now() + warm_up;
-    let end = from + length;
-    let of_thread = |thread: usize| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async {
-            let mut tasks = JoinSet::new();
-            for connection in (thread..load.connections).step_by(threads) {
-                let connected = connect().await?;
-                for number in (connection..load.in_flight).step_by(load.connections) {
-                    tasks.spawn(ask_again(client(connected.clone(), number), from, end));
-                }
-            }
-            anyhow::Ok(tasks.join_all().await)
-        })
-    };
-    let seen = std::thread::scope(|scope| {
-        let of_thread = &of_thread;
-        let threads: Vec<_> =
-            (0..threads).map(|thread| scope.spawn(move || of_thread(thread))).collect();
-        let ended = threads.into_iter().map(|thread| thread.join().expect("a load does not panic"));
-        ended.collect::<anyhow::Result<Vec<_>>>()
-    })?;
-    let (mut latencies, mut errors) = (Vec::new(), 0);
-    for (of_one, failed) in seen.into_iter().flatten() {
-        latencies.extend(of_one);
-        errors += failed;
+    let threads =
+        Threads::start(std::thread::available_parallelism()?.get().min(load.connections))?;
+    for connection in 0..load.connections {
+        let Thread { runtime, sink, .. } = threads.of(connection);
+        let connected = runtime.block_on(connect())?;
+        for number in (connection..load.in_flight).step_by(load.connections) {
+            runtime.spawn(ask_again(client(connected.clone(), number), sink.clone()));
+        }
     }
-    Ok(sample(system, load, latencies, length, errors))
+    std::thread::sleep(warm_up);
+    threads.take();
+    let begun = Instant::now();
+    std::thread::sleep(length);
+    Ok(Sample::new(system, load, &threads.take(), begun.elapsed()))
 }
 
-/// Runs one client. Returns the latencies of its requests, and the number of failed ones.
-async fn ask_again<F: Future<Output = bool>>(
-    mut ask: impl FnMut(u64) -> F,
-    from: Instant,
-    end: Instant,
-) -> (Vec<Duration>, u64) {
-    let (mut latencies, mut errors) = (Vec::new(), 0);
+/// Runs one client, until its thread ends.
+async fn ask_again<F: Future<Output = bool>>(mut ask: impl FnMut(u64) -> F, sink: SampleSink) {
     for count in 0.. {
         let begun = Instant::now();
-        if begun >= end {
-            break;
-        }
-        let is_done = ask(count).await;
-        if begun < from {
-            continue;
-        }
-        if is_done {
-            latencies.push(begun.elapsed());
+        if ask(count).await {
+            sink.done(begun, 1);
         } else {
-            errors += 1;
+            sink.failed("failed");
+            // A client that fails without waiting would keep its thread from ending.
+            tokio::task::yield_now().await;
         }
     }
-    (latencies, errors)
 }

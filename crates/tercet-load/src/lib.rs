@@ -9,4 +9,4 @@ mod threads;
 
 pub use load::{Load, Operation, Running, STAMP};
 pub use measure::{Measured, SampleSink, Samples, Second, per_second};
-pub use threads::Threads;
+pub use threads::{Thread, Threads};

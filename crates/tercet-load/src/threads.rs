@@ -14,9 +14,11 @@ use crate::measure::{SampleSink, Samples};
 
 /// A thread, and the place where its clients record their measurements.
 #[derive(Debug)]
-pub(crate) struct Thread {
-    pub(crate) runtime: Handle,
-    pub(crate) sink: SampleSink,
+pub struct Thread {
+    /// Runs the clients. They are cancelled when the thread ends.
+    pub runtime: Handle,
+    /// Takes their measurements.
+    pub sink: SampleSink,
     stop: Option<oneshot::Sender<()>>,
     ended: Option<JoinHandle<()>>,
 }
@@ -65,7 +67,7 @@ impl Threads {
     }
 
     /// Returns the thread that runs the clients of a connection.
-    pub(crate) fn of(&self, connection: usize) -> &Thread {
+    pub fn of(&self, connection: usize) -> &Thread {
         &self.0[connection % self.0.len()]
     }
 
