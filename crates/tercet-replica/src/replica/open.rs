@@ -282,8 +282,8 @@ impl<D: Disk> Replica<D> {
         let faulty: BTreeSet<Index> = log.wal.faulty().map(|(index, _)| Index(index)).collect();
         if let Some(first) = faulty.first() {
             self.effects.push_back(Effect::warning(format!(
-                "{} of the log are damaged on this disk, the first is entry {first}: asking the \
-                 others for them",
+                "the log is damaged on this disk ({}, from entry {first} on): asking the others \
+                 for a copy",
                 entries(faulty.len())
             )));
         }

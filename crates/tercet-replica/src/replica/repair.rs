@@ -138,7 +138,7 @@ impl<D: Disk> Replica<D> {
             let input = Input::Repaired { index: Index(index), kind: kind_of(entry) };
             self.step(now, input, Incoming::default())?;
         }
-        let text = format!("{} of the log were repaired", entries(repaired.len()));
+        let text = format!("repaired {} of the log", entries(repaired.len()));
         if !repaired.is_empty() {
             self.effects.push_back(Effect::info(text));
         }

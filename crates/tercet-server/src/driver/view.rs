@@ -202,7 +202,7 @@ fn damage(faulty: &[FaultyEntry]) -> Option<String> {
         );
     }
     if faulty.len() > 1 {
-        text.push_str(&format!(" ({} more are damaged)", faulty.len() - 1));
+        text.push_str(&format!(" ({} entries are damaged in all)", faulty.len()));
     }
     Some(text)
 }

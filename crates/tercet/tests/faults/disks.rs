@@ -153,7 +153,8 @@ fn damage_a_log() {
             repaired += metric(cluster, id, "tercet_repaired_entries_total")?;
         }
         load.await_progress(10, PATIENCE);
-        let told = (1..=cluster.count()).filter(|id| cluster.log(*id).contains("were repaired"));
+        let is_repair = |line: &str| line.contains("repaired ") && line.contains(" of the log");
+        let told = (1..=cluster.count()).filter(|id| cluster.log(*id).lines().any(is_repair));
         ensure!((told.count() > 0) == (repaired > 0.0), "the metrics count {repaired} repairs");
         // A round may need no repair, because not every byte of a log belongs to an entry.
         ensure!(repaired > 0.0 || run.begun < 10, "no entry was repaired");
