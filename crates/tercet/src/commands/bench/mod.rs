@@ -54,6 +54,8 @@ pub(crate) fn run(args: &BenchArgs, json: bool) -> anyhow::Result<u8> {
         let measured = measure(&client, &load, &targets, &threads, warm_up, duration).await?;
         anyhow::Ok(Report::new(&load, &targets, warm_up, measured))
     });
+    // A node that stops would wait for the connections that this runtime no longer drives.
+    drop(runtime);
     if let Some(own) = own {
         own.stop();
     }
