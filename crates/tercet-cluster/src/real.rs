@@ -750,7 +750,8 @@ impl Backend for RealBackend {
     }
 
     fn wait_a_little(&mut self, at_most: Duration) -> Done {
-        std::thread::sleep(at_most.min(PAUSE));
+        // The nodes keep their events, so a long wait need not ask them as often as a short one.
+        std::thread::sleep((at_most / 8).clamp(PAUSE, 5 * PAUSE).min(at_most));
         Ok(())
     }
 
