@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Status};
 
@@ -286,9 +287,9 @@ impl Client {
         self.retry_read(|node, left| {
             let mut call = Request::new(request);
             call.set_timeout(left);
-            let mut log = log_client(&node.channel);
+            let begun = begin_read(&node.channel, call);
             async move {
-                let mut stream = log.read(call).await?.into_inner();
+                let mut stream = begun.await?.into_inner();
                 let mut records = Vec::new();
                 while let Some(response) = stream.next().await {
                     records.extend(response?.records);
@@ -316,8 +317,7 @@ impl Client {
                 let mut call = Request::new(request);
                 // The time limit applies only until the first records arrive.
                 call.set_timeout(left);
-                let mut log = log_client(&node.channel);
-                async move { log.read(call).await }
+                begin_read(&node.channel, call)
             })
             .await?;
         Ok(stream.flat_map_records())
@@ -568,6 +568,17 @@ impl Client {
             pause = (pause * 2).min(PAUSE.1);
         }
     }
+}
+
+/// Sends a read. As an `async fn`, it and the decoder of the records would be compiled in the
+/// caller's crate, which may not be optimised.
+#[inline(never)]
+fn begin_read(
+    channel: &Channel,
+    call: Request<v1::ReadRequest>,
+) -> BoxFuture<'static, Result<tonic::Response<tonic::Streaming<v1::ReadResponse>>, Status>> {
+    let mut log = log_client(channel);
+    Box::pin(async move { log.read(call).await })
 }
 
 /// Conversion of a stream of responses to a stream of records.

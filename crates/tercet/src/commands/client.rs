@@ -271,10 +271,14 @@ async fn print_values(
     } else {
         indicatif::ProgressBar::hidden()
     };
-    let mut out = BufWriter::new(std::io::stdout().lock());
+    let (mut out, first) =
+        (BufWriter::with_capacity(1 << 16, std::io::stdout().lock()), there.start);
     let mut print = |record: &v1::Record| {
         out.write_all(&format.line(record))?;
-        bar.inc(1);
+        // Each step of the bar reads the clock.
+        if record.seq.is_multiple_of(1024) {
+            bar.set_position(record.seq - first);
+        }
         Ok(())
     };
     read_each(client, there, local, &mut print).await?;
