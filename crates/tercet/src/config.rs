@@ -21,6 +21,9 @@ use crate::toml_file::Report;
 /// The address for clients if neither the flags nor the file have one.
 const LISTEN_DEFAULT: ([u8; 4], u16) = ([127, 0, 0, 1], 7100);
 
+/// Longer durations count as this one, of 10,000 years, which an `Instant` and gRPC can hold.
+const FOREVER: Duration = Duration::from_hours(10_000 * 365 * 24);
+
 /// The configuration file. docs/configuration.md describes its keys.
 #[derive(Deserialize, Debug, Default)]
 #[serde(deny_unknown_fields)]
@@ -263,8 +266,16 @@ pub(crate) fn parse_node(name: &str) -> Result<u32, String> {
 
 /// Parses a duration such as `500ms`.
 pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text.trim())
-        .map_err(|_| format!("\"{text}\" is not a duration such as \"500ms\" or \"10s\""))
+    let bad = || format!("\"{text}\" is not a duration such as \"500ms\" or \"10s\"");
+    // The terms of `1h 30m` are added here, because humantime panics on a sum of 2^64 seconds.
+    let follows_a_unit = |at: &usize| text[..*at].trim_end().ends_with(char::is_alphabetic);
+    let digits = text.match_indices(|c: char| c.is_ascii_digit()).map(|(at, _)| at);
+    let (mut sum, mut start) = (Duration::ZERO, 0);
+    for end in digits.filter(follows_a_unit).chain([text.len()]) {
+        let term = humantime::parse_duration(text[start..end].trim()).map_err(|_| bad())?;
+        (sum, start) = (sum.saturating_add(term), end);
+    }
+    Ok(sum.min(FOREVER))
 }
 
 /// Parses a range of durations such as `150ms..300ms`.
@@ -682,6 +693,23 @@ size = "10GiB"
         assert_eq!(parse_listen("localhost:7311"), Ok(([127, 0, 0, 1], 7311).into()));
         assert_eq!(parse_listen("[::1]:7311").map(|address| address.port()), Ok(7311));
         assert!(parse_listen("7311").unwrap_err().contains("not an address"));
+    }
+
+    #[test]
+    fn the_terms_of_a_duration_are_added() {
+        for text in ["90min", "1h30m", " 1 h 30 min ", "1.5h", "0s 5400000000µs"] {
+            assert_eq!(parse_time(text), Ok(Duration::from_mins(90)), "{text}");
+        }
+        for text in ["", "h", "90", "1h 30"] {
+            assert!(parse_time(text).unwrap_err().contains("is not a duration"), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_endless_duration_overflows_nothing() {
+        for text in ["18446744073709551615s", "18446744073709551615s1000ms"] {
+            assert!(std::time::Instant::now().checked_add(parse_time(text).unwrap()).is_some());
+        }
     }
 
     #[test]

@@ -68,7 +68,9 @@ tercet submit -- -x --y      (values that begin with a hyphen)"
     Submit(SubmitArgs),
     /// Print committed values, one on each line
     #[command(after_help = "Examples:\n  tercet read --from 58 | jq .event\n  \
-tercet read --escaped > backup.txt\n  tercet submit --escaped - < backup.txt   (the same values, whatever is in them)")]
+tercet read --escaped > backup.txt\n  tercet submit --escaped - < backup.txt   (the same values, whatever is in them)\n\n\
+With --json, each line is an object with `seq` and `value`. A value that is not UTF-8 is an object \
+with `base64` and `escaped`.")]
     Read(ReadArgs),
     /// Print the last values, and with -f the new ones as they come
     #[command(

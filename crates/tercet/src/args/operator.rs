@@ -1,5 +1,6 @@
 //! The options of the commands that set up a cluster, watch it and change it.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,8 +8,8 @@ use std::time::Duration;
 use clap::{Args as ClapArgs, Subcommand};
 use tercet_server::{ClientName, Right};
 
-use super::{Nodes, PageArgs};
-use crate::config::{parse_node, parse_time};
+use super::{Nodes, PageArgs, ServeArgs};
+use crate::config::{parse_cluster, parse_node, parse_time};
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct InitArgs {
@@ -58,10 +59,32 @@ pub(crate) enum TokenCommand {
 #[derive(Subcommand, Debug)]
 pub(crate) enum ConfigCommand {
     /// Check a file as `serve` does, and report what is wrong
-    Check {
-        /// Configuration file
-        file: PathBuf,
-    },
+    Check(CheckArgs),
+}
+
+/// A file, and the flags of `serve` that the messages about a file advise.
+#[derive(ClapArgs, Debug)]
+pub(crate) struct CheckArgs {
+    /// Configuration file
+    file: PathBuf,
+    /// As for `serve`: number of the node
+    #[arg(long)]
+    id: Option<u8>,
+    /// As for `serve`: all nodes with their peer addresses
+    #[arg(long, value_name = "ID=ADDR,…", value_parser = parse_cluster)]
+    cluster: Option<BTreeMap<u8, String>>,
+    /// As for `serve`: client address that other nodes and clients are given
+    #[arg(long, value_name = "ADDR")]
+    advertise: Option<String>,
+    /// As for `serve`: listen beyond this machine without a secret
+    #[arg(long)]
+    insecure: bool,
+}
+
+impl From<CheckArgs> for ServeArgs {
+    fn from(CheckArgs { file, id, cluster, advertise, insecure }: CheckArgs) -> Self {
+        Self { config: Some(file), id, cluster, advertise, insecure, ..Self::default() }
+    }
 }
 
 #[derive(ClapArgs, Debug)]

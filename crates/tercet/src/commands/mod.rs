@@ -65,9 +65,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Sim(sim) => sim::run(&sim, json),
         Command::Bench(bench) => bench::run(&bench, json),
         Command::Doctor { dir } => doctor::run(&dir, json),
-        Command::Config { command: ConfigCommand::Check { file } } => {
-            let args = crate::args::ServeArgs { config: Some(file), ..Default::default() };
-            let config = config::server_config(&args)?;
+        Command::Config { command: ConfigCommand::Check(args) } => {
+            let config = config::server_config(&args.into())?;
             let accepted = config.security.describe();
             output::line(format!(
                 "ok: node {} of {} in \"{}\", data in {}, clients at {}; it accepts {accepted}",

@@ -145,6 +145,27 @@ fn a_wrong_configuration_is_refused() {
         .expect("refused");
 }
 
+#[test]
+fn config_check_takes_the_flags_that_it_advises() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("demo.toml");
+    fs::write(&file, "[node]\nlisten = \"0.0.0.0:7101\"\n")?;
+    let mut check = Command::new(TERCET);
+    check.args(["config", "check"]).arg(&file);
+    for advice in [
+        &["--cluster", "1=127.0.0.1:7201,2=127.0.0.1:7202,3=127.0.0.1:7203"][..],
+        &["--id", "2"],
+        &["--insecure"],
+        &["--advertise", "127.0.0.1:7101"],
+    ] {
+        refused(&check.output()?, 2, &advice[..1])?;
+        check.args(advice);
+    }
+    let output = check.output()?;
+    ensure!(output.stdout.starts_with(b"ok: node 2 of 3"), "{output:?}");
+    Ok(())
+}
+
 /// Checks that the status and the logs name peers that are missing, or that have another list of
 /// members.
 #[test]
