@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context as _, bail, ensure};
-use regex::Regex;
+use regex_lite::Regex;
 
 use crate::{cargo, target};
 

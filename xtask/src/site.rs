@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use regex::{Captures, Regex};
+use regex_lite::{Captures, Regex};
 
 use crate::{dist, exists, output, page, step, wasm};
 

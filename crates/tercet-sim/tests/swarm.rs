@@ -1,5 +1,5 @@
-//! A small part of the swarm: `cargo xtask test` runs a thousand seeds. Further tests check that
-//! the swarm finds broken rules and lying disks.
+//! A small part of the swarm: `cargo xtask test` runs more seeds. Further tests check that the
+//! swarm finds broken rules and lying disks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -118,13 +118,13 @@ impl Entry {
     /// an allocation for each entry.
     ///
     /// # Panics
-    /// Panics if the body is longer than [`ENTRY_BODY_BYTES_MAX`].
+    /// Panics if the body is longer than [`ENTRY_BODY_BYTES_MAX`], or if `arena` is not empty.
     pub fn new_in<'a>(
         arena: &mut BytesMut,
         header: &EntryHeader,
         body: impl IntoIterator<Item = &'a [u8]>,
     ) -> Self {
-        debug_assert!(arena.is_empty(), "what was made was taken");
+        assert!(arena.is_empty(), "what was made was taken");
         arena.put_bytes(0, 8);
         arena.put_u64_le(header.term);
         arena.put_u64_le(header.index);

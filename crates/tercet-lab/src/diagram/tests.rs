@@ -219,7 +219,7 @@ fn shiviz_events(text: &str) -> Vec<(String, BTreeMap<String, u64>)> {
     assert_eq!(parser, shiviz::PARSER);
     assert_eq!(lines.next(), Some(""), "there is one execution");
     let body: String = lines.flat_map(|line| [line, "\n"]).collect();
-    let expression = regex::Regex::new(&parser.replace("{.*}", r"\{.*\}")).expect("one");
+    let expression = regex_lite::Regex::new(&parser.replace("{.*}", r"\{.*\}")).expect("one");
     let found: Vec<_> = expression
         .captures_iter(&body)
         .map(|found| {
