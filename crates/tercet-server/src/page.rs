@@ -68,8 +68,10 @@ pub fn page_service(api: axum::Router) -> axum::Router {
 /// Answers a request for a file of the page.
 pub(crate) async fn file(uri: Uri) -> Response {
     let path = uri.path();
-    find(path)
-        .unwrap_or_else(|| (StatusCode::NOT_FOUND, format!("there is no {path}\n")).into_response())
+    let hint =
+        if FILES.is_empty() { ": this build has no page; `tercet page` serves it" } else { "" };
+    let missing = || (StatusCode::NOT_FOUND, format!("there is no {path}{hint}\n")).into_response();
+    find(path).unwrap_or_else(missing)
 }
 
 /// Returns the file of the page at this path.

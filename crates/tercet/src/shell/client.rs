@@ -33,14 +33,6 @@ impl BlockingClient {
         Self::new(|| Ok(Client::new(addresses).map_err(|error| Failure::new(2, error.message))?))
     }
 
-    /// Closes the connections. A node that stops would wait for them, because nothing drives them
-    /// between two calls.
-    pub(super) fn disconnect(&mut self) {
-        if let Ok(unused) = runtime() {
-            self.runtime = unused;
-        }
-    }
-
     /// Waits for a result. The error means that the line was cancelled.
     pub(super) fn wait<T>(&self, work: impl Future<Output = T>) -> anyhow::Result<T> {
         self.runtime.block_on(async {

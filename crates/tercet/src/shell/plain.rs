@@ -379,7 +379,6 @@ impl World for Plain {
     }
 
     fn stop(&mut self) {
-        self.client.disconnect();
         if let Some(processes) = &mut self.processes {
             processes.stop_all();
         }

@@ -189,7 +189,6 @@ impl World for Real {
                 "stopping the nodes that were started here; their data stays in their directories",
             );
         }
-        self.client.disconnect();
         self.runner.backend().processes().stop_all();
     }
 }
