@@ -247,6 +247,9 @@ fn run_real(args: &LabRunArgs, loaded: &[NamedScript], json: bool) -> anyhow::Re
         Some(Real::Hosts(path)) => Some(lab_hosts::agents(path, &needed)?),
         Some(Real::Here) | None => None,
     };
+    if !(0.0..=1e6).contains(&args.scale) {
+        return Err(usage("--scale: between 0 and 1000000"));
+    }
     let options = RealOptions {
         scale: args.scale,
         patience: crate::config::parse_time(&args.patience).map_err(usage)?,

@@ -111,7 +111,9 @@ fn limits(args: &SwarmArgs) -> anyhow::Result<Limits> {
             let millis = Duration::from_secs_f64(minutes * 60.0 + 0.000_5).as_millis();
             Some(Duration::from_millis(u64::try_from(millis)?))
         }
-        Some(minutes) => return Err(usage(format!("--minutes {minutes}: it is above 0"))),
+        Some(minutes) => {
+            return Err(usage(format!("--minutes {minutes}: above 0, and at most 100000")));
+        }
     };
     let number = |text: &String| {
         text.parse::<usize>().map_err(|_| usage(format!("--only: \"{text}\" is no number")))
