@@ -300,8 +300,7 @@ static CANCELS: AtomicBool = AtomicBool::new(false);
 /// Calls `end` when this process gets SIGINT or SIGTERM, with the exit code for that signal. While
 /// a prompt is open, SIGINT only cancels the line that runs.
 pub(crate) fn on_signal(end: impl FnOnce(i32) + Send + 'static) -> anyhow::Result<()> {
-    // The handler needs a runtime of its own: the runtime of the prompt does not run while it waits
-    // for a line.
+    // The handler needs a runtime of its own: that of the prompt ends when the members change.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (mut terminate, mut ctrl_c) = {
         let _entered = runtime.enter();

@@ -58,7 +58,7 @@ pub(crate) enum TokenCommand {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ConfigCommand {
-    /// Check a file as `serve` does, and report what is wrong
+    /// Check a file as `serve` does, but without its TERCET_* variables
     Check(CheckArgs),
 }
 

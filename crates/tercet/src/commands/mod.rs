@@ -31,7 +31,7 @@ pub(crate) use members::text_of as members_text;
 pub(crate) use node::{ELECTION, HEARTBEAT};
 pub(crate) use page::{PageLine, PageLink, PageStory, serve_nodes};
 pub(crate) use play::{Audience, play, wait_for_key};
-pub(crate) use status::{explain_of, leader_of, status_of};
+pub(crate) use status::{await_applied, explain_of, leader_of, status_of};
 pub(crate) use trace::{Trace, view_json};
 
 /// Runs a command, and returns the exit code.

@@ -84,6 +84,23 @@ pub(crate) fn leader_of(reports: &[Report]) -> Option<&v1::StatusResponse> {
     statuses.filter(|status| status.role == "leader").max_by_key(|status| status.term)
 }
 
+/// Waits a moment for the nodes that answer to apply all that is committed. Nodes that are stopped
+/// right after a submit would leave different files.
+pub(crate) async fn await_applied(client: &Client) {
+    let is_applied = |reports: &[Report]| {
+        let statuses = reports.iter().filter_map(|(_, report)| report.as_ref().ok());
+        let commit = statuses.clone().map(|status| status.commit_index).max();
+        statuses.map(|status| status.applied_index).min() == commit
+    };
+    let wait = async {
+        while !is_applied(&client.statuses().await) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    // Without a leader they may never get there.
+    let _ = tokio::time::timeout(Duration::from_secs(5), wait).await;
+}
+
 /// Returns a table that fits 80 columns. `--json` has all fields.
 fn table(reports: &[Report]) -> Table {
     let mut table = Table::new();

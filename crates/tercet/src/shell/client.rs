@@ -6,9 +6,8 @@ use std::time::Duration;
 use anyhow::bail;
 use tercet_client::{ApiError, Client, v1};
 use tercet_lab::interrupt;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 
-use crate::commands::runtime;
 use crate::output::{Failure, api_failure};
 
 /// The address of each node, with its status or the reason why it gave none.
@@ -23,7 +22,9 @@ pub(crate) struct BlockingClient {
 impl BlockingClient {
     /// Creates a runtime, and calls `connect` inside of it.
     pub(crate) fn new(connect: impl FnOnce() -> anyhow::Result<Client>) -> anyhow::Result<Self> {
-        let runtime = runtime()?;
+        // A thread drives the connections between calls, too. Otherwise a node that stops would
+        // wait for them to drain.
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let _inside = runtime.enter();
         Ok(Self { api: connect()?, runtime })
     }

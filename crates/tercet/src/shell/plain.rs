@@ -23,8 +23,8 @@ use super::voice::Voice;
 use super::words::{Kind, needs_the_lab};
 use super::{SUBMIT_CANCELLED, World, ended};
 use crate::commands::{
-    START_A_CLUSTER, check_reachable, committed, explain_of, leader_of, read_each, status_of,
-    submit_sentence, value_to_json,
+    START_A_CLUSTER, await_applied, check_reachable, committed, explain_of, leader_of, read_each,
+    status_of, submit_sentence, value_to_json,
 };
 use crate::dev::give_way_to_signal;
 use crate::output::{self, Failure, api_failure};
@@ -380,6 +380,7 @@ impl World for Plain {
 
     fn stop(&mut self) {
         if let Some(processes) = &mut self.processes {
+            self.client.runtime.block_on(await_applied(&self.client.api));
             processes.stop_all();
         }
     }

@@ -71,6 +71,21 @@ fn dev_changes_members() {
     assert_eq!(clients.matches("127.0.0.1").count(), 4, "{said}");
 }
 
+/// The followers learn of a commit later than the client does.
+#[test]
+fn dev_leaves_equal_files_right_after_a_submit() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let line = format!("submit{}\n", " x".repeat(500));
+    for run in 1..=4 {
+        let output = piped(dir.path(), &line);
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        for id in 1..=3 {
+            let values = fs::read_to_string(dir.path().join(format!("n{id}/values.log"))).unwrap();
+            assert_eq!(values.lines().count(), run * 500, "of n{id}");
+        }
+    }
+}
+
 #[test]
 fn dev_takes_its_lines_from_a_pipe() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -52,6 +52,9 @@ pub(crate) fn run(args: &BenchArgs, json: bool) -> anyhow::Result<u8> {
         }
         let targets = targets(&client, args.to).await?;
         let measured = measure(&client, &load, &targets, &threads, warm_up, duration).await?;
+        if own.is_some() {
+            super::await_applied(&client).await;
+        }
         anyhow::Ok(Report::new(&load, &targets, warm_up, measured))
     });
     // A node that stops would wait for the connections that this runtime no longer drives.
@@ -103,8 +106,8 @@ fn load_of(args: &BenchArgs) -> anyhow::Result<Load> {
             args.clients
         )));
     }
-    if args.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
-        return Err(usage("--rate: it is above 0"));
+    if args.rate.is_some_and(|rate| !rate.is_finite() || rate < 1e-6) {
+        return Err(usage("--rate: at least 0.000001"));
     }
     if args.what == BenchWhat::Tail && size < STAMP {
         return Err(usage(format!(
