@@ -72,7 +72,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<Outcome> {
         println!("bench-guard: not run: valgrind is missing (apt-get install valgrind)");
         return Ok(Outcome::NotRun);
     }
-    let package = ["--profile=bench", "--locked", "--quiet", "--package", "tercet-micro"];
+    let package = ["--profile=bench", "--locked", "--quiet", "--bin", "tercet-micro"];
     step("build of the benches", cargo(&["build"]).args(package))?;
     let program = Path::new("target/release/tercet-micro");
     println!("\n== instructions");
