@@ -87,7 +87,15 @@ impl Cluster {
     /// # Errors
     /// Fails if the machine has no directory, port or thread to spare.
     pub fn new(program: &Path, options: Options) -> anyhow::Result<Self> {
-        let dir = tempfile::Builder::new().prefix("tercet-").tempdir()?;
+        Self::new_in(&std::env::temp_dir(), program, options)
+    }
+
+    /// Creates a cluster as [`Self::new`] does, with its directory in `root`.
+    ///
+    /// # Errors
+    /// Fails if the machine has no directory, port or thread to spare.
+    pub fn new_in(root: &Path, program: &Path, options: Options) -> anyhow::Result<Self> {
+        let dir = tempfile::Builder::new().prefix("tercet-").tempdir_in(root)?;
         let plan = Plan::on_free_ports(program.to_owned(), dir.path().to_owned(), options.nodes)?;
         let founders = options.nodes - options.spares;
         let plan = Plan { arguments: options.arguments.clone(), founders, ..plan };

@@ -1,7 +1,7 @@
 /** Real nodes for the tests of the page: `tercet dev` with a directory and ports of its own. */
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp, rm, statfs } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -11,12 +11,22 @@ const TERCET = process.env.TERCET ?? fileURLToPath(new URL('../../../target/debu
 if (!existsSync(TERCET)) throw new Error(`There is no ${TERCET}: cargo build makes it.`)
 
 /**
+ * Returns a directory in memory if the machine has 1 GiB free there. On a busy disk, a stalled sync
+ * would cause an election that no test expects.
+ * @returns {Promise<string>}
+ */
+async function memoryRoot() {
+  const stat = await statfs('/dev/shm').catch(() => null)
+  return stat && stat.bavail * stat.bsize >= 2 ** 30 ? '/dev/shm' : tmpdir()
+}
+
+/**
  * Starts three nodes for a test, and waits until they serve. `enter` types a line at their prompt.
  * @param {TestContext} context
  * @param {string[]} options
  */
 export async function startNodes(context, ...options) {
-  const directory = await mkdtemp(join(tmpdir(), 'tercet-page-'))
+  const directory = await mkdtemp(join(await memoryRoot(), 'tercet-page-'))
   const program = spawn(TERCET, ['dev', '--dir', join(directory, 'data'), ...options])
   const ended = new Promise(resolve => program.once('exit', resolve))
   context.after(async () => {

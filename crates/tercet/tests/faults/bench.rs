@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::{TERCET, on_three};
+use crate::{TERCET, on_disk};
 
 /// Returns the report of a run that got answers and no errors. A disk that other tests load can
 /// stall a short run or cause an election, so such a run is repeated for twice as long.
@@ -76,7 +76,7 @@ fn a_bench_starts_a_cluster_of_its_own() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_bench_of_a_cluster_that_is_there() {
-    on_three("a_bench_of_a_cluster_that_is_there", 1, |cluster, _| {
+    on_disk("a_bench_of_a_cluster_that_is_there", 1, &[], |cluster, _| {
         cluster.start_all()?;
         cluster.await_leader()?;
         let nodes = cluster.addresses().join(",");

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use tercet_testkit::cluster::free_ports;
 
+use crate::dirs::memory_dir;
 use crate::lab::{PASTE_MARKS_OFF, PATIENCE, Terminal, processes_of};
 use crate::{TERCET, has, not_run};
 
@@ -56,7 +57,7 @@ fn text(bytes: &[u8]) -> String {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn dev_changes_members() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let run = |lines: &str| {
         let output = piped(dir.path(), lines);
         let said = text(&output.stdout);
@@ -74,7 +75,7 @@ fn dev_changes_members() {
 /// The followers learn of a commit later than the client does.
 #[test]
 fn dev_leaves_equal_files_right_after_a_submit() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let line = format!("submit{}\n", " x".repeat(500));
     for run in 1..=4 {
         let output = piped(dir.path(), &line);
@@ -88,7 +89,7 @@ fn dev_leaves_equal_files_right_after_a_submit() {
 
 #[test]
 fn dev_takes_its_lines_from_a_pipe() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let output = piped(dir.path(), "submit 1\nsubmit a b \"two words\"\nstatus\nread\nexplain\n");
     let said = text(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{said}\n{}", text(&output.stderr));
@@ -144,7 +145,7 @@ fn dev_takes_its_lines_from_a_pipe() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn dev_ends_by_ctrl_c() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let mut child: Child = dev(dir.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -180,7 +181,7 @@ fn dev_ends_by_ctrl_c() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn dev_says_what_is_wrong() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let two = Command::new(TERCET).args(["dev", "--nodes", "2"]).output().expect("it starts");
     assert_eq!(two.status.code(), Some(2));
     assert!(text(&two.stderr).contains("1, 3, 5 or 7"), "{}", text(&two.stderr));
@@ -216,7 +217,7 @@ fn ctrl_c_at_the_prompt_ends_no_node() {
         return not_run("ctrl_c_at_the_prompt_ends_no_node", "script (bsdutils) is not installed");
     }
     const CTRL_C: &str = "\u{3}";
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let play = || -> anyhow::Result<()> {
         let mut terminal = Terminal::open(&dev_arguments(dir.path()))?;
         terminal.await_text("tercet> ")?;
@@ -252,7 +253,7 @@ fn pasted_and_typed_ahead_lines_run_in_order() {
             "script (bsdutils) is not installed",
         );
     }
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let play = || -> anyhow::Result<()> {
         let mut terminal = Terminal::open(&dev_arguments(dir.path()))?;
         terminal.await_text("tercet> ")?;
@@ -281,7 +282,7 @@ fn pasted_and_typed_ahead_lines_run_in_order() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn nodes_end_with_a_killed_dev() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let mut child = dev(dir.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -306,7 +307,7 @@ fn nodes_end_with_a_killed_dev() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_second_dev_finds_its_place() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let start = || {
         let mut child = Command::new(TERCET)
             .arg("dev")

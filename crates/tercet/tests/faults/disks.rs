@@ -9,7 +9,9 @@ use anyhow::ensure;
 use tercet_client::{Reason, SubmitOptions};
 use tercet_testkit::{History, Load, LoadOptions, StartOptions};
 
-use crate::{PATIENCE, TERCET, await_metric, has, metric, not_run, on_three, on_three_with};
+use crate::{
+    PATIENCE, TERCET, await_metric, has, metric, not_run, on_disk, on_three, on_three_with,
+};
 
 /// Lets a sync fail. The node must stop at once, report the reason, and acknowledge nothing after
 /// that. It must never try the sync again, because the kernel may have dropped the pages after the
@@ -25,7 +27,7 @@ fn fail_a_sync() {
     if !has("strace") {
         return not_run("fail_a_sync", "strace is not installed");
     }
-    on_three("fail_a_sync", 5, |cluster, run| {
+    on_disk("fail_a_sync", 5, &[], |cluster, run| {
         cluster.start_all()?;
         // Two nodes serve while the third may still make its log.
         cluster.await_healed()?;
@@ -121,7 +123,7 @@ fn calls_around_a_failure(path: &Path) -> anyhow::Result<(usize, Vec<String>)> {
 #[ignore = "run by cargo xtask test"]
 fn damage_a_log() {
     const HEADER: usize = 4096;
-    on_three("damage_a_log", 3, |cluster, run| {
+    on_disk("damage_a_log", 3, &[], |cluster, run| {
         cluster.start_all()?;
         cluster.await_healed()?;
         let before = cluster.statuses();

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, ensure};
 
 use crate::dev::dev_arguments;
+use crate::dirs::memory_dir;
 use crate::lab::Terminal;
 use crate::{TERCET, has, not_run};
 
@@ -212,7 +213,7 @@ fn the_commands_of_the_documents_run() {
     for file in std::iter::once(root.join("README.md")).chain(docs).filter(|file| file.is_file()) {
         let Ok(document) = fs::read_to_string(&file) else { continue };
         let name = file.file_name().expect("a file").to_string_lossy().into_owned();
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = memory_dir().expect("a directory");
         std::os::unix::fs::symlink(TERCET, dir.path().join("tercet")).expect("a link");
         follow(&name, &document, dir.path()).unwrap_or_else(|error| panic!("{error:#}"));
     }

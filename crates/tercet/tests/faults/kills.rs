@@ -8,7 +8,7 @@ use tercet_testkit::checker::Violation;
 use tercet_testkit::load::now;
 use tercet_testkit::{Load, LoadOptions, ReadOp};
 
-use crate::{PATIENCE, THREE_ELECTION_TIMEOUTS, await_metric, on_three};
+use crate::{PATIENCE, THREE_ELECTION_TIMEOUTS, await_metric, on_disk};
 
 /// The number of clients that put load on the cluster.
 const CLIENTS: u64 = 4;
@@ -17,7 +17,7 @@ const CLIENTS: u64 = 4;
 /// caught up.
 #[test]
 fn kill_random_nodes() {
-    on_three("kill_random_nodes", 20, |cluster, run| {
+    on_disk("kill_random_nodes", 20, &[], |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         load.await_progress(10, PATIENCE);
@@ -43,7 +43,7 @@ fn kill_random_nodes() {
 /// Kills all three nodes at once by `kill -9`. Every acknowledged value must be on their disks.
 #[test]
 fn kill_all_nodes() {
-    on_three("kill_all_nodes", 5, |cluster, run| {
+    on_disk("kill_all_nodes", 5, &[], |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         let mut starts = Vec::new();
@@ -70,7 +70,7 @@ fn kill_all_nodes() {
 /// time, one of the other nodes lags behind, so that a single node has all acknowledged values.
 #[test]
 fn delete_the_leader() {
-    on_three("delete_the_leader", 6, |cluster, run| {
+    on_disk("delete_the_leader", 6, &[], |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         let mut lagged = 0;
@@ -113,7 +113,7 @@ fn delete_the_leader() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn delete_a_running_log() {
-    on_three("delete_a_running_log", 3, |cluster, run| {
+    on_disk("delete_a_running_log", 3, &[], |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         let mut deletions = Vec::new();
@@ -164,7 +164,7 @@ fn delete_a_running_log() {
 #[ignore = "run by cargo xtask test"]
 fn pause_the_leader() {
     const READERS: u64 = 2;
-    on_three("pause_the_leader", 2, |cluster, run| {
+    on_disk("pause_the_leader", 2, &[], |cluster, run| {
         cluster.start_all()?;
         let options = LoadOptions {
             clients: CLIENTS,
@@ -214,7 +214,7 @@ fn pause_the_leader() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn delete_two_of_three() {
-    on_three("delete_two_of_three", 1, |cluster, run| {
+    on_disk("delete_two_of_three", 1, &[], |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         load.await_progress(20, PATIENCE);
@@ -269,7 +269,7 @@ fn delete_two_of_three() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn recover_from_one_of_three() {
-    on_three("recover_from_one_of_three", 1, |cluster, run| {
+    on_disk("recover_from_one_of_three", 1, &[], |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         load.await_progress(20, PATIENCE);
@@ -340,7 +340,7 @@ fn recover_from_one_of_three() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn recover_by_mistake() {
-    on_three("recover_by_mistake", 1, |cluster, run| {
+    on_disk("recover_by_mistake", 1, &[], |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         load.await_progress(20, PATIENCE);

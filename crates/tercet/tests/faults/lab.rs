@@ -12,6 +12,7 @@ use anyhow::{Context as _, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::dev::dev_arguments;
+use crate::dirs::{memory_dir, memory_root};
 use crate::{TERCET, has, not_run, on_three};
 
 /// How long the shell may take to print a text.
@@ -44,7 +45,9 @@ const SCENARIOS: [&str; 18] = [
 ];
 
 fn lab(arguments: &[&str]) -> Output {
-    Command::new(TERCET).arg("lab").args(arguments).output().expect("the program starts")
+    let mut command = Command::new(TERCET);
+    command.arg("lab").args(arguments).env("TMPDIR", memory_root());
+    command.output().expect("the program starts")
 }
 
 pub(crate) fn text(bytes: &[u8]) -> String {
@@ -75,7 +78,7 @@ fn scenarios_on_real_processes() {
 /// Checks that an invalid script is refused before anything starts, with the position of the error.
 #[test]
 fn what_is_no_script_is_refused() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let file = dir.path().join("bad.lab");
     fs::write(&file, "title \"x\"\ncluster n1 n2 n3\ncrsh n1\n").expect("it can be written");
     let name = file.display().to_string();
@@ -94,7 +97,7 @@ fn what_is_no_script_is_refused() {
 /// Checks that a failed run reports the line and leaves a trace, which opens at the failure.
 #[test]
 fn a_failure_leaves_a_trace() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let file = dir.path().join("wrong.lab");
     fs::write(
         &file,
@@ -126,7 +129,7 @@ fn a_failure_leaves_a_trace() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn an_interrupted_run_leaves_no_process() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let mut child = Command::new(TERCET)
         .args(["lab", "run", "election", "--real", "--keep"])
         .arg(dir.path())
@@ -171,7 +174,7 @@ fn dev_lab(dir: &Path) -> Vec<String> {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn what_was_typed_becomes_a_script() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let script = dir.path().join("my.lab");
     let picture = dir.path().join("my.svg");
     let lines = format!(
@@ -307,7 +310,7 @@ fn the_shell_in_a_terminal() {
     if !has("script") {
         return not_run("the_shell_in_a_terminal", "script (bsdutils) is not installed");
     }
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let play = || -> anyhow::Result<()> {
         let mut terminal = Terminal::open(&dev_lab(&dir.path().join("data")))?;
         terminal.await_text(" leads (term ")?;
@@ -355,7 +358,7 @@ fn events_appear_above_the_prompt() {
     if !has("script") {
         return not_run("events_appear_above_the_prompt", "script (bsdutils) is not installed");
     }
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let play = || -> anyhow::Result<()> {
         let mut terminal = Terminal::open(&dev_lab(dir.path()))?;
         terminal.await_text("lab> ")?;

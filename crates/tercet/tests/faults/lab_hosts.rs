@@ -13,6 +13,7 @@ use anyhow::{Context as _, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use tercet_testkit::cluster::free_ports;
 
+use crate::dirs::memory_dir;
 use crate::lab::processes_of;
 use crate::machines::Machines;
 use crate::{TERCET, has, is_root, not_run};
@@ -143,7 +144,7 @@ fn nodes_under(dir: &Path) -> usize {
 fn nodes_of_a_silent_caller_end() {
     println!("nodes_of_a_silent_caller_end");
     let test = || -> anyhow::Result<()> {
-        let dir = tempfile::Builder::new().prefix("tercet-").tempdir()?;
+        let dir = memory_dir()?;
         let (mut agent, hosts) = one_agent(dir.path(), "2s")?;
         let place = dir.path().join("agent");
         let mut gone = caller(&hosts, &place)?;
@@ -178,7 +179,7 @@ fn nodes_of_a_silent_caller_end() {
 fn an_interrupted_caller_ends_its_nodes() {
     println!("an_interrupted_caller_ends_its_nodes");
     let test = || -> anyhow::Result<()> {
-        let dir = tempfile::Builder::new().prefix("tercet-").tempdir()?;
+        let dir = memory_dir()?;
         for (sign, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
             let dir = dir.path().join(code.to_string());
             fs::create_dir(&dir)?;
@@ -213,7 +214,7 @@ fn an_interrupted_caller_ends_its_nodes() {
 fn an_agent_that_ends_takes_its_nodes_along() {
     println!("an_agent_that_ends_takes_its_nodes_along");
     let test = || -> anyhow::Result<()> {
-        let dir = tempfile::Builder::new().prefix("tercet-").tempdir()?;
+        let dir = memory_dir()?;
         for (sign, code) in
             [(Signal::TERM, Some(143)), (Signal::INT, Some(130)), (Signal::KILL, None)]
         {
@@ -244,7 +245,7 @@ fn scripts_run_on_three_agents() {
 }
 
 fn three_agents() -> anyhow::Result<()> {
-    let dir = tempfile::Builder::new().prefix("tercet-").tempdir()?;
+    let dir = memory_dir()?;
     let mut agents = Vec::new();
     for id in 1..=3 {
         agents.push(Agent::start(&[], "127.0.0.1:0", &dir.path().join(format!("a{id}")))?);
@@ -329,7 +330,7 @@ fn a_script_runs_on_three_machines() {
 }
 
 fn three_machines(machines: &Machines) -> anyhow::Result<()> {
-    let dir = tempfile::Builder::new().prefix("tercet-").tempdir()?;
+    let dir = memory_dir()?;
     let mut agents = Vec::new();
     let mut text = String::new();
     for id in 1..=3 {

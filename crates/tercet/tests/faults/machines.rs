@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use tercet_client::{Client, ClusterUrl, SubmitOptions};
 
+use crate::dirs::memory_dir;
 use crate::{TERCET, has, is_root, not_run};
 
 /// The namespaces, the bridge between them, and the nodes in them. All of them are removed when
@@ -39,7 +40,7 @@ impl Machines {
         let pid = std::process::id() + 125 * MADE.fetch_add(1, Ordering::SeqCst);
         let tag = format!("tct{}", pid % 10_000);
         let net = u8::try_from(pid % 250).expect("below 250");
-        let dir = tempfile::Builder::new().prefix("tercet-").tempdir()?;
+        let dir = memory_dir()?;
         let machines = Self { tag, net, nodes: vec![None, None, None], dir };
         let (tag, net) = (&machines.tag, machines.net);
         ip(&format!("link add {tag} type bridge"))?;

@@ -16,6 +16,7 @@ mod bench;
 mod classic;
 mod clients;
 mod dev;
+mod dirs;
 mod disks;
 mod doctor;
 mod documents;
@@ -105,8 +106,8 @@ impl Run {
     }
 }
 
-/// Runs a test on a cluster of three nodes. Prints the seed, and keeps the nodes' directories if
-/// the test fails.
+/// Runs a test on a cluster of three nodes, with their data in memory (see [`dirs`]). Prints the
+/// seed, and keeps the nodes' directories if the test fails.
 fn on_three(
     name: &str,
     repetitions: u64,
@@ -123,13 +124,28 @@ fn on_three_with(
     body: impl FnOnce(&mut Cluster, &mut Run) -> anyhow::Result<()>,
 ) {
     let arguments = arguments.iter().map(ToString::to_string).collect();
-    on_cluster(name, repetitions, Options { arguments, ..Options::three("") }, body);
+    let options = Options { arguments, ..Options::three("") };
+    on_cluster(name, repetitions, &dirs::memory_root(), options, body);
 }
 
-/// Runs a test like [`on_three`], on any cluster.
+/// Runs a test like [`on_three_with`], on the machine's disk. The test must accept an election at
+/// any moment.
+fn on_disk(
+    name: &str,
+    repetitions: u64,
+    arguments: &[&str],
+    body: impl FnOnce(&mut Cluster, &mut Run) -> anyhow::Result<()>,
+) {
+    let arguments = arguments.iter().map(ToString::to_string).collect();
+    let options = Options { arguments, ..Options::three("") };
+    on_cluster(name, repetitions, &std::env::temp_dir(), options, body);
+}
+
+/// Runs a test like [`on_three`], on any cluster, with its directory in `root`.
 fn on_cluster(
     name: &str,
     repetitions: u64,
+    root: &Path,
     mut options: Options,
     body: impl FnOnce(&mut Cluster, &mut Run) -> anyhow::Result<()>,
 ) {
@@ -151,8 +167,8 @@ fn on_cluster(
     if scale > 0.0 {
         options.repeat += &format!(" --scale {scale}");
     }
-    let mut cluster =
-        Cluster::new(Path::new(TERCET), options).expect("the machine gives a cluster its place");
+    let mut cluster = Cluster::new_in(root, Path::new(TERCET), options)
+        .expect("the machine gives a cluster its place");
     let mut run = Run {
         seed,
         random: Random::new(seed),

@@ -164,7 +164,7 @@ fn change_and_kill(
 #[ignore = "run by cargo xtask test"]
 fn change_members_and_kill() {
     let options = Options { nodes: 5, ..Options::three("") };
-    on_cluster("change_members_and_kill", 1, options, |cluster, run| {
+    on_cluster("change_members_and_kill", 1, &std::env::temp_dir(), options, |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), CLIENTS, run.seed);
         let mut voters: Vec<u32> = (1..=5).collect();

@@ -15,7 +15,7 @@ use tokio_stream::StreamExt as _;
 use tonic::client::GrpcService as _;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{metric, metrics, not_run, on_three};
+use crate::{metric, metrics, not_run, on_disk};
 
 /// The number of records in a request, each of 64 KiB.
 const RECORDS: usize = 16;
@@ -85,7 +85,7 @@ fn await_level(cluster: &Cluster, id: usize) -> anyhow::Result<()> {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn memory_stays_within_its_budgets() {
-    on_three("memory_stays_within_its_budgets", 1, |cluster, run| {
+    on_disk("memory_stays_within_its_budgets", 1, &[], |cluster, run| {
         cluster.start_all()?;
         let leader = cluster.await_leader()?;
         let (slow, dead) = (1 + leader % 3, 1 + (leader + 1) % 3);
@@ -185,7 +185,7 @@ fn clients_that_leave_all_unfinished_harm_nobody() {
     if !is_raised || maximum.is_some_and(|maximum| maximum < 2 * SILENT as u64) {
         return not_run(NAME, "this process may not open enough files (ulimit -Hn)");
     }
-    on_three(NAME, 1, |cluster, run| {
+    on_disk(NAME, 1, &[], |cluster, run| {
         // Many systems have this limit for a process.
         let through = ["sh", "-c", "ulimit -n 1024; exec \"$0\" \"$@\""].map(str::to_owned).into();
         for id in 1..=3 {
@@ -256,7 +256,7 @@ fn processor_ticks(cluster: &Cluster, id: usize) -> anyhow::Result<u64> {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_node_with_nothing_to_do_sleeps() {
-    on_three("a_node_with_nothing_to_do_sleeps", 1, |cluster, run| {
+    on_disk("a_node_with_nothing_to_do_sleeps", 1, &[], |cluster, run| {
         cluster.start_all()?;
         let leader = cluster.await_leader()?;
         load(cluster, leader)?;

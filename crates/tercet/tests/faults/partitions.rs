@@ -11,7 +11,7 @@ use tercet_lab::backend::{Backend as _, GateChange};
 use tercet_raft::{NodeId, Profile, Rules};
 use tercet_testkit::{Cluster, Load};
 
-use crate::{PATIENCE, Run, on_three_with};
+use crate::{PATIENCE, Run, on_disk};
 
 /// A cut link: the sender and the receiver.
 type Cut = (usize, usize);
@@ -42,7 +42,7 @@ fn node(id: usize) -> anyhow::Result<NodeId> {
 
 /// Cuts links and heals them, repeatedly. `cuts` returns the links to cut for the current leader.
 fn partition(name: &str, cuts: impl Fn(&mut Run, usize) -> Vec<Cut>) {
-    on_three_with(name, 3, &["--lab"], |cluster, run| {
+    on_disk(name, 3, &["--lab"], |cluster, run| {
         cluster.start_all()?;
         let mut gates = Gates::of(cluster)?;
         let load = Load::start(cluster.addresses(), 4, run.seed);

@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use tercet_testkit::{Cluster, Load};
 
-use crate::{PATIENCE, has, is_root, not_run, on_three_with};
+use crate::{PATIENCE, has, is_root, not_run, on_disk};
 
 const NAME: &str = "cut_the_power";
 const IMAGE_BYTES: u64 = 256 << 20;
@@ -112,7 +112,7 @@ fn cut_the_power() {
         return not_run(NAME, &format!("{error:#}"));
     }
     let small = ["--segment=4MiB", "--disk-reserve=4MiB"];
-    on_three_with(NAME, 3, &small, |cluster: &mut Cluster, run| {
+    on_disk(NAME, 3, &small, |cluster: &mut Cluster, run| {
         let disks = (1..=cluster.count())
             .map(|id| Disk::new(cluster.dir().join(format!("n{id}.img")), cluster.data(id)))
             .collect::<anyhow::Result<Vec<_>>>()?;

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use tercet_client::{Client, v1};
 use tercet_testkit::{Cluster, Load, Options};
 
-use crate::{PATIENCE, TERCET, on_three};
+use crate::{PATIENCE, TERCET, on_disk, on_three};
 
 /// Stops and starts every node in turn, as for an upgrade. No operation of a client may fail.
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn restart_one_after_the_other() {
-    on_three("restart_one_after_the_other", 2, |cluster, run| {
+    on_disk("restart_one_after_the_other", 2, &[], |cluster, run| {
         cluster.start_all()?;
         cluster.await_leader()?;
         let load = Load::start(cluster.addresses(), 4, run.seed);
@@ -57,7 +57,7 @@ fn restart_one_after_the_other() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn restore_an_old_directory() {
-    on_three("restore_an_old_directory", 1, |cluster, run| {
+    on_disk("restore_an_old_directory", 1, &[], |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), 4, run.seed);
         let mut rejoined = 0;

@@ -12,6 +12,7 @@ use anyhow::{Context as _, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use tercet_testkit::cluster::free_ports;
 
+use crate::dirs::memory_dir;
 use crate::lab::text;
 use crate::{TERCET, has, http, not_run};
 
@@ -171,7 +172,7 @@ impl Drop for Windows {
 
 #[test]
 fn the_lab_sheet_in_three_windows() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = memory_dir().expect("a directory");
     let walk = || -> anyhow::Result<()> {
         let mut windows = Windows::open(dir.path())?;
         windows.await_sentence("is now the leader.")?;
@@ -231,7 +232,7 @@ fn the_python_line_of_the_lab_sheet() -> anyhow::Result<()> {
         not_run("the_python_line_of_the_lab_sheet", "python3 is not installed");
         return Ok(());
     }
-    let dir = tempfile::tempdir()?;
+    let dir = memory_dir()?;
     let mut windows = Windows::open(dir.path())?;
     windows.await_sentence("is now the leader.")?;
     let line = commands().into_iter().find(|command| command.starts_with("python3"));

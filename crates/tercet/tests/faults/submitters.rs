@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use tercet_client::{Client, Outcome, Reason, Submission, SubmitterOptions};
 
-use crate::{PATIENCE, on_three};
+use crate::{PATIENCE, on_disk, on_three};
 
 /// The number of submitters.
 const SUBMITTERS: u64 = 3;
@@ -39,7 +39,7 @@ async fn submit(client: Client, number: u64, ends: Instant) -> anyhow::Result<Ve
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_submitter_keeps_its_order_through_leaders() {
-    on_three("a_submitter_keeps_its_order_through_leaders", 1, |cluster, run| {
+    on_disk("a_submitter_keeps_its_order_through_leaders", 1, &[], |cluster, run| {
         cluster.start_all()?;
         cluster.await_leader()?;
         while run.again() {

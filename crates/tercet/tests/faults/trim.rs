@@ -12,7 +12,7 @@ use tercet_replica::lines_from;
 use tercet_testkit::{Cluster, Load, Options};
 
 use crate::memory::resident_mib;
-use crate::{PATIENCE, TERCET, on_three_with};
+use crate::{PATIENCE, TERCET, on_disk};
 
 /// Runs a command of a client, and returns what it prints.
 fn tercet(cluster: &Cluster, arguments: &[&str]) -> anyhow::Result<String> {
@@ -91,7 +91,7 @@ fn trim_while_a_node_is_away() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn trim_and_kill() {
-    on_three_with("trim_and_kill", 12, &["--segment=1MiB"], |cluster, run| {
+    on_disk("trim_and_kill", 12, &["--segment=1MiB"], |cluster, run| {
         cluster.start_all()?;
         let load = Load::start(cluster.addresses(), 4, run.seed);
         while run.again() {
@@ -131,7 +131,7 @@ fn a_long_life_within_limits() {
     /// The most memory that a node may take, in MiB, as in the tests of memory.
     const CEILING_MIB: u64 = 200;
     let arguments = ["--segment=1MiB", "--retention-size=16MiB"];
-    on_three_with("a_long_life_within_limits", 8, &arguments, |cluster, run| {
+    on_disk("a_long_life_within_limits", 8, &arguments, |cluster, run| {
         cluster.start_all()?;
         let (mut starts, mut memory) = (Vec::new(), Vec::new());
         let mut first = 1;
