@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io;
+use std::mem::ManuallyDrop;
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -39,9 +40,10 @@ fn pid_of(id: u32) -> Option<Pid> {
 }
 
 /// Stops every node that this program runs, and kills those that take too long. Signal handlers
-/// call this.
+/// call this, and then end the program: a thread that starts another node blocks for ever.
 pub fn end_all() {
-    let pids: Vec<Pid> = running().iter().copied().filter_map(pid_of).collect();
+    let running = ManuallyDrop::new(running());
+    let pids: Vec<Pid> = running.iter().copied().filter_map(pid_of).collect();
     for pid in &pids {
         let _ = kill_process(*pid, Signal::TERM);
         // A paused process handles the signal only once it runs again.
@@ -334,6 +336,8 @@ impl Processes {
         words.push(self.plan.program.display().to_string());
         words.extend(self.serve_arguments(id));
         words.extend(options.arguments.iter().cloned());
+        // The lock keeps `end_all` from missing a process that exists already.
+        let mut running = running();
         let child = Command::new(&words[0])
             .args(&words[1..])
             .env("NO_COLOR", "1")
@@ -344,7 +348,7 @@ impl Processes {
             .stderr(log)
             .spawn()
             .map_err(|error| at(Path::new(&words[0]), error))?;
-        running().insert(child.id());
+        running.insert(child.id());
         self.children[id - 1] = Some(child);
         self.paused[id - 1] = false;
         Ok(())

@@ -124,11 +124,18 @@ fn a_failure_leaves_a_trace() {
     assert!(said.contains("FAILED at line 5") && said.contains("n1 leader in term 1"), "{said}");
 }
 
-/// Interrupts a run on real processes by Ctrl-C. No process may be left, and the message must name
-/// the directory of the data.
+/// Interrupts a run on real processes by Ctrl-C, also while it starts its nodes. No process may be
+/// left, and the message must name the directory of the data.
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn an_interrupted_run_leaves_no_process() {
+    for started in [1, 2, 3].repeat(5) {
+        interrupt_a_run(started);
+    }
+}
+
+/// Interrupts a run as soon as so many of its nodes exist.
+fn interrupt_a_run(started: usize) {
     let dir = memory_dir().expect("a directory");
     let mut child = Command::new(TERCET)
         .args(["lab", "run", "election", "--real", "--keep"])
@@ -138,9 +145,8 @@ fn an_interrupted_run_leaves_no_process() {
         .spawn()
         .expect("the program starts");
     let begun = Instant::now();
-    while processes_of(dir.path()) < 3 {
-        assert!(begun.elapsed() < PATIENCE, "three nodes start");
-        std::thread::sleep(Duration::from_millis(10));
+    while processes_of(dir.path()) < started {
+        assert!(begun.elapsed() < PATIENCE, "{started} nodes start");
     }
     let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).expect("a pid");
     kill_process(pid, Signal::INT).expect("it runs");
