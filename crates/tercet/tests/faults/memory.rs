@@ -39,6 +39,12 @@ pub(crate) fn resident_mib(cluster: &Cluster, id: usize) -> anyhow::Result<u64> 
     Ok(kib >> 10)
 }
 
+/// Returns the options for a submit of a load that saturates the disk. Its nodes can then fail to
+/// elect a leader for longer than the default timeout.
+pub(crate) fn long_timeout() -> SubmitOptions {
+    SubmitOptions { timeout: Duration::from_secs(120), ..SubmitOptions::default() }
+}
+
 fn gauge(metrics: &str, name: &str) -> anyhow::Result<u64> {
     let value = |line: &str| line.strip_prefix(name)?.trim().parse().ok();
     metrics.lines().find_map(value).with_context(|| name.to_owned())
@@ -54,7 +60,7 @@ fn load(cluster: &Cluster, leader: usize) -> anyhow::Result<u64> {
             tasks.spawn(async move {
                 for _ in 0..REQUESTS / CLIENTS {
                     let records = vec![vec![b'x'; RECORD_BYTES]; RECORDS];
-                    client.submit_with(records, SubmitOptions::default()).await?;
+                    client.submit_with(records, long_timeout()).await?;
                 }
                 anyhow::Ok(())
             });
@@ -72,13 +78,18 @@ fn load(cluster: &Cluster, leader: usize) -> anyhow::Result<u64> {
     cluster.run(work)
 }
 
-/// Waits until a node has as many records as any other.
+/// Waits until a node has as many records as any other, for as long as it makes progress.
 fn await_level(cluster: &Cluster, id: usize) -> anyhow::Result<()> {
-    cluster.await_statuses(&format!("node {id} is level"), |statuses| {
-        let next = |status: &v1::StatusResponse| status.next_seq;
-        let furthest = statuses.iter().flatten().map(next).max();
-        statuses[id - 1].as_ref().map(next) == furthest
-    })?;
+    let (mut reached, mut is_level) = (None, false);
+    while !is_level {
+        let before = reached;
+        cluster.await_statuses(&format!("node {id} catches up"), |statuses| {
+            let next = |status: &v1::StatusResponse| status.next_seq;
+            reached = statuses[id - 1].as_ref().map(next);
+            is_level = reached == statuses.iter().flatten().map(next).max();
+            is_level || reached > before
+        })?;
+    }
     Ok(())
 }
 
@@ -201,7 +212,7 @@ fn clients_that_leave_all_unfinished_harm_nobody() {
         });
         // The log needs descriptors for new segments.
         for _ in 0..160 {
-            cluster.run(cluster.client().submit([vec![b'x'; 1 << 20]]))?;
+            cluster.run(cluster.client().submit_with([vec![b'x'; 1 << 20]], long_timeout()))?;
         }
         drop(silent);
 
@@ -227,7 +238,10 @@ fn clients_that_leave_all_unfinished_harm_nobody() {
             if next_look <= Instant::now() {
                 next_look = Instant::now() + LOOK_EVERY;
                 most = most.max(resident_mib(cluster, leader)?);
-                taken = taken.max(metric(cluster, leader, "tercet_inflight_bytes")? / 1_048_576.0);
+                // Beyond the connection limit, newer connections can displace that of a scrape.
+                let scrape = || metric(cluster, leader, "tercet_inflight_bytes");
+                let bytes = (0..20).find_map(|_| scrape().ok()).map_or_else(scrape, Ok)?;
+                taken = taken.max(bytes / 1_048_576.0);
                 cluster.await_statuses("the node reports its status", |statuses| {
                     statuses[leader - 1].is_some()
                 })?;

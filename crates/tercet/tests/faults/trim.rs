@@ -7,11 +7,11 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use tercet_client::{Reason, SubmitOptions, v1};
+use tercet_client::{Reason, v1};
 use tercet_replica::lines_from;
 use tercet_testkit::{Cluster, Load, Options};
 
-use crate::memory::resident_mib;
+use crate::memory::{long_timeout, resident_mib};
 use crate::{PATIENCE, TERCET, on_disk};
 
 /// Runs a command of a client, and returns what it prints.
@@ -139,7 +139,7 @@ fn a_long_life_within_limits() {
             let mut last = 0;
             for _ in 0..32 {
                 let records = vec![vec![b'x'; 64 << 10]; 16];
-                let submit = cluster.client().submit_with(records, SubmitOptions::default());
+                let submit = cluster.client().submit_with(records, long_timeout());
                 last = cluster.run(submit)?.last_seq;
             }
             let id = run.random.node(cluster.count());
