@@ -616,7 +616,7 @@ fn refusal(why: MemberError) -> String {
         MemberError::NotAMember => "there is no such member".to_owned(),
         MemberError::LastVoter => "no other member votes: add one first".to_owned(),
         MemberError::SlotTaken => "another member has this slot".to_owned(),
-        MemberError::ChangePending => {
+        MemberError::ChangePending | MemberError::Unconfirmed => {
             "an earlier change is pending, or the leader has committed nothing in its term"
                 .to_owned()
         }

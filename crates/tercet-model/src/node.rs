@@ -319,7 +319,12 @@ impl Turn<'_> {
             }
             NodeInput::Change(slot, state) => {
                 node.raft.hear_everyone();
-                let input = Input::ChangeMember { node: *slot, state: *state, fresh: false };
+                let input = Input::ChangeMember {
+                    node: *slot,
+                    state: *state,
+                    fresh: false,
+                    confirm: false,
+                };
                 self.input(&mut node, Time(0), input);
             }
             NodeInput::Trim => {

@@ -11,7 +11,8 @@
 //! | a follower loses the connection to its leader, and starts an early pre-vote | the same |
 //! | heartbeats are due | the same, on a leader |
 //! | a quarantined node repeats its request | the same, on a quarantined node |
-//! | a leader has no contact with a majority, or its disk stalls | the same at [`Raft::LATER`], at any moment |
+//! | a leader has no contact with a majority, or its disk is stuck | the same at [`Raft::LATER`], at any moment |
+//! | a leader whose disk stalls transfers leadership | a transfer, at any moment |
 //! | a leadership transfer times out | the same at [`Raft::LATER`] |
 //! | a follower hears from its leader, and refuses a vote | the request for the vote is not delivered |
 //! | one of two simultaneous pre-candidates goes first | a reply between them is not delivered, and a request is delivered later |
@@ -33,6 +34,7 @@ use crate::progress::Progress;
 use crate::raft::{Forwarded, Hint, Quarantine, Raft, Role};
 use crate::repair::Repairs;
 use crate::term_map::TermMap;
+use crate::timeouts::{Delays, RoundTrip};
 use crate::types::{
     EntryKind, EntryMeta, HardState, Incarnation, Index, LogPos, NodeId, NodeSet, Time, WriteId,
 };
@@ -171,14 +173,17 @@ impl Raft {
         self.election_at = Time(0);
         self.hint = Hint::default();
         self.handed_over = None;
-        for (.., since) in &mut self.writes {
-            *since = Time(0);
+        self.delays = Delays::default();
+        for write in &mut self.writes {
+            (write.since, write.committed_at) = (Time(0), None);
         }
         match &mut self.role {
             Role::Leader(leader) => {
                 leader.heartbeat_at = Time(0);
                 leader.quorum_check_at = Self::LATER;
                 leader.readmit_after.clear();
+                (leader.since, leader.hand_over_at) = (Time(0), Time(0));
+                (leader.round_trip, leader.outrun_since) = (RoundTrip::default(), None);
                 leader.level = (Time(0), Index::ZERO);
                 if let Some(transfer) = &mut leader.transfer {
                     transfer.until = Self::LATER;
@@ -213,6 +218,7 @@ impl Raft {
             election_at: _,
             hint: _,
             attempt: _,
+            delays: _,
             last_write,
             durable_write,
             hard_state_write,
@@ -244,8 +250,8 @@ impl Raft {
         out.node(names, *leader);
         out.pair(since(*last_write), since(*hard_state_write));
         out.number(writes.len() as u64);
-        for (write, last, _) in writes {
-            out.pair(since(*write), last.0);
+        for write in writes {
+            out.pair(since(write.id), write.last.0);
         }
         // Messages that wait for the same write are sent together. Their order does not matter, so
         // they are sorted.
@@ -310,6 +316,11 @@ fn encode_leader(leader: &Leader, names: &dyn Names, out: &mut Encoding) {
         round: _,
         heartbeat_at: _,
         quorum_check_at: _,
+        since: _,
+        round_trip: _,
+        outrun_since: _,
+        hand_over_at: _,
+        confirming: _,
         transfer,
         uncommitted,
         uncommitted_bytes: _,
@@ -343,6 +354,7 @@ fn encode_progress(progress: &Progress, names: &dyn Names, out: &mut Encoding) {
         learned,
         next,
         waiting,
+        probed,
         sending,
         inflight,
         inflight_bytes: _,
@@ -357,6 +369,7 @@ fn encode_progress(progress: &Progress, names: &dyn Names, out: &mut Encoding) {
     for index in [matched, learned, next, stored_at_heartbeat] {
         out.number(index.0);
     }
+    out.number(probed.map_or(0, |(last, _)| 1 + last.0));
     out.number(inflight.len() as u64);
     for (last, bytes) in inflight {
         out.pair(last.0, *bytes);

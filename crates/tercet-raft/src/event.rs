@@ -536,10 +536,9 @@ impl fmt::Display for Event {
                 write!(f, "heartbeat interval is now {:?}", Duration::from_millis(*ms))
             }
             Self::HeartbeatInterval { ms: None } => f.write_str("heartbeat interval is as usual"),
-            Self::DiskStalled { term } => write!(
-                f,
-                "stepping down in term {term}: the disk has not done a write for an election timeout"
-            ),
+            Self::DiskStalled { term } => {
+                write!(f, "giving up leadership in term {term}: the disk is stalled")
+            }
             Self::EntryDamaged { pos } => {
                 write!(f, "entry {pos} is damaged on disk; asking the others for it")
             }

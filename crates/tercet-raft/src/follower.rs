@@ -1,14 +1,19 @@
 //! A node that does not lead: it stores the leader's entries, votes, and forwards read barriers. A
 //! quarantined node has no vote and asks to be readmitted.
 
+use std::time::Duration;
+
 use crate::event::{DropReason, Event};
 use crate::io::{BarrierId, Output, TransferError};
 use crate::members::Table;
 use crate::message::{AppendOutcome, ConflictHint, DenyReason, Envelope, Message};
 use crate::raft::{Quarantine, Raft, Role};
 use crate::rules::Rules;
-use crate::types::{EntryMeta, Incarnation, Index, LogPos, NodeId, Term, WriteId};
+use crate::types::{EntryMeta, Incarnation, Index, LogPos, NodeId, Term, Time, WriteId};
 use crate::violation::{Invariant, require};
+
+/// The most election timeouts that a forwarded read barrier waits for the leader.
+const FORWARDED_TIMEOUTS_MAX: u32 = 16;
 
 impl Raft {
     /// Records contact with a leader of the current term, and follows it. Returns `false` if the
@@ -21,7 +26,9 @@ impl Raft {
             return false;
         }
         self.become_follower(self.hard_state.term, Some(from));
-        self.heard_at = Some(self.now);
+        if let Some(heard) = self.heard_at.replace(self.now) {
+            self.note_silence(self.now.since(heard));
+        }
         self.hint.leader_lost = false;
         self.reset_election_timer();
         true
@@ -381,16 +388,39 @@ impl Raft {
         self.forwarded.next_id += 1;
         let id = self.forwarded.next_id;
         let ids = std::mem::take(&mut self.forwarded.waiting);
-        let until = self.now.after(self.config.election_timeout_max);
-        self.forwarded.asked = Some((id, ids, until));
+        self.forwarded.asked = Some((id, ids, self.now));
         self.send(leader, Message::ReadIndex { id });
+    }
+
+    /// Returns the deadline of the request in flight to the leader.
+    pub(crate) fn forwarded_until(&self) -> Option<Time> {
+        let (.., since) = self.forwarded.asked.as_ref()?;
+        Some(since.after(self.config.election_timeout_max.max(self.forwarded.timeout)))
+    }
+
+    /// Fails the barriers whose request has timed out. The next one gets twice the time, because the
+    /// leader may be far away.
+    pub(crate) fn expire_forwarded(&mut self) {
+        if self.forwarded_until().is_some_and(|until| until <= self.now) {
+            let configured = self.config.election_timeout_max;
+            self.set_forwarded_timeout(configured.max(self.forwarded.timeout));
+            self.fail_forwarded();
+        }
+    }
+
+    fn set_forwarded_timeout(&mut self, took: Duration) {
+        if self.is_modern() {
+            self.forwarded.timeout =
+                (took * 2).min(self.config.election_timeout_max * FORWARDED_TIMEOUTS_MAX);
+        }
     }
 
     pub(crate) fn on_read_index_reply(&mut self, id: u64, index: Option<Index>) {
         if self.forwarded.asked.as_ref().is_none_or(|(asked, ..)| *asked != id) {
             return;
         }
-        let (_, ids, _) = self.forwarded.asked.take().expect("looked at above");
+        let (_, ids, since) = self.forwarded.asked.take().expect("looked at above");
+        self.set_forwarded_timeout(self.now.since(since));
         for id in ids {
             self.outputs.push_back(match index {
                 Some(index) => Output::BarrierReady { id, index },

@@ -47,7 +47,8 @@ pub struct Config {
     pub rules: Rules,
     /// The time between two heartbeats of a leader.
     pub heartbeat_interval: Duration,
-    /// The shortest election timeout.
+    /// The shortest election timeout. The modern profile stretches both limits when the cluster is
+    /// slow.
     pub election_timeout_min: Duration,
     /// The longest election timeout. Each timeout is drawn between the two limits, as a pure
     /// function of `seed`, the node and the number of the attempt.
@@ -204,6 +205,15 @@ pub enum Input {
         state: SlotState,
         /// Whether the disk in the slot is to be out.
         fresh: bool,
+        /// Whether a majority must first reply to a new heartbeat round, if the change can cost one.
+        /// Until then the reply is [`Refusal::Unconfirmed`].
+        confirm: bool,
+    },
+    /// Sends a [`Message::Head`](crate::Message::Head) to a peer that cannot store the entries up to
+    /// the one that trims the log, so that it can trim its own.
+    OfferHead {
+        /// The peer.
+        to: NodeId,
     },
 }
 
@@ -337,6 +347,8 @@ pub enum Refusal {
     Overloaded,
     /// An earlier change of the members is not committed yet, or the leader is too new.
     ChangePending,
+    /// The leader is asking the voters whether they are there. Repeat the request soon.
+    Unconfirmed,
     /// After the change, the voters that the leader hears would be no majority.
     NoQuorumAfter {
         /// The voters that the leader does not hear.
@@ -351,7 +363,7 @@ pub enum TransferError {
     NotLeader,
     /// The target is not a peer or is quarantined, or no peer is fit to lead.
     BadTarget,
-    /// The target did not take over within the longest election timeout.
+    /// The target did not take over in time.
     TimedOut,
     /// Another transfer is in progress.
     Busy,

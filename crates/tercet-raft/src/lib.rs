@@ -35,12 +35,13 @@
 //! - Pre-vote, leader stickiness and check-quorum.
 //! - An early pre-vote when the connection to the leader closes.
 //! - Conflict hints and pipelined replication.
+//! - Election timeouts that grow with the delays of the cluster (`timeouts.rs`).
 //! - Leadership transfer and linearizable reads (read barriers).
 //! - Protocol RJ: a node that lost its state becomes a voter again, and no acknowledged entry is
 //!   lost (docs/rejoin.md).
 //! - Repair of corrupt entries from peers (`repair.rs`).
 //!
-//! [`Profile::Paper`] switches off the first three items.
+//! [`Profile::Paper`] switches off the first four items.
 //!
 //! The log can be trimmed: it then begins after a **base**, and a follower whose log ends before it
 //! gets a [`Message::Head`]. There are no snapshots.
@@ -69,6 +70,7 @@ pub mod random;
 mod repair;
 mod rules;
 mod term_map;
+mod timeouts;
 mod types;
 mod violation;
 

@@ -20,6 +20,7 @@
 //! | A vote is for a disk and not for a slot. | `follower.rs`, `reason_to_deny` |
 //! | No disk is readmitted twice. | `leader/members.rs`, `maybe_readmit` |
 //! | After a change, those that the leader hears are a majority without the newcomer. | `leader/members.rs`, `lacking_after` |
+//! | They have replied since the operator asked for the change. | `leader/members.rs`, `confirm` |
 //! | A disk is out when a leader, or a node that hears one, knows that the entry which took it out is committed. | `raft.rs`, `is_surely_out` |
 //! | A node that cannot read a change of its log does not campaign. | `candidate.rs`, `may_lead` |
 

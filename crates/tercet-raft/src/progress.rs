@@ -29,6 +29,9 @@ pub(crate) struct Progress {
     pub(crate) next: Index,
     /// Whether the one message of a probe is in flight. The next heartbeat allows another one.
     pub(crate) waiting: bool,
+    /// The last index and the size in bytes of what a probe at `next` has carried. Its repetitions
+    /// carry nothing, because the first one may only be slow.
+    pub(crate) probed: Option<(Index, u64)>,
     /// Whether the driver still has to handle an
     /// [`Output::SendEntries`](crate::Output::SendEntries) for this peer.
     pub(crate) sending: bool,
@@ -54,6 +57,7 @@ impl Progress {
             learned: Index::ZERO,
             next,
             waiting: false,
+            probed: None,
             sending: false,
             inflight: VecDeque::new(),
             inflight_bytes: 0,
@@ -73,6 +77,7 @@ impl Progress {
         self.kind = ProgressKind::Probe;
         self.next = next.max(self.stored().next());
         self.waiting = false;
+        self.probed = None;
         self.inflight.clear();
         self.inflight_bytes = 0;
     }
@@ -81,6 +86,10 @@ impl Progress {
         self.kind = ProgressKind::Replicate;
         self.next = self.stored().next();
         self.waiting = false;
+        // If these entries were lost after all, a heartbeat reveals the gap.
+        if let Some((last, bytes)) = self.probed.take().filter(|(last, _)| *last >= self.next) {
+            self.note_sent(last, bytes);
+        }
     }
 
     /// Resets the progress, because another disk answers for the peer, or none does. The

@@ -12,9 +12,10 @@ use crate::io::{
 use crate::leader::Leader;
 use crate::members::{Members, Table};
 use crate::message::{Envelope, Message};
-use crate::random::mix;
+
 use crate::repair::Repairs;
 use crate::term_map::TermMap;
+use crate::timeouts::Delays;
 use crate::types::{
     EntryKind, EntryMeta, HardState, Incarnation, Index, LogPos, NodeId, NodeSet, Term, Time,
     WriteId,
@@ -67,15 +68,15 @@ pub struct Raft {
     pub(crate) hint: Hint,
     /// The number of election timeouts drawn so far.
     pub(crate) attempt: u64,
+    pub(crate) delays: Delays,
     /// The last write that was requested.
     pub(crate) last_write: WriteId,
     /// The last write that was reported durable.
     pub(crate) durable_write: WriteId,
     /// The last write that contains a hard state. Messages are held back until it is durable.
     pub(crate) hard_state_write: WriteId,
-    /// The writes in flight. Each has the last index of the log that it makes durable, and the time
-    /// at which it was requested.
-    pub(crate) writes: VecDeque<(WriteId, Index, Time)>,
+    /// The writes in flight, the oldest first.
+    pub(crate) writes: VecDeque<PendingWrite>,
     /// Messages that wait until a write is durable. Their writes are in ascending order.
     pub(crate) held: VecDeque<(WriteId, Envelope)>,
     pub(crate) forwarded: Forwarded,
@@ -85,6 +86,18 @@ pub struct Raft {
     pub(crate) outputs: VecDeque<Output>,
     /// The heartbeat interval that the lab set permanently.
     pub(crate) heartbeat_override: Option<Duration>,
+}
+
+/// A write that was requested, and is not durable yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingWrite {
+    pub(crate) id: WriteId,
+    /// The last index of the log that the write makes durable.
+    pub(crate) last: Index,
+    /// When it was requested.
+    pub(crate) since: Time,
+    /// When the followers had committed `last` without this leader's copy.
+    pub(crate) committed_at: Option<Time>,
 }
 
 /// The role of a node, with the data that only this role needs.
@@ -133,8 +146,10 @@ pub(crate) struct Hint {
 pub(crate) struct Forwarded {
     /// The number of the last request.
     pub(crate) next_id: u64,
-    /// The request in flight: its number, the barriers that it serves and its deadline.
+    /// The request in flight: its number, the barriers that it serves and when it was sent.
     pub(crate) asked: Option<(u64, Vec<BarrierId>, Time)>,
+    /// The time that a reply may take, if that is more than an election timeout.
+    pub(crate) timeout: Duration,
     /// Barriers that arrived after that request was sent. The next request serves them.
     pub(crate) waiting: Vec<BarrierId>,
 }
@@ -180,6 +195,7 @@ impl Raft {
             election_at: now,
             hint: Hint::default(),
             attempt: 0,
+            delays: Delays::default(),
             last_write: WriteId(0),
             durable_write: WriteId(0),
             hard_state_write: WriteId(0),
@@ -237,7 +253,10 @@ impl Raft {
             Input::Repaired { index, kind } => self.on_repaired(index, kind),
             Input::Admitted => self.on_admitted(),
             Input::Trimmed { to, table } => self.on_trimmed(to, table),
-            Input::ChangeMember { node, state, fresh } => self.on_change_member(node, state, fresh),
+            Input::ChangeMember { node, state, fresh, confirm } => {
+                self.on_change_member(EntryKind::Member { node, state, fresh }, confirm)
+            }
+            Input::OfferHead { to } => self.offer_head(to),
         }
         crate::invariants::check_state(self);
     }
@@ -251,16 +270,13 @@ impl Raft {
     /// running. The time can change with each step.
     pub fn poll_timeout(&self) -> Option<Time> {
         let own = match &self.role {
-            Role::Leader(leader) => {
-                let stalled_at = self.disk_stalled_at().filter(|_| self.is_modern());
-                Some(stalled_at.map_or(leader.poll_timeout(), |at| at.min(leader.poll_timeout())))
-            }
+            Role::Leader(leader) => Some(leader.poll_timeout()),
             Role::Quarantined(quarantine) => Some(quarantine.ask_at),
             Role::Follower | Role::PreCandidate { .. } | Role::Candidate { .. } => {
                 self.running_election_timer()
             }
         };
-        let asked = self.forwarded.asked.as_ref().map(|(.., until)| *until);
+        let asked = self.forwarded_until();
         let handed = self.handed_over.map(|(_, until)| until);
         own.into_iter().chain(asked).chain(handed).chain(self.repairs.poll_timeout()).min()
     }
@@ -292,6 +308,14 @@ impl Raft {
     /// Returns the leader of the current term, if known.
     pub const fn leader(&self) -> Option<NodeId> {
         self.leader
+    }
+
+    /// Returns the leader to report to people and clients. A voter forgets a silent leader when it
+    /// campaigns. A node without a vote never does that, so here it must have heard the leader lately.
+    pub fn live_leader(&self) -> Option<NodeId> {
+        let campaigns = || self.role() != RoleKind::Quarantined && self.may_lead();
+        let is_scripted = self.config.election_timer_frozen;
+        self.leader.filter(|_| is_scripted || self.is_in_touch() || campaigns())
     }
 
     /// Returns the current term.
@@ -441,7 +465,7 @@ impl Raft {
 
     /// Returns whether `at` is within the longest election timeout before now.
     pub(crate) fn is_active(&self, at: Option<Time>) -> bool {
-        at.is_some_and(|at| self.now.since(at) <= self.config.election_timeout_max)
+        at.is_some_and(|at| self.now.since(at) <= self.timeout())
     }
 
     /// Returns whether the last committed entry is of the current term. A leader knows the commit
@@ -629,7 +653,7 @@ impl Raft {
             return Some(self.config.node);
         }
         let heard = self.heard_at.filter(|_| !self.hint.leader_lost)?;
-        if self.now.since(heard) < self.config.election_timeout_min { self.leader } else { None }
+        if self.now.since(heard) < self.election_timeouts().0 { self.leader } else { None }
     }
 
     // --- sending ---
@@ -687,7 +711,8 @@ impl Raft {
         if hard_state.is_some() {
             self.hard_state_write = id;
         }
-        self.writes.push_back((id, self.log.last().index, self.now));
+        let (last, since) = (self.log.last().index, self.now);
+        self.writes.push_back(PendingWrite { id, last, since, committed_at: None });
         self.outputs.push_back(Output::Write(Write {
             id,
             hard_state,
@@ -709,8 +734,8 @@ impl Raft {
         // Of the earlier log, only what was applied still counts. The new one covers it.
         let kept = self.applied;
         self.durable = kept;
-        for (_, last, _) in &mut self.writes {
-            *last = (*last).min(kept);
+        for write in &mut self.writes {
+            write.last = write.last.min(kept);
         }
         self.held.retain(|(_, envelope)| envelope.message.accepted() <= Some(kept));
         self.write(None, None, to.index.next(), Vec::new());
@@ -776,8 +801,8 @@ impl Raft {
             self.repairs.truncate(from);
             // Writes in flight do not make the new entries at these indexes durable.
             self.durable = self.durable.min(from.prev());
-            for (_, last, _) in &mut self.writes {
-                *last = (*last).min(from.prev());
+            for write in &mut self.writes {
+                write.last = write.last.min(from.prev());
             }
             // Acknowledgements of removed entries must not be sent.
             self.held.retain(|(_, envelope)| envelope.message.accepted() < Some(from));
@@ -823,20 +848,25 @@ impl Raft {
         if index <= self.durable {
             return WriteId(0);
         }
-        let covering = self.writes.iter().find(|(_, last, _)| *last >= index);
-        covering.map_or(self.last_write, |(id, ..)| *id)
+        let covering = self.writes.iter().find(|write| write.last >= index);
+        covering.map_or(self.last_write, |write| write.id)
     }
 
     /// Records that a write is durable, and releases everything that waited for it.
     fn on_durable(&mut self, write: WriteId) {
         assert!(write <= self.last_write, "{write:?} was asked for");
+        let was_voting = !self.is_hard_state_durable();
         self.durable_write = self.durable_write.max(write);
         let before = self.durable;
-        while let Some((id, last, _)) = self.writes.front().copied()
-            && id <= write
-        {
-            self.writes.pop_front();
-            self.durable = self.durable.max(last);
+        if let Some(oldest) = self.writes.front().copied().filter(|oldest| oldest.id <= write) {
+            self.delays.write = self.now.since(oldest.since);
+            self.compare_write(&oldest);
+        }
+        while let Some(done) = self.writes.pop_front_if(|done| done.id <= write) {
+            self.durable = self.durable.max(done.last);
+        }
+        if was_voting && self.is_hard_state_durable() {
+            self.note_vote_durable();
         }
         if self.durable > before {
             self.event(Event::Durable { last: self.durable });
@@ -865,16 +895,11 @@ impl Raft {
         write <= self.durable_write
     }
 
-    /// Returns the time at which the disk counts as stalled if the oldest write in flight has not
-    /// finished. A leader that cannot write steps down then, so that the others can elect one that
-    /// can.
-    pub(crate) fn disk_stalled_at(&self) -> Option<Time> {
-        let (_, _, since) = self.writes.front()?;
-        Some(since.after(self.config.election_timeout_max))
-    }
-
+    /// Returns whether the oldest write in flight takes much longer than the one before it.
     pub(crate) fn is_disk_stalled(&self) -> bool {
-        self.disk_stalled_at().is_some_and(|at| at <= self.now)
+        self.writes
+            .front()
+            .is_some_and(|write| self.now.since(write.since) >= self.write_timeouts().1)
     }
 
     // --- commit ---
@@ -951,22 +976,8 @@ impl Raft {
         }
     }
 
-    /// Draws the next election timeout, as a pure function of the seed, the node and the attempt.
-    pub(crate) fn reset_election_timer(&mut self) {
-        self.attempt += 1;
-        self.hint.ask_at = None;
-        let (min, max) = (self.config.election_timeout_min, self.config.election_timeout_max);
-        let spread = u64::try_from(max.saturating_sub(min).as_micros()).unwrap_or(u64::MAX);
-        let node = u64::from(self.config.node.slot());
-        let draw = mix(self.config.seed ^ mix(node << 48 ^ self.attempt));
-        let extra = Duration::from_micros(draw % spread.saturating_add(1).max(1));
-        self.election_at = self.now.after(min + extra);
-    }
-
     fn on_timeout(&mut self) {
-        if self.forwarded.asked.as_ref().is_some_and(|(.., until)| *until <= self.now) {
-            self.fail_forwarded();
-        }
+        self.expire_forwarded();
         if let Some((to, _)) = self.handed_over.filter(|(_, until)| *until <= self.now) {
             self.handed_over = None;
             self.event(Event::TransferGivenUp { to });
@@ -981,8 +992,15 @@ impl Raft {
                 }
             }
             Role::Follower | Role::PreCandidate { .. } | Role::Candidate { .. } => {
-                if self.running_election_timer().is_some_and(|at| at <= self.now) {
+                if self.running_election_timer().is_none_or(|at| at > self.now) {
+                    return;
+                }
+                if self.is_modern() && !self.is_hard_state_durable() {
+                    // The election has not even begun: this node's vote is still on its way to the disk.
+                    self.reset_election_timer();
+                } else {
                     if self.election_at <= self.now {
+                        self.note_election_timeout();
                         let asks_first = self.asks_first();
                         self.event(Event::ElectionTimeout {
                             term: self.hard_state.term,

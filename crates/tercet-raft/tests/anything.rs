@@ -140,7 +140,7 @@ fn input() -> impl Strategy<Value = Input> {
         1 => Just(Input::Campaign),
         1 => index().prop_map(|to| Input::Trimmed { to, table: Table::default() }),
         1 => (slot(), state(), any::<bool>())
-            .prop_map(|(node, state, fresh)| Input::ChangeMember { node, state, fresh }),
+            .prop_map(|(node, state, fresh)| Input::ChangeMember { node, state, fresh, confirm: fresh }),
         2 => (1_usize..4).prop_map(|count| {
             Input::Propose { sizes: vec![100; count] }
         }),

@@ -414,6 +414,8 @@ fn change_members(seed: u64, met: &mut MetChanges) {
             net.restart(slot);
         }
     }
+    // Timeouts that have grown must run out.
+    net.run_ms(5_000);
     for _ in 0..2 * MACHINES {
         net.run_ms(2_000);
         let leader = net.leader().unwrap_or_else(|| panic!("no leader after 2 s:{}", states(&net)));

@@ -14,7 +14,7 @@ use crate::request::RequestId;
 /// The kind of a no-op, the first entry of a leader.
 pub(crate) const KIND_NOOP: u8 = 1;
 /// The kind of an entry that a client requested: it holds records or opens a session.
-pub(crate) const KIND_RECORDS: u8 = 2;
+pub(crate) const KIND_RECORDS: u8 = tercet_wal::KIND_RECORDS;
 /// The kind of an entry that readmits a node.
 pub(crate) const KIND_READMIT: u8 = 3;
 /// The kind of an entry that changes a member.

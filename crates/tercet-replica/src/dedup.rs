@@ -401,18 +401,12 @@ impl Checkpoint {
         Ok(Self::decode(&bytes))
     }
 
-    /// Stores the table for the log up to `index`, a committed entry of `term`. Later requests are
-    /// left out.
-    pub(crate) fn store<D: Disk>(
-        disk: &mut D,
-        table: &DedupTable,
-        index: u64,
-        term: u64,
-    ) -> io::Result<()> {
+    /// Stores a checkpoint that [`DedupTable::encode`] has made.
+    pub(crate) fn store<D: Disk>(disk: &mut D, encoded: &[u8]) -> io::Result<()> {
         if disk.open(NEW_FILE)?.is_some() {
             disk.remove(NEW_FILE)?;
         }
-        disk.create(NEW_FILE)?.write_at(&table.encode(index, term), 0)?;
+        disk.create(NEW_FILE)?.write_at(encoded, 0)?;
         disk.rename(NEW_FILE, FILE)
     }
 
@@ -698,7 +692,7 @@ mod tests {
             let (mut whole, part) = (build(requests.len()), build(kept));
             let mut disk = MemDisk::new();
             let last = kept as u64 + 1;
-            Checkpoint::store(&mut disk, &whole, last, 4).unwrap();
+            Checkpoint::store(&mut disk, &whole.encode(last, 4)).unwrap();
             let loaded = Checkpoint::load(&mut disk).unwrap().unwrap();
             prop_assert_eq!((loaded.index, loaded.term), (last, 4));
             prop_assert_eq!(loaded.table.encode(last, 4), part.encode(last, 4));

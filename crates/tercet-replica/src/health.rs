@@ -18,7 +18,7 @@ const FACTOR: u32 = 10;
 /// A slow sync takes at least this long. A shorter one delays nobody.
 const SLOW_MIN: Duration = Duration::from_millis(10);
 /// A disk has become slow when all its syncs have been slow for this time.
-const SLOW_FOR: Duration = Duration::from_secs(2);
+pub(crate) const SLOW_FOR: Duration = Duration::from_secs(2);
 /// The shortest time between two transfers of leadership because of a slow disk.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(60);
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tercet_raft::{
-    Envelope, Event, Incarnation, NodeId, NodeSet, Rules, SlotState, Status, TransferError,
+    Envelope, Event, FetchOutcome, Incarnation, Message, NodeId, NodeSet, Rules, SlotState, Status,
+    TransferError,
 };
 use tercet_wal::{Entry, WalError};
 
@@ -31,11 +32,27 @@ pub enum PeerMessage {
         /// The id of the sender's cluster. Each generation of a cluster has its own id. The
         /// receiver drops a message with another id than its own.
         cluster_id: u128,
+        /// Whether the sender's disk is full.
+        is_full: bool,
         /// The message.
         envelope: Envelope,
         /// The entries of an `Append`, one for each of its metas, or the entry of a `FetchReply`.
         entries: Vec<Entry>,
     },
+}
+
+impl PeerMessage {
+    /// Returns whether the message travels on the connection for entries. An `Append` without entries
+    /// does, so that it does not overtake those that it asks about.
+    pub const fn is_bulk(&self) -> bool {
+        let Self::Raft { envelope, .. } = self else { return false };
+        matches!(
+            envelope.message,
+            Message::Append { .. }
+                | Message::Head { .. }
+                | Message::FetchReply { outcome: FetchOutcome::Whole(_), .. }
+        )
+    }
 }
 
 /// A request of a client to append records.
@@ -92,7 +109,8 @@ pub enum SubmitError {
     TooManyRequests,
     /// The name of the client is revoked. This attempt appended nothing.
     Revoked,
-    /// The disk is full. Nothing was appended.
+    /// The leader's disk is full, or so many others are that no majority has space. Nothing was
+    /// appended.
     DiskFull,
     /// Some entries of this node's log are corrupt and are being fetched from the others. One of
     /// them may hold this request. This attempt appended nothing.
@@ -134,6 +152,8 @@ pub enum MemberError {
     LastVoter,
     /// An earlier change is not committed yet, or the leader is too new. Retry later.
     ChangePending,
+    /// The leader is asking the voters whether they are there. Retry soon.
+    Unconfirmed,
     /// After the change, the voters that the leader hears would be no majority.
     NoQuorumAfter {
         /// The voters that the leader does not hear.
@@ -323,6 +343,9 @@ pub struct ReplicaStatus {
     pub next_seq: u64,
     /// Whether appends are refused because the disk is full.
     pub disk_full: bool,
+
+    /// Whether this node leads, and refuses records because too many disks are full.
+    pub refuses_records: bool,
     /// The index of the last entry whose records are in `values.log`.
     pub values_index: u64,
     /// The number of remembered requests, by which the node recognises repetitions.

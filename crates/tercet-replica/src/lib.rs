@@ -4,7 +4,8 @@
 //! The server runs exactly this code behind sockets, and the simulator runs exactly this code over
 //! a virtual network and disk. Every decision between a message's arrival and its answer is made
 //! here or in `tercet-raft`. The driver of a [`Replica`] carries messages, supplies the time,
-//! chooses when to write ([`begin_flush`](Replica::begin_flush)), and syncs what was written.
+//! and does what waits for the disk: writes of the log ([`begin_flush`](Replica::begin_flush)) and
+//! background jobs ([`begin_job`](Replica::begin_job)).
 //!
 //! ```text
 //!  submit ──►┌───────────────────────── Replica ──────────────────────────┐
@@ -62,8 +63,8 @@ pub use message_kind::MessageKind;
 pub use record::{Records, RecordsError, records_body, records_of};
 pub use recover::{RecoverError, Survey, recover, survey};
 pub use replica::{
-    CompletedRead, FoundRecords, PendingRead, PendingRecords, Reading, Replica,
-    UNKNOWN_VALUES_ADVICE,
+    CompletedJob, CompletedRead, FoundRecords, PendingJob, PendingRead, PendingRecords, Reading,
+    Replica, UNKNOWN_VALUES_ADVICE,
 };
 pub use request::{
     ADDRESS_BYTES_MAX, KEY_BYTES_MAX, MemberRequest, Numbered, RequestId, session_id,

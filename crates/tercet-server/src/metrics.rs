@@ -315,9 +315,14 @@ impl Metrics {
         *self.flush_began.lock().expect("nobody panics while holding it") = Some(began);
     }
 
+    /// Notes that a write to the log has ended.
+    pub(crate) fn end_flush(&self) {
+        *self.flush_began.lock().expect("nobody panics while holding it") = None;
+    }
+
     /// Notes that a write to the log has ended, and how long it took with its sync.
     pub(crate) fn observe_flush(&self, took: Duration) {
-        *self.flush_began.lock().expect("nobody panics while holding it") = None;
+        self.end_flush();
         self.sync.observe(took.as_secs_f64());
         let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
         let mut ring = self.latest_syncs.lock().expect("nobody panics while holding it");

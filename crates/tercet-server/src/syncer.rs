@@ -1,37 +1,28 @@
-//! Syncs the log on a worker thread, one sync at a time.
+//! Writes and syncs the log on a worker thread, one write at a time.
 
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tercet_wal::PendingSync;
+use tercet_wal::{CompletedWrite, FileDisk, PendingWrite};
 use tokio::sync::Notify;
 
 use crate::worker::Worker;
 
-/// The result of a sync.
+/// The result of a write and its sync.
 #[derive(Debug)]
 pub(crate) struct Synced {
-    pub(crate) result: io::Result<()>,
-    /// The time since the write before the sync was begun.
-    pub(crate) took: Duration,
+    pub(crate) completed: CompletedWrite<File>,
+    /// The time that both took. `None` if the write only made or deleted files.
+    pub(crate) took: Option<Duration>,
 }
 
-impl Synced {
-    /// Syncs on the calling thread.
-    pub(crate) fn here(unsynced: PendingSync<File>, begun: Instant) -> Self {
-        let result = unsynced.sync();
-        Self { result, took: begun.elapsed() }
-    }
-}
-
-/// The worker thread and the sync that it is running.
+/// The worker thread and the write that it is running.
 #[derive(Debug)]
 pub(crate) struct Syncer {
-    thread: Worker<(PendingSync<File>, Instant), Synced>,
-    /// When the running sync was begun; `None` while no sync is running.
-    pub(crate) since: Option<Instant>,
+    thread: Worker<(PendingWrite<File>, Instant, Duration), Synced>,
+    is_busy: bool,
 }
 
 impl Syncer {
@@ -39,33 +30,40 @@ impl Syncer {
     ///
     /// # Errors
     /// Fails if the system cannot start a thread.
-    pub(crate) fn start() -> io::Result<Self> {
-        let sync = |(unsynced, begun)| Synced::here(unsynced, begun);
-        Ok(Self { thread: Worker::start("tercet-sync", sync)?, since: None })
+    pub(crate) fn start(mut disk: FileDisk) -> io::Result<Self> {
+        let sync = move |(pending, begun, delay): (PendingWrite<File>, Instant, Duration)| {
+            let is_frame = pending.is_frame();
+            let unsynced = pending.write(&mut disk);
+            std::thread::sleep(delay);
+            let completed = unsynced.sync();
+            Synced { completed, took: is_frame.then(|| begun.elapsed()) }
+        };
+        Ok(Self { thread: Worker::start("tercet-sync", sync)?, is_busy: false })
     }
 
-    /// Begins a sync. No other sync may be running.
-    pub(crate) fn begin(&mut self, unsynced: PendingSync<File>, begun: Instant) {
-        self.thread.begin((unsynced, begun));
-        self.since = Some(begun);
+    pub(crate) const fn is_busy(&self) -> bool {
+        self.is_busy
     }
 
-    /// Returns a notification that fires when a sync has ended. It may also fire for one that was
+    /// Begins a write. No other one may be running. The lab adds `delay` to its sync.
+    pub(crate) fn begin(&mut self, pending: PendingWrite<File>, begun: Instant, delay: Duration) {
+        self.thread.begin((pending, begun, delay));
+        self.is_busy = true;
+    }
+
+    /// Returns a notification that fires when a write has ended. It may also fire for one that was
     /// already taken.
     pub(crate) fn ended(&self) -> Arc<Notify> {
         self.thread.ended()
     }
 
-    /// Returns the sync if it has ended. Blocks until its end if it was begun at least `patience`
-    /// ago.
-    pub(crate) fn take(&mut self, patience: Duration) -> Option<Synced> {
-        let since = self.since?;
-        let synced = match self.thread.take() {
-            Some(synced) => synced,
-            None if since.elapsed() < patience => return None,
-            None => self.thread.wait(),
-        };
-        self.since = None;
-        Some(synced)
+    /// Returns the running write if it has ended.
+    pub(crate) fn take(&mut self) -> Option<Synced> {
+        self.thread.take().inspect(|_| self.is_busy = false)
+    }
+
+    /// Blocks until the running write has ended, if there is one.
+    pub(crate) fn wait(&mut self) -> Option<Synced> {
+        std::mem::take(&mut self.is_busy).then(|| self.thread.wait())
     }
 }

@@ -1,7 +1,4 @@
 //! A worker thread for jobs that wait for the disk, so that the driver can handle inputs meanwhile.
-//!
-//! Handing a job over costs two thread wake-ups. That is not worth it if nothing else needs the
-//! driver.
 
 use std::io;
 use std::sync::Arc;
@@ -27,7 +24,10 @@ impl<T: Send + 'static, R: Send + 'static> Worker<T, R> {
     ///
     /// # Errors
     /// Fails if the system cannot start a thread.
-    pub(crate) fn start(name: &str, does: impl Fn(T) -> R + Send + 'static) -> io::Result<Self> {
+    pub(crate) fn start(
+        name: &str,
+        mut does: impl FnMut(T) -> R + Send + 'static,
+    ) -> io::Result<Self> {
         let (work, works) = channel();
         let (dones, done) = channel();
         let ended = Arc::new(Notify::new());

@@ -19,6 +19,10 @@ pub struct Link {
     pub damage_percent: u64,
     /// The share of messages that arrive twice, in percent. The copy arrives up to a second later.
     pub duplicate_percent: u64,
+    /// The delay that is added to every message.
+    pub latency: Duration,
+    /// The bandwidth; 0 means no limit.
+    pub bytes_per_second: u64,
     /// The mean of the delay that is added to each message.
     pub delay: Duration,
     /// The longest extra delay of the one message in fifty that is especially slow.
@@ -100,6 +104,8 @@ pub(crate) struct Fate {
     pub(crate) is_damaged: bool,
 }
 
+/// The longest time that a message waits in a busy link's queue, behind another connection's bytes.
+const QUEUE: Duration = Duration::from_millis(100);
 /// One in this many messages is recorded for a later replay.
 const KEPT: u64 = 16;
 /// The most messages that are recorded. Further ones replace recorded ones at random.
@@ -128,6 +134,32 @@ struct Way {
     /// order of its messages. The second one carries entries, the first one all messages that must
     /// not wait behind entries.
     last_arrival: [Time; 2],
+    /// When a link with a limited bandwidth has carried all entries that were sent.
+    idle_at: Time,
+    /// The size of all entries that were sent.
+    entry_bytes: u64,
+}
+
+impl Way {
+    /// Adds the latency and the time for the bytes of a message to its time of arrival.
+    fn carry(&mut self, message: &PeerMessage, earliest: Time) -> Time {
+        let bytes = match message {
+            PeerMessage::Raft { entries, .. } => {
+                entries.iter().map(|entry| entry.frame.len() as u64).sum()
+            }
+            PeerMessage::Form { .. } => 0,
+        };
+        self.entry_bytes += bytes;
+        let earliest = earliest.after(self.link.latency);
+        let Some(micros) = (bytes * 1_000_000).checked_div(self.link.bytes_per_second) else {
+            return earliest;
+        };
+        if !message.is_bulk() {
+            return earliest.after(self.idle_at.since(earliest).min(QUEUE));
+        }
+        self.idle_at = self.idle_at.max(earliest).after(Duration::from_micros(micros));
+        self.idle_at
+    }
 }
 
 #[derive(Debug)]
@@ -145,7 +177,13 @@ pub(crate) struct Network {
 impl Network {
     pub(crate) fn new(nodes: u8, seed: u64) -> Self {
         let nodes = usize::from(nodes);
-        let way = Way { link: Link::default(), connection: 0, last_arrival: [Time(0); 2] };
+        let way = Way {
+            link: Link::default(),
+            connection: 0,
+            last_arrival: [Time(0); 2],
+            idle_at: Time(0),
+            entry_bytes: 0,
+        };
         Self {
             nodes,
             ways: vec![way; nodes * nodes],
@@ -172,6 +210,10 @@ impl Network {
         self.ways[self.place(from, to)].connection
     }
 
+    pub(crate) fn entry_bytes(&self, from: NodeId, to: NodeId) -> u64 {
+        self.ways[self.place(from, to)].entry_bytes
+    }
+
     /// Returns when the last message arrives on the slower of the two connections.
     pub(crate) fn last_arrival(&self, from: NodeId, to: NodeId) -> Time {
         let [one, other] = self.ways[self.place(from, to)].last_arrival;
@@ -184,6 +226,7 @@ impl Network {
             let way = self.way(from, to);
             way.connection += 1;
             way.last_arrival = [Time(0); 2];
+            way.idle_at = Time(0);
         }
     }
 
@@ -195,8 +238,9 @@ impl Network {
         message: &PeerMessage,
         earliest: Time,
     ) -> Fate {
-        let is_bulk = matches!(message, PeerMessage::Raft { entries, .. } if !entries.is_empty());
+        let is_bulk = message.is_bulk();
         let place = self.place(from, to);
+        let earliest = self.ways[place].carry(message, earliest);
         let Way { link, last_arrival, .. } = &mut self.ways[place];
         let random = &mut self.random;
         let mut at = earliest.max(link.clogged_until);

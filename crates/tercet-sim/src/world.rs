@@ -13,9 +13,9 @@ use tercet_raft::{
 };
 use tercet_replica::gate::{Gate, GateChange, ReleasedMessage};
 use tercet_replica::{
-    ClientName, Effect, Fatal, Identity, LabInput, LoggedContent, LoggedEntry, MemberRequest,
-    Notice, PeerMessage, PendingRead, ReadError, Replica, ReplicaConfig, RequestId, Retention,
-    Submit, SubmitError, Submitted, escape_value, lines_from,
+    ClientName, Effect, Fatal, Identity, LabInput, LoggedContent, LoggedEntry, MemberError,
+    MemberRequest, Notice, PeerMessage, PendingJob, PendingRead, ReadError, Replica, ReplicaConfig,
+    RequestId, Retention, Submit, SubmitError, Submitted, escape_value, lines_from,
 };
 use tercet_wal::{CrashSurvival, Entry, MemDisk, MemFile, PendingSync, WalOptions};
 
@@ -30,6 +30,8 @@ const LINK_NOTICE: Duration = Duration::from_millis(1);
 /// The delay until two nodes are connected again after one of them received a damaged frame.
 const LINK_AGAIN: Duration = Duration::from_millis(20);
 
+/// The pause before a change of the members is repeated.
+const REPEAT_AFTER: Duration = Duration::from_millis(2);
 /// The age from which a replayed message counts as late.
 const LATE: Duration = Duration::from_secs(60);
 
@@ -60,6 +62,8 @@ pub struct WorldConfig {
     pub jitter: Duration,
     /// The time that a disk takes for a sync or a read.
     pub sync: Duration,
+    /// The time that a background job takes, such as a write of `values.log`.
+    pub job: Duration,
     /// How much of its log a leader keeps.
     pub retention: Retention,
 }
@@ -90,6 +94,7 @@ impl WorldConfig {
             latency: Duration::from_micros(200),
             jitter: Duration::from_micros(100),
             sync: Duration::from_micros(150),
+            job: Duration::ZERO,
             retention: Retention { age: None, bytes: None, records: None },
         }
     }
@@ -187,6 +192,8 @@ struct Op {
     at: NodeId,
     /// For a read: the first sequence number, and the most records to return.
     read: Option<(u64, usize)>,
+    /// For a change of the members: the request, to repeat it.
+    repeated: Option<Submit>,
     answer: Option<Answer>,
 }
 
@@ -206,8 +213,10 @@ struct Node {
     paused: bool,
     /// The events that arrived while the node was paused, in order.
     inbox: Vec<Due>,
-    /// The written data whose sync is in flight.
-    unsynced: Option<PendingSync<MemFile>>,
+    /// The write whose sync is in flight, and whether it is a frame.
+    unsynced: Option<(PendingSync<MemFile>, bool)>,
+    /// The background job that is running, and when it ends.
+    job: Option<(Time, PendingJob<MemFile>)>,
     /// When that sync ends. If no sync is in flight: when the staged data is written.
     flush_at: Option<Time>,
     /// The reads of log entries for followers that are in flight, each with the time when it ends.
@@ -232,6 +241,11 @@ impl Node {
     /// Returns when the first read in flight ends.
     fn read_at(&self) -> Option<Time> {
         self.reads.front().map(|(at, _)| *at)
+    }
+
+    /// Returns when the background job ends.
+    fn job_at(&self) -> Option<Time> {
+        self.job.as_ref().map(|(at, _)| *at)
     }
 
     /// Schedules the replica's timer. Every input can change when it is due.
@@ -336,6 +350,7 @@ impl World {
             paused: false,
             inbox: Vec::new(),
             unsynced: None,
+            job: None,
             flush_at: None,
             reads: VecDeque::new(),
             timer_at: None,
@@ -553,6 +568,7 @@ impl World {
         node.disk = node.disk.after_crash(survive);
         node.inbox.clear();
         node.unsynced = None;
+        node.job = None;
         node.flush_at = None;
         node.reads.clear();
         node.timer_at = None;
@@ -685,9 +701,16 @@ impl World {
         self.submit(at, RequestId::Trim { before }, Vec::new())
     }
 
-    /// Asks a node, as an operator, to change a member.
+    /// Asks a node, as an operator, to change a member. The request is repeated while the leader asks the
+    /// voters whether they are there, as the server does.
     pub fn change_member(&mut self, at: NodeId, request: MemberRequest) -> OpId {
-        self.submit(at, RequestId::Member(request), Vec::new())
+        let (id, tag) = self.new_op(at, None);
+        let (records, client, request) =
+            (Vec::new(), ClientName::ANONYMOUS, RequestId::Member(request));
+        let submit = Submit { tag, records, client, request, expect_next: None, wait_all: false };
+        self.ops.get_mut(&id).expect("it is new").repeated = Some(submit.clone());
+        self.happen(at, Due::Submit(submit));
+        id
     }
 
     /// Puts a new machine with an empty disk in the place of a node's machine, and returns its address.
@@ -725,7 +748,7 @@ impl World {
     fn new_op(&mut self, at: NodeId, read: Option<(u64, usize)>) -> (OpId, u64) {
         let id = OpId(self.next_op);
         self.next_op += 1;
-        self.ops.insert(id, Op { at, read, answer: None });
+        self.ops.insert(id, Op { at, read, repeated: None, answer: None });
         self.waiting.insert(id);
         if !self.is_up(at) {
             self.answer_op(id, Answer::Unknown);
@@ -802,7 +825,7 @@ impl World {
         let mut next = self.queue.peek().map_or(never, |Reverse((at, ..))| *at);
         for node in self.nodes.iter().filter(|node| !node.paused) {
             next = next.min(node.timer_at.unwrap_or(never)).min(node.flush_at.unwrap_or(never));
-            next = next.min(node.read_at().unwrap_or(never));
+            next = next.min(node.read_at().unwrap_or(never)).min(node.job_at().unwrap_or(never));
         }
         (next < never).then(|| next.max(self.now))
     }
@@ -826,7 +849,7 @@ impl World {
         }
         let is_due = |due: Option<Time>| due.is_some_and(|due| due <= at);
         let found = self.nodes.iter().position(|node| {
-            let dues = [node.flush_at, node.read_at(), node.timer_at];
+            let dues = [node.flush_at, node.read_at(), node.job_at(), node.timer_at];
             !node.paused && dues.into_iter().any(is_due)
         });
         let slot = u8::try_from(found.expect("something was due") + 1).expect("few nodes");
@@ -837,6 +860,10 @@ impl World {
         } else if is_due(self.node(id).read_at()) {
             let (_, unread) = self.node_mut(id).reads.pop_front().expect("looked at above");
             self.with_replica(id, |replica| replica.end_read(local, unread.read()));
+        } else if is_due(self.node(id).job_at()) {
+            let (_, job) = self.node_mut(id).job.take().expect("looked at above");
+            let completed = job.run(self.disk(id));
+            self.with_replica(id, |replica| replica.end_job(local, completed));
         } else {
             self.with_replica(id, |replica| replica.tick(local));
         }
@@ -950,15 +977,18 @@ impl World {
     /// Carries out the effects of the last input, and schedules the timer, reads and flushes.
     fn settle_node(&mut self, id: NodeId) {
         self.drain(id);
-        while let Some(replica) = self.node_mut(id).replica.as_mut()
-            && replica.needs_values()
-        {
-            if let Err(fatal) = replica.write_values() {
+        let (now, local, takes) = (self.now, self.local(id), self.config.job);
+        let node = self.node_mut(id);
+        let Some(replica) = node.replica.as_mut() else { return };
+        if takes.is_zero() {
+            if let Err(fatal) = replica.run_jobs(local) {
                 return self.stop(id, &fatal);
             }
             self.drain(id);
+        } else if let Some(job) = replica.begin_job(local, true) {
+            node.job = Some((now.after(takes), job));
         }
-        let (now, node) = (self.now, self.node_mut(id));
+        let node = self.node_mut(id);
         node.set_timer();
         // A disk takes as long for a read as for a sync.
         while let Some(unread) = node.replica.as_mut().and_then(Replica::poll_unread) {
@@ -976,19 +1006,20 @@ impl World {
         let node = self.node_mut(id);
         let (unsynced, took) = (node.unsynced.take(), node.sync);
         node.flush_at = None;
-        if let Some(unsynced) = unsynced {
+        if let Some((unsynced, is_frame)) = unsynced {
             return self.with_replica(id, |replica| {
                 replica.end_flush(local, unsynced.sync())?;
-                replica.note_sync(local, took)
+                if is_frame { replica.note_sync(local, took) } else { Ok(()) }
             });
         }
         let Some(replica) = node.replica.as_mut() else { return };
         match replica.begin_flush(local) {
-            Ok(unsynced) => {
-                if unsynced.is_some() || replica.needs_flush() {
+            Ok(pending) => {
+                if let Some(pending) = pending {
+                    let is_frame = pending.is_frame();
+                    node.unsynced = Some((pending.write(&mut node.disk), is_frame));
                     node.flush_at = Some(now.after(took));
                 }
-                node.unsynced = unsynced;
                 self.settle_node(id);
             }
             Err(fatal) => self.stop(id, &fatal),
@@ -1041,6 +1072,11 @@ impl World {
         let leader = self.replica(at).and_then(Replica::raft).and_then(|raft| raft.leader());
         if self.ops.get(&OpId(tag)).is_none_or(|op| op.read.is_some()) {
             return;
+        }
+        if result == Err(SubmitError::Member(MemberError::Unconfirmed))
+            && let Some(submit) = self.ops[&OpId(tag)].repeated.clone()
+        {
+            return self.after(REPEAT_AFTER, at, Due::Submit(submit));
         }
         let answer = match result {
             Ok(submitted) => Answer::Submitted(submitted),
@@ -1147,6 +1183,11 @@ impl World {
     /// Sets the faults of the messages from one node to another, from this call on.
     pub fn set_link(&mut self, from: NodeId, to: NodeId, link: Link) {
         self.network.set_link(from, to, link);
+    }
+
+    /// Returns the size of all entries that one node has sent to another, in bytes.
+    pub fn entry_bytes_sent(&self, from: NodeId, to: NodeId) -> u64 {
+        self.network.entry_bytes(from, to)
     }
 
     /// Returns whether a message between two nodes would arrive more than 200 ms from now, because

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId, SlotState};
 use tercet_replica::gate::GateChange;
-use tercet_replica::{Fatal, MemberError, MemberRequest, SubmitError, recover};
+use tercet_replica::{Fatal, MemberError, MemberRequest, RequestId, SubmitError, recover};
 use tercet_sim::{Answer, What, World, WorldConfig};
 use tercet_wal::{CrashSurvival, MemDisk};
 
@@ -409,11 +409,31 @@ const fn refused(why: MemberError) -> Answer {
     Answer::Refused { why: SubmitError::Member(why), leader: None }
 }
 
+/// Lets n1 accept a change without delivering anything more. The first attempt only starts the round
+/// that confirms the voters.
+fn confirm(world: &mut World, request: &MemberRequest) {
+    let op = world.submit(node(1), RequestId::Member(request.clone()), Vec::new());
+    assert_eq!(world.answer(op), Some(&refused(MemberError::Unconfirmed)));
+    run_ms(world, 5);
+}
+
+/// The leader heard the dead node a moment ago, and must not count on it.
+#[test]
+fn a_change_needs_a_majority_that_is_there_now() {
+    let (mut world, mut records) = grown(&[1, 2, 3]);
+    world.pause(node(2));
+    let op = world.change_member(node(1), remove(3));
+    let missing = [node(2)].into_iter().collect();
+    assert_eq!(await_answer(&mut world, op), refused(MemberError::NoQuorumAfter { missing }));
+    put(&mut world, &mut records);
+}
+
 /// The next leader commits the change if it has the entry. Otherwise the change is taken back.
 #[test]
 fn the_leader_dies_with_a_change() {
     for (unreached, after) in [(&[][..], &[1, 2, 3][..]), (&[2, 3], &[1, 2, 3, 4])] {
         let (mut world, mut records) = grown(&[1, 2, 3, 4]);
+        confirm(&mut world, &remove(4));
         cut(&mut world, 1, unreached);
         let op = world.change_member(node(1), remove(4));
         let is_durable = |world: &World| {
@@ -436,6 +456,7 @@ fn the_leader_dies_with_a_change() {
 #[test]
 fn two_slots_need_both_nodes() {
     let (mut world, mut records) = grown(&[1, 2, 3]);
+    confirm(&mut world, &remove(3));
     world.crash(node(2), CrashSurvival::All);
     let ops =
         [world.change_member(node(1), remove(3)), world.submit(node(1), 2, vec![value("value 2")])];
@@ -469,6 +490,9 @@ fn two_operators_at_once() {
         (add(4), add_at(5, "n4"), Some(MemberError::AddressTaken { by: node(4) })),
     ] {
         let (mut world, _) = grown(&[1, 2, 3]);
+        if matches!(first, MemberRequest::Remove { .. }) {
+            confirm(&mut world, &first);
+        }
         let index = world.status(node(1)).unwrap().last.index.next();
         let ops = [&first, &second].map(|request| world.change_member(node(1), request.clone()));
         assert_eq!(world.status(node(1)).unwrap().last.index, index, "{second:?}");

@@ -166,7 +166,7 @@ fn one_slow_disk_does_not_slow_the_others() {
     }
 }
 
-/// A leader that cannot write stops its heartbeats, and so loses its leadership.
+/// A leader that cannot write hands over to a follower that can.
 #[test]
 fn a_leader_whose_disk_stalls_is_replaced() {
     for seed in 0..10 {
@@ -175,9 +175,7 @@ fn a_leader_whose_disk_stalls_is_replaced() {
         cluster.load(Duration::from_millis(500));
         cluster.world.set_sync(leader, Duration::from_secs(30));
         cluster.submit();
-        // The leader steps down and the others notice within two timeouts. One or two elections
-        // follow.
-        cluster.run(Duration::from_millis(1500));
+        cluster.run(Duration::from_secs(2));
         assert_ne!(cluster.leader(), leader, "seed {seed}");
         assert!(cluster.load(Duration::from_secs(1)) > 300, "seed {seed}");
     }

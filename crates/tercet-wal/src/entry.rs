@@ -30,7 +30,7 @@ pub struct EntryHeader {
     pub first_seq: u64,
     /// The number of records in the entry.
     pub record_count: u32,
-    /// The kind of the entry. The log stores it and does not interpret it.
+    /// The kind of the entry. The log stores it, and knows only [`KIND_RECORDS`].
     pub kind: u8,
     /// Flags that the log stores and does not interpret.
     pub flags: u8,
@@ -68,7 +68,16 @@ pub struct Entry {
     pub frame: Bytes,
 }
 
+/// The kind of the entries that clients cause. Some of them have no records.
+pub const KIND_RECORDS: u8 = 2;
+
 impl EntryHeader {
+    /// Returns whether an opening of the log lists this entry. A summary has room for few marks, so no
+    /// entry is one that clients can cause at will.
+    pub const fn is_mark(&self) -> bool {
+        self.record_count == 0 && self.kind != KIND_RECORDS
+    }
+
     /// Decodes the header at the beginning of these bytes and does not verify the checksum.
     pub(crate) fn peek(mut bytes: &[u8]) -> Result<Self, EntryError> {
         if bytes.len() < ENTRY_HEADER_BYTES {

@@ -28,6 +28,16 @@ pub enum StoredEntries<F> {
 }
 
 impl<F: DiskFile> StoredEntries<F> {
+    /// Returns the number of the entries, and their size in bytes.
+    pub fn size(&self) -> (u64, u64) {
+        match self {
+            Self::InMemory(entries) => {
+                (entries.len() as u64, entries.iter().map(|entry| entry.frame.len() as u64).sum())
+            }
+            Self::OnDisk(range) => (range.places.len() as u64, range.bytes()),
+        }
+    }
+
     /// Returns the entries, and reads them from disk if they are not in memory.
     ///
     /// # Errors

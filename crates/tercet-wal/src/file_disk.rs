@@ -7,7 +7,8 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use crate::disk::{BLOCK, Disk, DiskFile};
@@ -31,26 +32,52 @@ pub enum OpenDirError {
     },
 }
 
-/// A directory of real files, locked for this process.
-#[derive(Debug)]
+/// A directory of real files, locked for this process. A clone is another handle to it, for
+/// another thread. The lock is held until the last one is dropped.
+#[derive(Clone, Debug)]
 pub struct FileDisk {
     dir: PathBuf,
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
     /// The open lock file. The lock is held until it is closed.
     _lock: File,
     /// The files that are being created in the background, by name.
-    prepared: BTreeMap<String, mpsc::Receiver<io::Result<File>>>,
+    prepared: Mutex<BTreeMap<String, PreparedFile>>,
+}
+
+/// A file that a thread of its own fills with zeros.
+#[derive(Debug)]
+struct PreparedFile {
+    done: mpsc::Receiver<io::Result<File>>,
+    is_awaited: Arc<AtomicBool>,
+}
+
+impl PreparedFile {
+    fn wait(self) -> Option<File> {
+        self.is_awaited.store(true, Ordering::Relaxed);
+        self.done.recv().ok()?.ok()
+    }
+}
+
+impl Shared {
+    fn prepared(&self) -> MutexGuard<'_, BTreeMap<String, PreparedFile>> {
+        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The number of zeros that are written between two syncs. It is small because the syncs of the log
 /// wait for these writes.
 const ZEROS_BYTES: usize = 256 << 10;
 
-impl Drop for FileDisk {
+impl Drop for Shared {
     /// Waits for the files that are being created in the background. Their threads must not write
     /// to a directory that this process has unlocked.
     fn drop(&mut self) {
-        for prepared in self.prepared.values() {
-            let _ = prepared.recv();
+        for prepared in std::mem::take(&mut *self.prepared()).into_values() {
+            prepared.wait();
         }
     }
 }
@@ -85,9 +112,13 @@ impl FileDisk {
         if let Some(parent) =
             dir.canonicalize().ok().and_then(|dir| dir.parent().map(Path::to_owned))
         {
-            sync_path(&parent).map_err(io("sync the directory above it"))?;
+            match sync_path(&parent) {
+                // A directory that this user cannot read was set up by another one, long enough ago.
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+                synced => synced.map_err(io("sync the directory above it"))?,
+            }
         }
-        Ok(Self { dir, _lock: lock, prepared: BTreeMap::new() })
+        Ok(Self { dir, shared: Arc::new(Shared { _lock: lock, prepared: Mutex::default() }) })
     }
 
     /// Returns the path of the directory.
@@ -179,8 +210,9 @@ fn with_descriptor(open: impl Fn() -> io::Result<File>) -> io::Result<File> {
     })
 }
 
-/// Creates a file of zeros and makes it and its directory entry durable.
-fn make_zeroed(path: &Path, bytes: u64) -> io::Result<File> {
+/// Creates a file of zeros and makes it and its directory entry durable. Once the log
+/// waits for the file, there are no syncs of the log to make way for, and one sync is enough.
+fn make_zeroed(path: &Path, bytes: u64, is_awaited: &AtomicBool) -> io::Result<File> {
     let make = || {
         let file = open_file(options(true).truncate(true), path)?;
         let zeros = vec![0; ZEROS_BYTES];
@@ -188,7 +220,9 @@ fn make_zeroed(path: &Path, bytes: u64) -> io::Result<File> {
         while at < bytes {
             let length = (bytes - at).min(ZEROS_BYTES as u64);
             file.write_all_at(&zeros[..usize::try_from(length).expect("256 KiB")], at)?;
-            file.sync_data()?;
+            if !is_awaited.load(Ordering::Relaxed) {
+                file.sync_data()?;
+            }
             at += length;
         }
         file.sync_all()?;
@@ -218,29 +252,32 @@ impl Disk for FileDisk {
     }
 
     fn prepare(&mut self, name: &str, bytes: u64) {
-        if self.prepared.contains_key(name) || self.make_folder(name).is_err() {
+        if self.shared.prepared().contains_key(name) || self.make_folder(name).is_err() {
             return;
         }
         let (made, done) = mpsc::channel();
         let path = self.dir.join(name);
         let thread = std::thread::Builder::new().name("tercet-prepare".to_owned());
+        let prepared = PreparedFile { done, is_awaited: Arc::default() };
+        let is_awaited = Arc::clone(&prepared.is_awaited);
         let spawned = thread.spawn(move || {
-            let _ = made.send(make_zeroed(&path, bytes));
+            let _ = made.send(make_zeroed(&path, bytes, &is_awaited));
         });
         if spawned.is_ok() {
-            self.prepared.insert(name.to_owned(), done);
+            self.shared.prepared().insert(name.to_owned(), prepared);
         }
     }
 
     fn create_zeroed(&mut self, name: &str, bytes: u64) -> io::Result<File> {
-        if let Some(Ok(Ok(file))) = self.prepared.remove(name).map(|done| done.recv())
+        let prepared = self.shared.prepared().remove(name);
+        if let Some(file) = prepared.and_then(PreparedFile::wait)
             && file.metadata()?.len() == bytes
             && Disk::same_file(self, &file, name)?
         {
             return Ok(file);
         }
         self.make_folder(name)?;
-        make_zeroed(&self.dir.join(name), bytes)
+        make_zeroed(&self.dir.join(name), bytes, &AtomicBool::new(true))
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {

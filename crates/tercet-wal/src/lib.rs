@@ -33,7 +33,9 @@ mod segment_index;
 mod wal;
 
 pub use disk::{Disk, DiskFile};
-pub use entry::{ENTRY_BODY_BYTES_MAX, ENTRY_HEADER_BYTES, Entry, EntryError, EntryHeader};
+pub use entry::{
+    ENTRY_BODY_BYTES_MAX, ENTRY_HEADER_BYTES, Entry, EntryError, EntryHeader, KIND_RECORDS,
+};
 pub use entry_range::{EntryRange, StoredEntries};
 #[cfg(unix)]
 pub use file_disk::{FileDisk, OpenDirError};
@@ -42,5 +44,6 @@ pub use head::Head;
 #[cfg(feature = "lab")]
 pub use mem_disk::{CrashSurvival, MemDisk, MemFile};
 pub use wal::{
-    Batch, PendingSync, Recovered, Room, SegmentEnd, TornTail, Wal, WalError, WalOptions,
+    Batch, CompletedWrite, LoadedScrub, PendingScrub, PendingSync, PendingWrite, Recovered, Room,
+    SegmentEnd, TornTail, Wal, WalError, WalOptions, Written,
 };

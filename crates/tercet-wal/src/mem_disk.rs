@@ -46,6 +46,8 @@ struct MemState {
     durable_names: BTreeMap<String, u64>,
     next_file: u64,
     free: u64,
+    /// The size of the disk, if it was limited.
+    capacity: Option<u64>,
     /// The number of writes and syncs until the machine crashes. At 0 it has crashed.
     steps_left: Option<u64>,
     syncs_until_error: Option<u64>,
@@ -181,6 +183,14 @@ impl MemContent {
 }
 
 impl MemState {
+    fn used(&self) -> u64 {
+        self.names.values().map(|id| self.files[id].cache.len() as u64).sum()
+    }
+
+    fn free(&self) -> u64 {
+        self.capacity.map_or(self.free, |capacity| capacity.saturating_sub(self.used()))
+    }
+
     fn step(&mut self) -> io::Result<()> {
         match &mut self.steps_left {
             Some(0) => Err(dead()),
@@ -243,7 +253,15 @@ impl MemDisk {
 
     /// Sets the free space of the disk in bytes.
     pub fn set_free_bytes(&self, bytes: u64) {
-        self.state().free = bytes;
+        let mut state = self.state();
+        (state.free, state.capacity) = (bytes, None);
+    }
+
+    /// Makes the disk so small that this many bytes are free now. Files that grow take them, and files
+    /// that are removed give them back, until the next [`Self::set_free_bytes`].
+    pub fn limit_free_bytes(&self, bytes: u64) {
+        let mut state = self.state();
+        state.capacity = Some(state.used() + bytes);
     }
 
     /// Returns the directory that a restart finds after a crash at this moment.
@@ -391,7 +409,7 @@ impl Disk for MemDisk {
     fn prepare(&mut self, _name: &str, _bytes: u64) {}
 
     fn create_zeroed(&mut self, name: &str, bytes: u64) -> io::Result<MemFile> {
-        if self.state().free < bytes {
+        if self.state().free() < bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
         if self.state().names.contains_key(name) {
@@ -443,7 +461,7 @@ impl Disk for MemDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.state().free)
+        Ok(self.state().free())
     }
 }
 

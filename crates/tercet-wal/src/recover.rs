@@ -889,7 +889,7 @@ fn apply<D: Disk>(
         if entry.term > last_term {
             recovered.runs.push((entry.term, entry.index));
         }
-        if entry.record_count == 0 {
+        if entry.is_mark() {
             recovered.marks.push((entry.index, entry.kind));
         }
         wal.contents.push(entry, EntryLocation::new(entry, found.place.into(), id));

@@ -82,7 +82,7 @@ pub(crate) struct SegmentContents {
     pub(crate) places: Vec<EntryLocation>,
     /// The terms of the entries as (term, index of its first entry), ascending.
     pub(crate) runs: Vec<(u64, u64)>,
-    /// The entries without records as (index, kind), ascending.
+    /// The entries that are [marks](EntryHeader::is_mark) as (index, kind), ascending.
     pub(crate) marks: Vec<(u64, u8)>,
 }
 
@@ -109,7 +109,7 @@ impl SegmentContents {
         if self.runs.last().is_none_or(|(term, _)| *term != header.term) {
             self.runs.push((header.term, header.index));
         }
-        if header.record_count == 0 {
+        if header.is_mark() {
             self.marks.push((header.index, header.kind));
         }
         self.places.push(place);

@@ -229,7 +229,12 @@ fn open_and_run(disk: MemDisk) {
     };
     for second in 0..4 {
         let now = Time(second * 1_000_000);
-        if replica.tick(now).and_then(|()| replica.flush(now)).is_err() {
+        if replica
+            .tick(now)
+            .and_then(|()| replica.flush(now))
+            .and_then(|()| replica.run_jobs(now))
+            .is_err()
+        {
             return;
         }
         while replica.poll_effect().is_some() {}

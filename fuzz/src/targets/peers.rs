@@ -124,7 +124,7 @@ fn raft(term: u64, message: Message, entries: Vec<Entry>) -> PeerMessage {
         term: Term(term),
         message,
     };
-    PeerMessage::Raft { cluster_id: 9, envelope, entries }
+    PeerMessage::Raft { cluster_id: 9, is_full: false, envelope, entries }
 }
 
 fn append(term: u64, prev: LogPos, commit: u64, entries: Vec<Entry>) -> PeerMessage {

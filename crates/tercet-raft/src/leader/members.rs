@@ -23,8 +23,13 @@ impl Raft {
     /// Returns the voters that would be missing after a change, if those that this leader hears are no
     /// majority then. The newcomer does not count, because it may fail at once. But a node that is
     /// alone cannot take in a second one otherwise.
-    fn lacking_after(&self, after: &Table, newcomer: NodeId) -> NodeSet {
-        let heard = self.heard(after);
+    ///
+    /// Only replies to `round` and later ones count.
+    fn lacking_after(&self, after: &Table, newcomer: NodeId, round: u64) -> NodeSet {
+        let Role::Leader(leader) = &self.role else { return NodeSet::EMPTY };
+        let is_recent =
+            |node: &NodeId| leader.peers.get(node).is_none_or(|peer| peer.round >= round);
+        let heard: NodeSet = self.heard(after).iter().filter(is_recent).collect();
         let is_alone = self.table().voters().len() == 1;
         let without = |node: &NodeId| is_alone || *node != newcomer || *node == self.config.node;
         if after.is_majority(heard.iter().filter(without).collect()) {
@@ -34,9 +39,9 @@ impl Raft {
     }
 
     /// Handles an operator's request to change a slot.
-    pub(crate) fn on_change_member(&mut self, node: NodeId, state: SlotState, fresh: bool) {
-        match self.check_change(node, state, fresh) {
-            Ok(kind) => {
+    pub(crate) fn on_change_member(&mut self, kind: EntryKind, confirm: bool) {
+        match self.check_change(kind, confirm) {
+            Ok(()) => {
                 let (term, index) = (self.hard_state.term, self.log.last().index.next());
                 self.outputs.push_back(Output::Accepted { pos: LogPos { term, index } });
                 self.append_own(kind);
@@ -45,14 +50,30 @@ impl Raft {
         }
     }
 
-    /// Returns the entry that changes a slot, or the reason why this node must not append it. A leader
-    /// does not take itself out: it transfers its leadership, and the next leader can do it.
-    fn check_change(
-        &mut self,
-        node: NodeId,
-        state: SlotState,
-        fresh: bool,
-    ) -> Result<EntryKind, Refusal> {
+    /// Requires that a majority of the members `after` a change replies to a new heartbeat round. What
+    /// this leader heard before the request may be from a node that has died since.
+    fn confirm(&mut self, after: &Table, node: NodeId) -> Result<(), Refusal> {
+        let (now, timeout) = (self.now, self.timeout());
+        let leader = self.leading().expect("a leader changes members");
+        let Some((round, since)) =
+            leader.confirming.filter(|(_, since)| now.since(*since) < timeout * 3)
+        else {
+            leader.confirming = Some((leader.round + 1, now));
+            leader.heartbeat_at = now;
+            return Err(Refusal::Unconfirmed);
+        };
+        let missing = self.lacking_after(after, node, round);
+        if !missing.is_empty() && now.since(since) < timeout {
+            return Err(Refusal::Unconfirmed);
+        }
+        self.leading().expect("it still leads").confirming = None;
+        if missing.is_empty() { Ok(()) } else { Err(Refusal::NoQuorumAfter { missing }) }
+    }
+
+    /// Returns the reason why this node must not append a Member entry, if there is one. A leader does
+    /// not take itself out: it transfers its leadership, and the next leader can do it.
+    fn check_change(&mut self, kind: EntryKind, confirm: bool) -> Result<(), Refusal> {
+        let EntryKind::Member { node, fresh, .. } = kind else { unreachable!("it changes a slot") };
         let Role::Leader(leader) = &self.role else {
             return Err(Refusal::NotLeader { leader: self.leader });
         };
@@ -62,10 +83,10 @@ impl Raft {
         if !self.may_change() {
             return Err(Refusal::ChangePending);
         }
-        let kind = EntryKind::Member { node, state, fresh };
+
         let mut after = self.table().clone();
         after.apply(kind);
-        let missing = self.lacking_after(&after, node);
+        let missing = self.lacking_after(&after, node, 0);
         if !missing.is_empty() {
             return Err(Refusal::NoQuorumAfter { missing });
         }
@@ -73,7 +94,11 @@ impl Raft {
             self.lead_transfer(None);
             return Err(Refusal::Transferring);
         }
-        Ok(kind)
+        if confirm && (fresh || after.voters() != self.table().voters()) && after.voters().len() > 1
+        {
+            self.confirm(&after, node)?;
+        }
+        Ok(())
     }
 
     /// Makes a joining node a voter when it is level with this leader. If a committed entry has taken
@@ -104,7 +129,8 @@ impl Raft {
             self.table().slots.iter().filter(|(_, slot)| slot.state == SlotState::Joining);
         if let Some(node) = joining.map(|(node, _)| *node).find(is_level) {
             // If too few of the others are heard, a later round tries again.
-            if let Ok(kind) = self.check_change(node, SlotState::Voter, false) {
+            let kind = EntryKind::Member { node, state: SlotState::Voter, fresh: false };
+            if self.check_change(kind, false).is_ok() {
                 self.append_own(kind);
             }
         }
@@ -120,7 +146,7 @@ impl Raft {
             return;
         }
         let now = self.now;
-        let again = now.after(self.config.election_timeout_max);
+        let again = now.after(self.timeout());
         let Some(leader) = self.leading() else { return };
         if leader.readmit_after.get(&node).is_some_and(|after| now < *after) {
             return;

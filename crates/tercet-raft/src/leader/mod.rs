@@ -5,8 +5,10 @@
 //! | `replication.rs` | appends entries, sends them, and commits them by counting copies |
 //! | `reads.rs` | confirms linearizable reads |
 //! | `transfer.rs` | transfers leadership |
+//! | `disk.rs` | hands leadership over if this node's disk is stalled |
 //! | `members.rs` | changes the members, and readmits nodes that lost their state |
 
+mod disk;
 mod members;
 mod reads;
 mod replication;
@@ -22,6 +24,7 @@ use crate::members::Table;
 use crate::message::Message;
 use crate::progress::Progress;
 use crate::raft::{Raft, Role};
+use crate::timeouts::RoundTrip;
 use crate::types::{EntryKind, Incarnation, Index, NodeId, NodeSet, Time};
 
 /// The state that only a leader has. All of it is lost when the node stops leading.
@@ -36,6 +39,15 @@ pub(crate) struct Leader {
     /// The time of the next check that a majority is in contact (check-quorum, thesis §6.2).
     pub(crate) quorum_check_at: Time,
     pub(crate) transfer: Option<Transfer>,
+    /// When this node began to lead.
+    pub(crate) since: Time,
+    pub(crate) round_trip: RoundTrip,
+    /// Since when the followers have committed every write clearly before it was durable here.
+    pub(crate) outrun_since: Option<Time>,
+    /// The earliest time for a transfer because of a stalled disk.
+    pub(crate) hand_over_at: Time,
+    /// The heartbeat round that an operator's change of the members waits for, and when it began.
+    pub(crate) confirming: Option<(u64, Time)>,
     /// The index and the size in bytes of each payload entry that is not committed.
     pub(crate) uncommitted: VecDeque<(Index, u64)>,
     /// The sum of the sizes in `uncommitted`.
@@ -83,8 +95,13 @@ impl Raft {
             peers: peers.collect(),
             round: 0,
             heartbeat_at: self.now,
-            quorum_check_at: self.now.after(self.config.election_timeout_max),
+            quorum_check_at: self.now,
             transfer: None,
+            since: self.now,
+            round_trip: RoundTrip::new(self.now.since(self.delays.voted_at)),
+            outrun_since: None,
+            hand_over_at: self.now,
+            confirming: None,
             uncommitted: VecDeque::new(),
             uncommitted_bytes: 0,
             barriers: VecDeque::new(),
@@ -94,6 +111,7 @@ impl Raft {
         };
         self.leader = Some(self.config.node);
         self.set_role(Role::Leader(Box::new(leader)));
+        self.schedule_quorum_check();
         self.event(Event::LeaderKnown { leader: self.config.node, term: self.hard_state.term });
         self.handed_over = None;
         // Committing the no-op entry also commits the entries of earlier terms (§8).
@@ -105,8 +123,7 @@ impl Raft {
 
     /// Fails everything that depends on this node's leadership, and forgets that it leads.
     pub(crate) fn stop_leading(&mut self) {
-        let election_timeout_max = self.config.election_timeout_max;
-        let until = self.now.after(election_timeout_max);
+        let until = self.now.after(self.write_timeouts().1);
         let Some(leader) = self.leading() else { return };
         let barriers = std::mem::take(&mut leader.barriers);
         let was_set = leader.heartbeat_override.is_some();
@@ -164,6 +181,7 @@ impl Raft {
                 peer.active_at = Some(now);
                 peer.round = peer.round.max(*round);
                 self.note_heard(from);
+                self.time_round();
                 self.confirm_barriers();
             }
             Message::LearnerReply { outcome: Some(outcome) } => self.on_outcome(from, *outcome),
@@ -232,16 +250,12 @@ impl Raft {
         let (now, term) = (self.now, self.hard_state.term);
         self.expire_transfer();
         self.expire_barriers();
-        if self.is_modern() && self.is_disk_stalled() {
-            self.event(Event::DiskStalled { term });
-            self.become_follower(term, None);
+        if !self.check_disk() {
             return;
         }
         let check = self.is_modern() && !self.config.rules.no_check_quorum;
-        let until = now.after(self.config.election_timeout_max);
-        let Some(leader) = self.leading() else { return };
-        if leader.quorum_check_at <= now {
-            leader.quorum_check_at = until;
+        if self.leading().is_some_and(|leader| leader.quorum_check_at <= now) {
+            self.schedule_quorum_check();
             if check && !self.hears_quorum() {
                 self.event(Event::QuorumLost { term });
                 self.become_follower(term, None);
@@ -250,6 +264,33 @@ impl Raft {
         }
         if self.leading().is_some_and(|leader| leader.heartbeat_at <= now) {
             self.beat();
+        }
+    }
+
+    fn schedule_quorum_check(&mut self) {
+        let at = self.now.after(self.timeout());
+        if let Some(leader) = self.leading() {
+            leader.quorum_check_at = at;
+        }
+    }
+
+    fn time_round(&mut self) {
+        let (round, now) = (self.answered_round(), self.now);
+        if let Some(leader) = self.leading() {
+            leader.round_trip.end(round, now);
+        }
+    }
+
+    /// Returns the voters on which this leader can count: itself, and those that replied within an
+    /// election timeout. A new leader counts on all of them for that long. The set is empty if this
+    /// node does not lead.
+    pub fn responsive_voters(&self) -> NodeSet {
+        let Role::Leader(leader) = &self.role else { return NodeSet::EMPTY };
+        let voters = self.table().voters();
+        if self.is_active(Some(leader.since)) {
+            voters
+        } else {
+            self.heard(self.table()).and(voters)
         }
     }
 
@@ -279,11 +320,12 @@ impl Raft {
     /// may be lost.
     fn beat(&mut self) {
         let next_beat = self.now.after(self.heartbeat_interval());
-        let (commit, is_modern) = (self.commit, self.is_modern());
+        let (commit, is_modern, now) = (self.commit, self.is_modern(), self.now);
         let Some(leader) = self.leading() else { return };
         leader.heartbeat_at = next_beat;
         leader.round += 1;
         let round = leader.round;
+        leader.round_trip.begin(round, now);
         for barrier in &mut leader.barriers {
             barrier.round.get_or_insert(round);
         }
@@ -298,6 +340,8 @@ impl Raft {
             }
             self.send_entries(peer);
         }
+        // A leader that is the only voter needs no reply.
+        self.time_round();
         self.confirm_barriers();
         self.promote();
     }

@@ -28,7 +28,7 @@ impl Raft {
 
     /// Adds a read barrier, and starts a heartbeat round for it if none is in flight.
     pub(crate) fn lead_barrier(&mut self, origin: Option<NodeId>, id: u64) {
-        let until = self.now.after(self.config.election_timeout_max);
+        let until = self.now.after(self.timeout());
         let can_serve = self.can_serve();
         let Some(leader) = self.leading() else { return };
         leader.barriers.push_back(Barrier { origin, id, round: None, until });
@@ -52,25 +52,26 @@ impl Raft {
         }
     }
 
-    /// Confirms the barriers whose round a majority has replied to. The round began after the read
-    /// arrived, so this node still led at that time. Its commit index therefore covers every entry
-    /// that was acknowledged before the read.
-    pub(super) fn confirm_barriers(&mut self) {
-        if !self.can_serve() {
-            return;
-        }
+    /// Returns the latest heartbeat round that a majority has replied to.
+    pub(super) fn answered_round(&self) -> u64 {
+        let Role::Leader(leader) = &self.role else { return 0 };
         let votes = self.votes();
-        let Role::Leader(leader) = &self.role else { return };
-        if leader.barriers.is_empty() {
-            return;
-        }
-        let counted = |node| match leader.peers.get(&node) {
+        self.table().reached_by_majority(|node| match leader.peers.get(&node) {
             Some(peer) if peer.quarantined => 0,
             Some(peer) => peer.round,
             None if votes => leader.round,
             None => 0,
-        };
-        let confirmed = self.table().reached_by_majority(counted);
+        })
+    }
+
+    /// Confirms the barriers whose round a majority has replied to. The round began after the read
+    /// arrived, so this node still led at that time. Its commit index therefore covers every entry
+    /// that was acknowledged before the read.
+    pub(super) fn confirm_barriers(&mut self) {
+        if !self.can_serve() || self.leading().is_none_or(|leader| leader.barriers.is_empty()) {
+            return;
+        }
+        let confirmed = self.answered_round();
         let Some(leader) = self.leading() else { return };
         let ready = |barrier: &Barrier| barrier.round.is_some_and(|round| round <= confirmed);
         let mut done = Vec::new();

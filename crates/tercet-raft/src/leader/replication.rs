@@ -80,7 +80,7 @@ impl Raft {
             return;
         }
         // A corrupt entry cannot be sent. A probe is sent without entries then.
-        let has_entries = peer.next <= last && !is_corrupt;
+        let has_entries = peer.next <= last && !is_corrupt && peer.probed.is_none();
         let bytes_max = match peer.kind {
             ProgressKind::Probe if peer.waiting => return,
             ProgressKind::Probe => {
@@ -99,10 +99,11 @@ impl Raft {
         let next = peer.next;
         if next.prev() < base.index {
             // The peer lacks entries that this log no longer has.
-            peer.become_probe(next);
+            peer.become_probe(if is_modern { base.index.next() } else { next });
             peer.waiting = true;
-            let table = self.table_at(base.index);
-            self.send(to, Message::Head { to: base, table });
+            // A head may be large. Empty probes follow it, and only their rejection repeats it.
+            peer.probed = is_modern.then_some((base.index, 0));
+            self.offer_head(to);
             return;
         }
         peer.sending = has_entries;
@@ -118,9 +119,18 @@ impl Raft {
         }
     }
 
+    /// Tells a peer where this leader's log begins, if it was trimmed.
+    pub(crate) fn offer_head(&mut self, to: NodeId) {
+        let base = self.log.base();
+        if base.index > Index::ZERO && self.progress(to).is_some() {
+            let table = self.table_at(base.index);
+            self.send(to, Message::Head { to: base, table });
+        }
+    }
+
     /// Records which entries the driver has sent to a peer, and continues the stream.
     pub(crate) fn lead_sent(&mut self, to: NodeId, last: Index, bytes: u64) {
-        let log_last = self.log.last().index;
+        let (log_last, is_modern) = (self.log.last().index, self.is_modern());
         let Some(peer) = self.progress(to) else { return };
         if !std::mem::take(&mut peer.sending) {
             return;
@@ -129,6 +139,8 @@ impl Raft {
         if peer.kind == ProgressKind::Replicate && sent {
             peer.note_sent(last, bytes);
             self.send_entries(to);
+        } else if sent && is_modern {
+            peer.probed = Some((last, bytes));
         }
     }
 
@@ -307,6 +319,7 @@ impl Raft {
             return;
         }
         self.advance_commit(to);
+        self.note_committed_writes();
         // The next heartbeat reports the new commit index to the followers. It is sent soon, but a
         // round for each commit would be too many.
         let soon = self.now.after(self.heartbeat_interval() / 16);

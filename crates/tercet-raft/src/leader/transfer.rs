@@ -20,8 +20,8 @@ impl Raft {
     /// Begins to transfer leadership to `to`, or else to the active peer that has most of the log.
     pub(crate) fn lead_transfer(&mut self, to: Option<NodeId>) {
         let (now, me) = (self.now, self.config.node);
-        let until = now.after(self.config.election_timeout_max);
-        let active_since = self.config.election_timeout_max;
+        let until = now.after(self.write_timeouts().1);
+        let active_since = self.timeout();
         if to == Some(me) {
             self.outputs.push_back(Output::TransferEnded { result: Ok(me) });
             return;

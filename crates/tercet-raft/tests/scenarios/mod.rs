@@ -13,6 +13,7 @@ mod reads;
 mod rejoin;
 mod repair;
 mod replication;
+mod slow;
 mod timers;
 mod trim;
 

@@ -375,7 +375,10 @@ fn a_damaged_copy_is_none() {
             net.step(1, Input::Campaign);
             let others = |envelope: &Envelope| !is_fetch(envelope);
             net.settle_only(others);
-            net.propose(1);
+            // In the modern profile, the no-op is the entry of the leader's own term.
+            if profile == Paper {
+                net.propose(1);
+            }
             for _ in 0..4 {
                 net.now = net.now.after(Duration::from_millis(50));
                 net.step(1, Input::Timeout);

@@ -494,7 +494,6 @@ fn an_acknowledgement_of_what_was_cut_before_it_was_durable_is_not_sent() {
     net.cut_off(&[1]);
     net.take_wire(|_| true);
     net.elect(3);
-    net.submit(3);
     assert_eq!(net.terms(2), net.terms(3), "cut, and the new leader's appended");
     assert!(!net.pending_writes(2).is_empty());
     net.take_wire(|_| true);

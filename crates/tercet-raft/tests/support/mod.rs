@@ -235,7 +235,7 @@ impl Net {
         // The entry has no payload.
         asked.proposed.push_back(0);
         let refused = asked.refused.len();
-        self.step(at, Input::ChangeMember { node: node(slot), state, fresh });
+        self.step(at, Input::ChangeMember { node: node(slot), state, fresh, confirm: false });
         self.node_mut(at).refused.get(refused).map_or(Ok(()), |(_, reason)| Err(*reason))
     }
 

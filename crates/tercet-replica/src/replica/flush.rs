@@ -1,23 +1,22 @@
 //! Writing and syncing what is staged.
 
-use std::collections::VecDeque;
-use std::io;
 use std::time::Duration;
 
-use tercet_raft::{Input, Profile, RoleKind, Time};
-use tercet_wal::{Disk, PendingSync, WalError};
+use tercet_raft::{Input, Profile, Time};
+use tercet_wal::{CompletedWrite, Disk, PendingWrite, Written};
 
 use super::{Incoming, Log, Phase, Replica};
 use crate::error::{Fatal, fatal};
-use crate::health::SlowDisk;
+use crate::health::{SLOW_FOR, SlowDisk};
 use crate::io::Effect;
 
 impl<D: Disk> Replica<D> {
     /// Returns whether a flush is needed. The previous one must end before [`Self::begin_flush`] is
     /// called.
     pub fn needs_flush(&self) -> bool {
-        let waits = |log: &Log<D>| log.staged.is_some() || log.repairs.has_copies();
-        self.log().is_some_and(waits)
+        let can_write = |log: &Log<D>| log.wal.is_staged() && !log.space.blocks_writes();
+        self.log()
+            .is_some_and(|log| can_write(log) || log.wal.is_trimming() || log.repairs.has_copies())
     }
 
     /// Returns the number of entries that the next flush writes.
@@ -36,60 +35,75 @@ impl<D: Disk> Replica<D> {
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop. The writes that failed were not acknowledged.
     pub fn flush(&mut self, now: Time) -> Result<(), Fatal> {
-        while let Some(unsynced) = self.begin_flush(now)? {
-            self.end_flush(now, unsynced.sync())?;
+        while let Some(pending) = self.begin_flush(now)? {
+            let completed = pending.write(&mut self.disk).sync();
+            self.end_flush(now, completed)?;
         }
         Ok(())
     }
 
-    /// Writes everything that is staged. Sync the returned value on any thread, and pass the result
-    /// to [`Self::end_flush`]. Until then the replica takes inputs as usual. `None` means that
-    /// there is nothing to sync.
+    /// Plans the next write of the log. Write and sync it on any thread, and pass the result to
+    /// [`Self::end_flush`]. Until then the replica takes inputs as usual. `None` means that there is
+    /// nothing to write.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop. The writes that failed were not acknowledged.
     ///
     /// # Panics
     /// Panics if the previous flush has not ended.
-    pub fn begin_flush(&mut self, now: Time) -> Result<Option<PendingSync<D::File>>, Fatal> {
+    pub fn begin_flush(&mut self, now: Time) -> Result<Option<PendingWrite<D::File>>, Fatal> {
         // Repairs have their own sync.
         self.write_repairs(now)?;
-        let Phase::Running(log) = &mut self.phase else {
+        let is_needed = self.needs_flush();
+        let (Phase::Running(log), true) = (&mut self.phase, is_needed) else {
             return Ok(None);
         };
-        match log.wal.write(&mut self.disk) {
-            Ok(unsynced) => {
-                log.unsynced = log.staged.take();
-                Ok(unsynced)
-            }
-            Err(WalError::Full) => {
-                // Nothing was written. Everything stays staged until the disk has space.
-                log.note_full(true, &mut self.effects);
-                Ok(None)
-            }
-            Err(error) => Err(fatal(error)),
+        let pending = log.wal.begin_write().map_err(fatal)?;
+        // A frame that is written again has its writes already.
+        if pending.as_ref().is_some_and(PendingWrite::is_frame) && log.unsynced.is_none() {
+            log.unsynced = log.staged.take();
         }
+        Ok(pending)
     }
 
-    /// Ends a flush. `synced` is the result of syncing the value from [`Self::begin_flush`].
-    /// Informs the core that the write is durable, and applies the entries that are committed.
+    /// Ends a flush. If it made entries durable, informs the core, and applies those that are committed.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop. The writes that failed were not acknowledged.
-    pub fn end_flush(&mut self, now: Time, synced: io::Result<()>) -> Result<(), Fatal> {
+    pub fn end_flush(
+        &mut self,
+        now: Time,
+        completed: CompletedWrite<D::File>,
+    ) -> Result<(), Fatal> {
         let Phase::Running(log) = &mut self.phase else {
             return Ok(());
         };
-        log.wal.note_synced(synced).map_err(fatal)?;
-        let write = log.unsynced.take().expect("a flush that ends was begun");
-        self.step(now, Input::Durable { write }, Incoming::default())
+        match log.wal.end_write(completed).map_err(fatal)? {
+            Written::Frame => {
+                log.note_write(true, &mut self.effects);
+                let write = log.unsynced.take().expect("a flush that ends was begun");
+                self.step(now, Input::Durable { write }, Incoming::default())
+            }
+            Written::Trim => self.end_trim(now),
+            Written::NoSpace => {
+                log.note_write(false, &mut self.effects);
+                Ok(())
+            }
+            Written::NoSpaceToTrim => {
+                // The lines can be written again, and the head is small beside them.
+                log.values.rebuild();
+                Ok(())
+            }
+            Written::Files => Ok(()),
+        }
     }
 
     /// Records the duration of a flush, from its write to the end of its sync. The flush ended at
     /// `now`.
     ///
-    /// If the disk has become slow, a leader of the modern profile transfers leadership, at most
-    /// once a minute. Slow means ten times the usual duration, for two seconds.
+    /// If the disk has become slow and the followers do clearly better, a leader of the modern profile
+    /// transfers leadership, at most once a minute. Slow means ten times the usual duration, for two
+    /// seconds.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
@@ -98,10 +112,9 @@ impl<D: Disk> Replica<D> {
             return Ok(());
         };
         match log.health.note(now, took) {
-            None => return Ok(()),
+            None => {}
             Some(None) => {
-                self.effects.push_back(Effect::info("the disk is as fast as usual again"));
-                return Ok(());
+                self.effects.push_back(Effect::info("the disk is as fast as usual again"))
             }
             Some(Some(SlowDisk { usual, latest })) => {
                 self.effects.push_back(Effect::warning(format!(
@@ -111,28 +124,11 @@ impl<D: Disk> Replica<D> {
         }
         let hands_over = self.config.slow_disk_hand_over
             && self.config.profile == Profile::Modern
-            && log.raft.role() == RoleKind::Leader
+            && log.raft.outrun_for() >= SLOW_FOR
             && log.health.should_hand_over(now);
         if hands_over {
             self.step(now, Input::TransferLeadership { to: None }, Incoming::default())?;
         }
         Ok(())
-    }
-}
-
-impl<D: Disk> Log<D> {
-    /// Records whether the disk is full, and reports a change.
-    pub(super) fn note_full(&mut self, full: bool, effects: &mut VecDeque<Effect>) {
-        if full != self.disk_full {
-            self.disk_full = full;
-            effects.push_back(Effect::warning(if full {
-                "the disk is full: new records are refused until there is space again"
-            } else {
-                "there is space on the disk again: new records are accepted"
-            }));
-        }
-        if !full {
-            self.values.retry();
-        }
     }
 }

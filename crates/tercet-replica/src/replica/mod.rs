@@ -1,15 +1,16 @@
 //! The replica: everything that happens between the arrival of a message and its answer.
 //!
 //! A public function that takes an input steps the core and carries out the core's outputs. Writes
-//! are only staged at first. [`Replica::begin_flush`] writes everything that is staged. The driver
-//! syncs it, on its own thread or on another one. [`Replica::end_flush`] then informs the core, and
-//! applies the entries that are committed. Before the write and during the sync, the driver sends
-//! messages and takes inputs. So a leader's entries are in flight to the followers while its own
-//! disk writes them.
+//! are only staged at first. [`Replica::begin_flush`] plans the write of everything that is staged. The
+//! driver carries it out on another thread. [`Replica::end_flush`] then informs the core, and applies
+//! the entries that are committed. Meanwhile the driver sends messages and takes inputs. So a leader's
+//! entries are in flight to the followers while its own disk writes them, and no heartbeat waits for a
+//! disk.
 
 mod encoder;
 mod flush;
 mod form;
+mod jobs;
 mod members;
 mod open;
 mod outputs;
@@ -18,6 +19,7 @@ mod repair;
 mod requests;
 mod retention;
 mod send;
+mod space;
 mod submit;
 mod trim;
 mod values;
@@ -27,12 +29,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tercet_raft::{
-    BarrierId, DropReason, Event, Index, Input, Message, NodeId, NodeSet, Raft, RoleKind, Time,
-    TransferError, WriteId,
+    BarrierId, DropReason, Event, Index, Input, LogPos, Message, NodeId, NodeSet, Raft, RoleKind,
+    Time, TransferError, WriteId,
 };
 use tercet_wal::{Disk, Entry, Room, Wal, WalError};
 
 use self::encoder::Encoder;
+pub use self::jobs::{CompletedJob, PendingJob};
 use self::members::PeerAddresses;
 use self::open::LOST_DIR;
 pub use self::read::{FoundRecords, PendingRecords, Reading};
@@ -41,6 +44,7 @@ use self::requests::Requests;
 use self::retention::RetentionTimer;
 use self::send::PeerReads;
 pub use self::send::{CompletedRead, PendingRead};
+use self::space::Space;
 pub use self::values::UNKNOWN_VALUES_ADVICE;
 use self::values::ValuesWriter;
 use self::waiters::Waiters;
@@ -104,6 +108,8 @@ struct Log<D: Disk> {
     first_seq: u64,
     /// The indexes of the entries that trim the log, as far as this node has not acted on them.
     trims: BTreeSet<u64>,
+    /// A head from the leader, with its position, on which this node has not acted.
+    offered_head: Option<(LogPos, Entry)>,
     /// The last applied index. Readers see the records up to this entry.
     applied: u64,
     applied_next_seq: u64,
@@ -111,7 +117,9 @@ struct Log<D: Disk> {
     staged: Option<WriteId>,
     /// The last write of the core that is written, but not synced yet.
     unsynced: Option<WriteId>,
-    disk_full: bool,
+    /// Whether a background job is running.
+    has_job: bool,
+    space: Space,
     health: DiskHealth,
     retention: RetentionTimer,
     check_files_at: Time,
@@ -220,6 +228,8 @@ impl<D: Disk> Replica<D> {
                 recovery: forming.recovery(),
                 next_seq: 1,
                 disk_full: false,
+
+                refuses_records: false,
                 values_index: 0,
                 remembered_requests: 0,
                 slow_disk: None,
@@ -232,8 +242,10 @@ impl<D: Disk> Replica<D> {
                 awaited: Vec::new(),
                 recovery: log.others.recovery(),
                 next_seq: log.applied_next_seq,
-                disk_full: log.disk_full,
-                values_index: log.values.file.written(),
+                disk_full: log.space.is_full(),
+
+                refuses_records: log.refuses_records() && log.successor_with_space().is_none(),
+                values_index: log.values.written(),
                 remembered_requests: log.requests.table().len(),
                 slow_disk: log.health.slow(),
                 values_error: log.values.error().map(str::to_owned),
@@ -248,7 +260,7 @@ impl<D: Disk> Replica<D> {
             Phase::Forming(_) => Alarms::default(),
             Phase::Running(log) => Alarms {
                 slow_disk: log.health.slow().is_some(),
-                disk_full: log.disk_full,
+                disk_full: log.space.is_full(),
                 damaged_entries: log.raft.faulty_count(),
                 quarantined: log.raft.role() == RoleKind::Quarantined,
                 unknown_values: log.values.kept().len(),
@@ -284,18 +296,15 @@ impl<D: Disk> Replica<D> {
             Phase::Running(log) => {
                 if now >= log.check_files_at {
                     log.check_files_at = now.after(FILES_INTERVAL);
-                    let segment_bytes = self.config.wal.segment_bytes;
-                    log.requests.maybe_checkpoint(
-                        &mut self.disk,
-                        &log.raft,
-                        log.applied,
-                        segment_bytes,
-                    );
                     log.others.forget(now);
-                    self.check_files()?;
-                    self.trim_log(now)?;
+                    log.check_files(&mut self.disk, &mut self.effects)?;
+                    // A trim that is on its way to the disk must not be requested again.
+                    if !log.wal.is_trimming() {
+                        log.begin_trim()?;
+                    }
+                    self.lead_full_disks(now)?;
                     self.enforce_retention(now)?;
-                    self.look_for_corruption(now)?;
+                    self.repair_suspect(now)?;
                     self.ask_if_removed(now);
                 }
                 if self.log().is_some_and(|r| r.raft.poll_timeout().is_some_and(|at| at <= now)) {
@@ -359,9 +368,9 @@ impl<D: Disk> Replica<D> {
                 }
                 Ok(())
             }
-            (PeerMessage::Raft { envelope, entries, .. }, Phase::Running(log)) => {
+            (PeerMessage::Raft { envelope, entries, is_full, .. }, Phase::Running(log)) => {
                 log.others.on_own_generation(from);
-                let (theirs, is_full) = (envelope.from_incarnation, log.disk_full);
+                let theirs = envelope.from_incarnation;
                 if log.raft.is_surely_out(theirs) {
                     self.effects.extend(log.report_out(
                         self.identity.incarnation,
@@ -378,11 +387,15 @@ impl<D: Disk> Replica<D> {
                     self.effects.push_back(Effect::warning(text));
                     return Ok(());
                 }
-                let appends = matches!(envelope.message, Message::Append { .. });
-                if is_full && appends && !entries.is_empty() {
-                    // Ignore the message. The leader retries at its heartbeats. Copies of corrupt
-                    // entries are still accepted, because they need no space.
+                log.space.note_peer(from, is_full);
+                // The leader repeats what is ignored. Copies of corrupt entries need no space.
+                if matches!(envelope.message, Message::Append { .. })
+                    && !log.has_space_for(&entries)
+                {
                     return Ok(());
+                }
+                if let (Message::Head { .. }, [entry]) = (&envelope.message, &entries[..]) {
+                    log.note_offered_head(entry);
                 }
                 let incoming = Incoming { entries, ..Incoming::default() };
                 self.step(now, Input::Receive(envelope), incoming)
@@ -405,6 +418,7 @@ impl<D: Disk> Replica<D> {
             Phase::Forming(_) => Ok(()),
             Phase::Running(log) => {
                 log.peer_reads.cancel(peer);
+                log.space.note_peer(peer, false);
                 self.step(now, Input::LinkLost { peer }, Incoming::default())
             }
         }
@@ -517,16 +531,15 @@ impl<D: Disk> Replica<D> {
             Phase::Running(log) => Some(log),
         }
     }
+}
 
+impl<D: Disk> Log<D> {
     /// Checks whether another program has changed the node's files, and whether the disk is full.
-    fn check_files(&mut self) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            return Ok(());
-        };
-        log.wal.check_files(&self.disk).map_err(fatal)?;
-        let room = log.wal.room(&self.disk);
-        log.note_full(room == Room::Full, &mut self.effects);
-        log.values.check(&mut self.disk, (log.wal.first_index(), log.first_seq), &mut self.effects);
+    fn check_files(&mut self, disk: &mut D, effects: &mut VecDeque<Effect>) -> Result<(), Fatal> {
+        self.wal.check_files(disk).map_err(fatal)?;
+        let room = self.wal.room(disk);
+        self.note_free_space(room == Room::Full, effects);
+        self.values.check(disk, effects);
         Ok(())
     }
 }

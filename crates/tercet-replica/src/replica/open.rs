@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use tercet_raft::{Config, Incarnation, Index, LogPos, NodeId, NodeSet, Raft, Time};
-use tercet_wal::{Disk, DiskFile, Entry, Recovered, Wal, WalError};
+use tercet_raft::{Config, Incarnation, Index, LogPos, NodeId, NodeSet, Profile, Raft, Time};
+use tercet_wal::{Disk, DiskFile, Entry, Recovered, Room, Wal, WalError};
 
 use super::encoder::Encoder;
 use super::members::{FoundChanges, PeerAddresses};
@@ -11,6 +11,7 @@ use super::repair::{Repairs, entries};
 use super::requests::Requests;
 use super::retention::RetentionTimer;
 use super::send::PeerReads;
+use super::space::Space;
 use super::values::ValuesWriter;
 use super::waiters::Waiters;
 use super::{FILES_INTERVAL, Log, Phase, Replica};
@@ -233,9 +234,10 @@ impl<D: Disk> Replica<D> {
     /// Starts Raft with this log.
     pub(super) fn run(
         &mut self,
-        (wal, recovered): (Wal<D>, Recovered),
+        (mut wal, recovered): (Wal<D>, Recovered),
         now: Time,
     ) -> Result<(), OpenError> {
+        let room = wal.room(&self.disk);
         if let Some(torn) = &recovered.torn_tail {
             let text = format!(
                 "the log ended in a write that was cut short and never acknowledged: {torn:?}"
@@ -270,7 +272,9 @@ impl<D: Disk> Replica<D> {
             applied_next_seq: first_seq,
             staged: None,
             unsynced: None,
-            disk_full: false,
+            offered_head: None,
+            has_job: false,
+            space: Space::new(self.config.profile == Profile::Modern),
             health: DiskHealth::default(),
             retention: RetentionTimer::new(now),
             check_files_at: now.after(FILES_INTERVAL),
@@ -303,6 +307,7 @@ impl<D: Disk> Replica<D> {
             first_question: self.first_question,
         };
         log.raft = Raft::new(self.raft_config(), recovered, now);
+        log.note_free_space(room == Room::Full, &mut self.effects);
         self.phase = Phase::Running(Box::new(log));
         Ok(())
     }

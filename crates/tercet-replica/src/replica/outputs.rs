@@ -12,7 +12,7 @@ use crate::content::KIND_TRIM;
 use crate::dedup::LoggedRequest;
 use crate::error::Fatal;
 use crate::identity::IdentityState;
-use crate::io::{Effect, MemberError, PeerMessage, SubmitError};
+use crate::io::{Effect, MemberError, SubmitError};
 
 impl<D: Disk> Replica<D> {
     /// Steps the core and carries out its outputs.
@@ -41,9 +41,9 @@ impl<D: Disk> Replica<D> {
                 }
                 Output::Send(mut envelope) => {
                     let to = envelope.to;
-                    let cluster_id = log.cluster_id;
+
                     if let Some(entries) = log.entries_with(&mut envelope.message) {
-                        let message = PeerMessage::Raft { cluster_id, envelope, entries };
+                        let message = log.raft_message(envelope, entries);
                         self.effects.push_back(Effect::Send { to, message });
                     }
                 }
@@ -77,6 +77,7 @@ impl<D: Disk> Replica<D> {
                         Refusal::Transferring => SubmitError::Transferring,
                         Refusal::Overloaded => SubmitError::Overloaded,
                         Refusal::ChangePending => SubmitError::Member(MemberError::ChangePending),
+                        Refusal::Unconfirmed => SubmitError::Member(MemberError::Unconfirmed),
                         Refusal::NoQuorumAfter { missing } => {
                             SubmitError::Member(MemberError::NoQuorumAfter { missing })
                         }
@@ -213,7 +214,7 @@ impl<D: Disk> Log<D> {
         });
         self.requests.truncate(from);
         self.revocations.truncate(from);
-        self.values.file.note_truncated(from);
+        self.values.note_truncated(from);
         self.trims.split_off(&from);
         self.addresses.truncate(from);
         // A leader never truncates its own log, but a node that has just stopped leading may.

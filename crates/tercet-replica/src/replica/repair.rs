@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use tercet_raft::{Envelope, FetchOutcome, Index, Input, LogPos, Message, Time};
-use tercet_wal::{Disk, Entry, EntryHeader, StoredEntries, Wal, WalError};
+use tercet_wal::{
+    Disk, Entry, EntryHeader, LoadedScrub, PendingScrub, StoredEntries, Wal, WalError,
+};
 
 use super::{FILES_INTERVAL, Incoming, Log, Phase, Replica};
 use crate::content::{KIND_RECORDS, kind_of, meta_of};
 use crate::error::{Fatal, fatal};
-use crate::io::{Effect, PeerMessage};
+use crate::io::Effect;
 
 /// The minimum time between the end of one scrub of the whole log and the start of the next.
 const SCRUB_PASS_MIN: Duration = Duration::from_secs(60);
@@ -31,8 +33,13 @@ pub(super) struct Repairs {
 }
 
 impl Repairs {
-    pub(super) const fn new(now: Time) -> Self {
-        Self { copies: Vec::new(), suspect: Cell::new(None), scrub_next: 1, scrub_at: now }
+    pub(super) fn new(now: Time) -> Self {
+        Self {
+            copies: Vec::new(),
+            suspect: Cell::new(None),
+            scrub_next: 1,
+            scrub_at: now.after(FILES_INTERVAL),
+        }
     }
 
     /// Records that a read found an entry corrupt. [`Replica::tick`] reports it to the core.
@@ -52,27 +59,23 @@ impl Repairs {
         self.copies.clear();
     }
 
-    /// Scrubs the next part of the log, at `per_second` bytes or more. Returns the entries that this
-    /// or a read found corrupt.
-    fn scrub<D: Disk>(
+    /// Returns the next part of the log to scrub, if that is due at `per_second` bytes or more.
+    pub(super) fn begin_scrub<D: Disk>(
         &mut self,
-        wal: &mut Wal<D>,
+        wal: &Wal<D>,
         per_second: u64,
         now: Time,
-    ) -> Result<Vec<u64>, WalError> {
-        let mut corrupt: Vec<u64> = self.suspect.take().into_iter().collect();
-        if per_second > 0 && self.scrub_at <= now {
-            let slices = Duration::from_secs(1).as_millis() / FILES_INTERVAL.as_millis();
-            let per_second = scrub_rate(per_second, wal.bytes());
-            let budget = (per_second / u64::try_from(slices).unwrap_or(1)).max(1);
-            let (next, found) = wal.scrub(self.scrub_next, budget)?;
-            self.scrub_next = next;
-            if next == 1 {
-                self.scrub_at = now.after(SCRUB_PASS_MIN);
-            }
-            corrupt.extend(found);
+    ) -> Option<PendingScrub<D::File>> {
+        if per_second == 0 || now < self.scrub_at {
+            return None;
         }
-        Ok(corrupt)
+        let slices = Duration::from_secs(1).as_millis() / FILES_INTERVAL.as_millis();
+        let budget = scrub_rate(per_second, wal.bytes()) / u64::try_from(slices).unwrap_or(1);
+        let part = wal.begin_scrub(self.scrub_next, budget.max(1));
+        if part.is_none() {
+            (self.scrub_next, self.scrub_at) = (1, now.after(SCRUB_PASS_MIN));
+        }
+        part
     }
 }
 
@@ -82,20 +85,29 @@ fn scrub_rate(per_second: u64, log_bytes: u64) -> u64 {
 }
 
 impl<D: Disk> Replica<D> {
-    /// Reports the entry that a read found corrupt, and scrubs the next part of the log.
-    pub(super) fn look_for_corruption(&mut self, now: Time) -> Result<(), Fatal> {
-        let per_second = self.config.scrub_bytes_per_second;
-        let Phase::Running(log) = &mut self.phase else {
-            return Ok(());
-        };
-        for index in log.repairs.scrub(&mut log.wal, per_second, now).map_err(fatal)? {
-            self.begin_repair(now, index)?;
-        }
-        Ok(())
+    /// Starts the repair of the entry that a read found corrupt.
+    pub(super) fn repair_suspect(&mut self, now: Time) -> Result<(), Fatal> {
+        let suspect = self.log().and_then(|log| log.repairs.suspect.take());
+        suspect.map_or(Ok(()), |index| self.begin_repair(now, index))
+    }
+
+    /// Verifies a part of the log that the scrubber has loaded, and schedules the next one.
+    pub(super) fn end_scrub(&mut self, now: Time, part: LoadedScrub) -> Result<(), Fatal> {
+        let Phase::Running(log) = &mut self.phase else { return Ok(()) };
+        let (next, corrupt) = log.wal.end_scrub(part).map_err(fatal)?;
+        let per_second = scrub_rate(self.config.scrub_bytes_per_second, log.wal.bytes());
+        // The pause is counted from when the part was due, because a job begins only at a tick.
+        let due = Some(log.repairs.scrub_at)
+            .filter(|due| now.since(*due) <= FILES_INTERVAL)
+            .unwrap_or(now);
+        let pause = Duration::from_micros(part.bytes * 1_000_000 / per_second);
+        log.repairs.scrub_next = next;
+        log.repairs.scrub_at = if next == 1 { now.after(SCRUB_PASS_MIN) } else { due.after(pause) };
+        corrupt.into_iter().try_for_each(|index| self.begin_repair(now, index))
     }
 
     /// Records that an entry is corrupt, and starts its repair.
-    fn begin_repair(&mut self, now: Time, index: u64) -> Result<(), Fatal> {
+    pub(super) fn begin_repair(&mut self, now: Time, index: u64) -> Result<(), Fatal> {
         let Phase::Running(log) = &mut self.phase else {
             return Ok(());
         };
@@ -194,8 +206,7 @@ impl<D: Disk> Log<D> {
         let meta = meta_of(&entries[0]);
         envelope.message = Message::FetchReply { pos, outcome: FetchOutcome::Whole(meta) };
         let to = envelope.to;
-        let cluster_id = self.cluster_id;
-        let message = PeerMessage::Raft { cluster_id, envelope, entries };
+        let message = self.raft_message(envelope, entries);
         effects.push_back(Effect::Send { to, message });
         Ok(())
     }

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use tercet_raft::{Index, Raft};
-use tercet_wal::{Disk, Entry};
+use tercet_raft::LogPos;
+use tercet_wal::Entry;
 
 use crate::dedup::{Checkpoint, DedupTable, LoggedRequest, LookupResult};
 use crate::io::Submit;
 
 /// The maximum size of a table that is stored as a checkpoint, in bytes. The driver could not
-/// answer its peers while it writes a larger one. A start then reads the entries of the last ten
+/// answer its peers while it encodes a larger one. A start then reads the entries of the last ten
 /// minutes.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
 
@@ -94,26 +94,20 @@ impl Requests {
         self.unknown.clear();
     }
 
-    /// Stores a checkpoint each time the log has grown by a segment. So a start reads about one
-    /// segment, however long the log is.
-    pub(super) fn maybe_checkpoint(
-        &mut self,
-        disk: &mut impl Disk,
-        raft: &Raft,
-        applied: u64,
-        segment_bytes: u64,
-    ) {
+    /// Returns whether the log has grown by a segment since the last checkpoint. So a start reads about
+    /// one segment, however long the log is.
+    pub(super) fn needs_checkpoint(&self, applied: u64, segment_bytes: u64) -> bool {
         // The checkpoints must not take more writing than the log does.
         let table_bytes = self.table.bytes();
         let is_due = self.bytes_since_checkpoint > segment_bytes.max(table_bytes as u64)
             && applied >= self.checkpoint_at;
-        if !is_due || table_bytes > CHECKPOINT_BYTES_MAX || !self.is_complete() {
-            return;
-        }
-        let Some(term) = raft.term_at(Index(applied)) else { return };
-        self.checkpoint_at = applied + 1;
+        is_due && table_bytes <= CHECKPOINT_BYTES_MAX && self.is_complete()
+    }
+
+    /// Encodes the table for the log up to its last applied entry.
+    pub(super) fn checkpoint(&mut self, applied: LogPos) -> Vec<u8> {
+        self.checkpoint_at = applied.index.0 + 1;
         self.bytes_since_checkpoint = 0;
-        // An error does no harm: without the checkpoint, the next start reads more of the log.
-        let _ = Checkpoint::store(disk, &self.table, applied, term.0);
+        self.table.encode(applied.index.0, applied.term.0)
     }
 }

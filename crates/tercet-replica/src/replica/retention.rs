@@ -1,5 +1,6 @@
 //! Retention: a leader trims the log by itself when the log is older, larger or longer than its
-//! configuration allows. Whole segments go, so no record goes that a limit of age or number keeps.
+//! configuration allows. No record goes that a limit of age or number keeps. Mostly whole segments go,
+//! because only that frees space. A quiet log fills no segment, and is trimmed by the record.
 
 use std::time::Duration;
 
@@ -20,6 +21,10 @@ use crate::request::RequestId;
 const INTERVAL: Duration = Duration::from_mins(1);
 /// A trim must delete at least this part of the segments, because each trim has its cost.
 const PART: usize = 16;
+/// A quiet log is trimmed when it exceeds a limit of age or number by this part of the limit.
+const EXCESS: u32 = 8;
+/// A trim for size frees at least this many times what its head takes, or it would cause the next one.
+const HEAD_TIMES: u64 = 3;
 /// The longest time for which a leader keeps entries for a node that is being filled.
 const PATIENCE: Duration = Duration::from_hours(1);
 /// The tag of the leader's own requests. Drivers count from 1.
@@ -65,7 +70,9 @@ impl<D: Disk> Replica<D> {
         if limits == Retention::default() {
             return Ok(());
         }
-        let Some(before) = log.first_to_keep(now, &limits, self.connected) else {
+        let before = log.first_to_keep(now, &limits, self.connected);
+        let Some(before) = before.or_else(|| log.first_of_quiet_log(now, &limits, self.connected))
+        else {
             return Ok(());
         };
         let time_of_day_ms = log.encoder.time_of_day_ms;
@@ -89,29 +96,58 @@ impl<D: Disk> Replica<D> {
     /// Returns an error if the log cannot be read, or while an entry is corrupt.
     pub fn first_since(&self, now: Time, age: Duration) -> Result<u64, ReadError> {
         let Some(log) = self.log() else { return Ok(1) };
-        if let Some((index, _)) = log.wal.faulty().next() {
+        log.first_since(now, age)
+    }
+}
+
+impl<D: Disk> Log<D> {
+    fn first_since(&self, now: Time, age: Duration) -> Result<u64, ReadError> {
+        if let Some((index, _)) = self.wal.faulty().next() {
             return Err(ReadError::Damaged { index });
         }
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        let since_ms = log.log_clock.read(now).saturating_sub(age_ms);
-        let first = log.wal.first_index();
-        let (mut low, mut high) = (first, log.applied + 1);
+        let since_ms = self.log_clock.read(now).saturating_sub(age_ms);
+        let first = self.wal.first_index();
+        let (mut low, mut high) = (first, self.applied + 1);
         while low < high {
             let middle = low + (high - low) / 2;
-            if log.wal.header(middle)?.time_ms < since_ms {
+            if self.wal.header(middle)?.time_ms < since_ms {
                 low = middle + 1;
             } else {
                 high = middle;
             }
         }
         if low == first {
-            return Ok(log.first_seq);
+            return Ok(self.first_seq);
         }
-        Ok(log.wal.header(low - 1)?.next_seq())
+        Ok(self.wal.header(low - 1)?.next_seq())
     }
-}
 
-impl<D: Disk> Log<D> {
+    /// Returns the first record to keep, if the log is well beyond a limit of age or number.
+    fn first_of_quiet_log(&self, now: Time, limits: &Retention, connected: NodeSet) -> Option<u64> {
+        if self.requests.table().bytes() > HEAD_BYTES_MAX {
+            return None;
+        }
+        let by_age = limits.age.and_then(|age| {
+            let overdue = self.first_since(now, age.saturating_add(age / EXCESS)).ok()?;
+            self.first_since(now, age).ok().filter(|_| overdue > self.first_seq)
+        });
+        let by_records = limits.records.and_then(|records| {
+            let before = self.applied_next_seq.checked_sub(records)?;
+            (before > self.first_seq + records / u64::from(EXCESS)).then_some(before)
+        });
+        // A node that is being filled would have to begin again.
+        let peers = self.raft.stored_on_peers().into_iter();
+        let mut awaited =
+            peers.filter(|(peer, _)| connected.contains(*peer) && !self.spares(*peer));
+        let before = by_age.max(by_records)?;
+        let last = match before < self.applied_next_seq {
+            true => self.wal.index_of_record(before).ok()? - 1,
+            false => self.applied,
+        };
+        awaited.all(|(_, stored)| stored.0 >= last).then_some(before)
+    }
+
     /// Returns the first record to keep, if enough segments exceed the limits.
     fn first_to_keep(&mut self, now: Time, limits: &Retention, connected: NodeSet) -> Option<u64> {
         if self.raft.faulty_count() > 0 {
@@ -163,15 +199,21 @@ impl<D: Disk> Log<D> {
             return 0;
         }
         let kept = (bytes_max - bytes_max / PART as u64).saturating_sub(next);
-        ends.len().min(ends.partition_point(|end| end.bytes_after > kept) + 1)
+        let needed = ends.partition_point(|end| end.bytes_after > kept) + 1;
+        let worth = self.requests.table().bytes() as u64 * HEAD_TIMES;
+        let count = needed.max(ends.partition_point(|end| bytes - end.bytes_after < worth) + 1);
+        // If that leaves too few records, the log has to exceed its limit for a while.
+        let is_too_early =
+            count > needed && ends.get(count - 1).is_none_or(|end| end.bytes_after < bytes_max / 2);
+        if is_too_early { 0 } else { count.min(ends.len()) }
     }
 
     /// Returns how many of these segments no connected node needs. A leader does not wait for a node
     /// that makes no progress, for longer than [`PATIENCE`], or while its own disk is full.
     fn count_unneeded(&mut self, now: Time, ends: &[SegmentEnd], connected: NodeSet) -> usize {
         let peers = self.raft.stored_on_peers().into_iter();
-        let stored = peers.filter(|(peer, _)| connected.contains(*peer)).map(|(_, stored)| stored);
-        let stored = stored.min().unwrap_or(Index(u64::MAX));
+        let awaited = peers.filter(|(peer, _)| connected.contains(*peer) && !self.spares(*peer));
+        let stored = awaited.map(|(_, stored)| stored).min().unwrap_or(Index(u64::MAX));
         let unneeded = ends.partition_point(|end| end.index <= stored.0);
         if unneeded == ends.len() {
             self.retention.wait = None;
@@ -182,6 +224,6 @@ impl<D: Disk> Log<D> {
             (wait.stored, wait.moved_at) = (stored, now);
         }
         let is_moving = now.since(wait.moved_at) < INTERVAL && now.since(wait.since) < PATIENCE;
-        if is_moving && !self.disk_full { unneeded } else { ends.len() }
+        if is_moving && !self.space.is_full() { unneeded } else { ends.len() }
     }
 }

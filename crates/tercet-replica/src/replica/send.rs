@@ -95,6 +95,20 @@ impl<D: Disk> Replica<D> {
 }
 
 impl<D: Disk> Log<D> {
+    /// Returns a message of the core as it goes to a peer.
+    pub(super) const fn raft_message(
+        &self,
+        envelope: Envelope,
+        entries: Vec<Entry>,
+    ) -> PeerMessage {
+        PeerMessage::Raft {
+            cluster_id: self.cluster_id,
+            is_full: self.space.is_full(),
+            envelope,
+            entries,
+        }
+    }
+
     /// Sends the entries that the core requested, or as many as fit into `bytes_max`, and informs
     /// the core. Entries that are not in memory are sent after a read from the disk
     /// ([`Self::send_read`]).
@@ -113,7 +127,8 @@ impl<D: Disk> Log<D> {
             unreachable!("entries travel in an Append");
         };
         let first = prev.index.next();
-        if !connected {
+        let has_records = || self.wal.header(first.0).is_ok_and(|header| header.record_count > 0);
+        if !connected || self.spares(to) && has_records() {
             // Nothing was sent. The core retries at the next heartbeat.
             self.raft.step(now, Input::Sent { to, last: prev.index, bytes: 0 });
             return Ok(());
@@ -157,13 +172,18 @@ impl<D: Disk> Log<D> {
         let Message::Append { prev, entries: metas, .. } = &mut envelope.message else {
             unreachable!("entries travel in an Append");
         };
-        let entries = match found {
+        let mut entries = match found {
             Err(WalError::Faulty { index, .. }) => {
                 self.note_corrupt(now, index)?;
                 Vec::new()
             }
             found => found.map_err(fatal)?,
         };
+        if self.spares(to) {
+            entries.truncate(
+                entries.iter().take_while(|entry| entry.header.record_count == 0).count(),
+            );
+        }
         let last = Index(prev.index.0 + entries.len() as u64);
         let mut bytes = 0;
         for entry in &entries {
@@ -171,8 +191,7 @@ impl<D: Disk> Log<D> {
             bytes += entry.frame.len() as u64;
         }
         if !entries.is_empty() {
-            let cluster_id = self.cluster_id;
-            let message = PeerMessage::Raft { cluster_id, envelope, entries };
+            let message = self.raft_message(envelope, entries);
             effects.push_back(Effect::Send { to, message });
         }
         self.raft.step(now, Input::Sent { to, last, bytes });

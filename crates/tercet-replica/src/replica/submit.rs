@@ -86,9 +86,12 @@ impl<D: Disk> Replica<D> {
                     // The core answers in the order of the inputs.
                     self.propose(now, std::mem::take(&mut sizes), std::mem::take(&mut incoming))?;
                     in_batch.clear();
+                    // With frozen timers, the lab's script decides which messages arrive.
+                    let confirm = !self.config.election_timer_frozen;
+                    let input = Input::ChangeMember { node, state, fresh, confirm };
                     let proposals = [ProposedSubmit { submit, digest }].into();
                     let change = Incoming { proposals, ..Incoming::default() };
-                    self.step(now, Input::ChangeMember { node, state, fresh }, change)?;
+                    self.step(now, input, change)?;
                 }
                 SubmitDecision::ProposeBody(body) => {
                     sizes.push((ENTRY_HEADER_BYTES + body.len()) as u64);
@@ -151,8 +154,10 @@ impl<D: Disk> Log<D> {
             LookupResult::Full => return SubmitDecision::Answer(Err(SubmitError::TooManyRequests)),
             LookupResult::New | LookupResult::Known(_) => {}
         }
-        if self.disk_full {
-            return SubmitDecision::Answer(Err(SubmitError::DiskFull));
+        if self.refuses_records() {
+            let hands_over = self.successor_with_space().is_some();
+            let why = if hands_over { SubmitError::Transferring } else { SubmitError::DiskFull };
+            return SubmitDecision::Answer(Err(why));
         }
         if submit.expect_next.is_some_and(|expected| expected != next_seq) {
             return SubmitDecision::Answer(Err(SubmitError::Conflict { next_seq }));

@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use tercet_raft::{Index, Input, LogPos, Message, Time};
 use tercet_wal::{Disk, Entry, Head, WalError};
 
@@ -11,7 +10,7 @@ use super::submit::SubmitDecision;
 use super::{Incoming, Log, Phase, Replica};
 use crate::error::{Fatal, fatal};
 use crate::io::{Effect, SubmitError, Submitted};
-use crate::log_head::{HEAD_BYTES_MAX, LogHead, head_message};
+use crate::log_head::{HEAD_BYTES_MAX, LogHead, head_message, trimmed_head};
 
 impl<D: Disk> Log<D> {
     /// Decides how a leader handles a request to trim the log before a record.
@@ -111,49 +110,70 @@ impl<D: Disk> Log<D> {
         *message = head_message(&entry)?;
         Some(vec![entry])
     }
-}
 
-impl<D: Disk> Replica<D> {
-    /// Trims the log as far as the applied entries say. An entry may trim less than an earlier one,
-    /// so each of them counts.
-    pub(super) fn trim_log(&mut self, now: Time) -> Result<(), Fatal> {
-        while let Phase::Running(log) = &mut self.phase
-            && let Some(at) = log.next_trim()
+    /// Records a head that the leader sent, although this log goes beyond it. The leader does that for a
+    /// node that has no space for the entries up to the one that trims.
+    pub(super) fn note_offered_head(&mut self, entry: &Entry) {
+        let to = LogHead::of(entry).expect("checked when it arrived").to();
+        if to.index.0 >= self.wal.first_index() && self.raft.term_at(to.index) == Some(to.term) {
+            self.offered_head = Some((to, entry.clone()));
+        }
+    }
+
+    /// Requests the next trim that the applied entries ask for. An entry may trim less than an earlier
+    /// one, so each of them counts. It stays in `trims` until the trim is done.
+    pub(super) fn begin_trim(&mut self) -> Result<(), Fatal> {
+        let first = self.wal.first_index();
+        self.offered_head.take_if(|(to, _)| to.index.0 < first);
+        if let Some((to, entry)) =
+            self.offered_head.clone().filter(|(to, _)| to.index.0 <= self.applied)
         {
-            let entry: Entry = match log.wal.read(at, at, u64::MAX) {
+            self.request_trim(to, entry);
+            return Ok(());
+        }
+        while let Some(at) = self.next_trim() {
+            let entry: Entry = match self.wal.read(at, at, u64::MAX) {
                 Err(WalError::Faulty { index, .. }) => {
                     // The log is trimmed when the entry is repaired.
-                    log.repairs.suspect(index);
-                    return Ok(());
+                    self.repairs.suspect(index);
+                    break;
                 }
                 read => read.map_err(fatal)?.remove(0),
             };
-            let head = LogHead::of(&entry).expect("checked when it arrived");
-            let (to, content): (LogPos, Bytes) = (head.to(), entry.frame);
-            if to.index.0 < log.wal.first_index() {
-                log.trims.remove(&at);
-                continue;
+            let to = LogHead::of(&entry).expect("checked when it arrived").to();
+            if to.index.0 >= first {
+                self.request_trim(to, entry);
+                break;
             }
-            let stored = Head { index: to.index.0, term: to.term.0, content };
-            let keeps_lines = log.values.file.can_keep_lines_before(head.next_seq);
-            match log.wal.trim(&mut self.disk, stored) {
-                Err(WalError::Full) => return Ok(()),
-                trimmed => trimmed.map_err(fatal)?,
-            }
-            log.first_seq = head.next_seq;
-            log.requests.trim(head.requests);
-            log.revocations.trim(to.index.0, head.revoked);
-            if !keeps_lines {
-                log.values.rebuild(&mut self.disk, (log.wal.first_index(), log.first_seq));
-            }
-            let text = format!("the log was trimmed, and begins with record {}", head.next_seq);
-            self.effects.push_back(Effect::info(text));
-            log.trims.remove(&at);
-            log.trims = log.trims.split_off(&(to.index.0 + 1));
-            log.addresses.trim(to.index.0, &head.addresses);
-            let input = Input::Trimmed { to: to.index, table: head.table };
-            self.step(now, input, Incoming::default())?;
+            self.trims.remove(&at);
         }
         Ok(())
+    }
+
+    fn request_trim(&mut self, to: LogPos, entry: Entry) {
+        self.wal.request_trim(Head { index: to.index.0, term: to.term.0, content: entry.frame });
+    }
+}
+
+impl<D: Disk> Replica<D> {
+    /// Forgets what the log has trimmed, now that its head is durable.
+    pub(super) fn end_trim(&mut self, now: Time) -> Result<(), Fatal> {
+        let Phase::Running(log) = &mut self.phase else { return Ok(()) };
+        let head = trimmed_head(&log.wal).map_err(fatal)?.expect("it was stored");
+        let to = head.to().index;
+        if to <= log.raft.base().index {
+            // A head of the leader has replaced the whole log meanwhile.
+            return Ok(());
+        }
+        log.first_seq = head.next_seq;
+        log.requests.trim(head.requests);
+        log.revocations.trim(to.0, head.revoked);
+        log.values.note_trimmed(head.next_seq, log.space.is_full());
+        log.trims = log.trims.split_off(&(to.0 + 1));
+        log.addresses.trim(to.0, &head.addresses);
+        log.begin_trim()?;
+        let text = format!("the log was trimmed, and begins with record {}", head.next_seq);
+        self.effects.push_back(Effect::info(text));
+        self.step(now, Input::Trimmed { to, table: head.table }, Incoming::default())
     }
 }

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::io;
 
-use tercet_wal::{Disk, Wal, WalError};
+use tercet_wal::{Disk, DiskFile, StoredEntries, Wal, WalError};
 
-use super::repair::Repairs;
-use super::{LOST_DIR, Phase, Replica};
-use crate::error::{Fatal, OpenError, fatal, io};
+use super::{LOST_DIR, Replica};
+use crate::error::{OpenError, io};
 use crate::io::{Effect, Level, NoticeKind};
+use crate::record::RecordsError;
 use crate::values::{AppendError, FILE, ValuesFile};
 
 /// The maximum number of kept files with records that the log lacks.
@@ -21,11 +21,11 @@ const VALUES_SLICE_BYTES: u64 = 4 << 20;
 /// The size of the entries that are added by one write, in bytes.
 const VALUES_WRITE_BYTES: u64 = 2 << 20;
 /// The size of a slice while the file is compared with the log, in bytes. After a start there may
-/// be much to compare, and clients have to wait during a slice.
+/// be much to compare, and new lines have to wait during a slice.
 const CONFIRM_SLICE_BYTES: u64 = 1 << 20;
 
 impl<D: Disk> Replica<D> {
-    /// Returns whether a call of [`Self::write_values`] is needed.
+    /// Returns whether `values.log` has work for [`Self::begin_job`].
     pub fn needs_values(&self) -> bool {
         self.log().is_some_and(|log| log.values.is_behind(&log.wal, log.applied))
     }
@@ -33,45 +33,50 @@ impl<D: Disk> Replica<D> {
     /// Returns whether `values.log` still has lines from before the start that must be compared
     /// with the log.
     pub fn compares_values(&self) -> bool {
-        self.log().is_some_and(|log| log.values.file.is_unconfirmed())
+        self.log().is_some_and(|log| log.values.seen.is_unconfirmed)
     }
 
     /// Returns the index of the last entry whose lines were in `values.log` before the start. It is
     /// final when [`Self::compares_values`] returns `false`.
     pub fn values_before_start(&self) -> u64 {
-        self.log().map_or(0, |log| log.values.file.confirmed())
-    }
-
-    /// Writes the next slice of `values.log`. No client waits for it. So the driver calls it after
-    /// it has sent the messages and answers of its turn, and waits a few milliseconds for more
-    /// records.
-    ///
-    /// # Errors
-    /// Returns [`Fatal`] if the replica must stop.
-    pub fn write_values(&mut self) -> Result<(), Fatal> {
-        match &mut self.phase {
-            Phase::Running(log) if log.values.is_behind(&log.wal, log.applied) => {
-                log.values.advance(
-                    &mut self.disk,
-                    &mut log.wal,
-                    log.first_seq,
-                    log.applied,
-                    &log.repairs,
-                    &mut self.effects,
-                )
-            }
-            Phase::Running(_) | Phase::Forming(_) => Ok(()),
-        }
+        self.log().map_or(0, |log| log.values.seen.confirmed)
     }
 }
 
 /// The index of the first entry of the log, and the sequence number of its first record.
 type LogStart = (u64, u64);
 
+/// The position of the file after its last job.
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    written: u64,
+    confirmed: u64,
+    is_unconfirmed: bool,
+}
+
+impl Seen {
+    const fn of<F: DiskFile>(file: &ValuesFile<F>) -> Self {
+        Self {
+            written: file.written(),
+            confirmed: file.confirmed(),
+            is_unconfirmed: file.is_unconfirmed(),
+        }
+    }
+}
+
 /// Keeps `values.log` equal to the applied records of the log.
 #[derive(Debug)]
 pub(super) struct ValuesWriter<D: Disk> {
-    pub(super) file: ValuesFile<D::File>,
+    /// The file; `None` while a job has it. What concerns it meanwhile waits in the fields below.
+    file: Option<ValuesFile<D::File>>,
+    seen: Seen,
+    /// The lowest index from which the log was truncated.
+    truncated_from: Option<u64>,
+    /// The first record after a trim.
+    trimmed_before: Option<u64>,
+    is_check_due: bool,
+    /// Whether the next job deletes the file, and begins it again from the first record of the log.
+    rebuilds: bool,
     error: Option<String>,
     kept: Vec<String>,
 }
@@ -80,7 +85,21 @@ impl<D: Disk> ValuesWriter<D> {
     /// Opens the file for a log that ends at the index `last`.
     pub(super) fn open(disk: &mut D, start: LogStart, last: u64) -> Result<Self, OpenError> {
         let file = ValuesFile::open(disk, last, start).map_err(io("open values.log"))?;
-        Ok(Self { file, error: None, kept: unknown_values(disk).map_err(io("list lost"))? })
+        Ok(Self {
+            seen: Seen::of(&file),
+            file: Some(file),
+            truncated_from: None,
+            trimmed_before: None,
+            is_check_due: false,
+            rebuilds: false,
+            error: None,
+            kept: unknown_values(disk).map_err(io("list lost"))?,
+        })
+    }
+
+    /// Returns the index of the last entry whose lines are in the file.
+    pub(super) const fn written(&self) -> u64 {
+        self.seen.written
     }
 
     /// Returns why the last write failed. Nothing is written until [`Self::retry`].
@@ -97,12 +116,46 @@ impl<D: Disk> ValuesWriter<D> {
         &self.kept
     }
 
+    /// Records that the log was truncated from this index on.
+    pub(super) fn note_truncated(&mut self, from: u64) {
+        self.truncated_from = Some(self.truncated_from.map_or(from, |before| before.min(from)));
+        self.catch_up();
+    }
+
+    /// Records that the log was trimmed, and begins with this record. On a full disk the lines of all
+    /// trimmed records go at once.
+    pub(super) fn note_trimmed(&mut self, first_seq: u64, is_full: bool) {
+        self.trimmed_before = Some(first_seq);
+        self.rebuilds |= is_full;
+        self.retry();
+        self.catch_up();
+    }
+
+    /// Lets the next job delete the file, and begin it again.
+    pub(super) fn rebuild(&mut self) {
+        self.rebuilds = true;
+        self.retry();
+    }
+
+    /// Tells the file what has happened to the log, unless a job has it.
+    fn catch_up(&mut self) {
+        let Some(file) = &mut self.file else { return };
+        if let Some(from) = self.truncated_from.take() {
+            file.note_truncated(from);
+        }
+        if let Some(first_seq) = self.trimmed_before.take() {
+            self.rebuilds |= !file.can_keep_lines_before(first_seq);
+        }
+    }
+
     /// Checks whether another program has changed the file, or deleted one that was kept.
-    pub(super) fn check(&mut self, disk: &mut D, start: LogStart, effects: &mut VecDeque<Effect>) {
-        if !self.file.is_intact(disk).unwrap_or(false) && self.file.pending_bytes() == 0 {
+    pub(super) fn check(&mut self, disk: &mut D, effects: &mut VecDeque<Effect>) {
+        self.is_check_due = self.file.is_none();
+        let Some(file) = self.file.as_ref().filter(|_| !self.rebuilds) else { return };
+        if !file.is_intact(disk).unwrap_or(false) && file.pending_bytes() == 0 {
             let text = "values.log was deleted, replaced or edited: it is made again from the log";
             effects.push_back(Effect::notice(Level::Warning, NoticeKind::ValuesRepaired, text));
-            self.rebuild(disk, start);
+            self.rebuild();
         }
         if !self.kept.is_empty()
             && let Ok(left) = unknown_values(disk)
@@ -111,102 +164,155 @@ impl<D: Disk> ValuesWriter<D> {
         }
     }
 
-    /// Returns whether `values.log` must be written or compared.
-    fn is_behind(&self, wal: &Wal<D>, applied: u64) -> bool {
-        let next = self.file.written() + 1;
-        if next < wal.first_index() {
-            // The log began anew. The file does so, too, when the head is durable.
-            return self.error.is_none() && applied + 1 >= wal.first_index();
+    /// Returns whether the file must be written or compared, and no job has it.
+    pub(super) fn is_behind(&self, wal: &Wal<D>, applied: u64) -> bool {
+        let Some(file) = self.file.as_ref().filter(|_| self.error.is_none()) else { return false };
+        let next = file.written() + 1;
+        if self.rebuilds || next < wal.first_index() {
+            // If the log began anew, the file does so, too, when the head is durable.
+            return applied + 1 >= wal.first_index();
         }
         // The lines after a corrupt entry have to wait until it is repaired.
-        let has_next = next <= self.file.next_end(applied) && !wal.is_faulty(next);
-        let has_more = has_next || self.file.has_trimmed() || self.file.has_unknown();
-        self.error.is_none() && has_more
+        let has_next = next <= file.next_end(applied) && !wal.is_faulty(next);
+        has_next || file.has_trimmed() || file.has_unknown() || file.pending_bytes() > 0
     }
 
-    /// Writes or compares the next slice of `values.log`.
-    fn advance(
+    /// Plans the next slice. The file must be [behind](Self::is_behind).
+    pub(super) fn begin_job(
         &mut self,
-        disk: &mut D,
-        wal: &mut Wal<D>,
+        wal: &Wal<D>,
         first_seq: u64,
         applied: u64,
-        repairs: &Repairs,
-        effects: &mut VecDeque<Effect>,
-    ) -> Result<(), Fatal> {
-        let start = (wal.first_index(), first_seq);
-        if self.file.written() + 1 < wal.first_index() {
-            self.rebuild(disk, start);
-            return Ok(());
-        }
-        let mut left = match self.file.is_unconfirmed() {
+    ) -> ValuesJob<D::File> {
+        let file = self.file.take().expect("no other job has it");
+        let rebuilds = std::mem::take(&mut self.rebuilds) || file.written() + 1 < wal.first_index();
+        let mut left = match file.is_unconfirmed() {
+            _ if rebuilds || file.has_trimmed() => 0,
             true => CONFIRM_SLICE_BYTES,
             false => VALUES_SLICE_BYTES,
         };
-        let mut result = Ok(());
-        if self.file.has_trimmed() {
-            result = self.file.skip_trimmed();
-            left = 0;
+        let (mut next, end) = (file.written() + 1, file.next_end(applied));
+        let mut parts = Vec::new();
+        while next <= end && left > 0 {
+            let part = wal.find(next, end, left.min(VALUES_WRITE_BYTES));
+            let (count, bytes) = part.as_ref().map_or((0, left), StoredEntries::size);
+            (next, left) = (next + count, left.saturating_sub(bytes));
+            parts.push(part);
         }
-        while self.file.written() < self.file.next_end(applied) && left > 0 && result.is_ok() {
-            let next = self.file.written() + 1;
-            let bytes_max = left.min(VALUES_WRITE_BYTES);
-            let end = self.file.next_end(applied);
-            let read = match wal.read(next, end, bytes_max) {
-                Ok(read) => read,
-                Err(WalError::Faulty { index, .. }) => {
-                    wal.note_faulty(index).map_err(fatal)?;
-                    repairs.suspect(index);
-                    break;
-                }
-                Err(error) => return Err(fatal(error)),
-            };
-            for entry in read {
-                left = left.saturating_sub(entry.frame.len() as u64);
-                match self.file.append(&entry) {
-                    Ok(()) => {}
-                    Err(AppendError::Records(error)) => {
-                        return Err(Fatal::StateLost(error.to_string()));
-                    }
-                    Err(AppendError::File(error)) => {
-                        result = Err(error);
-                        break;
-                    }
-                }
+        ValuesJob {
+            file,
+            start: (wal.first_index(), first_seq),
+            rebuilds,
+            parts,
+            kept: None,
+            notices: VecDeque::new(),
+            failure: None,
+        }
+    }
+
+    /// Takes the file back from a job that has run.
+    pub(super) fn end_job(
+        &mut self,
+        job: ValuesJob<D::File>,
+        disk: &mut D,
+        effects: &mut VecDeque<Effect>,
+    ) -> Result<(), ValuesFailure> {
+        let ValuesJob { file, rebuilds, kept, notices, failure, .. } = job;
+        (self.seen, self.file) = (Seen::of(&file), Some(file));
+        self.rebuilds |= rebuilds;
+        self.kept = kept.unwrap_or_else(|| std::mem::take(&mut self.kept));
+        effects.extend(notices);
+        self.catch_up();
+        if self.is_check_due {
+            self.check(disk, effects);
+        }
+        match failure {
+            // The node goes on. The file is only a copy of the log, and can be written later.
+            Some(ValuesFailure::File(error)) => {
+                effects
+                    .push_back(Effect::warning(format!("values.log cannot be written: {error}")));
+                self.error = Some(error.to_string());
+                Ok(())
             }
-            if result.is_ok() {
-                result = self.file.flush();
-            }
+            Some(failure) => Err(failure),
+            None => Ok(()),
         }
-        if result.is_ok() && !self.file.has_trimmed() && self.file.has_unknown() {
-            result = self.give_up_unknown(disk, start, effects);
-        }
+    }
+}
+
+/// The reason why a slice of `values.log` ended early.
+#[derive(Debug)]
+pub(super) enum ValuesFailure {
+    File(io::Error),
+    Log(WalError),
+    Records(RecordsError),
+}
+
+/// A slice of `values.log`. It owns the file, so that any thread can run it.
+#[derive(Debug)]
+pub(super) struct ValuesJob<F> {
+    file: ValuesFile<F>,
+    start: LogStart,
+    /// Whether the file still has to be made again.
+    rebuilds: bool,
+    /// The next entries, in order.
+    parts: Vec<Result<StoredEntries<F>, WalError>>,
+    /// The files that are kept, if this job has added one.
+    kept: Option<Vec<String>>,
+    notices: VecDeque<Effect>,
+    failure: Option<ValuesFailure>,
+}
+
+impl<F: DiskFile> ValuesJob<F> {
+    pub(super) fn run<D: Disk<File = F>>(&mut self, disk: &mut D) {
+        self.failure = self.advance(disk).err();
         let cut = self.file.take_cut();
         if cut > 0 {
             let text = format!(
                 "values.log differed from the log in its last {cut} bytes: made again from there"
             );
-            effects.push_back(Effect::notice(Level::Warning, NoticeKind::ValuesRepaired, text));
+            self.notices.push_back(Effect::notice(
+                Level::Warning,
+                NoticeKind::ValuesRepaired,
+                text,
+            ));
         }
-        // An error does not stop the node. The file is only a copy of the log, and can be written
-        // later.
-        let error = result.err().map(|error| error.to_string());
-        if let (Some(error), None) = (&error, &self.error) {
-            effects.push_back(Effect::warning(format!("values.log cannot be written: {error}")));
+    }
+
+    fn advance<D: Disk<File = F>>(&mut self, disk: &mut D) -> Result<(), ValuesFailure> {
+        if self.rebuilds {
+            return self.rebuild(disk).map_err(ValuesFailure::File);
         }
-        self.error = error;
+        self.file.flush().map_err(ValuesFailure::File)?;
+        if self.file.has_trimmed() {
+            self.file.skip_trimmed().map_err(ValuesFailure::File)?;
+        }
+        for part in std::mem::take(&mut self.parts) {
+            let part = part.map_err(ValuesFailure::Log)?;
+            let (count, _) = part.size();
+            let entries = part.read().map_err(ValuesFailure::Log)?;
+            for entry in &entries {
+                self.file.append(entry).map_err(|error| match error {
+                    AppendError::Records(error) => ValuesFailure::Records(error),
+                    AppendError::File(error) => ValuesFailure::File(error),
+                })?;
+            }
+            self.file.flush().map_err(ValuesFailure::File)?;
+            if (entries.len() as u64) < count {
+                // The next entry is corrupt. The next job begins with it, and reports it.
+                break;
+            }
+        }
+        if !self.file.has_trimmed() && self.file.has_unknown() {
+            self.give_up_unknown(disk).map_err(ValuesFailure::File)?;
+        }
         Ok(())
     }
 
     /// Handles a `values.log` that is longer than the log was at the start. If the rest has whole
     /// lines, they may be committed records that the log lacks (docs/rejoin.md, "What values.log
     /// knows"). The file is then kept for people. Otherwise the rest is truncated.
-    fn give_up_unknown(
-        &mut self,
-        disk: &mut D,
-        start: LogStart,
-        effects: &mut VecDeque<Effect>,
-    ) -> io::Result<()> {
+    fn give_up_unknown<D: Disk<File = F>>(&mut self, disk: &mut D) -> io::Result<()> {
         let (count, is_part) = self.file.count_unknown()?;
         if count == 0 {
             return self.file.cut_unconfirmed();
@@ -222,31 +328,25 @@ impl<D: Disk> ValuesWriter<D> {
              record {first}: was an older copy of the log restored, or the file written to? It is \
              kept as {name}{place}: {UNKNOWN_VALUES_ADVICE}"
         );
-        effects.push_back(Effect::notice(Level::Error, NoticeKind::UnknownValues, text));
-        self.kept = unknown_values(disk)?;
-        self.rebuild(disk, start);
-        Ok(())
+        self.notices.push_back(Effect::notice(Level::Error, NoticeKind::UnknownValues, text));
+        self.kept = Some(unknown_values(disk)?);
+        self.rebuild(disk)
     }
 
     /// Deletes `values.log` and begins it again from the first record of the log.
-    pub(super) fn rebuild(&mut self, disk: &mut D, start: LogStart) {
-        let made = (|| {
-            match disk.remove(FILE) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                Err(_) | Ok(()) => {}
-            }
-            // Without this sync, a power failure could restore the old file. Its lines could then
-            // look like records that the log lacks.
-            disk.sync_dir("")?;
-            ValuesFile::open(disk, 0, start)
-        })();
-        match made {
-            Ok(file) => {
-                self.file = file;
-                self.error = None;
-            }
-            Err(error) => self.error = Some(error.to_string()),
+    fn rebuild<D: Disk<File = F>>(&mut self, disk: &mut D) -> io::Result<()> {
+        self.rebuilds = true;
+        match disk.remove(FILE) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Err(_) | Ok(()) => {}
         }
+
+        // Without this sync, a power failure could restore the old file. Its lines could then
+        // look like records that the log lacks.
+        disk.sync_dir("")?;
+        self.file = ValuesFile::open(disk, 0, self.start)?;
+        self.rebuilds = false;
+        Ok(())
     }
 }
 

@@ -6,7 +6,20 @@ use tercet_replica::{MemberError, ReadError, SubmitError};
 
 use super::{Driver, replica_config};
 
+/// The remedy for full disks.
+pub(super) const MAKE_SPACE: &str = "Delete old records (tercet trim), or make space there";
+
 impl Driver<'_> {
+    /// Says which disks are full, as far as this node knows.
+    pub(super) fn full_disks(&self) -> String {
+        let mut full = self.replica.full_peers();
+        if self.replica.alarms().disk_full {
+            full.insert(self.local.node);
+        }
+        let names: Vec<String> = full.iter().map(|node| node.to_string()).collect();
+        format!("the disk is full on {}", names.join(", "))
+    }
+
     /// Returns an error for reads if they would wait until somebody appends a record, or `None`.
     ///
     /// A new leader can confirm reads only after it has committed an entry of its own term (thesis
@@ -63,7 +76,7 @@ impl Driver<'_> {
             }
             SubmitError::DiskFull => {
                 let mut error =
-                    ApiError::new(Reason::DiskFull, "the leader's disk is full: make space there");
+                    ApiError::new(Reason::DiskFull, format!("{}. {MAKE_SPACE}", self.full_disks()));
                 error.retry_after_ms = Some(1000);
                 error
             }
@@ -158,7 +171,11 @@ fn member_error(error: MemberError) -> ApiError {
             Reason::ChangePending,
             "another change of the members is pending: try again".to_owned(),
         ),
-        MemberError::NoQuorumAfter { missing } => {
+        MemberError::Unconfirmed => (
+Reason::ChangePending,
+"the leader is asking the voters whether they are there: try again".to_owned(),
+),
+MemberError::NoQuorumAfter { missing } => {
             let missing: Vec<String> = missing.iter().map(|node| node.to_string()).collect();
             let missing = missing.join(", ");
             let why = format!(

@@ -1,18 +1,18 @@
 //! The driver: one thread that owns all state of a node, so that nothing has to be locked.
 //!
 //! Its loop waits for an input and hands everything that has arrived to the replica. Then it sends
-//! what the replica wants to send, and only after that it writes to the disk.
+//! what the replica wants to send, and hands the next write to a worker thread.
 //!
 //! ```text
-//!   wait ─► drain ─► step ─► send ─► flush (one write, one sync) ─► send ─► answer ─► wait …
+//!   wait ─► drain ─► step ─► send and answer ─► begin a flush (one write, one sync) ─► wait …
 //! ```
 //! One round of this loop is a turn. A batch is what arrived while the previous one was written.
-//! Nothing is delayed to make a batch bigger. A leader with more than one entry to sync leaves the
-//! sync to a worker thread and handles further inputs meanwhile.
+//! Nothing is delayed to make a batch bigger. The end of a flush is an input like any other.
 //!
 //! This file has the loop. The files beside it have what the loop calls: each adds methods to
 //! [`Driver`] for one subject.
 
+mod disk;
 mod errors;
 mod notes;
 mod peers;
@@ -30,8 +30,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tercet_client::{ApiError, Reason};
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
-    ClientName, CompletedRead, Effect, Fatal, IdentityState, Notice, OpenError, PendingRead,
-    PendingRecords, Reading, Replica, ReplicaConfig,
+    ClientName, CompletedJob, CompletedRead, Effect, Fatal, IdentityState, Notice, OpenError,
+    PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig,
 };
 use tercet_wal::{FileDisk, WalOptions};
 use tokio::net::TcpListener;
@@ -52,7 +52,7 @@ use crate::node::{Answered, Command, Progress, ReadReply, Submit};
 use crate::peer::hello::Local;
 use crate::peer::link::{Links, Mailbox};
 use crate::security::Guard;
-use crate::syncer::{Synced, Syncer};
+use crate::syncer::Syncer;
 use crate::timing::Timing;
 use crate::worker::Worker;
 
@@ -61,16 +61,10 @@ const DRAIN_MAX: usize = 1024;
 /// No further inputs are taken once this many bytes are staged for the disk. This bounds the size
 /// of a write, and so the time that every submit in it waits.
 const DRAIN_BYTES: usize = 1 << 20;
-/// A leader waits for its own disk once this many bytes are staged. If its followers are faster,
+/// A leader takes no more submits once this many bytes are staged. If its followers are faster,
 /// they commit entries that its disk does not have yet. Without this limit, clients would continue
 /// until the staged entries fill the memory.
 const STAGED_BYTES_MAX: usize = 4 << 20;
-/// The fewest staged entries for which a leader leaves the sync to a worker thread. With a single
-/// entry, it is unlikely that other clients need the driver meanwhile.
-const BESIDE_MIN: usize = 2;
-/// How long lines for `values.log` wait before they are written. Lines that follow within this time
-/// go into the same write.
-const VALUES_DELAY: Duration = Duration::from_millis(5);
 /// How long a leader that is asked to stop waits for another node to take over.
 const HANDOVER: Duration = Duration::from_millis(1500);
 
@@ -137,6 +131,8 @@ struct Driver<'a> {
     /// The worker threads are declared before `replica`, so that they end first. The replica's lock
     /// on the directory must not be released while one of them uses its files.
     syncer: Syncer,
+    /// Runs the background jobs of the replica.
+    jobs: Worker<PendingJob<File>, CompletedJob<File>>,
     /// Reads entries from the disk for followers that lag far behind.
     reader: Worker<PendingRead<File>, CompletedRead>,
     /// Reads records from the disk for clients.
@@ -160,6 +156,8 @@ struct Driver<'a> {
     timing: Timing,
     /// When `values.log` is written next; `None` if there is nothing to write.
     values_due: Option<Instant>,
+    /// When the running background job was begun.
+    job_began: Option<Instant>,
     /// The latest tag or id that was given out.
     next_tag: u64,
     /// The reasons for which connections were refused lately, and when each was logged.
@@ -181,7 +179,7 @@ pub(crate) async fn run(
     on_open: impl FnOnce(),
 ) -> Result<Ended, DriverError> {
     let data = || config.data.display().to_string();
-    let disk = FileDisk::open(config.data.clone())
+    let mut disk = FileDisk::open(config.data.clone())
         .map_err(|source| DriverError::Disk { data: data(), source })?;
     if disk.is_writable_by_others().unwrap_or(false) {
         tracing::warn!(
@@ -191,7 +189,7 @@ pub(crate) async fn run(
         );
     }
     let now = clock(desk.started);
-    let replica = Replica::open(disk, replica_config(config), lost, random, now)
+    let replica = Replica::open(disk.clone(), replica_config(config), lost, random, now)
         .map_err(|source| DriverError::Open { data: data(), source })?;
     if let Some(revoked) = replica.revoked() {
         desk.guard.note_revoked(revoked);
@@ -220,7 +218,9 @@ pub(crate) async fn run(
     let mut driver = Driver {
         config,
         desk,
-        syncer: Syncer::start().map_err(failed)?,
+        syncer: Syncer::start(disk.clone()).map_err(failed)?,
+        jobs: Worker::start("tercet-files", move |job: PendingJob<File>| job.run(&mut disk))
+            .map_err(failed)?,
         reader: Worker::start("tercet-read", PendingRead::read).map_err(failed)?,
         record_reader: Worker::start("tercet-records", read_records).map_err(failed)?,
         replica,
@@ -235,6 +235,7 @@ pub(crate) async fn run(
         submits: Vec::new(),
         timing: Timing::new(),
         values_due: None,
+        job_began: None,
         next_tag: 1,
         refusals: BTreeMap::new(),
         role: None,
@@ -301,22 +302,13 @@ impl Driver<'_> {
         // nothing, and most deadlines are postponed again and again.
         let timer = tokio::time::sleep_until(Instant::now().into());
         tokio::pin!(timer);
-        let sync_ended = self.syncer.ended();
+        let (sync_ended, job_ended) = (self.syncer.ended(), self.jobs.ended());
         let (read_ended, records_ended) = (self.reader.ended(), self.record_reader.ended());
         let mut busy_poll = BusyPoll::new(self.config.busy_poll);
         loop {
             // Let the links read what has arrived, so that it joins this turn's batch.
             tokio::task::yield_now().await;
-            // The answers of the last turn are out, so no client waits for this write.
-            let writes_values = self.note_values();
-            if writes_values {
-                self.write_values()?;
-            }
-            // If the disk is full, another attempt makes sense only after an input or a timer.
-            let can_flush = self.syncer.since.is_none()
-                && self.replica.needs_flush()
-                && !self.replica.alarms().disk_full;
-            if !can_flush && !writes_values {
+            if self.syncer.is_busy() || !self.replica.needs_flush() {
                 let due = self.due(stop_at).into();
                 if due < timer.deadline() || timer.is_elapsed() {
                     timer.as_mut().reset(due);
@@ -331,6 +323,7 @@ impl Driver<'_> {
                     Some(arrived) = mailbox.bulk.recv() => self.on_arrived(arrived)?,
                     Some(command) = self.desk.commands.recv() => self.on_command(command)?,
                     () = sync_ended.notified() => {}
+                    () = job_ended.notified() => is_arrival = false,
                     () = read_ended.notified() => {}
                     () = records_ended.notified() => {}
                     () = &mut timer => is_arrival = false,
@@ -372,36 +365,9 @@ impl Driver<'_> {
             if stop_at
                 .is_some_and(|at| Instant::now() >= at || (hands_over && !self.can_hand_over()))
             {
-                // `values.log` must have all records that were acknowledged.
-                return self.write_values();
+                return self.finish_disk_work();
             }
         }
-    }
-
-    /// Writes a part of `values.log` and schedules the next one.
-    fn write_values(&mut self) -> Result<(), Fatal> {
-        let begun = Instant::now();
-        self.replica.write_values()?;
-        if !self.replica.needs_values() {
-            self.values_due = None;
-        } else if self.replica.compares_values() {
-            // After a start, gigabytes may have to be compared. Pause for as long as this part
-            // took, so that the thread has time for other work.
-            let now = Instant::now();
-            self.values_due = Some(now + (now - begun));
-        }
-        Ok(())
-    }
-
-    /// Returns whether `values.log` is due to be written. Schedules the write if there are new
-    /// lines.
-    fn note_values(&mut self) -> bool {
-        if !self.replica.needs_values() {
-            self.values_due = None;
-            return false;
-        }
-        let now = Instant::now();
-        *self.values_due.get_or_insert(now + VALUES_DELAY) <= now
     }
 
     fn leads(&self) -> bool {
@@ -420,13 +386,12 @@ impl Driver<'_> {
     fn due(&self, stop_at: Option<Instant>) -> Instant {
         let due = self.desk.started + Duration::from_micros(self.replica.poll_timeout().0);
         let lab = self.desk.lab.due(&self.replica);
-        let stalled = self.syncer.since.map(|since| since + self.config.timing.heartbeat);
+
         let unreported = self.desk.reporter.due();
         lab.into_iter()
             .chain(unreported)
             .chain(stop_at)
-            .chain(stalled)
-            .chain(self.values_due)
+            .chain(self.values_due.filter(|_| self.job_began.is_none()))
             .fold(due, Instant::min)
     }
 
@@ -463,13 +428,7 @@ impl Driver<'_> {
     /// Ends a turn: collects finished disk work, appends the new submits, runs due timers, sends
     /// messages and answers, and starts the next write.
     fn settle(&mut self) -> Result<(), Fatal> {
-        // A sync that takes longer than a heartbeat interval blocks this thread until it ends. A
-        // leader whose disk hangs thus sends no heartbeats, and the others replace it.
-        let is_outrun = self.replica.staged_bytes() >= STAGED_BYTES_MAX;
-        let patience = if is_outrun { Duration::ZERO } else { self.config.timing.heartbeat };
-        if let Some(synced) = self.syncer.take(patience) {
-            self.end_flush(synced)?;
-        }
+        self.collect_disk_work()?;
         while let Some(was_read) = self.reader.take() {
             let now = self.now();
             self.replica.end_read(now, was_read)?;
@@ -477,8 +436,9 @@ impl Driver<'_> {
         while let Some((reading, reply)) = self.record_reader.take() {
             self.go_on_reading(reading, reply);
         }
-        let submits = std::mem::take(&mut self.submits);
-        if !submits.is_empty() {
+        let is_outrun = self.leads() && self.replica.staged_bytes() >= STAGED_BYTES_MAX;
+        if !self.submits.is_empty() && !(is_outrun && self.syncer.is_busy()) {
+            let submits = std::mem::take(&mut self.submits);
             self.timing.taken(&self.desk.metrics);
             let now = self.now();
             let wall_ms = self.wall_ms();
@@ -491,42 +451,9 @@ impl Driver<'_> {
         self.desk.lab.send_delayed(&self.links);
         self.act();
         self.timing.sent(&self.desk.metrics);
-        self.flush()
-    }
-
-    /// Writes what is staged to the disk, unless a sync is still running.
-    fn flush(&mut self) -> Result<(), Fatal> {
-        let begun = Instant::now();
-        if self.syncer.since.is_some() || !self.replica.needs_flush() {
-            return Ok(());
-        }
-        let delay = self.desk.lab.sync_delay();
-        let entries = self.replica.staged_count();
-        let Some(unsynced) = self.replica.begin_flush(self.now())? else {
-            self.act();
-            return Ok(());
-        };
-        self.desk.metrics.begin_flush(begun);
-        if self.leads() && entries >= BESIDE_MIN && delay.is_zero() {
-            self.syncer.begin(unsynced, begun);
-            return Ok(());
-        }
-        // The lab's delay blocks the whole node, as a slow disk would.
-        std::thread::sleep(delay);
-        self.end_flush(Synced::here(unsynced, begun))?;
-        self.timing.begin_turn();
-        self.act();
+        self.flush()?;
+        self.begin_job();
         Ok(())
-    }
-
-    /// Reports the end of a sync to the replica. If it succeeded, what was written is durable.
-    fn end_flush(&mut self, synced: Synced) -> Result<(), Fatal> {
-        let Synced { result, took } = synced;
-        self.desk.metrics.observe_flush(took);
-        self.desk.reporter.synced(took);
-        let now = self.now();
-        self.replica.end_flush(now, result)?;
-        self.replica.note_sync(now, took)
     }
 
     fn tag(&mut self) -> u64 {
@@ -661,7 +588,7 @@ impl Driver<'_> {
     }
 
     fn leader(&self) -> Option<NodeId> {
-        self.replica.raft().and_then(|raft| raft.leader())
+        self.replica.raft().and_then(|raft| raft.live_leader())
     }
 
     /// Returns the address at which the leader serves clients, if it is known.

@@ -54,7 +54,7 @@ impl Driver<'_> {
                 first_seq: self.replica.first_seq(),
                 next_seq: self.replica.next_seq(),
                 term: raft.map_or(0, |raft| raft.term().0),
-                leader: raft.and_then(|raft| raft.leader()).map(NodeId::slot),
+                leader: self.leader().map(NodeId::slot),
                 serving: raft.is_some_and(|raft| raft.role() != RoleKind::Quarantined),
                 stopping: self.desk.progress.borrow().stopping,
             }

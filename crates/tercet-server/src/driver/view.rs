@@ -6,6 +6,7 @@ use tercet_raft::{
 };
 use tercet_replica::{IdentityState, Member, SlowDisk, UNKNOWN_VALUES_ADVICE};
 
+use super::errors::MAKE_SPACE;
 use super::{Driver, PeerLink};
 
 impl Driver<'_> {
@@ -73,7 +74,9 @@ impl Driver<'_> {
             );
         }
         if status.disk_full {
-            problems.push("the disk is full: new records are refused".to_owned());
+            problems.push(format!("the disk is full: new records are refused. {MAKE_SPACE}"));
+        } else if status.refuses_records {
+            problems.push(format!("{}: new records are refused. {MAKE_SPACE}", self.full_disks()));
         }
         if let Some(raft) = raft {
             problems.extend(damage(&raft.faulty));
@@ -134,7 +137,7 @@ impl Driver<'_> {
                 | IdentityState::Removed => role_name(raft.map(|raft| raft.role)),
             }
             .to_owned(),
-            leader: raft.and_then(|raft| raft.leader).map(|leader| u32::from(leader.slot())),
+            leader: self.leader().map(|leader| u32::from(leader.slot())),
             term: raft.map_or(0, |raft| raft.hard_state.term.0),
             first_seq: self.replica.first_seq(),
             next_seq: status.next_seq,

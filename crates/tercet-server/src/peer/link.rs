@@ -331,7 +331,7 @@ impl Links {
 
     /// Queues a message of the replica. Returns `false` if it is lost.
     pub(crate) fn send(&self, to: NodeId, message: &PeerMessage) -> bool {
-        let channel = if wire::is_bulk(message) { Channel::Bulk } else { Channel::Control };
+        let channel = if message.is_bulk() { Channel::Bulk } else { Channel::Control };
         let Some(link) = self.outgoing.get(&(to, channel)) else {
             return false;
         };

@@ -95,6 +95,9 @@ struct WireRaft {
     /// 1 whole, 2 damaged, 3 absent, 4 trimmed.
     #[prost(uint32, tag = "17")]
     fetched: u32,
+    /// Whether the sender's disk is full. Earlier programs neither set nor read it.
+    #[prost(bool, tag = "18")]
+    is_full: bool,
 }
 
 /// The generation of a cluster.
@@ -521,25 +524,16 @@ pub(crate) fn encode(message: &PeerMessage, out: &mut Vec<Bytes>) {
         PeerMessage::Form { incarnation, message } => {
             frame::encode(Kind::Form, &form_to_wire(*incarnation, message), &[], out);
         }
-        PeerMessage::Raft { cluster_id, envelope, entries } => {
+        PeerMessage::Raft { cluster_id, is_full, envelope, entries } => {
             let entries: Vec<Bytes> = entries.iter().map(|entry| entry.frame.clone()).collect();
-            let wire = WireRaft { cluster_id: id_bytes(*cluster_id), ..raft_to_wire(envelope) };
+            let wire = WireRaft {
+                cluster_id: id_bytes(*cluster_id),
+                is_full: *is_full,
+                ..raft_to_wire(envelope)
+            };
             frame::encode(Kind::Raft, &wire, &entries, out);
         }
     }
-}
-
-/// Returns whether a message is sent on the bulk link, because it carries entries.
-pub(crate) fn is_bulk(message: &PeerMessage) -> bool {
-    let PeerMessage::Raft { envelope, .. } = message else {
-        return false;
-    };
-    matches!(
-        envelope.message,
-        Message::Append { .. }
-            | Message::Head { .. }
-            | Message::FetchReply { outcome: FetchOutcome::Whole(_), .. }
-    )
 }
 
 /// Decodes the message in a frame and verifies every entry.
@@ -557,7 +551,12 @@ pub(crate) fn decode(frame: Frame) -> Result<PeerMessage, WireError> {
                 entries.push(entry);
             }
             let cluster_id = id_of(&wire.cluster_id)?;
-            Ok(PeerMessage::Raft { cluster_id, envelope: raft_of(&wire, &entries)?, entries })
+            Ok(PeerMessage::Raft {
+                cluster_id,
+                is_full: wire.is_full,
+                envelope: raft_of(&wire, &entries)?,
+                entries,
+            })
         }
         Kind::Hello | Kind::HelloReply | Kind::Forward | Kind::ForwardReply => {
             Err(bad("not a message between replicas"))
@@ -629,7 +628,8 @@ mod tests {
                     term: Term(9),
                     message: message.clone(),
                 };
-                let sent = PeerMessage::Raft { cluster_id: 9, envelope, entries: vec![] };
+                let sent =
+                    PeerMessage::Raft { cluster_id: 9, is_full: true, envelope, entries: vec![] };
                 assert_eq!(through_the_wire(&sent), sent);
             }
         }
@@ -669,11 +669,17 @@ mod tests {
                 term: Term(3),
                 message,
             };
-            let sent = PeerMessage::Raft { cluster_id: 9, envelope, entries: vec![entry.clone()] };
+            let sent = PeerMessage::Raft {
+                cluster_id: 9,
+                is_full: true,
+                envelope,
+                entries: vec![entry.clone()],
+            };
             assert_eq!(through_the_wire(&sent), sent);
-            assert!(is_bulk(&sent), "a vote never waits behind it");
+            assert!(sent.is_bulk(), "a vote never waits behind it");
             let PeerMessage::Raft { envelope, .. } = sent else { unreachable!() };
-            let without = PeerMessage::Raft { cluster_id: 9, envelope, entries: Vec::new() };
+            let without =
+                PeerMessage::Raft { cluster_id: 9, is_full: true, envelope, entries: Vec::new() };
             let mut out = Vec::new();
             encode(&without, &mut out);
             let bytes = out.concat();

@@ -17,6 +17,7 @@
 
 mod check;
 mod faults;
+mod lasting;
 mod load;
 mod options;
 mod presets;
@@ -28,6 +29,7 @@ mod trials;
 mod watch;
 
 pub use faults::Fault;
+pub use lasting::Condition;
 pub use options::{Limits, Options, Planned};
 pub use presets::Preset;
 pub use reduce::{Reduced, reduce};

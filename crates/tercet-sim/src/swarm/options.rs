@@ -9,6 +9,7 @@ use std::time::Duration;
 use tercet_raft::{Profile, Random, Rules, quorum};
 
 use super::faults::Fault;
+use super::lasting::Condition;
 use super::trials::Trial;
 use crate::network::Link;
 use crate::world::WorldConfig;
@@ -143,6 +144,12 @@ impl Options {
         world.election_timeout_max *= slower;
         world.latency *= slower;
         world.jitter *= slower;
+        let mut lasting = Random::new(seed ^ 0x6c61_7374);
+        world.job = Duration::from_micros(lasting.below(2) * lasting.below(30_000));
+        let condition =
+            usize::try_from(lasting.below(4 * Condition::ALL.len() as u64)).expect("small");
+        let may_last = nodes > 2 && world.profile == Profile::Modern && limits.faults.is_none();
+        let condition = Condition::ALL.get(condition).filter(|_| may_last);
         let forms = nodes > 1 && random.chance(15);
         let clients = 2 + usize::try_from(random.below(4)).expect("small");
         let length = between(&mut random, 240_000 * MS, 480_000 * MS);
@@ -166,7 +173,7 @@ impl Options {
             beyond: beyond
                 .filter(|_| limits.faults.as_ref().is_none_or(|set| set.contains(&Fault::Wipe))),
             weather: Link::default(),
-            trial: None,
+            trial: condition.copied().map(Trial::Lasting),
             lookups: 0,
         }
     }

@@ -48,7 +48,7 @@ impl Preset {
             Self::TrimmedLogs,
             Self::ChangingMembers,
         ];
-        busy.into_iter().chain(Trial::ALL.iter().map(|trial| Self::Peace(*trial)))
+        busy.into_iter().chain(Trial::all().map(Self::Peace))
     }
 
     /// Draws the decisions of a seed for a run of this kind.
@@ -77,6 +77,7 @@ impl Preset {
         options.forms = false;
         options.bridge = false;
         options.beyond = None;
+        options.trial = None;
         options.bursts = vec![(Duration::ZERO, options.length)];
         options.lookups = 2;
         let plan = match self {

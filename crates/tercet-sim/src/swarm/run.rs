@@ -158,7 +158,7 @@ pub(super) struct SimulationRun<'a> {
     pub(super) world: World,
     pub(super) load: Load,
     faults: Faults,
-    watch: Watch,
+    pub(super) watch: Watch,
     begun: Time,
     hash: Fnv,
     said: Vec<Said>,
@@ -352,6 +352,17 @@ impl<'a> SimulationRun<'a> {
         self.options.world.election_timeout_max * count
     }
 
+    /// Returns the time that timeouts which have grown may add to an election.
+    fn backoff(&self) -> Duration {
+        let left = |id| {
+            let raft = self.world.replica(id)?.raft()?;
+            let running = raft.status().election_at.map(|at| at.since(self.world.local(id)));
+            Some(raft.election_timeouts().1.max(running.unwrap_or_default()))
+        };
+        let longest = self.world.node_ids().into_iter().filter_map(left).max().unwrap_or_default();
+        longest.saturating_sub(self.timeouts(1)) * 3
+    }
+
     /// Runs the liveness phase: a leader, a commit and equal logs, each within its time.
     ///
     /// A majority of the nodes has its state, so the cluster must become available.
@@ -359,8 +370,10 @@ impl<'a> SimulationRun<'a> {
         let healed = self.world.now();
         let probe = self.load.come(healed);
         let is_led = |life: &Self| leader(&life.world).is_some();
-        self.wait(self.timeouts(LEADER_TIMEOUTS), "no leader", is_led)?;
-        let left = self.timeouts(COMMIT_TIMEOUTS).saturating_sub(self.world.now().since(healed));
+        let backoff = self.backoff();
+        self.wait(self.timeouts(LEADER_TIMEOUTS) + backoff, "no leader", is_led)?;
+        let left = (self.timeouts(COMMIT_TIMEOUTS) + backoff)
+            .saturating_sub(self.world.now().since(healed));
         self.commit(probe, left, "a leader, and no commit")?;
         if self.options.changes_members {
             self.enlist_all()?;
@@ -470,7 +483,12 @@ impl<'a> SimulationRun<'a> {
     }
 
     /// Lets time pass until `holds` is true. It is a violation if this takes longer than `most`.
-    fn wait(&mut self, most: Duration, what: &str, holds: impl Fn(&Self) -> bool) -> Found {
+    pub(super) fn wait(
+        &mut self,
+        most: Duration,
+        what: &str,
+        holds: impl Fn(&Self) -> bool,
+    ) -> Found {
         let end = self.world.now().after(most);
         while !holds(self) {
             if self.world.now() >= end {

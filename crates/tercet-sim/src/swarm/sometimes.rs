@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::faults::Fault;
+use super::lasting::Condition;
 
 /// How often each fault or state occurred.
 pub type Met = BTreeMap<&'static str, u64>;
@@ -84,7 +85,9 @@ pub const RARE_IN_SHORT_LIVES: &[&str] =
 /// Returns the faults and states that never occurred in a large swarm of complete runs.
 pub fn missing_of_all(met: &Met) -> Vec<&'static str> {
     let mut missing = missing(met);
-    missing.extend(RARE_IN_SHORT_LIVES.iter().filter(|name| !met.contains_key(*name)));
+    let conditions = Condition::ALL.iter().map(|condition| condition.name());
+    let names = RARE_IN_SHORT_LIVES.iter().copied().chain(conditions);
+    missing.extend(names.filter(|name| !met.contains_key(name)));
     missing
 }
 

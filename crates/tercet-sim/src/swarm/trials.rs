@@ -8,6 +8,7 @@ use tercet_replica::gate::{GateChange, MessageKind};
 use tercet_wal::CrashSurvival;
 
 use super::faults::{CUT, leader};
+use super::lasting::Condition;
 use super::run::{COMMIT_TIMEOUTS, Found, SimulationRun, states};
 use crate::network::Link;
 
@@ -27,23 +28,30 @@ pub enum Trial {
     /// New segments of the log are begun, and then the power fails on all nodes at once. The
     /// segments must survive.
     PowerCut,
+    /// A condition begins and stays. The cluster must work all the same.
+    Lasting(Condition),
 }
 
 impl Trial {
-    /// All trials.
-    pub const ALL: &[Self] = &[
-        Self::DeafLeader,
-        Self::NodeReturns,
-        Self::StalledLeader,
-        Self::LateAnswer,
-        Self::PowerCut,
-    ];
+    /// Returns all trials.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let short = [
+            Self::DeafLeader,
+            Self::NodeReturns,
+            Self::StalledLeader,
+            Self::LateAnswer,
+            Self::PowerCut,
+        ];
+        short.into_iter().chain(Condition::ALL.iter().copied().map(Self::Lasting))
+    }
 
     /// Returns the variant of Raft that this trial needs, or `None` if any will do. The variant of
     /// the paper has neither pre-vote nor check-quorum.
     pub const fn profile(self) -> Option<Profile> {
         match self {
-            Self::DeafLeader | Self::NodeReturns | Self::StalledLeader => Some(Profile::Modern),
+            Self::DeafLeader | Self::NodeReturns | Self::StalledLeader | Self::Lasting(_) => {
+                Some(Profile::Modern)
+            }
             Self::LateAnswer | Self::PowerCut => None,
         }
     }
@@ -54,7 +62,11 @@ impl Trial {
             // With three nodes, the first leader and the follower would be a majority, and would
             // commit the entries.
             Self::LateAnswer => Some(5),
-            Self::DeafLeader | Self::NodeReturns | Self::StalledLeader | Self::PowerCut => None,
+            Self::DeafLeader
+            | Self::NodeReturns
+            | Self::StalledLeader
+            | Self::PowerCut
+            | Self::Lasting(_) => None,
         }
     }
 }
@@ -90,6 +102,7 @@ impl SimulationRun<'_> {
                 self.world.set_sync(stalled, usual);
                 Ok(())
             }
+            Trial::Lasting(condition) => self.endure(condition, &mut random),
             Trial::LateAnswer => self.late_answer(&mut random),
             Trial::PowerCut => {
                 // The values are together larger than the smallest segment.
@@ -168,7 +181,7 @@ impl SimulationRun<'_> {
     }
 
     /// Returns the leader, or a violation if no node leads.
-    fn led(&self) -> Result<NodeId, Violation> {
+    pub(super) fn led(&self) -> Result<NodeId, Violation> {
         let nobody = || {
             let text = format!("nobody leads: {}", states(&self.world).join("; "));
             Violation::new(Invariant::Liveness, text)

@@ -1,9 +1,12 @@
-//! The log itself. [`Wal::stage`] collects changes, [`Wal::write`] writes them as one frame, and
-//! [`Wal::read`] returns entries. This file has the writes.
+//! The log itself. [`Wal::stage`] collects changes, [`Wal::begin_write`] plans their frame
+//! (`write.rs`), and [`Wal::read`] returns entries (`read.rs`). This file has the state and the staging.
 
+mod pending;
 mod read;
 mod repair;
+mod scrub;
 mod trim;
+mod write;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -11,34 +14,27 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+pub use self::pending::{CompletedWrite, PendingSync, PendingWrite};
+use self::pending::{FrameWrite, Job};
 use self::read::LocationCache;
+pub use self::scrub::{LoadedScrub, PendingScrub};
+pub use self::write::Written;
 use crate::disk::{BLOCK, Disk, DiskFile, is_unreadable};
 use crate::entry::{Entry, EntryHeader};
 use crate::entry_range::read_full;
-use crate::format::{
-    Descriptor, EntryDescriptor, FRAME_HEADER_BYTES, FrameDescriptor, FrameHeader, HardState,
-    ID_BYTES, SEAL_OFFSET, SEGMENT_HEADER_BYTES, Seal, SegmentHeader, frame_space,
-};
+use crate::format::{HardState, ID_BYTES, SEGMENT_HEADER_BYTES};
 use crate::head::Head;
 use crate::recover;
-use crate::segment_index::{
-    EntryLocation, POINTS_MAX, SUMMARY_BYTES_MAX, SUMMARY_OFFSET, SegmentContents, SegmentIndex,
-    SparseIndex,
-};
+use crate::segment_index::{SegmentContents, SparseIndex};
 
 /// The folder of the segment files.
 pub(crate) const FOLDER: &str = "wal";
-/// The bytes of a segment that only frames without entries may use, so that a node with a full disk
-/// can still record its vote.
-const VOTES_RESERVE: u64 = 64 << 10;
-/// The bytes that stay free in a segment between the frames and the descriptors. No block of the
-/// disk then holds parts of both, even after the next write.
-const GAP: u64 = 2 * BLOCK;
 
 /// The size limits of a log, and its id.
 #[derive(Clone, Debug)]
 pub struct WalOptions {
-    /// The size of a segment file in bytes. A segment is larger if its first frame needs more.
+    /// The size of a segment file in bytes. A segment is larger if its first frame needs more, and
+    /// smaller if the disk is nearly full.
     pub segment_bytes: u64,
     /// The id of the log, which every segment and frame carries.
     pub log_id: u16,
@@ -86,7 +82,7 @@ pub struct Recovered {
     pub hard_state: HardState,
     /// The terms of the log as (term, index of its first entry), ascending.
     pub runs: Vec<(u64, u64)>,
-    /// The entries without records as (index, kind), ascending.
+    /// The entries that are [marks](EntryHeader::is_mark) as (index, kind), ascending.
     pub marks: Vec<(u64, u8)>,
     /// The index of the last entry. If the log is empty, that of the last trimmed entry, or 0.
     pub last_index: u64,
@@ -108,7 +104,7 @@ pub struct SegmentEnd {
 pub enum Room {
     /// Entries can be appended.
     Enough,
-    /// The disk is nearly full, so no entries should be appended.
+    /// Only the reserve of the disk is left, so no records should be appended.
     Full,
 }
 
@@ -249,25 +245,6 @@ impl<F> Segment<F> {
     }
 }
 
-/// A write that is not durable yet. Call [`Self::sync`] on any thread and pass the result to
-/// [`Wal::note_synced`].
-#[derive(Debug)]
-#[must_use = "nothing of it counts until it is synced"]
-pub struct PendingSync<F> {
-    file: Arc<F>,
-}
-
-impl<F: DiskFile> PendingSync<F> {
-    /// Makes the write durable.
-    ///
-    /// # Errors
-    /// Returns the file system's error. Do not sync again: a second sync can succeed without
-    /// writing the lost data.
-    pub fn sync(self) -> io::Result<()> {
-        self.file.sync()
-    }
-}
-
 /// A write-ahead log. The documentation of the crate describes its format.
 #[derive(Debug)]
 pub struct Wal<D: Disk> {
@@ -298,12 +275,24 @@ pub struct Wal<D: Disk> {
     staged_count: usize,
     staged_bytes: usize,
     staged: bool,
-    /// Whether the last frame was written and not synced yet.
-    unsynced: bool,
+    /// Whether a write has begun and not ended.
+    is_writing: bool,
+    /// The first index of the frame that is on its way to the disk.
+    unwritten_from: Option<u64>,
+    /// A frame for which the disk had no space. It is written again before the next one.
+    refused: Option<FrameWrite<D::File>>,
+    requested_trim: Option<Head>,
+    /// The segments that a trim has taken out, and whose files are not deleted yet.
+    deleted: Vec<(String, Arc<D::File>)>,
     poisoned: bool,
     /// The position of the segment that [`Self::check_files`] checked last, besides the newest one.
     check_next: usize,
-    no_room: bool,
+    /// The free space of the disk at the last [`Self::room`].
+    free_bytes: u64,
+    /// Whether the file of the next segment is being made in the background, or is ready.
+    is_next_prepared: bool,
+    /// Whether the disk had no space for the next segment at the last attempt.
+    is_last_segment: bool,
 }
 
 impl<D: Disk> Wal<D> {
@@ -318,7 +307,10 @@ impl<D: Disk> Wal<D> {
             return Err(WalError::Io { op: "create a log", path: name.clone(), source });
         }
         let mut wal = Self::empty(options);
-        wal.roll(disk, 0)?;
+        let first = PendingWrite(Job::Segment(wal.plan_segment()));
+        if wal.end_write(first.write(disk).sync())? == Written::NoSpace {
+            return Err(WalError::Full);
+        }
         Ok(wal)
     }
 
@@ -351,10 +343,16 @@ impl<D: Disk> Wal<D> {
             staged_count: 0,
             staged_bytes: 0,
             staged: false,
-            unsynced: false,
+            is_writing: false,
+            unwritten_from: None,
+            refused: None,
+            requested_trim: None,
+            deleted: Vec::new(),
             poisoned: false,
             check_next: 0,
-            no_room: false,
+            free_bytes: u64::MAX,
+            is_next_prepared: false,
+            is_last_segment: false,
         }
     }
 
@@ -396,11 +394,6 @@ impl<D: Disk> Wal<D> {
         self.staged_truncate.map_or(last, |from| from - 1)
     }
 
-    /// Returns whether [`Self::write`] has something to write.
-    pub const fn is_staged(&self) -> bool {
-        self.staged
-    }
-
     /// Returns the number of staged entries.
     pub const fn staged_count(&self) -> usize {
         self.staged_count
@@ -411,7 +404,7 @@ impl<D: Disk> Wal<D> {
         self.staged_bytes
     }
 
-    /// Adds changes to the next [`Self::write`]. Readers see them at once.
+    /// Adds changes to the next frame. Readers see them at once.
     ///
     /// # Panics
     /// Panics if the entries do not continue the log, or if the truncated index is not in it.
@@ -464,255 +457,6 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Writes everything that is staged as one frame and syncs it.
-    ///
-    /// # Errors
-    /// After [`WalError::Full`] nothing was written, and everything stays staged. Any other error
-    /// poisons the log: it refuses all later writes.
-    pub fn commit(&mut self, disk: &mut D) -> Result<(), WalError> {
-        match self.write(disk)? {
-            Some(unsynced) => {
-                let synced = unsynced.sync();
-                self.note_synced(synced)
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Writes everything that is staged as one frame. Returns `None` if nothing is staged. The
-    /// frame is not durable until it is synced. Pass the result of the sync to
-    /// [`Self::note_synced`] before the next write.
-    ///
-    /// # Errors
-    /// After [`WalError::Full`] nothing was written, and everything stays staged. Any other error
-    /// poisons the log: it refuses all later writes.
-    ///
-    /// # Panics
-    /// Panics if the previous write was not synced.
-    pub fn write(&mut self, disk: &mut D) -> Result<Option<PendingSync<D::File>>, WalError> {
-        assert!(!self.unsynced, "one frame at a time is on its way to the disk");
-        if self.poisoned {
-            return Err(WalError::Poisoned);
-        }
-        if !self.staged {
-            return Ok(None);
-        }
-        let result = self.write_frame(disk);
-        self.poisoned = matches!(&result, Err(error) if !matches!(error, WalError::Full));
-        self.unsynced = result.is_ok();
-        result.map(Some)
-    }
-
-    /// Records the result of [`PendingSync::sync`].
-    ///
-    /// # Errors
-    /// Returns the file system's error, if the sync failed. The log is then poisoned.
-    pub fn note_synced(&mut self, synced: io::Result<()>) -> Result<(), WalError> {
-        self.unsynced = false;
-        self.poisoned |= synced.is_err();
-        synced.map_err(io_error("sync", &self.newest().name))
-    }
-
-    fn newest(&self) -> &Segment<D::File> {
-        self.segments.last().expect("a log has a segment")
-    }
-
-    fn write_frame(&mut self, disk: &mut D) -> Result<PendingSync<D::File>, WalError> {
-        let first = self.tail.len() - self.staged_count;
-        let body_bytes = self.staged_bytes as u64;
-        let ids_bytes = ((1 + self.staged_count) * ID_BYTES) as u64;
-        let need = frame_space(body_bytes) + ids_bytes;
-        if let Some(head) = self.staged_head.clone() {
-            self.begin_after(disk, head, need)?;
-        }
-        let reserve = if self.staged_count == 0 { GAP } else { VOTES_RESERVE };
-        if self.newest().room() < need + reserve {
-            self.roll(disk, need)?;
-        }
-        let first_index = self.kept() + 1;
-        let segment = self.segments.last_mut().expect("looked at above");
-        let hard_state = self.staged_hard_state.unwrap_or(self.hard_state);
-        let header = FrameHeader {
-            seq: self.next_frame,
-            segment: segment.number,
-            log_id: self.options.log_id,
-            hard_state,
-            truncate_from: self.staged_truncate,
-            first_index,
-            entry_count: u32::try_from(self.staged_count).expect("far below 4 billion"),
-            body_bytes: u32::try_from(body_bytes).expect("a batch is far below 4 GiB"),
-        };
-        let offset = |at: u64| u32::try_from(at).expect("a segment is below 4 GiB");
-        let mut at = segment.end + FRAME_HEADER_BYTES as u64;
-        // Descriptors are written downwards: first that of the frame, then those of its entries.
-        let (end, ids_start) = (segment.end + header.space(), segment.ids - ids_bytes);
-        let mut ids = vec![0; (1 + self.staged_count) * ID_BYTES];
-        let mut id_slots = ids.chunks_exact_mut(ID_BYTES).rev();
-        let mut add_id = |id: Descriptor| {
-            id_slots.next().expect("one for each").copy_from_slice(&id.encode());
-        };
-        add_id(Descriptor::Frame(FrameDescriptor::of(&header, offset(segment.end))));
-        let encoded = header.encode();
-        let mut pieces: Vec<&[u8]> = Vec::with_capacity(1 + self.staged_count);
-        pieces.push(&encoded);
-        for entry in self.tail.range(first..) {
-            add_id(Descriptor::Entry(EntryDescriptor::of(&entry.header, offset(at))));
-            pieces.push(&entry.frame);
-            at += entry.frame.len() as u64;
-        }
-        let (name, file) = (&segment.name, &segment.file);
-        file.write_pieces_at(&pieces, segment.end).map_err(io_error("write", name))?;
-        file.write_at(&ids, ids_start).map_err(io_error("write", name))?;
-        let unsynced = PendingSync { file: Arc::clone(file) };
-        let (mut at, mut id) = (segment.end + FRAME_HEADER_BYTES as u64, segment.ids);
-        segment.end = end;
-        segment.ids = ids_start;
-        let is_half_full = segment.end + (segment.bytes - segment.ids) > segment.bytes / 2;
-        let next_number = segment.number + 1;
-        if let Some(from) = self.staged_truncate {
-            self.cut(from);
-        }
-        id -= ID_BYTES as u64;
-        for entry in self.tail.range(first..) {
-            id -= ID_BYTES as u64;
-            self.contents.push(&entry.header, EntryLocation::new(&entry.header, at, id));
-            at += entry.frame.len() as u64;
-        }
-        self.last_on_disk = self.contents.next_index() - 1;
-        self.hard_state = hard_state;
-        self.next_frame += 1;
-        self.staged_hard_state = None;
-        self.staged_truncate = None;
-        self.staged_count = 0;
-        self.staged_bytes = 0;
-        self.staged = false;
-        self.shrink_tail();
-        if is_half_full && !self.no_room {
-            disk.prepare(&segment_name(next_number), self.segment_bytes(0));
-        }
-        Ok(unsynced)
-    }
-
-    fn shrink_tail(&mut self) {
-        while self.tail_bytes > self.options.tail_bytes && self.tail.len() > 1 {
-            let entry = self.tail.pop_front().expect("it has more than one");
-            self.tail_bytes -= entry.frame.len();
-        }
-    }
-
-    /// Returns the size of a new segment whose first frame and its descriptors take `need` bytes.
-    fn segment_bytes(&self, need: u64) -> u64 {
-        self.options.segment_bytes.max(SEGMENT_HEADER_BYTES + need + 2 * VOTES_RESERVE)
-    }
-
-    /// Begins the next segment, for a frame that takes `need` bytes with its descriptors, and seals
-    /// the previous segment. Each step is durable before the next one: the header of a segment
-    /// before its frames, and the new header before the seal of the previous segment.
-    fn roll(&mut self, disk: &mut D, need: u64) -> Result<(), WalError> {
-        let (file, header) = self.make_segment(disk, need, self.last_on_disk)?;
-        if let Some(before) = self.segments.last() {
-            let seal = self.seal(before.number).encode();
-            // The summary is optional, so it can be written together with the seal.
-            let mut block = vec![0; to_usize(SUMMARY_OFFSET - SEAL_OFFSET)];
-            block[..seal.len()].copy_from_slice(&seal);
-            block.extend(self.close_newest());
-            let before = self.segments.last().expect("looked at above");
-            let name = &before.name;
-            before.file.write_at(&block, SEAL_OFFSET).map_err(io_error("write", name))?;
-            before.file.sync().map_err(io_error("sync", name))?;
-        }
-        self.begin_segment(file, &header);
-        Ok(())
-    }
-
-    /// Returns the number of the segment after the newest one.
-    pub(crate) fn next_segment(&self) -> u32 {
-        self.segments.last().map_or(self.first_segment, |segment| segment.number + 1)
-    }
-
-    /// Creates the file of the next segment with a durable header.
-    fn make_segment(
-        &self,
-        disk: &mut D,
-        need: u64,
-        last_index: u64,
-    ) -> Result<(D::File, SegmentHeader), WalError> {
-        let bytes = self.segment_bytes(need);
-        let number = self.next_segment();
-        let name = segment_name(number);
-        let file = match disk.create_zeroed(&name, bytes) {
-            Ok(file) => file,
-            Err(error) if is_full(&error) => return Err(WalError::Full),
-            Err(error) => return Err(io_error("make a segment", &name)(error)),
-        };
-        let header = SegmentHeader {
-            log_id: self.options.log_id,
-            number,
-            bytes,
-            first_frame: self.next_frame,
-            last_index,
-            hard_state: self.hard_state,
-        };
-        file.write_at(&header.encode(), 0).map_err(io_error("write", &name))?;
-        file.sync().map_err(io_error("sync", &name))?;
-        Ok((file, header))
-    }
-
-    /// Adds a segment with this header, which becomes the newest one.
-    pub(crate) fn begin_segment(&mut self, file: D::File, header: &SegmentHeader) {
-        self.contents = SegmentContents::new(self.last_on_disk + 1);
-        self.segments.push(Segment {
-            number: header.number,
-            name: segment_name(header.number),
-            file: Arc::new(file),
-            bytes: header.bytes,
-            end: SEGMENT_HEADER_BYTES,
-            ids: header.bytes,
-            first_frame: header.first_frame,
-            last_before: self.last_on_disk,
-            hard_state: header.hard_state,
-            first: self.last_on_disk + 1,
-            points: SparseIndex::default(),
-            has_summary: false,
-        });
-    }
-
-    /// Replaces the entry locations of the newest segment by a sparse index, before the segment is
-    /// sealed. Returns the bytes of its summary, which are all zeros if the segment gets none.
-    pub(crate) fn close_newest(&mut self) -> Vec<u8> {
-        let contents =
-            std::mem::replace(&mut self.contents, SegmentContents::new(self.last_on_disk + 1));
-        let newest = self.segments.last_mut().expect("a log has a segment");
-        let (segment, log_id, place) =
-            (newest.number, self.options.log_id, (newest.end, newest.ids));
-        let summary =
-            SegmentIndex::of(segment, log_id, self.hard_state, self.next_frame, place, &contents);
-        newest.points = match &summary {
-            Some(summary) => summary.points.clone(),
-            None => SparseIndex::new(&contents, POINTS_MAX),
-        };
-        // A segment with a summary is not read when the log is opened. Entries that are known to be
-        // corrupt would then be forgotten. A staged truncation has already removed its entries from
-        // `faulty`, so they may be corrupt, too.
-        let is_whole =
-            self.faulty.range(contents.first..).next().is_none() && self.staged_truncate.is_none();
-        let summary = summary.filter(|_| is_whole);
-        newest.has_summary = summary.is_some();
-        let mut bytes = summary.map_or_else(Vec::new, |summary| summary.encode());
-        bytes.resize(SUMMARY_BYTES_MAX, 0);
-        bytes
-    }
-
-    /// Returns the seal for a segment that ends with the last frame of the log.
-    pub(crate) const fn seal(&self, segment: u32) -> Seal {
-        Seal {
-            segment,
-            log_id: self.options.log_id,
-            next_frame: self.next_frame,
-            last_index: self.last_on_disk,
-        }
-    }
-
     /// Returns the total length of the segment files in bytes.
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.bytes).sum()
@@ -747,9 +491,8 @@ impl<D: Disk> Wal<D> {
     pub fn room(&mut self, disk: &D) -> Room {
         // If the free space is unknown, assume that there is enough. A write to a full disk fails
         // safely.
-        let free = disk.free_bytes().unwrap_or(u64::MAX);
-        self.no_room = free < self.options.reserve_bytes;
-        if self.no_room { Room::Full } else { Room::Enough }
+        self.free_bytes = disk.free_bytes().unwrap_or(u64::MAX);
+        if self.free_bytes < self.options.reserve_bytes { Room::Full } else { Room::Enough }
     }
 }
 

@@ -1,16 +1,13 @@
-//! Corrupt entries: how they are found, remembered and written again.
+//! Corrupt entries: how they are remembered and written again.
 
 use std::collections::BTreeSet;
 
-use super::{Segment, SparseSpan, Wal, WalError, io_error, write_over};
+use super::{Wal, WalError, io_error, write_over};
 use crate::disk::{Disk, DiskFile, is_unreadable};
-use crate::entry::{ENTRY_HEADER_BYTES, Entry, EntryHeader};
-use crate::entry_range::{EntryRange, fill, read_full};
-use crate::format::{
-    Descriptor, EntryDescriptor, FRAME_HEADER_BYTES, FrameDescriptor, FrameHeader, ID_BYTES,
-};
-use crate::recover;
-use crate::segment_index::{SUMMARY_BYTES_MAX, SUMMARY_OFFSET, ScannedDescriptors};
+use crate::entry::{Entry, EntryHeader};
+use crate::entry_range::read_full;
+use crate::format::{Descriptor, EntryDescriptor, ID_BYTES};
+use crate::segment_index::{SUMMARY_BYTES_MAX, SUMMARY_OFFSET};
 
 impl<D: Disk> Wal<D> {
     /// Returns the entries that are known to be corrupt, as (index, term), ascending.
@@ -53,7 +50,7 @@ impl<D: Disk> Wal<D> {
 
     /// Erases the summary of a segment that has a corrupt entry. The segment is then read when the
     /// log is opened again, which finds the corrupt entry.
-    fn forget_summary(&mut self, position: usize) -> Result<(), WalError> {
+    pub(super) fn forget_summary(&mut self, position: usize) -> Result<(), WalError> {
         let segment = &mut self.segments[position];
         if !segment.has_summary {
             return Ok(());
@@ -112,104 +109,5 @@ impl<D: Disk> Wal<D> {
             self.faulty.remove(index);
         }
         Ok(repaired)
-    }
-
-    /// Reads about `bytes_max` bytes of entries from `first` on, to find corrupt entries before
-    /// they are needed. The reads bypass the page cache. Trimmed entries are skipped. Returns the
-    /// index at which to continue, which is 1 after the last entry, and the corrupt entries that were not known: report them
-    /// with [`Self::note_faulty`].
-    ///
-    /// # Errors
-    /// Fails if the disk fails. Returns [`WalError::Corrupt`] if both copies of some data are
-    /// corrupt.
-    pub fn scrub(&mut self, first: u64, bytes_max: u64) -> Result<(u64, Vec<u64>), WalError> {
-        let mut damaged = Vec::new();
-        let last = self.kept();
-        let mut index = first.max(self.first_index());
-        let mut bytes = 0;
-        while index <= last && bytes < bytes_max {
-            let end = self.scrub_identifiers(index, last, bytes_max - bytes)?;
-            if let Some(known) = self.faulty.get(&index) {
-                bytes += known.frame_bytes() as u64;
-                index += 1;
-                continue;
-            }
-            match self.find_on_disk(index, end, bytes_max - bytes).and_then(EntryRange::read) {
-                Ok(entries) => {
-                    bytes += entries.iter().map(|entry| entry.frame.len() as u64).sum::<u64>();
-                    index += entries.len() as u64;
-                }
-                Err(WalError::Faulty { index: bad, .. }) => {
-                    damaged.push(bad);
-                    index = bad + 1;
-                    bytes += ENTRY_HEADER_BYTES as u64;
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok((if index > last { 1 } else { index }, damaged))
-    }
-
-    /// Prepares the scrub of the entries from `index` on. Removes them from the page cache. In a
-    /// sealed segment, also checks the frame headers and the descriptors up to the next point, and
-    /// repairs them if some are corrupt. Returns the last index that may be read after this, which
-    /// is at most `last`.
-    fn scrub_identifiers(
-        &mut self,
-        index: u64,
-        last: u64,
-        bytes_max: u64,
-    ) -> Result<u64, WalError> {
-        let position = self.position_of(index);
-        let segment = &self.segments[position];
-        if position + 1 == self.segments.len() {
-            let from = u64::from(self.place(index)?.1.offset);
-            segment.file.forget_cache(from..from.saturating_add(bytes_max));
-            return Ok(last);
-        }
-        let points = &segment.points;
-        let (from, to) = (points.before(index), points.before(index) + 1);
-        let end = last.min(points.index_of(to) - 1);
-        if index != points.index_of(from) {
-            return Ok(end);
-        }
-        let SparseSpan { frames, ids } = segment.span(from, to);
-        segment.file.forget_cache(frames);
-        segment.file.forget_cache(ids);
-        let is_whole = match self.walk(position, from, to)? {
-            Some(ScannedDescriptors { frames, .. }) => self.has_headers(segment, &frames)?,
-            None => false,
-        };
-        if !is_whole {
-            let result = recover::repair_sealed(segment, self.options.log_id);
-            self.poisoned |= matches!(&result, Err(WalError::Io { .. }));
-            result?;
-            self.blocks.get_mut().forget_scan();
-        }
-        Ok(end)
-    }
-
-    /// Returns whether the headers of these frames are intact and match their descriptors.
-    fn has_headers(
-        &self,
-        segment: &Segment<D::File>,
-        frames: &[FrameDescriptor],
-    ) -> Result<bool, WalError> {
-        let (Some(first), Some(last)) = (frames.first(), frames.last()) else {
-            return Ok(true);
-        };
-        let length = (last.offset - first.offset) as usize + FRAME_HEADER_BYTES;
-        let mut buffer = vec![0; length];
-        match fill(&*segment.file, &segment.name, &mut buffer, u64::from(first.offset), 0) {
-            Ok(()) => {}
-            Err(WalError::Faulty { .. }) => return Ok(false),
-            Err(error) => return Err(error),
-        }
-        Ok(frames.iter().all(|id| {
-            let header = FrameHeader::decode(&buffer[(id.offset - first.offset) as usize..]);
-            header.is_some_and(|found| {
-                found == id.header(segment.number, self.options.log_id, found.entry_count)
-            })
-        }))
     }
 }

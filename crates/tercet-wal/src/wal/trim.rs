@@ -2,7 +2,8 @@
 
 use std::cell::RefCell;
 
-use super::{FOLDER, Segment, SegmentEnd, Wal, WalError, io_error, is_full};
+use super::pending::Job;
+use super::{Segment, SegmentEnd, Wal, WalError};
 use crate::disk::Disk;
 use crate::format::SegmentHeader;
 use crate::head::Head;
@@ -20,23 +21,34 @@ impl<D: Disk> Wal<D> {
         pairs.collect()
     }
 
-    /// Removes the entries up to `head.index` from the log, and deletes the segments that held no
-    /// others. These entries must be durable.
+    /// Does the work of [`Self::request_trim`] and [`Self::commit`].
     ///
     /// # Errors
-    /// After [`WalError::Full`] the log is as it was. Any other error poisons the log.
+    /// After [`WalError::Full`] the log is not trimmed. Any other error poisons the log.
+    pub fn trim(&mut self, disk: &mut D, head: Head) -> Result<(), WalError> {
+        self.request_trim(head);
+        self.commit(disk)
+    }
+
+    /// Lets the next writes remove the entries up to `head.index` from the log, and delete the segments
+    /// that hold no others. These entries must be durable.
     ///
     /// # Panics
-    /// Panics if the last entry to remove is not in the log.
-    pub fn trim(&mut self, disk: &mut D, head: Head) -> Result<(), WalError> {
+    /// Panics if the last entry to remove is not in the log, or if another trim is requested.
+    pub fn request_trim(&mut self, head: Head) {
+        assert!(self.requested_trim.is_none(), "one trim at a time");
         let Head { index, .. } = head;
         assert!((self.first_index()..=self.kept()).contains(&index), "what is trimmed exists");
-        if self.poisoned {
-            return Err(WalError::Poisoned);
-        }
-        let is_spare = |next: &&Segment<D::File>| next.last_before <= index;
-        let spare = self.segments.iter().skip(1).take_while(is_spare).count();
-        let first = &self.segments[spare];
+        self.requested_trim = Some(head);
+    }
+
+    /// Plans the write of the requested head, unless a later one has replaced the log since.
+    pub(super) fn plan_trim(&mut self) -> Option<Job<D::File>> {
+        let head = self.requested_trim.clone().filter(|head| head.index >= self.first_index());
+        self.requested_trim.clone_from(&head);
+        let head = head?;
+        let is_spare = |next: &&Segment<D::File>| next.last_before <= head.index;
+        let first = &self.segments[self.segments.iter().skip(1).take_while(is_spare).count()];
         let header = SegmentHeader {
             log_id: self.options.log_id,
             number: first.number,
@@ -45,50 +57,21 @@ impl<D: Disk> Wal<D> {
             last_index: first.last_before,
             hard_state: first.hard_state,
         };
-        match head.store(disk, &header) {
-            Ok(()) => {}
-            Err(error) if is_full(&error) => return Err(WalError::Full),
-            Err(error) => {
-                self.poisoned = true;
-                return Err(io_error("store the head of", FOLDER)(error));
-            }
-        }
-        self.faulty = self.faulty.split_off(&(index + 1));
-        self.head = Some(head);
-        self.delete_segments(disk, spare);
-        Ok(())
+        Some(Job::Head(head, header))
     }
 
-    /// Replaces the whole log by an empty one after this head. Its first segment has room for a
-    /// frame of `need` bytes. The log is the old one until the head is stored: an opening removes
-    /// the new segment then.
-    pub(super) fn begin_after(
-        &mut self,
-        disk: &mut D,
-        head: Head,
-        need: u64,
-    ) -> Result<(), WalError> {
-        // The last trimmed entry may be of the new term. The header of the segment has that term, so
-        // that it is durable together with the head.
-        self.hard_state = self.staged_hard_state.unwrap_or(self.hard_state);
-        let (file, header) = self.make_segment(disk, need, head.index)?;
-        head.store(disk, &header).map_err(io_error("store the head of", FOLDER))?;
-        self.last_on_disk = head.index;
-        self.staged_head = None;
+    /// Records that a head is stored. The log begins in the segment with the number `first`.
+    pub(super) fn end_trim(&mut self, head: Head, first: u32) {
+        self.faulty = self.faulty.split_off(&(head.index + 1));
         self.head = Some(head);
-        let old = self.segments.len();
-        self.begin_segment(file, &header);
-        self.delete_segments(disk, old);
-        Ok(())
+        self.delete_segments(self.segments.partition_point(|segment| segment.number < first));
     }
 
-    /// Deletes the first `count` segments.
-    fn delete_segments(&mut self, disk: &mut D, count: usize) {
+    /// Takes the first `count` segments out of the log. The next write deletes their files.
+    pub(super) fn delete_segments(&mut self, count: usize) {
         // The cache has positions of segments, which change now.
         self.blocks = RefCell::default();
-        for segment in self.segments.drain(..count) {
-            // If this fails, the next opening of the log deletes the file.
-            let _ = disk.remove(&segment.name);
-        }
+        self.deleted
+            .extend(self.segments.drain(..count).map(|segment| (segment.name, segment.file)));
     }
 }

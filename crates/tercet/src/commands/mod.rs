@@ -7,6 +7,7 @@ mod init;
 mod inspect;
 mod lab;
 mod lab_hosts;
+mod log_queue;
 mod members;
 mod node;
 mod page;

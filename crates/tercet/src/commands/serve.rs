@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
+use super::log_queue::LogQueue;
 use crate::args::ServeArgs;
 use crate::config;
 use crate::output::{self, Failure};
@@ -31,7 +32,7 @@ pub(crate) fn run(
     let mut config = config::server_config(args)?;
     // The classic sentences say the same as the log at the level of info.
     let level = log.unwrap_or(if args.classic { "warn" } else { "info" });
-    start_logging(level, log_json, !args.classic)?;
+    let log_queue = start_logging(level, log_json, !args.classic)?;
     let with_stdin = args.stop_with_stdin;
     let on_ready = move |listening: Listening| {
         let Listening { node, client, peer, data } = listening;
@@ -42,8 +43,8 @@ pub(crate) fn run(
         } else {
             format!("n{node} serves clients at {client} and peers at {peer}, data in {data}")
         };
-        // The node works without a reader of its output.
-        let _ = output::line(text);
+        // The node works without a reader of its output, and with one that has stalled.
+        std::thread::spawn(move || output::line(text));
     };
     if config.insecure && !config.listen.ip().is_loopback() {
         tracing::warn!(
@@ -70,8 +71,11 @@ pub(crate) fn run(
         // ending.
         let _ = printer.recv_timeout(LAST_LINES);
     }
+    let is_read = log_queue.drain(LAST_LINES);
     match ended {
         Ok(()) => Ok(0),
+        // The message would block, too.
+        Err(error) if !is_read => Ok(error.exit_code()),
         Err(error) => Err(Failure::new(error.exit_code(), error.to_string()).into()),
     }
 }
@@ -162,18 +166,20 @@ async fn stopped(with_stdin: bool) {
 }
 
 /// Starts the log on standard error. People who read it between classic sentences need no times.
-fn start_logging(filter: &str, json: bool, has_times: bool) -> anyhow::Result<()> {
+fn start_logging(filter: &str, json: bool, has_times: bool) -> anyhow::Result<LogQueue> {
     let filter: Targets =
         filter.parse().map_err(|error| Failure::new(2, format!("--log {filter}: {error}")))?;
+    let queue = LogQueue::start()?;
+    let writer = queue.clone();
     let lines = tracing_subscriber::fmt::layer()
         .with_target(false)
         .with_ansi(std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none())
-        .with_writer(std::io::stderr);
+        .with_writer(move || writer.clone());
     let lines = match (json, has_times) {
         (true, _) => lines.json().boxed(),
         (false, true) => lines.boxed(),
         (false, false) => lines.without_time().boxed(),
     };
     tracing_subscriber::registry().with(filter).with(lines).init();
-    Ok(())
+    Ok(queue)
 }

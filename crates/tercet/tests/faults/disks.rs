@@ -18,8 +18,8 @@ use crate::{
 /// failure. When it is started again on a disk that works, it must continue.
 ///
 /// The system calls show that nothing is acknowledged: the thread whose sync failed makes no
-/// further call, and so sends nothing to a peer. (If this is the worker thread for syncs, the
-/// driver thread may have been sending something else at that moment.) The data alone would not
+/// further call, and so sends nothing to a peer. (The driver thread may have been sending something
+/// else at that moment.) The data alone would not
 /// show an error, because this kernel keeps the pages.
 #[test]
 #[ignore = "run by cargo xtask test"]
@@ -210,8 +210,7 @@ fn slow_a_disk() {
             let handed = Command::new(TERCET).args(["transfer", "--to=1", &nodes]).output()?;
             ensure!(handed.status.success(), "{}", String::from_utf8_lossy(&handed.stderr));
         }
-        // With one request at a time, all syncs are made by the same thread. This matters because
-        // strace counts the calls of each thread separately.
+
         let load = Load::start(cluster.addresses(), 1, run.seed);
         // On a slow machine these syncs alone take longer than one wait may.
         (0..30).for_each(|_| load.await_progress(10, PATIENCE));
@@ -232,10 +231,10 @@ fn slow_a_disk() {
 }
 
 /// A small disk, mounted on the directory of a node.
-struct SmallDisk(PathBuf);
+pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn mount(path: &Path, bytes: u64) -> anyhow::Result<Self> {
+    pub(crate) fn mount(path: &Path, bytes: u64) -> anyhow::Result<Self> {
         fs::create_dir_all(path)?;
         let size = format!("size={bytes}");
         let mounted =
@@ -317,7 +316,7 @@ fn fill_a_disk() {
                     })
                 })
             })?;
-            if full.len() == 1 && full[0] != leader {
+            if full.len() == 1 {
                 load.await_progress(10, PATIENCE);
             } else if full.len() == cluster.count() {
                 let options =

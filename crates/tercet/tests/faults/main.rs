@@ -24,6 +24,7 @@ mod inputs;
 mod kills;
 mod lab;
 mod lab_hosts;
+mod lasting;
 mod machines;
 mod members;
 mod memory;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use tercet_raft::{EntryKind, NodeId, SlotState};
-use tercet_replica::{IdentityState, Member, MemberRequest, Replica};
+use tercet_replica::{IdentityState, Member, MemberRequest, Replica, RequestId};
 use tercet_wal::CrashSurvival;
 
 use super::{Fault, Faults, StartedFault, State, leader, up_to};
@@ -68,7 +68,8 @@ fn ask(world: &mut World, watch: &mut Watch, request: &MemberRequest) -> Option<
     ((state, fresh) == (was, false) || watch.bears(world, &after)).then_some(())?;
     // With an old file, n1 could form another cluster with the other founders once all are empty.
     update_file(world, world.node_ids()[0]);
-    let op = world.change_member(at, request.clone());
+    // The operator repeats the request itself, after it has checked again what the cluster can bear.
+    let op = world.submit(at, RequestId::Member(request.clone()), Vec::new());
     watch.note_members(world, at);
     let is_refused = matches!(world.answer(op), Some(Answer::Refused { .. }));
     world.forget(op);

@@ -1,0 +1,179 @@
+//! Full disks. A disk is full when only its reserve is left, and then only new records are refused.
+//! Everything else goes on from the reserve, above all the trim that makes room.
+//!
+//! Every message says whether its sender's disk is full, and the leader decides:
+//!
+//! | full | the leader |
+//! | --- | --- |
+//! | a minority, without the leader | sends these nodes no records, and tells them where to trim |
+//! | a minority, with the leader | transfers leadership |
+//! | more | refuses records. The full nodes take those that it has, because a trim comes after them. |
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use tercet_raft::{Index, Input, NodeId, NodeSet, RoleKind, Time};
+use tercet_wal::{Disk, Entry};
+
+use super::{Incoming, Log, Phase, Replica};
+use crate::error::Fatal;
+use crate::io::Effect;
+
+/// The time between two attempts to transfer leadership.
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Which disks are full.
+#[derive(Debug, Default)]
+pub(super) struct Space {
+    /// Whether only the reserve of this node's disk is left.
+    is_low: bool,
+    /// Whether the last write found no space at all, and whether it has been repeated since.
+    refused: Option<Retry>,
+    /// The full peers, each with the base of the last head that it was offered.
+    peers: BTreeMap<NodeId, Index>,
+    /// Whether a full leader transfers leadership. That of the paper does not.
+    hands_over: bool,
+    transfer_at: Time,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Retry {
+    Later,
+    Now,
+}
+
+impl Space {
+    pub(super) fn new(hands_over: bool) -> Self {
+        Self { hands_over, ..Self::default() }
+    }
+
+    pub(super) const fn is_full(&self) -> bool {
+        self.is_low || self.refused.is_some()
+    }
+
+    /// Returns whether a write would only fail again.
+    pub(super) fn blocks_writes(&self) -> bool {
+        self.refused == Some(Retry::Later)
+    }
+
+    pub(super) fn full_peers(&self) -> NodeSet {
+        self.peers.keys().copied().collect()
+    }
+
+    /// Records what a peer says of its disk.
+    pub(super) fn note_peer(&mut self, peer: NodeId, is_full: bool) {
+        if is_full {
+            self.peers.entry(peer).or_default();
+        } else if !self.peers.is_empty() {
+            self.peers.remove(&peer);
+        }
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Records the result of a check of the free space. A write that found none may be repeated.
+    pub(super) fn note_free_space(&mut self, is_low: bool, effects: &mut VecDeque<Effect>) {
+        let refused = self.space.refused.map(|_| Retry::Now);
+        self.set_space(is_low, refused, effects);
+        if !self.space.is_full() {
+            self.values.retry();
+        }
+    }
+
+    /// Records whether a write of the log found space.
+    pub(super) fn note_write(&mut self, has_space: bool, effects: &mut VecDeque<Effect>) {
+        self.set_space(self.space.is_low, (!has_space).then_some(Retry::Later), effects);
+    }
+
+    fn set_space(&mut self, is_low: bool, refused: Option<Retry>, effects: &mut VecDeque<Effect>) {
+        let was_full = self.space.is_full();
+        (self.space.is_low, self.space.refused) = (is_low, refused);
+        if was_full != self.space.is_full() {
+            effects.push_back(Effect::warning(if was_full {
+                "there is space on the disk again: new records are accepted"
+            } else {
+                "the disk is full: new records are refused until there is space again"
+            }));
+        }
+    }
+
+    /// Returns whether this follower can store these entries. What it stages must be written before its
+    /// next vote.
+    pub(super) fn has_space_for(&self, entries: &[Entry]) -> bool {
+        if !self.space.is_full() || entries.is_empty() {
+            return true;
+        }
+        let bytes = entries.iter().map(|entry| entry.frame.len()).sum();
+        let has_records = entries.iter().any(|entry| entry.header.record_count > 0);
+        self.wal.has_space_for(entries.len(), bytes, has_records)
+    }
+
+    /// Returns the voters that answer this leader and have space.
+    fn voters_with_space(&self) -> NodeSet {
+        let has_space = |node: &NodeId| match *node == self.raft.node() {
+            true => !self.space.is_full(),
+            false => !self.space.peers.contains_key(node),
+        };
+        self.raft.responsive_voters().iter().filter(has_space).collect()
+    }
+
+    fn has_majority_with_space(&self) -> bool {
+        self.raft.table().is_majority(self.voters_with_space())
+    }
+
+    /// Returns whether this node leads, and takes no records because of full disks.
+    pub(super) fn refuses_records(&self) -> bool {
+        let needs_full_peer = || {
+            let full = self.space.full_peers().and(self.raft.responsive_voters());
+            !full.is_empty() && !self.has_majority_with_space()
+        };
+        self.raft.role() == RoleKind::Leader
+            && (self.space.is_full() || !self.space.peers.is_empty() && needs_full_peer())
+    }
+
+    /// Returns whether a peer gets no records, because its disk is full and no commit depends on it.
+    pub(super) fn spares(&self, peer: NodeId) -> bool {
+        self.space.peers.contains_key(&peer)
+            && (!self.raft.table().voters().contains(peer) || self.has_majority_with_space())
+    }
+
+    /// Returns the peer that should lead, if this leader's disk is full and a majority has space.
+    pub(super) fn successor_with_space(&self) -> Option<NodeId> {
+        if !self.space.hands_over || !self.space.is_full() || !self.has_majority_with_space() {
+            return None;
+        }
+        let (voters, peers) = (self.voters_with_space(), self.raft.stored_on_peers().into_iter());
+        let fit = peers.filter(|(peer, stored)| voters.contains(*peer) && *stored > Index::ZERO);
+        fit.max_by_key(|(_, stored)| *stored).map(|(peer, _)| peer)
+    }
+}
+
+impl<D: Disk> Replica<D> {
+    /// Returns the peers whose disks are full, as far as this node has heard.
+    pub fn full_peers(&self) -> NodeSet {
+        self.log().map_or(NodeSet::EMPTY, |log| log.space.full_peers())
+    }
+
+    /// Does what a leader does about full disks from time to time.
+    pub(super) fn lead_full_disks(&mut self, now: Time) -> Result<(), Fatal> {
+        let Phase::Running(log) = &mut self.phase else { return Ok(()) };
+        if log.raft.role() != RoleKind::Leader {
+            log.space.peers.values_mut().for_each(|offered| *offered = Index::ZERO);
+            return Ok(());
+        }
+        let base = log.raft.base().index;
+        let mut inputs = Vec::new();
+        for (peer, offered) in &mut log.space.peers {
+            if std::mem::replace(offered, base) != base {
+                inputs.push(Input::OfferHead { to: *peer });
+            }
+        }
+        if let Some(to) = log.successor_with_space().filter(|_| log.space.transfer_at <= now) {
+            log.space.transfer_at = now.after(TRANSFER_INTERVAL);
+            self.effects
+                .push_back(Effect::info(format!("{to} is to lead, because its disk has space")));
+            inputs.push(Input::TransferLeadership { to: Some(to) });
+        }
+        inputs.into_iter().try_for_each(|input| self.step(now, input, Incoming::default()))
+    }
+}

@@ -1,0 +1,190 @@
+//! The part of a write that waits for the disk. The log plans a write without touching a file, any
+//! thread carries it out, and the log then takes the result. So the owner of a log never blocks.
+//!
+//! ```text
+//!  Wal::begin_write ─► PendingWrite::write ─► PendingSync::sync ─► Wal::end_write
+//!                      └────────── on any thread ────────────┘
+//! ```
+
+use std::io;
+use std::sync::Arc;
+
+use super::{FOLDER, WalError, io_error, is_full, segment_name};
+use crate::disk::{Disk, DiskFile};
+use crate::entry::Entry;
+use crate::format::{FRAME_HEADER_BYTES, SEAL_OFFSET, SegmentHeader};
+use crate::head::Head;
+use crate::segment_index::SparseIndex;
+
+/// A frame with its descriptors.
+#[derive(Debug)]
+pub(super) struct FrameWrite<F> {
+    pub(super) file: Arc<F>,
+    pub(super) name: String,
+    pub(super) offset: u64,
+    pub(super) header: [u8; FRAME_HEADER_BYTES],
+    pub(super) entries: Vec<Entry>,
+    pub(super) ids_offset: u64,
+    pub(super) ids: Vec<u8>,
+    /// The number and the size of a segment whose file is to be made in the background.
+    pub(super) prepare: Option<(u32, u64)>,
+}
+
+/// A new segment.
+#[derive(Debug)]
+pub(super) struct SegmentWrite<F> {
+    pub(super) header: SegmentHeader,
+    /// The size to try if the disk has no space for that in the header.
+    pub(super) bytes_min: u64,
+    pub(super) follows: Follows<F>,
+}
+
+/// What comes before a new segment.
+#[derive(Debug)]
+pub(super) enum Follows<F> {
+    Nothing,
+    /// The newest segment, which gets its seal and summary: the bytes in `block`.
+    Segment {
+        file: Arc<F>,
+        name: String,
+        block: Vec<u8>,
+        points: SparseIndex,
+        has_summary: bool,
+    },
+    /// A head, which replaces the whole log.
+    Head(Head),
+}
+
+#[derive(Debug)]
+pub(super) enum Job<F> {
+    Frame(FrameWrite<F>),
+    Segment(SegmentWrite<F>),
+    /// The head of a trim, and the header of the first segment that is left.
+    Head(Head, SegmentHeader),
+    /// Segments that the log no longer has. Closing a deleted file frees its blocks, which takes time.
+    Delete(Vec<(String, Arc<F>)>),
+}
+
+#[derive(Debug)]
+pub(super) enum Done<F> {
+    Frame,
+    /// A file system that copies on write had no space for the frame. It can be written again.
+    FrameRefused(FrameWrite<F>),
+    Segment(F, SegmentWrite<F>),
+    SegmentRefused,
+    Head(Head, SegmentHeader),
+    HeadRefused,
+    Deleted,
+}
+
+/// A write that [`Wal::begin_write`](super::Wal::begin_write) has planned.
+#[derive(Debug)]
+#[must_use = "the log waits for its result"]
+pub struct PendingWrite<F>(pub(super) Job<F>);
+
+/// A write that may not be durable yet.
+#[derive(Debug)]
+#[must_use = "nothing of it counts until it is synced"]
+pub struct PendingSync<F> {
+    /// The file to sync, and its name.
+    unsynced: Option<(Arc<F>, String)>,
+    result: Result<Done<F>, WalError>,
+}
+
+/// The result of a write, for [`Wal::end_write`](super::Wal::end_write).
+#[derive(Debug)]
+#[must_use = "the log waits for it"]
+pub struct CompletedWrite<F>(pub(super) Result<Done<F>, WalError>);
+
+impl<F: DiskFile> PendingWrite<F> {
+    /// Returns whether this write has everything that was staged. Other writes make or delete files.
+    pub const fn is_frame(&self) -> bool {
+        matches!(self.0, Job::Frame(_))
+    }
+
+    /// Writes to the log's directory.
+    pub fn write<D: Disk<File = F>>(self, disk: &mut D) -> PendingSync<F> {
+        let result = match self.0 {
+            Job::Frame(frame) => return frame.write(disk),
+            Job::Segment(segment) => segment.write(disk),
+            Job::Head(head, first) => match head.store(disk, &first) {
+                Ok(()) => Ok(Done::Head(head, first)),
+                Err(error) if is_full(&error) => Ok(Done::HeadRefused),
+                Err(error) => Err(io_error("store the head of", FOLDER)(error)),
+            },
+            Job::Delete(segments) => {
+                for (name, _) in segments {
+                    // If this fails, the next opening of the log deletes the file.
+                    let _ = disk.remove(&name);
+                }
+                Ok(Done::Deleted)
+            }
+        };
+        PendingSync { unsynced: None, result }
+    }
+}
+
+impl<F: DiskFile> PendingSync<F> {
+    /// Makes the write durable.
+    pub fn sync(self) -> CompletedWrite<F> {
+        let sync = |(file, name): (Arc<F>, String)| file.sync().map_err(io_error("sync", &name));
+        CompletedWrite(self.unsynced.map_or(Ok(()), sync).and(self.result))
+    }
+}
+
+impl<F: DiskFile> FrameWrite<F> {
+    fn write<D: Disk<File = F>>(self, disk: &mut D) -> PendingSync<F> {
+        let entries = self.entries.iter().map(|entry| &entry.frame[..]);
+        let pieces: Vec<&[u8]> = std::iter::once(&self.header[..]).chain(entries).collect();
+        let written = self.file.write_pieces_at(&pieces, self.offset);
+        let result = match written.and_then(|()| self.file.write_at(&self.ids, self.ids_offset)) {
+            Ok(()) => {
+                if let Some((number, bytes)) = self.prepare {
+                    disk.prepare(&segment_name(number), bytes);
+                }
+                let unsynced = Some((self.file, self.name));
+                return PendingSync { unsynced, result: Ok(Done::Frame) };
+            }
+            Err(error) if is_full(&error) => Ok(Done::FrameRefused(self)),
+            Err(error) => Err(io_error("write", &self.name)(error)),
+        };
+        PendingSync { unsynced: None, result }
+    }
+}
+
+impl<F: DiskFile> SegmentWrite<F> {
+    /// Each step is durable before the next one: the header of a segment before its frames, and before
+    /// the seal or the head that refers to it. Until a head is stored, the log is the old one, and an
+    /// opening removes the new segment.
+    fn write<D: Disk<File = F>>(mut self, disk: &mut D) -> Result<Done<F>, WalError> {
+        let name = segment_name(self.header.number);
+        let mut made = self.create(disk, &name);
+        if made.as_ref().is_err_and(is_full) && self.bytes_min < self.header.bytes {
+            self.header.bytes = self.bytes_min;
+            made = self.create(disk, &name);
+        }
+        let file = match made {
+            Ok(file) => file,
+            Err(error) if is_full(&error) => return Ok(Done::SegmentRefused),
+            Err(error) => return Err(io_error("make a segment", &name)(error)),
+        };
+        file.sync().map_err(io_error("sync", &name))?;
+        match &self.follows {
+            Follows::Nothing => {}
+            Follows::Segment { file, name, block, .. } => {
+                file.write_at(block, SEAL_OFFSET).map_err(io_error("write", name))?;
+                file.sync().map_err(io_error("sync", name))?;
+            }
+            Follows::Head(head) => {
+                head.store(disk, &self.header).map_err(io_error("store the head of", FOLDER))?;
+            }
+        }
+        Ok(Done::Segment(file, self))
+    }
+
+    fn create<D: Disk<File = F>>(&self, disk: &mut D, name: &str) -> io::Result<F> {
+        let file = disk.create_zeroed(name, self.header.bytes)?;
+        file.write_at(&self.header.encode(), 0)?;
+        Ok(file)
+    }
+}

@@ -1,0 +1,186 @@
+//! The scrubber, which finds corrupt entries before they are needed. Any thread loads a part of the
+//! log from the disk into the page cache. The log then verifies that part without waiting.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::{Segment, SparseSpan, Wal, WalError, to_usize};
+use crate::disk::{Disk, DiskFile};
+use crate::entry_range::{EntryRange, STRETCH_BYTES_MAX, fill, read_full};
+use crate::format::{FRAME_HEADER_BYTES, FrameDescriptor, FrameHeader};
+use crate::recover;
+use crate::segment_index::ScannedDescriptors;
+
+/// A part of the log that is to be scrubbed.
+#[derive(Debug)]
+pub struct PendingScrub<F> {
+    file: Arc<F>,
+    ranges: [Range<u64>; 2],
+    part: LoadedScrub,
+}
+
+/// A part of the log whose bytes in the page cache have just come from the disk.
+#[derive(Clone, Copy, Debug)]
+pub struct LoadedScrub {
+    first: u64,
+    last: u64,
+    /// The size of the part, in bytes.
+    pub bytes: u64,
+}
+
+impl<F: DiskFile> PendingScrub<F> {
+    /// Drops the part from the page cache, and reads it again.
+    pub fn load(self) -> LoadedScrub {
+        for range in self.ranges {
+            self.file.forget_cache(range.clone());
+            let mut buffer = vec![0; to_usize((range.end - range.start).min(STRETCH_BYTES_MAX))];
+            for at in range.step_by(buffer.len().max(1)) {
+                // The verification meets the same error, and knows what it means.
+                let _ = read_full(&*self.file, &mut buffer, at);
+            }
+        }
+        self.part
+    }
+}
+
+impl<D: Disk> Wal<D> {
+    /// Scrubs about `bytes_max` bytes of entries from `first` on, on the calling thread. Returns what
+    /// [`Self::end_scrub`] does.
+    ///
+    /// # Errors
+    /// Fails as [`Self::end_scrub`] does.
+    pub fn scrub(&mut self, first: u64, bytes_max: u64) -> Result<(u64, Vec<u64>), WalError> {
+        let (mut next, mut left, mut damaged) = (first, bytes_max, Vec::new());
+        while let Some(pending) = self.begin_scrub(next, left) {
+            let part = pending.load();
+            let (then, found) = self.end_scrub(part)?;
+            damaged.extend(found);
+            (next, left) = (then, left.saturating_sub(part.bytes));
+            if next == 1 || left == 0 {
+                return Ok((next, damaged));
+            }
+        }
+        Ok((1, damaged))
+    }
+
+    /// Returns the last index whose bytes are on the disk.
+    fn last_written(&self) -> u64 {
+        self.kept().min(self.unwritten_from.map_or(u64::MAX, |first| first - 1))
+    }
+
+    /// Returns the next part to scrub: about `bytes_max` bytes of one segment, from the entry `first`
+    /// on. Trimmed entries are skipped. Returns `None` after the last entry.
+    pub fn begin_scrub(&self, first: u64, bytes_max: u64) -> Option<PendingScrub<D::File>> {
+        let first = first.max(self.first_index());
+        if first > self.last_written() {
+            return None;
+        }
+        let position = self.position_of(first);
+        let segment = &self.segments[position];
+        let (ranges, last, bytes) = if let Some(next) = self.segments.get(position + 1) {
+            let points = &segment.points;
+            let from = points.before(first);
+            let size = |to| {
+                let frames = segment.span(from, to).frames;
+                frames.end - frames.start
+            };
+            let to = (from + 1..points.at.len())
+                .find(|to| size(*to) >= bytes_max)
+                .unwrap_or(points.at.len());
+            let SparseSpan { frames, ids } = segment.span(from, to);
+            ([frames, ids], points.index_of(to).min(next.first) - 1, size(to))
+        } else {
+            let places = &self.contents.places[to_usize(first - self.contents.first)..];
+            let (mut count, mut bytes) = (0, 0);
+            while count < places.len() && (count == 0 || bytes < bytes_max) {
+                bytes += u64::from(places[count].bytes);
+                count += 1;
+            }
+            let frames = u64::from(places[0].offset)..places[count - 1].end();
+            ([frames, 0..0], first + count as u64 - 1, bytes)
+        };
+        let part = LoadedScrub { first, last: last.min(self.last_written()), bytes };
+        Some(PendingScrub { file: Arc::clone(&segment.file), ranges, part })
+    }
+
+    /// Verifies a part of the log. Returns the index at which to continue, which is 1 after the last
+    /// entry, and the corrupt entries that were not known: report them with [`Self::note_faulty`].
+    ///
+    /// # Errors
+    /// Fails if the disk fails. Returns [`WalError::Corrupt`] if both copies of some data are
+    /// corrupt.
+    pub fn end_scrub(&mut self, part: LoadedScrub) -> Result<(u64, Vec<u64>), WalError> {
+        let mut damaged = Vec::new();
+        // The log may have been trimmed or truncated while the part was loaded.
+        let (mut index, last) =
+            (part.first.max(self.first_index()), part.last.min(self.last_written()));
+        while index <= last {
+            let end = self.scrub_identifiers(index)?.min(last);
+            if self.faulty.contains_key(&index) {
+                index += 1;
+                continue;
+            }
+            match self.find_on_disk(index, end, STRETCH_BYTES_MAX).and_then(EntryRange::read) {
+                Ok(entries) => index += entries.len() as u64,
+                Err(WalError::Faulty { index: bad, .. }) => {
+                    damaged.push(bad);
+                    index = bad + 1;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((if index > self.last_written() { 1 } else { index }, damaged))
+    }
+
+    /// In a sealed segment, checks the frame headers and the descriptors from the entry `index` to
+    /// the next point, and repairs them if some are corrupt. Returns the last index that may be read
+    /// after this.
+    fn scrub_identifiers(&mut self, index: u64) -> Result<u64, WalError> {
+        let position = self.position_of(index);
+        let segment = &self.segments[position];
+        if position + 1 == self.segments.len() {
+            return Ok(u64::MAX);
+        }
+        let points = &segment.points;
+        let (from, to) = (points.before(index), points.before(index) + 1);
+        let end = points.index_of(to) - 1;
+        if index != points.index_of(from) {
+            return Ok(end);
+        }
+        let is_whole = match self.walk(position, from, to)? {
+            Some(ScannedDescriptors { frames, .. }) => self.has_headers(segment, &frames)?,
+            None => false,
+        };
+        if !is_whole {
+            let result = recover::repair_sealed(segment, self.options.log_id);
+            self.poisoned |= matches!(&result, Err(WalError::Io { .. }));
+            result?;
+            self.blocks.get_mut().forget_scan();
+        }
+        Ok(end)
+    }
+
+    /// Returns whether the headers of these frames are intact and match their descriptors.
+    fn has_headers(
+        &self,
+        segment: &Segment<D::File>,
+        frames: &[FrameDescriptor],
+    ) -> Result<bool, WalError> {
+        let (Some(first), Some(last)) = (frames.first(), frames.last()) else {
+            return Ok(true);
+        };
+        let length = (last.offset - first.offset) as usize + FRAME_HEADER_BYTES;
+        let mut buffer = vec![0; length];
+        match fill(&*segment.file, &segment.name, &mut buffer, u64::from(first.offset), 0) {
+            Ok(()) => {}
+            Err(WalError::Faulty { .. }) => return Ok(false),
+            Err(error) => return Err(error),
+        }
+        Ok(frames.iter().all(|id| {
+            let header = FrameHeader::decode(&buffer[(id.offset - first.offset) as usize..]);
+            header.is_some_and(|found| {
+                found == id.header(segment.number, self.options.log_id, found.entry_count)
+            })
+        }))
+    }
+}

@@ -1,0 +1,386 @@
+//! Plans the next write, and takes its result. `pending.rs` carries it out.
+
+use std::sync::Arc;
+
+use super::pending::{CompletedWrite, Done, Follows, FrameWrite, Job, PendingWrite, SegmentWrite};
+use super::{Segment, Wal, WalError, segment_name, to_usize};
+use crate::disk::{BLOCK, Disk};
+use crate::format::{
+    Descriptor, EntryDescriptor, FRAME_HEADER_BYTES, FrameDescriptor, FrameHeader, ID_BYTES,
+    SEAL_OFFSET, SEGMENT_HEADER_BYTES, Seal, SegmentHeader, frame_space,
+};
+use crate::segment_index::{
+    EntryLocation, POINTS_MAX, SUMMARY_BYTES_MAX, SUMMARY_OFFSET, SegmentContents, SegmentIndex,
+    SparseIndex,
+};
+
+/// The bytes of a segment that records may not use. On a disk without space for another segment, they
+/// hold the entries without records and, in their last quarter, the votes.
+const VOTES_RESERVE: u64 = 64 << 10;
+/// The bytes that stay free in a segment between the frames and the descriptors. No block of the
+/// disk then holds parts of both, even after the next write.
+const GAP: u64 = 2 * BLOCK;
+/// The size of a segment that is taken from the reserve of the disk.
+const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
+
+/// What a write has achieved.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Written {
+    /// Everything is durable that was staged when the write began.
+    Frame,
+    /// A file was made or deleted.
+    Files,
+    /// The trim that was requested is done.
+    Trim,
+    /// The disk has no space for what is staged. It stays staged: try again later.
+    NoSpace,
+    /// The disk has no space for the head of the requested trim. The request is dropped.
+    NoSpaceToTrim,
+}
+
+/// Returns the space that a frame takes with its descriptors.
+fn space(count: usize, bytes: usize) -> u64 {
+    frame_space(bytes as u64) + ((1 + count) * ID_BYTES) as u64
+}
+
+impl<D: Disk> Wal<D> {
+    /// Writes and syncs everything that is pending, on the calling thread. What is staged becomes one
+    /// frame.
+    ///
+    /// # Errors
+    /// After [`WalError::Full`] everything stays staged. Any other error poisons the log: it refuses
+    /// all later writes.
+    pub fn commit(&mut self, disk: &mut D) -> Result<(), WalError> {
+        while let Some(pending) = self.begin_write()? {
+            match self.end_write(pending.write(disk).sync())? {
+                Written::Frame | Written::Files | Written::Trim => {}
+                // The reserve of the newest segment may still do.
+                Written::NoSpace if self.refused.is_none() && self.fits_staged() => {}
+                Written::NoSpace | Written::NoSpaceToTrim => return Err(WalError::Full),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether [`Self::begin_write`] has changes of the log to write.
+    pub const fn is_staged(&self) -> bool {
+        self.staged || self.refused.is_some()
+    }
+
+    /// Returns whether a trim is requested and not done, or has files left to delete.
+    pub const fn is_trimming(&self) -> bool {
+        self.requested_trim.is_some() || !self.deleted.is_empty()
+    }
+
+    /// Plans the next write, or returns `None` if nothing is pending. Until [`Self::end_write`] the log
+    /// can be read, and changes can be staged.
+    ///
+    /// # Errors
+    /// Returns [`WalError::Poisoned`] if an earlier write failed.
+    ///
+    /// # Panics
+    /// Panics if the previous write has not ended.
+    pub fn begin_write(&mut self) -> Result<Option<PendingWrite<D::File>>, WalError> {
+        assert!(!self.is_writing, "one write at a time is on its way to the disk");
+        if self.poisoned {
+            return Err(WalError::Poisoned);
+        }
+        let job = if !self.deleted.is_empty() {
+            Job::Delete(std::mem::take(&mut self.deleted))
+        } else if let Some(job) = self.plan_trim() {
+            job
+        } else if let Some(frame) = self.refused.take() {
+            Job::Frame(frame)
+        } else if !self.staged {
+            return Ok(None);
+        } else if self.staged_head.is_some() || !self.fits_staged() {
+            Job::Segment(self.plan_segment())
+        } else {
+            Job::Frame(self.plan_frame())
+        };
+        self.is_writing = true;
+        Ok(Some(PendingWrite(job)))
+    }
+
+    /// Takes the result of the write that [`Self::begin_write`] planned.
+    ///
+    /// # Errors
+    /// Returns the file system's error. The log is then poisoned: a second sync could succeed without
+    /// writing the lost data.
+    pub fn end_write(&mut self, completed: CompletedWrite<D::File>) -> Result<Written, WalError> {
+        self.is_writing = false;
+        self.poisoned |= completed.0.is_err();
+        Ok(match completed.0? {
+            Done::Frame => {
+                self.unwritten_from = None;
+                self.shrink_tail();
+                Written::Frame
+            }
+            Done::FrameRefused(frame) => {
+                self.refused = Some(frame);
+                Written::NoSpace
+            }
+            Done::Segment(file, segment) => {
+                self.end_segment(file, segment)?;
+                Written::Files
+            }
+            Done::SegmentRefused => {
+                self.is_last_segment = true;
+                Written::NoSpace
+            }
+            Done::Head(head, first) => {
+                self.requested_trim = None;
+                self.end_trim(head, first.number);
+                Written::Trim
+            }
+            Done::HeadRefused => {
+                self.requested_trim = None;
+                Written::NoSpaceToTrim
+            }
+            Done::Deleted => Written::Files,
+        })
+    }
+
+    fn newest(&self) -> &Segment<D::File> {
+        self.segments.last().expect("a log has a segment")
+    }
+
+    /// Returns whether the newest segment has room for what is staged.
+    fn fits_staged(&self) -> bool {
+        let mut staged = self.tail.range(self.tail.len() - self.staged_count..);
+        let reserve = if self.staged_count == 0 {
+            GAP
+        } else if self.is_last_segment && staged.all(|entry| entry.header.record_count == 0) {
+            VOTES_RESERVE / 4
+        } else {
+            VOTES_RESERVE
+        };
+        let need = space(self.staged_count, self.staged_bytes) + reserve;
+        self.staged_head.is_none() && self.segments.last().is_some_and(|last| last.room() >= need)
+    }
+
+    /// Returns whether `count` more entries of together `bytes` can be written although the disk is
+    /// [full](super::Room::Full). Records leave a quarter of the disk's reserve for the trim that
+    /// frees it.
+    pub fn has_space_for(&self, count: usize, bytes: usize, has_records: bool) -> bool {
+        let need = space(self.staged_count + count, self.staged_bytes + bytes);
+        let (in_segment, on_disk) = match has_records {
+            true => (VOTES_RESERVE, self.options.reserve_bytes / 4),
+            false => (VOTES_RESERVE / 4, 0),
+        };
+        let fits = self.newest().room() >= need + in_segment;
+        fits || self.free_bytes.saturating_sub(on_disk) >= self.smallest_segment(need)
+    }
+
+    /// Takes what is staged out as a frame, and records where its entries will be.
+    fn plan_frame(&mut self) -> FrameWrite<D::File> {
+        let entries: Vec<_> =
+            self.tail.range(self.tail.len() - self.staged_count..).cloned().collect();
+        let first_index = self.kept() + 1;
+        self.hard_state = self.staged_hard_state.take().unwrap_or(self.hard_state);
+        let header = FrameHeader {
+            seq: self.next_frame,
+            segment: self.newest().number,
+            log_id: self.options.log_id,
+            hard_state: self.hard_state,
+            truncate_from: self.staged_truncate.take(),
+            first_index,
+            entry_count: u32::try_from(entries.len()).expect("far below 4 billion"),
+            body_bytes: u32::try_from(self.staged_bytes).expect("a batch is far below 4 GiB"),
+        };
+        if let Some(from) = header.truncate_from {
+            self.cut(from);
+        }
+        let segment = self.segments.last_mut().expect("a log has a segment");
+        let narrow = |at: u64| u32::try_from(at).expect("a segment is below 4 GiB");
+        let offset = segment.end;
+        // Descriptors are written downwards: first that of the frame, then those of its entries.
+        let mut ids = vec![0; (1 + entries.len()) * ID_BYTES];
+        let mut id_slots = ids.chunks_exact_mut(ID_BYTES).rev();
+        let mut add_id = |id: Descriptor| {
+            id_slots.next().expect("one for each").copy_from_slice(&id.encode());
+            segment.ids -= ID_BYTES as u64;
+            segment.ids
+        };
+        add_id(Descriptor::Frame(FrameDescriptor::of(&header, narrow(offset))));
+        let mut at = offset + FRAME_HEADER_BYTES as u64;
+        for entry in &entries {
+            let id = add_id(Descriptor::Entry(EntryDescriptor::of(&entry.header, narrow(at))));
+            self.contents.push(&entry.header, EntryLocation::new(&entry.header, at, id));
+            at += entry.frame.len() as u64;
+        }
+        segment.end += header.space();
+        self.last_on_disk = self.contents.next_index() - 1;
+        self.unwritten_from = Some(first_index);
+        self.next_frame += 1;
+        (self.staged, self.staged_count, self.staged_bytes) = (false, 0, 0);
+        let prepare = self.plan_next_file();
+        let Segment { file, name, ids: ids_offset, .. } = self.newest();
+        let (file, name, header) = (Arc::clone(file), name.clone(), header.encode());
+        FrameWrite { file, name, offset, header, entries, ids_offset: *ids_offset, ids, prepare }
+    }
+
+    /// Returns the number and the size of the next segment, when it is time to make its file: the
+    /// newest one is half full, and the reserve of the disk would stay free.
+    fn plan_next_file(&mut self) -> Option<(u32, u64)> {
+        let (segment, bytes) = (self.newest(), self.options.segment_bytes.max(segment_for(0)));
+        let is_due = segment.room() < segment.bytes / 2 && bytes <= self.spare_bytes();
+        (is_due && !std::mem::replace(&mut self.is_next_prepared, true))
+            .then(|| (self.next_segment(), bytes))
+    }
+
+    /// Returns the free space of the disk beyond its reserve.
+    const fn spare_bytes(&self) -> u64 {
+        self.free_bytes.saturating_sub(self.options.reserve_bytes)
+    }
+
+    fn smallest_segment(&self, need: u64) -> u64 {
+        self.options.segment_bytes.min(SMALL_SEGMENT_BYTES).max(segment_for(need))
+    }
+
+    /// Plans the next segment, with room for what is staged.
+    pub(super) fn plan_segment(&self) -> SegmentWrite<D::File> {
+        let need = if self.staged { space(self.staged_count, self.staged_bytes) } else { 0 };
+        let bytes_min = self.smallest_segment(need);
+        // A whole segment could take the reserve, without which a full disk cannot be trimmed.
+        let (whole, spare) = (self.options.segment_bytes, self.spare_bytes());
+        let bytes =
+            if self.is_next_prepared || whole <= spare { whole } else { spare / 2 / BLOCK * BLOCK };
+        let mut header = SegmentHeader {
+            log_id: self.options.log_id,
+            number: self.next_segment(),
+            bytes: bytes.max(bytes_min),
+            first_frame: self.next_frame,
+            last_index: self.last_on_disk,
+            hard_state: self.hard_state,
+        };
+        let follows = match (&self.staged_head, self.segments.last()) {
+            (Some(head), _) => {
+                // The last trimmed entry may be of the new term. The header has that term, so that it
+                // is durable together with the head.
+                header.hard_state = self.staged_hard_state.unwrap_or(self.hard_state);
+                header.last_index = head.index;
+                Follows::Head(head.clone())
+            }
+            (None, Some(Segment { file, name, number, .. })) => {
+                // The summary is optional, so it can be written together with the seal.
+                let (points, summary) = self.summarise();
+                let mut block = self.seal(*number).encode().to_vec();
+                block.resize(to_usize(SUMMARY_OFFSET - SEAL_OFFSET), 0);
+                block.extend(summary_block(summary.as_ref()));
+                let (file, name) = (Arc::clone(file), name.clone());
+                Follows::Segment { file, name, block, points, has_summary: summary.is_some() }
+            }
+            (None, None) => Follows::Nothing,
+        };
+        SegmentWrite { header, bytes_min, follows }
+    }
+
+    fn end_segment(&mut self, file: D::File, made: SegmentWrite<D::File>) -> Result<(), WalError> {
+        (self.is_next_prepared, self.is_last_segment) = (false, false);
+        let before = self.segments.len();
+        match made.follows {
+            Follows::Nothing => self.begin_segment(file, &made.header),
+            Follows::Segment { points, has_summary, .. } => {
+                let sealed = &mut self.segments[before - 1];
+                (sealed.points, sealed.has_summary) = (points, has_summary);
+                // A read may have found a corrupt entry while the summary was written.
+                if self.faulty.range(self.contents.first..).next().is_some() {
+                    self.forget_summary(before - 1)?;
+                }
+                self.begin_segment(file, &made.header);
+            }
+            Follows::Head(head) => {
+                (self.hard_state, self.last_on_disk) = (made.header.hard_state, head.index);
+                // A later head may have been staged meanwhile.
+                self.staged_head.take_if(|staged| staged.index == head.index);
+                self.head = Some(head);
+                self.begin_segment(file, &made.header);
+                self.delete_segments(before);
+            }
+        }
+        Ok(())
+    }
+
+    /// Frees the memory of old entries. Those that are not on disk yet stay.
+    fn shrink_tail(&mut self) {
+        while self.tail_bytes > self.options.tail_bytes && self.tail.len() > self.staged_count + 1 {
+            let entry = self.tail.pop_front().expect("it has more than one");
+            self.tail_bytes -= entry.frame.len();
+        }
+    }
+
+    /// Returns the number of the segment after the newest one.
+    pub(crate) fn next_segment(&self) -> u32 {
+        self.segments.last().map_or(self.first_segment, |segment| segment.number + 1)
+    }
+
+    /// Adds a segment with this header, which becomes the newest one.
+    pub(crate) fn begin_segment(&mut self, file: D::File, header: &SegmentHeader) {
+        self.contents = SegmentContents::new(self.last_on_disk + 1);
+        self.segments.push(Segment {
+            number: header.number,
+            name: segment_name(header.number),
+            file: Arc::new(file),
+            bytes: header.bytes,
+            end: SEGMENT_HEADER_BYTES,
+            ids: header.bytes,
+            first_frame: header.first_frame,
+            last_before: self.last_on_disk,
+            hard_state: header.hard_state,
+            first: self.last_on_disk + 1,
+            points: SparseIndex::default(),
+            has_summary: false,
+        });
+    }
+
+    /// Returns the sparse index of the newest segment, and its summary if it can have one.
+    fn summarise(&self) -> (SparseIndex, Option<SegmentIndex>) {
+        let (Segment { number, end, ids, .. }, contents) = (self.newest(), &self.contents);
+        let (log_id, place) = (self.options.log_id, (*end, *ids));
+        let summary =
+            SegmentIndex::of(*number, log_id, self.hard_state, self.next_frame, place, contents);
+        let points = match &summary {
+            Some(summary) => summary.points.clone(),
+            None => SparseIndex::new(contents, POINTS_MAX),
+        };
+        // A segment with a summary is not read when the log is opened. Entries that are known to be
+        // corrupt would then be forgotten. A staged truncation has already removed its entries from
+        // `faulty`, so they may be corrupt, too.
+        let is_whole =
+            self.faulty.range(contents.first..).next().is_none() && self.staged_truncate.is_none();
+        (points, summary.filter(|_| is_whole))
+    }
+
+    /// Replaces the entry locations of the newest segment by a sparse index, because the segment is
+    /// sealed. Returns the bytes of its summary.
+    pub(crate) fn close_newest(&mut self) -> Vec<u8> {
+        let (points, summary) = self.summarise();
+        self.contents = SegmentContents::new(self.last_on_disk + 1);
+        let newest = self.segments.last_mut().expect("a log has a segment");
+        (newest.points, newest.has_summary) = (points, summary.is_some());
+        summary_block(summary.as_ref())
+    }
+
+    /// Returns the seal for a segment that ends with the last frame of the log.
+    pub(crate) const fn seal(&self, segment: u32) -> Seal {
+        Seal {
+            segment,
+            log_id: self.options.log_id,
+            next_frame: self.next_frame,
+            last_index: self.last_on_disk,
+        }
+    }
+}
+
+/// Returns the least size of a segment whose first frame and its descriptors take `need` bytes.
+const fn segment_for(need: u64) -> u64 {
+    SEGMENT_HEADER_BYTES + need + 2 * VOTES_RESERVE
+}
+
+/// Returns the bytes of a summary, which are all zeros if there is none.
+fn summary_block(summary: Option<&SegmentIndex>) -> Vec<u8> {
+    let mut bytes = summary.map_or_else(Vec::new, SegmentIndex::encode);
+    bytes.resize(SUMMARY_BYTES_MAX, 0);
+    bytes
+}
