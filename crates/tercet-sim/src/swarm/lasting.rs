@@ -181,6 +181,9 @@ impl SimulationRun<'_> {
         const VALUES: u64 = 75;
         let leads = self.led()?;
         let behind = self.world.node_ids().into_iter().find(|id| *id != leads).expect("several");
+        let disk =
+            |life: &Self| life.world.replica(behind).map(|replica| replica.identity().incarnation);
+        let had = disk(self);
         self.world.crash(behind, CrashSurvival::All);
         for _ in 0..VALUES {
             self.load.come_with_much(self.world.now());
@@ -191,7 +194,8 @@ impl SimulationRun<'_> {
         self.start(behind)?;
         self.agree()?;
         let (sent, lacked) = (self.world.entry_bytes_sent(leads, behind) - before, VALUES * MUCH);
-        if sent * 10 > lacked * 11 {
+        // The start may find damage of an earlier fault. The node then lacks the whole log.
+        if sent * 10 > lacked * 11 && disk(self) == had {
             let text = format!("{behind} lacked {lacked} bytes, and was sent {sent}");
             return Err(stuck(&self.world, &text));
         }
