@@ -48,7 +48,7 @@ fn a_wiped_node_that_is_trusted() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn late_messages_that_cut() {
-    finds("modern", |rules| rules.truncate_always = true, Invariant::Durability);
+    finds("modern", |rules| rules.truncate_always = true, Invariant::StateMachineSafety);
 }
 
 /// This test stops each suite early. `cargo xtask model` searches further.

@@ -254,7 +254,7 @@ impl Raft {
             Input::Admitted => self.on_admitted(),
             Input::Trimmed { to, table } => self.on_trimmed(to, table),
             Input::ChangeMember { node, state, fresh, confirm } => {
-                self.on_change_member(EntryKind::Member { node, state, fresh }, confirm)
+                self.on_change_member(EntryKind::Member { node, state, fresh }, confirm);
             }
             Input::OfferHead { to } => self.offer_head(to),
         }

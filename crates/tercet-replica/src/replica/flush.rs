@@ -114,7 +114,7 @@ impl<D: Disk> Replica<D> {
         match log.health.note(now, took) {
             None => {}
             Some(None) => {
-                self.effects.push_back(Effect::info("the disk is as fast as usual again"))
+                self.effects.push_back(Effect::info("the disk is as fast as usual again"));
             }
             Some(Some(SlowDisk { usual, latest })) => {
                 self.effects.push_back(Effect::warning(format!(

@@ -436,8 +436,10 @@ impl Driver<'_> {
         while let Some((reading, reply)) = self.record_reader.take() {
             self.go_on_reading(reading, reply);
         }
-        let is_outrun = self.leads() && self.replica.staged_bytes() >= STAGED_BYTES_MAX;
-        if !self.submits.is_empty() && !(is_outrun && self.syncer.is_busy()) {
+        let is_outrun = self.syncer.is_busy()
+            && self.leads()
+            && self.replica.staged_bytes() >= STAGED_BYTES_MAX;
+        if !self.submits.is_empty() && !is_outrun {
             let submits = std::mem::take(&mut self.submits);
             self.timing.taken(&self.desk.metrics);
             let now = self.now();
