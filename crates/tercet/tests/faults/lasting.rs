@@ -71,6 +71,7 @@ fn trim_full_disks() {
             .map(|id| SmallDisk::mount(&cluster.data(id), 24 << 20))
             .collect::<anyhow::Result<Vec<_>>>()?;
         cluster.start_all()?;
+        cluster.await_healed()?;
         let client = cluster.client();
         let submit = || cluster.run(client.submit([vec![b'x'; 50_000]]));
         let refused = (0..1_000).find_map(|_| submit().err());
@@ -78,6 +79,7 @@ fn trim_full_disks() {
         ensure!(refused.is_some_and(|error| error.message.contains("tercet trim")));
         cluster.stop_all()?;
         cluster.start_all()?;
+        cluster.await_leader()?;
         succeeds(cluster, &["read", "--limit=1"])?;
         succeeds(cluster, &["trim", "--keep=1"])?;
         cluster.await_statuses("no disk is full any more", |statuses| {
