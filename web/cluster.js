@@ -15,11 +15,12 @@ import { Log } from './log.js'
  * - `away`: it does not answer, so nobody knows whether it is down
  * - `sync`: how long its disk takes for a sync, in microseconds, with the last ones counting most; 0 if
  *   it does not say so
+ * - `health`: the diagnosis of a live node, unless it is "healthy"
  * @typedef {{
  *   id: number, up: boolean, paused: boolean, role: Role, term: number, voted: number | null,
  *   leader: number | null, commit: number, durable: number, deadline: number | null,
  *   armed: number, peers: Record<string, Progress>, log: Log, refused: number, away: boolean, sync: number,
- *   table?: Table,
+ *   table?: Table, health?: StateItem['health'],
  * }} Member
  */
 
@@ -157,6 +158,7 @@ function changed(old, item) {
     ...old,
     ...fields,
     away: false,
+    health: item.health,
     sync: item.sync && old.sync ? old.sync + (item.sync - old.sync) / 4 : (item.sync ?? old.sync),
     armed: item.deadline === old.deadline ? old.armed : at,
     log: (from === undefined ? old.log : old.log.replaced(from, log ?? [])).trimmed(first ?? 1),

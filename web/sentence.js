@@ -20,6 +20,8 @@ import {
 /** @import { Entry } from './trace.js' */
 
 const WORDS = ['none', 'one', 'two', 'three', 'four', 'five', 'six', 'seven']
+/** The level of a diagnosis by which no record can be appended. */
+const NO_QUORUM = 3
 
 /**
  * Returns the two parts of the sentence. Where much is written (`isBusy`), single entries do not count.
@@ -54,6 +56,7 @@ function news(everyone, leader, isBusy) {
     vacancy(cluster) ??
     quarantine(cluster) ??
     repair(cluster, leader) ??
+    refusal(cluster, leader) ??
     (isBusy ? null : pending(cluster, leader)) ??
     partition(cluster, leader) ??
     missing(cluster) ??
@@ -65,6 +68,7 @@ function news(everyone, leader, isBusy) {
     ) ??
     behind(cluster, leader, FAR_BEHIND) ??
     withRole(everyone, 'outside', 'runs, but is no member.', 'run, but are no members.') ??
+    diagnosis(cluster, leader) ??
     // At rest, the last sync may be long ago.
     (isBusy
       ? (slowDisk(cluster) ?? `${all(cluster)} are level.`)
@@ -72,6 +76,28 @@ function news(everyone, leader, isBusy) {
         withRole(cluster, 'learner', 'has the log, but no vote.', 'have the log, but no votes.') ??
         agreement(cluster, leader)))
   )
+}
+
+/**
+ * Returns why the leader takes no records by its own diagnosis, unless the picture shows the cause.
+ * @param {Cluster} cluster
+ * @param {Member} leader
+ */
+function refusal(cluster, leader) {
+  if (leader.health?.level !== NO_QUORUM) return null
+  const why = leader.health.text.replace(/^n\d+ leads term \d+, but (only )?/, (_, only) => only ?? 'it ')
+  return partition(cluster, leader) ?? missing(cluster) ?? `${capital(why)}.`
+}
+
+/**
+ * Returns the first finding of a node that does not call the cluster healthy.
+ * @param {Cluster} cluster
+ * @param {Member} leader
+ */
+function diagnosis(cluster, leader) {
+  const { id, health } = [leader, ...cluster.members].find(m => runs(m) && m.health) ?? {}
+  if (!health) return null
+  return health.level === NO_QUORUM ? `n${id} says: ${health.text}.` : health.text
 }
 
 /**

@@ -34,7 +34,7 @@
  *   kind: 'state', at: number, node: number, up: boolean, paused: boolean, role: Role,
  *   term: number, voted: number | null, leader: number | null, commit: number, durable: number,
  *   deadline: number | null, peers: Record<string, Progress>, first?: number, from?: number, log?: Entry[], sync?: number,
- *   table?: Table,
+ *   table?: Table, health?: {level: number, text: string},
  * }} StateItem
  */
 

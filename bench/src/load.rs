@@ -146,6 +146,9 @@ pub(crate) struct Settings {
     /// The `tercet` program; by default the one in the same directory as this program
     #[arg(long)]
     program: Option<PathBuf>,
+    /// Another `tercet` program to compare with, such as that of the last release
+    #[arg(long, value_name = "PROGRAM")]
+    pub(crate) against: Option<PathBuf>,
 }
 
 impl Settings {

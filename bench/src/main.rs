@@ -5,6 +5,8 @@
 //! disk are printed next to the speed of the disk itself in the same run.
 #![allow(clippy::print_stdout, reason = "it prints figures")]
 
+mod against;
+mod bad_days;
 mod catch_up;
 mod costs;
 mod failover;
@@ -14,6 +16,7 @@ mod members;
 mod output;
 mod pulse;
 mod reads;
+mod relay;
 mod tails;
 
 use std::fs::{self, File};
@@ -84,6 +87,18 @@ enum Figure {
     Costs,
     /// The number of elections while 5,000 clients begin TLS on each port of the leader
     Handshakes,
+    /// The number of elections in 60 s of a load that saturates the disk
+    Saturated,
+    /// Time until a stable leader, and the commits then, while all syncs or round trips are slow
+    Slow,
+    /// Bytes sent for each byte that a node lacks, at 10 Mbit/s
+    ThinLink,
+    /// Time until another node leads when the leader's disk stalls
+    StalledLeader,
+    /// Time from a trim of full disks until a submit is acknowledged
+    FullDisks,
+    /// Latency of one client and failover, next to those of the program in `--against`
+    Against,
 }
 
 impl Figure {
@@ -132,6 +147,12 @@ fn main() -> anyhow::Result<()> {
             Figure::Costs => costs::costs(&program, &settings)?,
             Figure::Handshakes => costs::handshakes(&program)?,
             Figure::Trim => members::trim(&program, &settings)?,
+            Figure::Saturated => bad_days::saturated(&program)?,
+            Figure::Slow => bad_days::slow(&program)?,
+            Figure::ThinLink => bad_days::thin_link(&program)?,
+            Figure::StalledLeader => bad_days::stalled_leader(&program)?,
+            Figure::FullDisks => bad_days::full_disks(&program)?,
+            Figure::Against => against::against(&program, &settings)?,
         }
     }
     Ok(())

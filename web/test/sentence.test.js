@@ -136,6 +136,20 @@ test('all is well', () => {
   assert.equal(said(3, state(1, leader), state(2), state(3)), 'n1 leads term 2. Nothing is written yet.')
 })
 
+test('the diagnosis of live nodes is never hidden by logs that agree', () => {
+  const level = [1, 2, 3].map(id => logged(id, '1:a', { commit: 1 }))
+  const full = { level: 3, text: 'n1 leads term 2, but refuses all records: too many disks are full' }
+  const refusing = logged(1, '1:a', { ...leader, commit: 1, health: full })
+  const leading = logged(1, '1:a', { ...leader, commit: 1 })
+  assert.equal(
+    said(3, ...level, refusing),
+    'n1 leads term 2. It refuses all records: too many disks are full.',
+  )
+  assert.match(said(3, ...level, refusing, leading), /All three hold the same/)
+  const slow = logged(2, '1:a', { commit: 1, health: { level: 2, text: 'n2: the disk is full.' } })
+  assert.equal(said(3, ...level, leading, slow), 'n1 leads term 2. n2: the disk is full.')
+})
+
 test('a broken invariant goes first', () => {
   const broken = /** @type {Item} */ ({
     kind: 'broken',

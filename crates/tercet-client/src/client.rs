@@ -2,38 +2,31 @@
 //! an answer is lost, it never reports that the records were not appended.
 
 use std::collections::BTreeSet;
-use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use tokio::sync::OnceCell;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Status};
 
-use crate::access::{Access, Channel, ClusterUrl, NotOfCluster};
+use crate::access::{Access, Channel, ClusterUrl};
 use crate::connection::{SubmitStream, log_client};
 use crate::error::{ApiError, Outcome, Reason};
+use crate::explain::Report;
+use crate::pin::Pin;
+use crate::retry::plain;
 use crate::session::Sessions;
 use crate::status::from_status;
 use crate::v1;
 use crate::v1::cluster_client::ClusterClient;
 
+/// A longer time limit counts as this one, which an `Instant` can hold.
+const TIMEOUT_MAX: Duration = Duration::from_hours(24 * 365 * 100);
 /// The time limit for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// The first and the longest pause between two attempts.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
-/// The time limit for one attempt, if there are other nodes to ask. A node that is paused or cut
-/// off must not hold up its clients.
-const ATTEMPT: Duration = Duration::from_millis(1500);
-
-/// The time that a node gets to answer after its own time limit has passed.
-const PATIENCE: Duration = Duration::from_millis(200);
-/// The minimum time before the deadline at which another attempt may begin. A certain refusal is
-/// better than a last attempt with an unknown outcome.
-const LEAST_TIME: Duration = Duration::from_millis(20);
 
 /// The result of a submit.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -72,6 +65,11 @@ impl Default for SubmitOptions {
 /// A client of one cluster. Clones are cheap and share their connections, which are opened when
 /// they are needed.
 ///
+/// A client never mixes two logs. It fails with [`Reason::WrongCluster`] if its addresses belong to
+/// different clusters. After an operator has recovered the cluster with a loss, sequence numbers
+/// stand for other records: requests that name one then fail in the same way, until the program has
+/// checked its position and made a new client.
+///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let client = tercet_client::Client::new(["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"])?;
@@ -85,10 +83,13 @@ impl Default for SubmitOptions {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Client {
-    nodes: Arc<Vec<Node>>,
+    pub(crate) nodes: Arc<Vec<Node>>,
     access: Option<Arc<Access>>,
     /// The position of the node that answered last.
-    preferred: Arc<AtomicUsize>,
+    pub(crate) preferred: Arc<AtomicUsize>,
+    pub(crate) pin: Arc<Pin>,
+    /// Set when the addresses are known to belong to one cluster.
+    pub(crate) surveyed: Arc<OnceCell<()>>,
     /// One session for requests that wait for a majority, and one for those that wait for every
     /// member. The latter may wait long. In a shared session they would keep the log from
     /// forgetting the answered requests.
@@ -96,10 +97,19 @@ pub struct Client {
 }
 
 #[derive(Clone, Debug)]
-struct Node {
-    address: String,
-    channel: Channel,
+pub(crate) struct Node {
+    pub(crate) address: String,
+    pub(crate) channel: Channel,
     submits: SubmitStream,
+}
+
+pub(crate) fn channel(address: &str, access: Option<&Access>) -> Result<Channel, String> {
+    Channel::new(address, access, |endpoint| {
+        endpoint
+            .connect_timeout(CONNECT_TIMEOUT)
+            .http2_keep_alive_interval(Duration::from_secs(5))
+            .keep_alive_timeout(Duration::from_secs(3))
+    })
 }
 
 impl Client {
@@ -133,17 +143,12 @@ impl Client {
         addresses: impl IntoIterator<Item = A>,
         access: Option<&Access>,
     ) -> Result<Self, ApiError> {
-        let mut nodes = Vec::new();
+        let (mut nodes, pin) = (Vec::new(), Arc::<Pin>::default());
         for address in addresses {
             let address = address.as_ref().trim().to_owned();
-            let channel = Channel::new(&address, access, |endpoint| {
-                endpoint
-                    .connect_timeout(CONNECT_TIMEOUT)
-                    .http2_keep_alive_interval(Duration::from_secs(5))
-                    .keep_alive_timeout(Duration::from_secs(3))
-            });
-            let channel = channel.map_err(|why| ApiError::new(Reason::Invalid, why))?;
-            let submits = SubmitStream::new(channel.clone());
+            let channel =
+                channel(&address, access).map_err(|why| ApiError::new(Reason::Invalid, why))?;
+            let submits = SubmitStream::new(channel.clone(), Arc::clone(&pin));
             nodes.push(Node { address, channel, submits });
         }
         if nodes.is_empty() {
@@ -153,6 +158,8 @@ impl Client {
             nodes: Arc::new(nodes),
             access: access.cloned().map(Arc::new),
             preferred: Arc::new(AtomicUsize::new(0)),
+            pin,
+            surveyed: Arc::default(),
             sessions: Arc::default(),
         })
     }
@@ -191,7 +198,7 @@ impl Client {
         options: SubmitOptions,
     ) -> Result<Submitted, ApiError> {
         let SubmitOptions { key, expect_next, wait_all, timeout } = options;
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
         let mut request = v1::SubmitRequest {
             records: records.into_iter().map(Into::into).collect(),
             key: key.unwrap_or_default(),
@@ -252,16 +259,10 @@ impl Client {
     }
 
     async fn open_session(&self, deadline: Instant) -> Result<u128, ApiError> {
-        let open = |node: Node, left| {
-            let mut request = Request::new(v1::OpenSessionRequest {});
-            request.set_timeout(left);
-            let mut log = log_client(&node.channel);
-            async move { log.open_session(request).await }
-        };
+        let open =
+            |node: Node, call| async move { log_client(&node.channel).open_session(call).await };
         let left = deadline.saturating_duration_since(Instant::now());
-        let opened = self.retry(left, open, &mut false).await;
-        // No record was submitted yet, whether or not the session was opened.
-        let opened = opened.map_err(|error| error.with_outcome(Outcome::NotAppended))?;
+        let opened = self.call_within(left, v1::OpenSessionRequest {}, open).await?;
         let id = <[u8; 16]>::try_from(&opened.session[..]).map_err(|_| {
             ApiError::new(Reason::Internal, "a session's id has 16 bytes")
                 .with_outcome(Outcome::NotAppended)
@@ -284,17 +285,15 @@ impl Client {
     /// # Errors
     /// [`ApiError::reason`] is the reason of the failure.
     pub async fn read_with(&self, request: v1::ReadRequest) -> Result<Vec<v1::Record>, ApiError> {
-        self.retry_read(|node, left| {
-            let mut call = Request::new(request);
-            call.set_timeout(left);
+        self.call(request, |node, call| {
             let begun = begin_read(&node.channel, call);
             async move {
-                let mut stream = begun.await?.into_inner();
+                let (headers, mut stream, extensions) = begun.await?.into_parts();
                 let mut records = Vec::new();
                 while let Some(response) = stream.next().await {
                     records.extend(response?.records);
                 }
-                Ok(tonic::Response::new(records))
+                Ok(tonic::Response::from_parts(headers, records, extensions))
             }
         })
         .await
@@ -312,19 +311,14 @@ impl Client {
         &self,
         request: v1::ReadRequest,
     ) -> Result<impl Stream<Item = Result<v1::Record, ApiError>> + Send + 'static, ApiError> {
-        let stream = self
-            .retry_read(|node, left| {
-                let mut call = Request::new(request);
-                // The time limit applies only until the first records arrive.
-                call.set_timeout(left);
-                begin_read(&node.channel, call)
-            })
-            .await?;
+        // The time limit applies only until the first records arrive.
+        let stream = self.call(request, |node, call| begin_read(&node.channel, call)).await?;
         Ok(stream.flat_map_records())
     }
 
     /// Returns the records from `from_seq` on, and then new ones as they are committed, as
-    /// [`Self::read_stream`] does.
+    /// [`Self::read_stream`] does. The stream also ends with an error if its node is cut off from the
+    /// leader for some seconds.
     ///
     /// # Errors
     /// [`ApiError::reason`] is the reason of the failure.
@@ -344,13 +338,9 @@ impl Client {
     pub async fn tail(&self, local: bool) -> Result<v1::TailResponse, ApiError> {
         let consistency =
             if local { v1::Consistency::Local } else { v1::Consistency::Linearizable };
-        self.retry_read(|node, left| {
-            let mut call = Request::new(v1::TailRequest { consistency: consistency.into() });
-            call.set_timeout(left);
-            let mut log = log_client(&node.channel);
-            async move { log.tail(call).await }
-        })
-        .await
+        let request = v1::TailRequest { consistency: consistency.into() };
+        self.call(request, |node, call| async move { log_client(&node.channel).tail(call).await })
+            .await
     }
 
     /// Returns the status of each node, in the order of the addresses. For a node that does not
@@ -398,11 +388,15 @@ impl Client {
         let peers = known.iter().flat_map(|status| &status.peers).filter(is_new);
         let addresses: BTreeSet<String> = peers
             .map(|peer| peer.client_address.clone())
-            .filter(|address| !address.is_empty())
+            .filter(|address| !address.is_empty() && self.addresses().all(|asked| asked != address))
             .collect();
         // Without further addresses there is no further client.
         if let Ok(others) = Self::with_access(&addresses, self.access()) {
-            statuses.extend(others.statuses().await);
+            for report in others.statuses().await {
+                if report.1.is_ok() || !has_failed(&statuses, &report.0).await {
+                    statuses.push(report);
+                }
+            }
         }
         statuses
     }
@@ -411,15 +405,11 @@ impl Client {
     /// first record that is left.
     ///
     /// # Errors
-    /// [`ApiError::reason`] is the reason of the failure. The call can be repeated.
+    /// With [`Outcome::Unknown`], the change may have happened or may still happen. The call can be
+    /// repeated.
     pub async fn trim(&self, what: v1::Trim) -> Result<u64, ApiError> {
-        // A repeated trim changes nothing, so it can be retried like a read.
-        let trimmed = self.retry_read(|node, left| {
-            let mut call = Request::new(v1::TrimRequest { what: Some(what) });
-            call.set_timeout(left);
-            let mut log = log_client(&node.channel);
-            async move { log.trim(call).await }
-        });
+        let trim = |node: Node, call| async move { log_client(&node.channel).trim(call).await };
+        let trimmed = self.call(v1::TrimRequest { what: Some(what) }, trim);
         Ok(trimmed.await?.first_seq)
     }
 
@@ -429,31 +419,39 @@ impl Client {
     /// # Errors
     /// [`ApiError::reason`] is the reason of the failure.
     pub async fn members(&self) -> Result<v1::MembersResponse, ApiError> {
-        let statuses = self.statuses().await;
-        let term = |(_, status): &(&Node, &(String, Result<v1::StatusResponse, String>))| {
-            status
-                .1
-                .as_ref()
-                .map_or(0, |status| 2 * status.term + u64::from(status.role == "leader"))
-        };
-        let newest = self.nodes.iter().zip(&statuses).max_by_key(term);
-        let (node, _) = newest.expect("a client has at least one node");
+        let (node, _) = self.best_informed().await?;
         let mut cluster = ClusterClient::new(node.channel.clone());
         let answer = cluster.members(v1::MembersRequest {}).await;
         answer.map(tonic::Response::into_inner).map_err(|status| from_status(&status))
     }
 
+    /// Returns the node that leads, or else the one that knows most, and whether it knows a leader.
+    async fn best_informed(&self) -> Result<(&Node, bool), ApiError> {
+        self.check_addresses(TIMEOUT_MAX).await?;
+        let rank = |(_, status): Report| {
+            status.ok().map(|status| {
+                (
+                    status.leader.is_some(),
+                    !status.members.is_empty(),
+                    status.term,
+                    status.role == "leader",
+                )
+            })
+        };
+        let ranks = self.statuses().await.into_iter().map(rank);
+        let best = self.nodes.iter().zip(ranks).max_by_key(|(_, rank)| *rank);
+        let (node, rank) = best.expect("a client has at least one node");
+        Ok((node, rank.is_some_and(|(is_led, ..)| is_led)))
+    }
+
     /// Adds, replaces, moves or removes a member, and returns when that is committed.
     ///
     /// # Errors
-    /// [`ApiError::reason`] is the reason of the failure. The call can be repeated.
+    /// With [`Outcome::Unknown`], the change may have happened or may still happen. The call can be
+    /// repeated.
     pub async fn change_member(&self, change: v1::ChangeMemberRequest) -> Result<(), ApiError> {
-        // A repeated change succeeds if the member is as requested, so it can be retried like a read.
-        let changed = self.retry_read(|node, left| {
-            let mut call = Request::new(change.clone());
-            call.set_timeout(left);
-            let mut cluster = ClusterClient::new(node.channel.clone());
-            async move { cluster.change_member(call).await }
+        let changed = self.call(change, |node, call| async move {
+            ClusterClient::new(node.channel).change_member(call).await
         });
         changed.await.map(drop)
     }
@@ -461,13 +459,12 @@ impl Client {
     /// Revokes all tokens and certificates with this name, on all nodes and for good.
     ///
     /// # Errors
-    /// [`ApiError::reason`] is the reason of the failure. The call can be repeated.
+    /// With [`Outcome::Unknown`], the change may have happened or may still happen. The call can be
+    /// repeated.
     pub async fn revoke(&self, name: &str) -> Result<(), ApiError> {
-        let revoked = self.retry_read(|node, left| {
-            let mut call = Request::new(v1::RevokeRequest { name: name.to_owned() });
-            call.set_timeout(left);
-            let mut cluster = ClusterClient::new(node.channel.clone());
-            async move { cluster.revoke(call).await }
+        let request = v1::RevokeRequest { name: name.to_owned() };
+        let revoked = self.call(request, |node, call| async move {
+            ClusterClient::new(node.channel).revoke(call).await
         });
         revoked.await.map(drop)
     }
@@ -478,96 +475,36 @@ impl Client {
     /// # Errors
     /// [`ApiError::reason`] is the reason of the failure.
     pub async fn transfer(&self, to: Option<u32>) -> Result<u32, ApiError> {
-        let statuses = self.statuses().await;
-        let leads = |status: &v1::StatusResponse| status.role == "leader";
-        let leader =
-            statuses.iter().position(|(_, status)| status.as_ref().is_ok_and(leads)).ok_or_else(
-                || ApiError::new(Reason::NoLeader, "none of the nodes that answer leads"),
-            )?;
-        let mut cluster = ClusterClient::new(self.nodes[leader].channel.clone());
-        let request = v1::TransferLeadershipRequest { to: to.unwrap_or(0) };
+        // It is not repeated: without `to`, a repetition would move leadership once more.
+        let (node, true) = self.best_informed().await? else {
+            return Err(ApiError::new(
+                Reason::NoLeader,
+                "none of the nodes that answer knows a leader",
+            ));
+        };
+        let mut cluster = ClusterClient::new(node.channel.clone());
+        let mut request = Request::new(v1::TransferLeadershipRequest { to: to.unwrap_or(0) });
+        self.pin.add_to(request.metadata_mut(), false);
         match cluster.transfer_leadership(request).await {
             Ok(response) => Ok(response.into_inner().leader),
             Err(status) => Err(from_status(&status)),
         }
     }
+}
 
-    /// Repeats a read until one node succeeds, an error is final, or ten seconds have passed.
-    async fn retry_read<T, F>(&self, call: impl Fn(Node, Duration) -> F) -> Result<T, ApiError>
-    where
-        F: Future<Output = Result<tonic::Response<T>, Status>>,
-    {
-        let answer = self.retry(Duration::from_secs(10), call, &mut false).await;
-        answer.map_err(|error| error.with_outcome(Outcome::NotAppended))
-    }
-
-    /// Asks one node after the other until one succeeds, an error is final, or the time is up.
-    async fn retry<T, F>(
-        &self,
-        timeout: Duration,
-        call: impl Fn(Node, Duration) -> F,
-        maybe_appended: &mut bool,
-    ) -> Result<T, ApiError>
-    where
-        F: Future<Output = Result<tonic::Response<T>, Status>>,
-    {
-        let deadline = Instant::now() + timeout;
-        let mut pause = PAUSE.0;
-        let mut at = self.preferred.load(Ordering::Relaxed) % self.nodes.len();
-        loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let attempt = if self.nodes.len() > 1 { left.min(ATTEMPT) } else { left };
-            // The node reaches its time limit first and reports whether it appended anything. Only
-            // a node that is paused or cut off does not answer at all.
-            let patience = attempt + PATIENCE;
-            let answer =
-                tokio::time::timeout(patience, call(self.nodes[at].clone(), attempt)).await;
-            let error = match answer {
-                Ok(Ok(response)) => {
-                    self.preferred.store(at, Ordering::Relaxed);
-                    return Ok(response.into_inner());
-                }
-                Ok(Err(status)) => {
-                    let mut error = from_status(&status);
-                    if let Some(why) = cause::<NotOfCluster>(&status) {
-                        error = ApiError::new(Reason::Unauthenticated, why.to_string());
-                    } else if is_unreached(&status) {
-                        error.reason = Reason::NoLeader;
-                        error.outcome = Outcome::NotAppended;
-                        error.message = format!(
-                            "{} cannot be reached: {}",
-                            self.nodes[at].address,
-                            plain(&status)
-                        );
-                    }
-                    error
-                }
-                Err(_) => {
-                    let why = format!("{} did not answer in time", self.nodes[at].address);
-                    ApiError::new(Reason::Deadline, why)
-                }
-            };
-            // An attempt that fails because the session expired has appended nothing.
-            *maybe_appended |=
-                error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
-            let is_over = Instant::now() + pause + LEAST_TIME >= deadline;
-            let retryable = error.is_retryable() || error.reason == Reason::Deadline;
-            if !retryable || is_over {
-                return Err(error);
-            }
-            // Continue with the leader that the node named, or else with the next node.
-            let hinted = error.leader.as_deref();
-            let next =
-                hinted.and_then(|hint| self.nodes.iter().position(|node| node.address == hint));
-            at = next.filter(|next| *next != at).unwrap_or((at + 1) % self.nodes.len());
-            tokio::time::sleep(jittered(pause)).await;
-            // On a busy machine, the pause may have been much longer.
-            if Instant::now() + LEAST_TIME >= deadline {
-                return Err(error);
-            }
-            pause = (pause * 2).min(PAUSE.1);
+/// Returns whether an address was asked in vain already, under another name.
+async fn has_failed(reports: &[Report], address: &str) -> bool {
+    let resolve = async |address: &str| -> Vec<_> {
+        let found = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(address)).await;
+        found.ok().and_then(Result::ok).into_iter().flatten().collect()
+    };
+    let sockets = resolve(address).await;
+    for (asked, _) in reports.iter().filter(|(_, report)| report.is_err()) {
+        if resolve(asked).await.iter().any(|socket| sockets.contains(socket)) {
+            return true;
         }
     }
+    false
 }
 
 /// Sends a read. As an `async fn`, it and the decoder of the records would be compiled in the
@@ -599,56 +536,9 @@ impl Records for tonic::Streaming<v1::ReadResponse> {
     }
 }
 
-/// Returns whether the connection was refused, so that the request cannot have reached the node.
-fn is_unreached(status: &Status) -> bool {
-    cause::<std::io::Error>(status)
-        .is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
-}
-
-/// Returns the first cause of this type.
-fn cause<E: std::error::Error + 'static>(status: &Status) -> Option<&E> {
-    let mut source = std::error::Error::source(status);
-    while let Some(error) = source {
-        if let Some(found) = error.downcast_ref() {
-            return Some(found);
-        }
-        source = error.source();
-    }
-    None
-}
-
-/// Returns the innermost cause of an error, such as "connection refused" instead of "transport
-/// error".
-fn plain(status: &Status) -> String {
-    let mut innermost = status.message().to_owned();
-    let mut source = std::error::Error::source(status);
-    while let Some(error) = source {
-        innermost = error.to_string();
-        source = error.source();
-    }
-    innermost
-}
-
-/// Returns a random number. It is not suitable for cryptography.
-pub fn random_u64() -> u64 {
-    // The operating system provides the keys of the first hash state, and each further state has
-    // others.
-    RandomState::new().hash_one(0)
-}
-
-/// Returns a random time between half of the pause and all of it, so that clients do not retry at
-/// the same time.
-fn jittered(pause: Duration) -> Duration {
-    let percent = u32::try_from(random_u64() % 50).expect("below 50");
-    pause / 2 + pause * percent / 100
-}
-
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicU64;
-
     use super::*;
-    use crate::status::to_status;
 
     #[test]
     fn addresses_are_checked() {
@@ -657,31 +547,5 @@ mod tests {
         let _inside = runtime.enter();
         assert!(Client::new(["not an address"]).is_err());
         assert!(Client::new(["127.0.0.1:7101"]).is_ok());
-    }
-
-    #[tokio::test]
-    async fn no_attempt_begins_just_before_the_deadline() {
-        let client = Arc::new(Client::new(["127.0.0.1:1", "127.0.0.1:2"]).unwrap());
-        let mut requests = tokio::task::JoinSet::new();
-        // The deadlines are spread over all parts of a pause.
-        for timeout in (30_000..70_000).step_by(200).map(Duration::from_micros) {
-            let client = Arc::clone(&client);
-            requests.spawn(async move {
-                let least = AtomicU64::new(u64::MAX);
-                let refuse = |_, left: Duration| {
-                    let left = u64::try_from(left.as_micros()).expect("below a second");
-                    least.fetch_min(left, Ordering::Relaxed);
-                    let refusal = to_status(&ApiError::new(Reason::NoLeader, "no leader"));
-                    std::future::ready(Err::<tonic::Response<()>, _>(refusal))
-                };
-                let error = client.retry(timeout, refuse, &mut false).await.unwrap_err();
-                assert_eq!(error.reason, Reason::NoLeader);
-                Duration::from_micros(least.into_inner())
-            });
-        }
-        let least = requests.join_all().await;
-        let late = least.iter().filter(|left| **left < LEAST_TIME / 2).count();
-        // A busy machine may wake some of the tasks late.
-        assert!(late < 10, "{late} of {} began so late: {least:?}", least.len());
     }
 }

@@ -15,6 +15,7 @@ use tonic::transport::{self, Endpoint};
 use tonic::{Request, Response, Status};
 
 use crate::access::Channel;
+use crate::pin::Pin;
 use crate::status::{from_detail, to_status};
 use crate::v1;
 use crate::v1::log_client::LogClient;
@@ -57,6 +58,7 @@ pub(crate) fn log_client(channel: &Channel) -> LogClient<Channel> {
 #[derive(Clone, Debug)]
 pub(crate) struct SubmitStream {
     channel: Channel,
+    pin: Arc<Pin>,
     stream: Arc<Mutex<Option<OpenStream>>>,
 }
 
@@ -76,8 +78,8 @@ fn lock(stream: &Shared) -> MutexGuard<'_, Option<OpenStream>> {
 }
 
 impl SubmitStream {
-    pub(crate) fn new(channel: Channel) -> Self {
-        Self { channel, stream: Arc::default() }
+    pub(crate) fn new(channel: Channel, pin: Arc<Pin>) -> Self {
+        Self { channel, pin, stream: Arc::default() }
     }
 
     /// Submits and waits for the answer. `timeout` is the time limit for the node.
@@ -86,8 +88,12 @@ impl SubmitStream {
         mut request: v1::SubmitRequest,
         timeout: Duration,
     ) -> Result<Response<v1::SubmitResponse>, Status> {
-        if request.encoded_len() > STREAMED_BYTES_MAX {
+        // Only a separate call has headers of its own, by which the client learns its cluster or
+        // names its generation.
+        let has_position = request.expect_next.is_some();
+        if request.encoded_len() > STREAMED_BYTES_MAX || has_position || !self.pin.is_settled() {
             let mut request = Request::new(request);
+            self.pin.add_to(request.metadata_mut(), has_position);
             request.set_timeout(timeout);
             return log_client(&self.channel).submit(request).await;
         }
@@ -111,8 +117,10 @@ impl SubmitStream {
     fn open(&self) -> OpenStream {
         let (requests, taken) = mpsc::unbounded_channel();
         let (channel, stream) = (self.channel.clone(), Arc::downgrade(&self.stream));
+        let mut call = Request::new(UnboundedReceiverStream::new(taken));
+        self.pin.add_to(call.metadata_mut(), false);
         tokio::spawn(async move {
-            let ended = read_answers(&channel, taken, &stream).await;
+            let ended = read_answers(&channel, call, &stream).await;
             let Some(stream) = stream.upgrade() else { return };
             let open = lock(&stream).take();
             for (_, waits) in open.into_iter().flat_map(|open| open.waiting) {
@@ -126,10 +134,9 @@ impl SubmitStream {
 /// Passes the answers of a stream to the waiting tasks. Returns the reason why the stream ended.
 async fn read_answers(
     channel: &Channel,
-    requests: mpsc::UnboundedReceiver<v1::SubmitRequest>,
+    requests: Request<UnboundedReceiverStream<v1::SubmitRequest>>,
     stream: &Weak<Shared>,
 ) -> Status {
-    let requests = UnboundedReceiverStream::new(requests);
     let mut answers = match log_client(channel).submit_stream(requests).await {
         Ok(response) => response.into_inner(),
         Err(status) => return status,

@@ -35,9 +35,9 @@ pub enum Reason {
     Future,
     /// The requested sequence number is before the start of the log.
     Trimmed,
-    /// This node lost its state and does not know a leader.
+    /// This node lost its state, or is fenced.
     Quarantined,
-    /// The request is for another cluster.
+    /// The request is for another cluster, or for another generation of this one.
     WrongCluster,
     /// Another member has the slot.
     SlotTaken,
@@ -185,7 +185,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The state of the records of a failed request.
+/// The effect of a failed request: on its records, or on whatever else it was to change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Outcome {
     /// This request has not appended the records and never will.

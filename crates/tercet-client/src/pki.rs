@@ -31,6 +31,9 @@ impl Pki {
         let private: PrivateKeyDer<'_> = read_pem(key, "key without a password")?.remove(0);
         CertifiedKey::from_der(chain.clone(), private.clone_key(), &tls_provider()).map_err(
             |error| {
+                if is_of_version_1(&error) {
+                    return format!("{} {OF_VERSION_1}", cert.display());
+                }
                 format!(
                     "{} cannot be used with the key in {}: {error}",
                     cert.display(),
@@ -100,6 +103,7 @@ pub fn tls_error(error: &std::io::Error) -> Option<&Error> {
 pub fn tls_advice(error: &Error) -> String {
     use CertificateError as Why;
     match error {
+        _ if is_of_version_1(error) => format!("its certificate {OF_VERSION_1}"),
         Error::InvalidCertificate(why) => match why {
             Why::UnknownIssuer | Why::BadSignature => {
                 "its certificate is of another authority: have it signed by one in the file ca"
@@ -123,4 +127,13 @@ pub fn tls_advice(error: &Error) -> String {
         }
         other => other.to_string(),
     }
+}
+
+/// The end of the sentence about a certificate without extensions.
+const OF_VERSION_1: &str = "has X.509 version 1, and needs version 3: give it an extension, such as a \
+                            subjectAltName (openssl x509 -req -extfile FILE)";
+
+/// rustls has no variant for this error, and passes on that of its verifier.
+fn is_of_version_1(error: &Error) -> bool {
+    matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if other.to_string() == "UnsupportedCertVersion")
 }

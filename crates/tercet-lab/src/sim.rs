@@ -615,7 +615,9 @@ fn refusal(why: MemberError) -> String {
     match why {
         MemberError::NotAMember => "there is no such member".to_owned(),
         MemberError::LastVoter => "no other member votes: add one first".to_owned(),
-        MemberError::SlotTaken => "another member has this slot".to_owned(),
+        MemberError::SlotTaken | MemberError::SlotAwaited => {
+            "another member has this slot".to_owned()
+        }
         MemberError::ChangePending | MemberError::Unconfirmed => {
             "an earlier change is pending, or the leader has committed nothing in its term"
                 .to_owned()
@@ -625,7 +627,10 @@ fn refusal(why: MemberError) -> String {
             format!("after this change, there would be no majority without {}", missing.join(", "))
         }
         // The lab chooses the addresses, and has too few nodes for these.
-        MemberError::AddressTaken { .. } | MemberError::TooMany | MemberError::StillAlive => {
+        MemberError::AddressTaken { .. }
+        | MemberError::TooMany
+        | MemberError::StillAlive
+        | MemberError::SameMachine => {
             format!("{why:?}")
         }
     }

@@ -21,7 +21,6 @@ fn mistakes_are_named() {
         ("add n4\nadd n5\nadd n6\nadd n7\nadd n8", "\"n8\" is one too many: the lab has n1 to n7"),
         ("remove n4", "\"n4\" is not in the cluster: it has n1 to n3"),
         ("replace n3", "n3 runs: replace is for a node that was crashed"),
-        ("remove n3\nremove n3 -> ok", "refused: there is no such member"),
         ("remove n3\nremove n2\nremove n1 -> ok", "refused: no other member votes: add one first"),
         ("expect voters = n1 n2", "n1 voters = n1 n2 n3"),
         (
@@ -41,6 +40,7 @@ fn the_implicit_end_finds_the_members() {
         "add n4 nowait\nisolate n4",
         "first 100us of add n4",
         "remove n3\nthaw all.timers\nwait n3 down\ncrash all\nrestart all",
+        "remove n3\nremove n3 -> ok",
         "remove n3\nadd n3 -> ok\nwait voters = n1 n2 n3",
         "submit a b\ntrim keep=0\nadd n4\nwait voters = n1 n2 n3 n4",
     ] {

@@ -996,7 +996,7 @@ impl Raft {
                     return;
                 }
                 if self.is_modern() && !self.is_hard_state_durable() {
-                    // The election has not even begun: this node's vote is still on its way to the disk.
+                    // The election has not even begun: this node's vote is not durable yet.
                     self.reset_election_timer();
                 } else {
                     if self.election_at <= self.now {

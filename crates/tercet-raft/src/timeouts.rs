@@ -23,7 +23,7 @@ const DOUBLED_FOR: Duration = Duration::from_secs(10);
 /// The longest measured delay that counts. A longer one is a fault, such as a paused process.
 const DELAY_MAX: Duration = Duration::from_secs(4);
 
-/// What a node has learned about delays.
+/// The delays that a node has observed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Delays {
     /// The number of doublings at `doubled_at`.

@@ -89,6 +89,16 @@ impl NodeSet {
             NodeId::new(slot)
         })
     }
+
+    /// Returns the set as a number in which bit `n` stands for slot `n`.
+    pub const fn bits(self) -> u64 {
+        self.0
+    }
+
+    /// Returns the set for a number of [`Self::bits`]. There is no slot 0.
+    pub const fn from_bits(bits: u64) -> Self {
+        Self(bits & !1)
+    }
 }
 
 impl FromIterator<NodeId> for NodeSet {

@@ -19,6 +19,11 @@ pub struct ReplicaConfig {
     pub addresses: BTreeMap<NodeId, String>,
     /// Whether this node may form a new cluster of any size. Otherwise it has 1, 3, 5 or 7 nodes.
     pub forms_any_size: bool,
+    /// The origin of the cluster that this node belongs to. With it, the node never forms a cluster.
+    pub cluster_id: Option<u128>,
+    /// How long an empty node listens for the calls of a running cluster before it helps to form one.
+    /// It must be longer than the pause between two calls.
+    pub listens: Duration,
     /// The cluster's name.
     pub cluster_name: String,
     /// The variant of Raft that the node runs.
@@ -79,6 +84,8 @@ impl ReplicaConfig {
             members,
             addresses: BTreeMap::new(),
             forms_any_size: true,
+            cluster_id: None,
+            listens: Duration::ZERO,
             cluster_name,
             profile: Profile::Modern,
             rules: Rules::default(),

@@ -19,6 +19,10 @@ pub enum Fatal {
     /// The node is no member any more. The driver stops the node.
     #[error("{0}")]
     Removed(String),
+    /// The node has begun a second log of a running cluster. The driver opens the directory again,
+    /// and the node then serves nothing.
+    #[error("{0}")]
+    Fenced(String),
 }
 
 /// Returns the sentence for a node that was removed.
@@ -45,6 +49,17 @@ pub enum OpenError {
         found: String,
         /// The configured name.
         expected: String,
+    },
+    /// The directory belongs to another cluster than the configured id says.
+    #[error(
+        "the directory belongs to the cluster {found:032x}, and cluster.id is {expected:032x}: correct \
+         the id (tercet members --toml), or move the directory away, and the node joins that cluster"
+    )]
+    OtherId {
+        /// The origin in the directory.
+        found: u128,
+        /// The configured id.
+        expected: u128,
     },
     /// The directory belongs to another slot.
     #[error(

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _};
-use tercet_raft::{Incarnation, LogPos, NodeId};
+use tercet_raft::{Incarnation, LogPos, NodeId, NodeSet};
 use tercet_wal::{Disk, DiskFile};
 
 use crate::text::{get_text, put_text};
@@ -79,6 +79,33 @@ pub struct Recovery {
     pub floor: LogPos,
 }
 
+/// The treatment of the earlier members in a recovery. It is empty unless the node is a survivor.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct RecoveryPlan {
+    /// The members that the survivor's configuration must name, so that they are asked.
+    pub required: NodeSet,
+    /// The members that are asked, and get no vote.
+    pub learners: NodeSet,
+    /// The members that the operator leaves out.
+    pub without: NodeSet,
+}
+
+impl RecoveryPlan {
+    /// Writes nothing for an empty plan. Earlier releases ignore the bytes of any other.
+    fn encode(self, out: &mut Vec<u8>) {
+        if self != Self::default() {
+            for nodes in [self.required, self.learners, self.without] {
+                out.put_u64_le(nodes.bits());
+            }
+        }
+    }
+
+    fn decode(mut rest: &[u8]) -> Self {
+        let mut next = || NodeSet::from_bits(rest.try_get_u64_le().unwrap_or(0));
+        Self { required: next(), learners: next(), without: next() }
+    }
+}
+
 impl Generation {
     /// Returns the first generation of the cluster with this id.
     pub const fn first(cluster_id: u128) -> Self {
@@ -126,6 +153,8 @@ pub struct Identity {
     /// The incarnation of each member at the beginning of the generation. The entries of the log change
     /// the members from there on.
     pub members: BTreeMap<NodeId, Incarnation>,
+    /// The plan of the recovery, while the node is a survivor.
+    pub plan: RecoveryPlan,
 }
 
 /// The reason why an identity file cannot be used.
@@ -158,6 +187,7 @@ impl Identity {
             generation: Generation { recovery: None, ..generation },
             state: IdentityState::Quarantined,
             has_remains: true,
+            plan: RecoveryPlan::default(),
             ..self.clone()
         }
     }
@@ -190,6 +220,7 @@ impl Identity {
         out.put_u64_le(floor.term.0);
         out.put_u64_le(floor.index.0);
         out.put_u8(u8::from(self.has_remains));
+        self.plan.encode(&mut out);
         out
     }
 
@@ -233,6 +264,7 @@ impl Identity {
             state,
             has_remains,
             members,
+            plan: RecoveryPlan::decode(rest),
         })
     }
 
@@ -372,8 +404,19 @@ mod tests {
             generation,
             state: IdentityState::Survivor,
             has_remains: false,
+            plan: RecoveryPlan::default(),
             members: [(node(1), Incarnation(6)), (node(2), Incarnation(7))].into(),
         }
+    }
+
+    /// Release 7b2ceea reads up to the plan, and ignores the rest.
+    #[test]
+    fn a_plan_only_adds_bytes() {
+        let plain = identity(Generation::first(5));
+        let plan = RecoveryPlan { learners: NodeSet::from_bits(16), ..RecoveryPlan::default() };
+        let planned = Identity { plan, ..plain.clone() };
+        assert!(planned.encode().starts_with(&plain.encode()));
+        assert_eq!(Identity::decode(&planned.encode()), Some(planned));
     }
 
     #[test]

@@ -137,6 +137,10 @@ pub enum SubmitError {
 pub enum MemberError {
     /// Another member has the slot.
     SlotTaken,
+    /// The slot was added with another address, and no machine has filled it yet.
+    SlotAwaited,
+    /// The machine that is to be replaced runs at the address of the new one.
+    SameMachine,
     /// Another member has the address.
     AddressTaken {
         /// That member.
@@ -216,7 +220,7 @@ pub enum Effect {
         /// The message.
         message: PeerMessage,
     },
-    /// Tell a node that its disk is out. It may live elsewhere than the member in its slot.
+    /// Send a message to a machine that may live elsewhere than the member in its slot.
     SendOut {
         /// The node.
         to: NodeId,
@@ -339,6 +343,11 @@ pub struct ReplicaStatus {
     pub awaited: Vec<NodeId>,
     /// A sentence about a recovery (`tercet recover`) that is waiting for nodes, if there is one.
     pub recovery: Option<String>,
+    /// A sentence about each machine that asks this leader for the place of a member that lives
+    /// elsewhere.
+    pub strangers: Vec<String>,
+    /// Whether this node knows its cluster, and is no member of it.
+    pub is_outsider: bool,
     /// The sequence number that follows the last applied record.
     pub next_seq: u64,
     /// Whether appends are refused because the disk is full.

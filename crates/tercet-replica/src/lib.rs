@@ -40,6 +40,7 @@ mod recover;
 mod replica;
 pub mod report;
 mod request;
+mod roster;
 #[cfg(test)]
 mod search;
 mod text;
@@ -51,7 +52,7 @@ pub use content::{LoggedContent, LoggedEntry, MemberChange, meta_of};
 pub use error::{Fatal, OpenError, WAS_REMOVED};
 pub use forming::{Consent, FormMessage, Standing, UnconfirmedGenesis};
 pub use health::SlowDisk;
-pub use identity::{Generation, Identity, IdentityError, IdentityState, Recovery};
+pub use identity::{Generation, Identity, IdentityError, IdentityState, Recovery, RecoveryPlan};
 pub use io::{
     Alarms, Effect, LabInput, Level, Member, MemberError, MemoryUse, Notice, NoticeKind,
     PeerMessage, ReadError, Record, ReplicaStatus, Submit, SubmitError, Submitted,
@@ -61,12 +62,13 @@ pub use lab::{gate, prepare};
 pub use log_head::head_message;
 pub use message_kind::MessageKind;
 pub use record::{Records, RecordsError, records_body, records_of};
-pub use recover::{RecoverError, Survey, recover, survey};
+pub use recover::{RecoverError, Survey, recover, recover_without, survey};
 pub use replica::{
-    CompletedJob, CompletedRead, FoundRecords, PendingJob, PendingRead, PendingRecords, Reading,
-    Replica, UNKNOWN_VALUES_ADVICE,
+    CompletedJob, CompletedRead, FoundRecords, Introduction, PendingJob, PendingRead,
+    PendingRecords, Reading, Replica, Route, Routes, UNKNOWN_VALUES_ADVICE,
 };
 pub use request::{
     ADDRESS_BYTES_MAX, KEY_BYTES_MAX, MemberRequest, Numbered, RequestId, session_id,
 };
+pub use roster::Roster;
 pub use values::{escape_value, lines_from, unescape_value};

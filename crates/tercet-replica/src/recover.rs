@@ -5,11 +5,14 @@
 //! using. The log does not change. One store of the identity makes the node the *survivor* of the
 //! next generation (docs/rejoin.md, "When more than a minority is lost").
 
-use tercet_raft::{Incarnation, LogPos};
-use tercet_wal::{Disk, HardState, Wal, WalError, WalOptions};
+use tercet_raft::{Incarnation, LogPos, NodeSet, SlotState};
+use tercet_wal::{Disk, Entry, HardState, Wal, WalError, WalOptions};
 
-use crate::identity::{Generation, Identity, IdentityError, IdentityState, Recovery};
+use crate::content::{KIND_MEMBER, KIND_READMIT};
+use crate::identity::{Generation, Identity, IdentityError, IdentityState, Recovery, RecoveryPlan};
+use crate::io::Member;
 use crate::log_head::trimmed_head;
+use crate::roster::Roster;
 use crate::values::{FILE, ValuesFile};
 
 /// The size of the entries that are read at a time, in bytes.
@@ -30,6 +33,8 @@ pub struct Survey {
     /// `values.log`. It is 0 if none is known. The records after it, up to `last_seq`, may or may
     /// not have been acknowledged. A recovery keeps them.
     pub committed_seq: u64,
+    /// The members, by this log.
+    pub members: Vec<Member>,
 }
 
 /// The reason why a cluster cannot be recovered from a directory.
@@ -95,13 +100,15 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
     let term = recovered.runs.last().map_or(base_term, |(term, _)| *term);
     // The trimmed records are committed.
     let (mut last_seq, mut committed_seq) = (first_seq - 1, first_seq - 1);
-    let mut next = wal.first_index();
+    let (mut next, mut marks) = (wal.first_index(), Vec::new());
     while next <= wal.last_index() {
         let entries = wal.read(next, wal.last_index(), READ_BYTES);
         for entry in entries.map_err(RecoverError::Log)? {
             next = entry.header.index + 1;
             if entry.header.record_count > 0 {
                 last_seq = entry.header.first_seq + u64::from(entry.header.record_count) - 1;
+            } else if matches!(entry.header.kind, KIND_MEMBER | KIND_READMIT) {
+                marks.push(entry.clone());
             }
             if let Some(known) = &mut values {
                 if known.confirm(&entry)? {
@@ -113,7 +120,16 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
         }
     }
     let last = LogPos::new(term, recovered.last_index);
-    Ok(Survey { identity, hard_state: recovered.hard_state, last, last_seq, committed_seq })
+    let head = wal.head().and_then(|head| Entry::parse(head.content.clone()).ok());
+    let members = Roster::of(&identity, head.as_ref(), &marks).members;
+    Ok(Survey {
+        identity,
+        hard_state: recovered.hard_state,
+        last,
+        last_seq,
+        committed_seq,
+        members,
+    })
 }
 
 /// Makes the directory's node the survivor of the next generation. `incarnation` must be a number
@@ -127,7 +143,36 @@ pub fn recover<D: Disk>(
     options: WalOptions,
     incarnation: Incarnation,
 ) -> Result<Identity, RecoverError> {
-    let Survey { mut identity, last, .. } = survey(disk, options)?;
+    recover_without(disk, options, incarnation, NodeSet::EMPTY)
+}
+
+/// Does the same as [`recover`], and leaves these members out of the next generation. A directory
+/// that was recovered before, and still waits, only gets the new list.
+///
+/// # Errors
+/// As [`recover`].
+pub fn recover_without<D: Disk>(
+    disk: &mut D,
+    options: WalOptions,
+    incarnation: Incarnation,
+    without: NodeSet,
+) -> Result<Identity, RecoverError> {
+    let Survey { mut identity, last, members, .. } = match survey(disk, options) {
+        Err(RecoverError::Already { .. }) if !without.is_empty() => {
+            return leave_out(disk, without);
+        }
+        found => found?,
+    };
+    // A founder's file once had all founders, so it lacks one only on purpose.
+    let is_founder = |node| identity.members.contains_key(&node);
+    let others = || members.iter().filter(|member| member.node != identity.node);
+    let required = others().filter(|member| !is_founder(member.node) || !is_founder(identity.node));
+    let learners = others().filter(|member| member.state == SlotState::Learner);
+    identity.plan = RecoveryPlan {
+        required: required.map(|member| member.node).collect(),
+        learners: learners.map(|member| member.node).collect(),
+        without,
+    };
     let count = Identity::load(disk).map_err(no_identity)?.map_or(0, |(_, count)| count);
     let before = identity.generation;
     identity.generation = Generation {
@@ -139,6 +184,14 @@ pub fn recover<D: Disk>(
     identity.members.clear();
     identity.incarnation = incarnation;
     identity.state = IdentityState::Survivor;
+    identity.store(disk, count + 1).map_err(no_identity)?;
+    Ok(identity)
+}
+
+fn leave_out<D: Disk>(disk: &mut D, without: NodeSet) -> Result<Identity, RecoverError> {
+    let found = Identity::load(disk).map_err(no_identity)?;
+    let (mut identity, count) = found.ok_or(RecoverError::NeverMember)?;
+    identity.plan.without = without;
     identity.store(disk, count + 1).map_err(no_identity)?;
     Ok(identity)
 }

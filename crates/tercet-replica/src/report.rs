@@ -63,6 +63,18 @@ pub struct State {
     /// The peers to which the lab lets no message of a running node through.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cut: Vec<Slot>,
+    /// The diagnosis of a running node, unless it is "healthy".
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
+}
+
+/// A node's diagnosis of the cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Health {
+    /// The level: 2 degraded, 3 no record can be appended.
+    pub level: u32,
+    /// The most important sentence.
+    pub text: String,
 }
 
 /// The members of a cluster, by the log of one node.

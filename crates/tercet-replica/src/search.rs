@@ -1,5 +1,5 @@
 //! A search over the behaviours of three nodes, within small bounds, while one or two directories
-//! are recovered. The nodes run the production code of `forming.rs` and
+//! are recovered. The nodes run the production code of `forming/` and
 //! `generations.rs`. Elections and
 //! appends are one step each, because `tercet-model` searches their details.
 //!
@@ -13,11 +13,11 @@ use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 use std::time::Duration;
 
-use tercet_raft::{HardState, Incarnation, LogPos, NodeId, Term, Time};
+use tercet_raft::{HardState, Incarnation, LogPos, NodeId, NodeSet, Term, Time};
 
 use crate::forming::{Consent, FormMessage, FormStep, Forming, ROUND, Standing};
 use crate::generations::{CoreView, OtherGenerations};
-use crate::identity::{Generation, Identity, IdentityState, Recovery};
+use crate::identity::{Generation, Identity, IdentityState, Recovery, RecoveryPlan};
 
 const NODES: usize = 3;
 const CLUSTER: u128 = 100;
@@ -119,6 +119,7 @@ impl Node {
             generation: Generation::first(CLUSTER),
             state: IdentityState::Voter,
             has_remains: false,
+            plan: RecoveryPlan::default(),
             members: (0..NODES).map(|at| (slot(at), incarnation(at))).collect(),
         };
         let hard_state = HardState { term: Term(log.last().copied().unwrap_or(0)), vote: None };
@@ -285,6 +286,7 @@ impl State {
                     let own = &node.identity;
                     let consent = member.on_ask(now, patience, (from, round), begins, own, core);
                     let standing = Standing::Known {
+                        slots: NodeSet::EMPTY,
                         cluster_id: own.cluster_id.unwrap(),
                         generation: own.generation,
                         members: own.members.clone(),

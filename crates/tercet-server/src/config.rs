@@ -21,6 +21,9 @@ use crate::security::{Security, Trust};
 pub struct ServerConfig {
     /// The name of the cluster. Nodes of clusters with different names refuse each other.
     pub cluster_name: String,
+    /// The id of the cluster, as `tercet members --toml` prints it. With it, a node with an empty
+    /// directory joins that cluster and never forms one, and a directory of another cluster is refused.
+    pub cluster_id: Option<u128>,
     /// The slot of this node, from 1 to 63.
     pub node: u8,
     /// The peer addresses (`host:port`) of the members, including this node, by slot. The nodes of a
@@ -158,6 +161,7 @@ impl ServerConfig {
     ) -> Self {
         Self {
             cluster_name: "tercet".to_owned(),
+            cluster_id: None,
             node,
             members: members.into_iter().map(|(slot, address)| (slot, address.into())).collect(),
             data: data.into(),

@@ -216,7 +216,7 @@ pub(crate) fn answer(command: Command) {
         Command::Members { reply } => drop(reply.send(v1::MembersResponse::default())),
         Command::Look { reply, .. } => drop(reply.send(Ok(v1::LookResponse::default()))),
         Command::Interfere { reply, .. } => drop(reply.send(Ok(()))),
-        Command::Transfer { to, reply } => drop(reply.send(Ok(to.unwrap_or(2)))),
+        Command::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
     }
 }
 
@@ -252,7 +252,11 @@ fn local(node: u8) -> Local {
         cluster_name: "fuzz".to_owned(),
         members: (1..=3).map(|n| (slot(n), format!("h{n}:7"))).collect::<BTreeMap<_, _>>(),
         incarnation: Incarnation(u128::from(node)),
-        origin: RefCell::new(Some(9)),
+        introduction: RefCell::new(tercet_replica::Introduction {
+            origin: Some(9),
+            ..Default::default()
+        }),
+        has_cluster_id: false,
         client_address: format!("h{node}:8"),
         guard: crate::security::Guard::default(),
     }
@@ -332,7 +336,7 @@ pub fn accept(bytes: &[u8]) -> Connection {
     };
     let refused = match event {
         Some(LinkEvent::Refused { why, .. }) => Some(why),
-        Some(LinkEvent::Up(_) | LinkEvent::Down { .. }) | None => None,
+        Some(LinkEvent::Up(_) | LinkEvent::Down { .. } | LinkEvent::Called(_)) | None => None,
     };
     Connection { said: arrived.into_iter().filter_map(said).collect(), refused }
 }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use tercet_raft::{Event as CoreEvent, NodeId, Status};
 use tercet_replica::MessageKind;
 use tercet_replica::report::{
-    Entry, Event, Message, Micros, Peer, State, is_worth_telling, micros,
+    Entry, Event, Health, Message, Micros, Peer, State, is_worth_telling, micros,
 };
 use tercet_replica::{ClientName, LoggedEntry, PeerMessage};
 use tokio::sync::Notify;
@@ -225,6 +225,8 @@ pub(crate) struct Reporter {
     first: Option<u64>,
     /// The longest sync since the last state.
     sync: Option<Duration>,
+    /// The latest diagnosis, unless it is "healthy".
+    health: Option<Health>,
     /// When the last message that changed nothing was reported, by sender.
     heartbeats: BTreeMap<NodeId, Micros>,
 }
@@ -243,6 +245,7 @@ impl Reporter {
             count: 0,
             is_busy: false,
             sync: None,
+            health: None,
             heartbeats: BTreeMap::new(),
         }
     }
@@ -324,6 +327,11 @@ impl Reporter {
         self.first = (base > 0).then_some(base + 1);
     }
 
+    /// Notes the diagnosis, for the next state.
+    pub(crate) fn health(&mut self, health: Option<Health>) {
+        self.health = health;
+    }
+
     /// Notes a sync of the disk.
     pub(crate) fn synced(&mut self, took: Duration) {
         self.sync = self.sync.max(Some(took));
@@ -364,7 +372,8 @@ impl Reporter {
         let at = self.history.now();
         let last = status.map_or(0, |status| status.last.index.0);
         let sync = self.sync.take().map(micros);
-        let mut state = State { cut, sync, first: self.first, ..self.state_of(at, status) };
+        let health = self.health.clone();
+        let mut state = State { cut, sync, health, first: self.first, ..self.state_of(at, status) };
         let shown = self.shown.replace(state.clone());
         if self.changed_from <= last || last < self.shown_last {
             let from = if self.is_busy {

@@ -30,6 +30,7 @@
 mod api;
 mod budget;
 mod busy_poll;
+mod condition;
 pub mod config;
 mod driver;
 mod embedded;

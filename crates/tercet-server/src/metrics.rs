@@ -93,6 +93,8 @@ pub struct Metrics {
     repaired_entries: Counter,
     quarantined: Gauge<i64, AtomicI64>,
     unknown_values: Gauge<u64, AtomicU64>,
+    health: Gauge<i64, AtomicI64>,
+    ready: Gauge<i64, AtomicI64>,
     memory: Memory,
     latest_syncs: Mutex<Ring>,
     /// When the running write was begun. The driver may be blocked by its disk, so the time is
@@ -139,6 +141,8 @@ impl Default for Metrics {
             repaired_entries: Counter::default(),
             quarantined: Gauge::default(),
             unknown_values: Gauge::default(),
+            health: Gauge::default(),
+            ready: Gauge::default(),
             memory: Memory::default(),
             latest_syncs: Mutex::new(Ring::default()),
             flush_began: Mutex::new(None),
@@ -258,6 +262,12 @@ fn flag(is_set: bool) -> i64 {
 impl Metrics {
     fn register_alarms(&self, registry: &mut Registry) {
         registry.register(
+            "health_level",
+            "The diagnosis of this node: 0 healthy, 2 degraded, 3 no record can be appended",
+            self.health.clone(),
+        );
+        registry.register("ready", "1 while /readyz answers with 200", self.ready.clone());
+        registry.register(
             "disk_slow",
             "1 while a sync takes ten times what is usual",
             self.slow_disk.clone(),
@@ -302,12 +312,22 @@ impl Metrics {
 
     /// Returns the metrics in the OpenMetrics text format.
     pub fn encode(&self) -> String {
-        let began = *self.flush_began.lock().expect("nobody panics while holding it");
-        self.sync_running.set(began.map_or(0.0, |began| began.elapsed().as_secs_f64()));
+        self.sync_running.set(self.flush_running().as_secs_f64());
         let mut out = String::new();
         prometheus_client::encoding::text::encode(&mut out, &self.registry)
             .expect("a string takes everything");
         out
+    }
+
+    /// Returns how long the running write to the log has taken so far.
+    pub(crate) fn flush_running(&self) -> Duration {
+        let began = *self.flush_began.lock().expect("nobody panics while holding it");
+        began.map_or(Duration::ZERO, |began| began.elapsed())
+    }
+
+    pub(crate) fn note_health(&self, level: u32, is_ready: bool) {
+        self.health.set(level.into());
+        self.ready.set(flag(is_ready));
     }
 
     /// Notes that a write to the log begins.

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::api::Origins;
 use crate::budget::{self, Budget, Reservation};
+use crate::condition::Condition;
 use crate::history::History;
 use crate::metrics::Metrics;
 use crate::security::Guard;
@@ -166,7 +167,7 @@ pub(crate) enum Command {
     Audit { client: ClientName, text: String },
     /// Transfer leadership to this peer, or to the most up-to-date one. Answers with the new
     /// leader's slot.
-    Transfer { to: Option<u8>, reply: oneshot::Sender<Result<u8, ApiError>> },
+    Transfer { client: ClientName, to: Option<u8>, reply: oneshot::Sender<Result<u8, ApiError>> },
 }
 
 /// A handle to a running node. It is cheap to clone.
@@ -174,8 +175,9 @@ pub(crate) enum Command {
 pub struct NodeHandle {
     pub(crate) commands: mpsc::UnboundedSender<Command>,
     pub(crate) progress: watch::Receiver<Progress>,
-    /// Whether this node can serve clients; see [`Self::serves`].
-    pub(crate) serves: watch::Receiver<bool>,
+    pub(crate) condition: watch::Receiver<Condition>,
+    /// The generation of the log that the client of this handle has read, if it says so.
+    pub(crate) generation: Option<u64>,
     /// Whether this handle serves a stream of reads that are answered in order; see
     /// [`Self::pipelined`].
     pub(crate) is_pipelined: bool,
@@ -206,11 +208,25 @@ impl NodeHandle {
         commands: mpsc::UnboundedSender<Command>,
         progress: watch::Receiver<Progress>,
     ) -> Self {
+        // A handle takes a closed channel for the end of its node.
+        static STAND_IN: std::sync::LazyLock<watch::Sender<Condition>> =
+            std::sync::LazyLock::new(|| {
+                let at = Instant::now() + Duration::from_hours(24);
+                watch::Sender::new(Condition {
+                    unready: None,
+                    origin: Some(1),
+                    generation: 1,
+                    knows_revocations: true,
+                    at,
+                    ..Condition::starting()
+                })
+            });
         let metrics = Arc::<Metrics>::default();
         Self {
             commands,
             progress,
-            serves: watch::channel(true).1,
+            condition: STAND_IN.subscribe(),
+            generation: None,
             is_pipelined: false,
             history: Arc::new(History::new(Instant::now())),
             budget: metrics.budget(crate::Limits::default().inflight_bytes_max),
@@ -331,7 +347,8 @@ impl NodeHandle {
     /// - `QUARANTINED` if this node has lost its state and is not readmitted: ask another node.
     /// - `DEADLINE` if the deadline passed.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<(), ApiError> {
-        self.ask_again(deadline, |reply| Command::Barrier { reply }).await
+        self.ask_again(deadline, |reply| Command::Barrier { reply }).await?;
+        self.check_generation()
     }
 
     /// Repeats a command until a leader is known, at most until `deadline`. The command must be a
@@ -407,7 +424,8 @@ impl NodeHandle {
         };
         loop {
             if let Some(page) = self.ask_again(deadline, read).await? {
-                return Ok(page);
+                // The check comes last, because the node may have got another log in the meantime.
+                return self.check_reader().map(|()| page);
             }
             if self.is_pipelined || Instant::now() + budget::PAUSE >= deadline {
                 return Err(budget::no_room());
@@ -419,12 +437,6 @@ impl NodeHandle {
     /// Returns a receiver that holds the node's latest progress and reports changes.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
-    }
-
-    /// Returns a receiver that says whether this node can serve clients: it is an active member,
-    /// knows a leader and is not shutting down.
-    pub(crate) fn serves(&self) -> watch::Receiver<bool> {
-        self.serves.clone()
     }
 
     /// Returns how this node sees itself and its peers.
@@ -469,14 +481,15 @@ impl NodeHandle {
     /// slot.
     ///
     /// # Errors
-    /// - `NOT_LEADER`, with the leader's address, if another node leads; `NO_LEADER` if none is
-    ///   known.
+    /// - `NO_LEADER` if none is known; `NOT_LEADER`, with the leader's address, if the request cannot
+    /// be passed on to it.
     /// - `INVALID` if `to` is not a peer or is quarantined.
     /// - `OVERLOADED` if another transfer is running.
     /// - `DEADLINE` if the target did not take over in time.
     pub async fn transfer(&self, to: Option<u8>) -> Result<u8, ApiError> {
         let deadline = Instant::now() + Duration::from_secs(10);
-        let transfer = async { self.ask(deadline, |reply| Command::Transfer { to, reply }).await? };
+        let command = |reply| Command::Transfer { client: self.client.clone(), to, reply };
+        let transfer = async { self.ask(deadline, command).await? };
         let target = to.map_or("another node".to_owned(), |to| format!("n{to}"));
         self.operate(format!("transfer leadership to {target}"), transfer).await
     }
@@ -505,6 +518,6 @@ impl NodeHandle {
     }
 }
 
-fn stopping() -> ApiError {
+pub(crate) fn stopping() -> ApiError {
     ApiError::new(Reason::NoLeader, "this node is shutting down").with_outcome(Outcome::NotAppended)
 }

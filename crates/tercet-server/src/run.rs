@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
 use crate::api::{self, Intake};
+use crate::condition::Condition;
 use crate::config::ServerConfig;
 use crate::driver::{self, DriverChannels, DriverError, Ended};
 use crate::history::{History, Reporter};
@@ -160,7 +161,7 @@ fn run_boxed(
     let (commands_tx, commands) = mpsc::unbounded_channel();
     let (progress, progress_rx) =
         watch::channel(Progress { first_seq: 1, next_seq: 1, ..Progress::default() });
-    let (serves, serves_rx) = watch::channel(false);
+    let (condition, condition_rx) = watch::channel(Condition::starting());
     let started = Instant::now();
     let history = Arc::new(History::new(started));
     let metrics = Arc::new(Metrics::default());
@@ -172,7 +173,8 @@ fn run_boxed(
     let handle = NodeHandle {
         commands: commands_tx,
         progress: progress_rx.clone(),
-        serves: serves_rx,
+        condition: condition_rx,
+        generation: None,
         is_pipelined: false,
         history: Arc::clone(&history),
         budget: budget.clone(),
@@ -188,7 +190,7 @@ fn run_boxed(
     let mut desk = DriverChannels {
         commands,
         progress,
-        serves,
+        condition,
         intake: Arc::clone(&intake),
         budget,
         guard,
@@ -283,6 +285,7 @@ async fn own(
             driver::run(config, desk, Rc::clone(&listener), lost.take(), &mut random, on_open);
         match tasks.run_until(owner).await {
             Ok(Ended::Stopped) => return Ok(()),
+            Ok(Ended::Fenced) => {}
             Ok(Ended::Removed(why)) => return Err(ServeError::Removed(why)),
             Err(DriverError::Open { source: source @ OpenError::Removed { .. }, .. }) => {
                 return Err(ServeError::Removed(source.to_string()));

@@ -193,6 +193,8 @@ async fn repeat(
         };
         let client = node.client.clone();
         let attempt = match leader {
+            // The node may have joined another generation while this request waited.
+            _ if let Err(error) = node.check_generation() => Err(error),
             Some(leader) if leader != node.id && !submit.never_forward => {
                 let submit = submit.clone();
                 node.ask(submit.deadline, |reply| Command::Forward {

@@ -6,17 +6,19 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use axum::body::Body;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt as _};
 use serde_json::json;
 use tercet_client::v1::cluster_client::ClusterClient;
-use tercet_client::{Access, Channel, v1};
+use tercet_client::{Access, ApiError, Channel, Reason, to_status, v1};
+use tercet_replica::ClientName;
 use tercet_replica::report::{Micros, micros};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Request, Status};
 
+use crate::api::streamed;
 pub use crate::api::wanted;
 use crate::history::{KEPT_FOR, Place, Report};
 use crate::node::NodeHandle;
@@ -33,14 +35,20 @@ const MEMBERS_EVERY: Duration = Duration::from_millis(500);
 /// answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+/// The header in which a node names the client for which it asks. The other node checks that name, too:
+/// the first one may not know of a revocation.
+const FOR_CLIENT: &str = "tercet-for-bin";
+
 /// The reports of one node.
 pub type Reports = BoxStream<'static, Result<v1::WatchResponse, Status>>;
 
-/// Returns the reports of this node, until it stops.
+/// Returns the reports of this node. They end with an error when it stops, or when the handle's client
+/// may not have them any more.
 pub(crate) fn reports(node: &NodeHandle, wanted: &v1::WatchRequest) -> Reports {
     let back = wanted.back_ms.map_or(KEPT_FOR, Duration::from_millis);
     let kinds = wanted.kinds.clone();
-    let mut stopping = node.progress();
+    let ended = node.until(NodeHandle::check_revocations);
+    let revoked = node.guard.clone().until_revoked(node.client.clone());
     let from = (node.clone(), Place::Back(back), None, true);
     let read = stream::unfold(from, move |(node, mut place, mut last, is_first)| {
         let kinds = kinds.clone();
@@ -72,10 +80,41 @@ pub(crate) fn reports(node: &NodeHandle, wanted: &v1::WatchRequest) -> Reports {
             Some((stream::iter(messages.into_iter().map(Ok)), (node, place, last, false)))
         }
     });
-    let until_stop = async move {
-        let _ = stopping.wait_for(|progress| progress.stopping).await;
+    let end = async move {
+        let error = tokio::select! {
+            error = ended => error,
+            error = revoked => error,
+        };
+        Err(to_status(&error))
     };
-    read.flatten().take_until(Box::pin(until_stop)).boxed()
+    end_with(read.flatten(), end).boxed()
+}
+
+/// Returns the items of an endless stream until `last` completes, and then its result.
+pub(crate) fn end_with<T: Send>(
+    items: impl Stream<Item = T> + Send,
+    last: impl Future<Output = T> + Send,
+) -> impl Stream<Item = T> + Send {
+    stream::unfold(Some((Box::pin(items), Box::pin(last))), async |state| {
+        let (mut items, mut last) = state?;
+        tokio::select! {
+            biased;
+            item = &mut last => Some((item, None)),
+            Some(item) = items.next() => Some((item, Some((items, last)))),
+        }
+    })
+}
+
+/// Returns the line that says why a node's reports have ended.
+pub(crate) fn away(node: u8, why: &str) -> String {
+    format!("{}\n", json!({"kind": "away", "at": now(), "node": node, "why": why}))
+}
+
+/// Returns the client for which another node asks, if it names one.
+pub(crate) fn client_behind(headers: &MetadataMap) -> Result<Option<ClientName>, ApiError> {
+    let Some(value) = headers.get_bin(FOR_CLIENT) else { return Ok(None) };
+    let name = value.to_bytes().ok().and_then(|name| ClientName::new(str::from_utf8(&name).ok()?));
+    name.map(Some).ok_or_else(|| ApiError::new(Reason::Invalid, format!("{FOR_CLIENT} is no name")))
 }
 
 /// Returns how many events and messages are missing between these and the `last` one before them, if
@@ -96,6 +135,22 @@ pub async fn reports_of(
     access: Option<&Access>,
     wanted: v1::WatchRequest,
 ) -> Result<Reports, String> {
+    reports_for(&ClientName::ANONYMOUS, address, access, wanted).await
+}
+
+/// Does the same as [`reports_of`], for this client.
+async fn reports_for(
+    client: &ClientName,
+    address: &str,
+    access: Option<&Access>,
+    wanted: v1::WatchRequest,
+) -> Result<Reports, String> {
+    let mut wanted = Request::new(wanted);
+    if !client.is_anonymous() {
+        wanted
+            .metadata_mut()
+            .insert_bin(FOR_CLIENT, MetadataValue::from_bytes(client.as_str().as_bytes()));
+    }
     let channel = Channel::new(address, access, |endpoint| {
         endpoint
             .connect_timeout(PATIENCE)
@@ -125,7 +180,8 @@ pub(crate) async fn reports_of_peer(
             // While secrets are being replaced, the other node may accept only one of them.
             let mut reports = Err(String::new());
             for access in &node.guard.trust().accesses {
-                reports = reports_of(&address, access.as_ref(), wanted.clone()).await;
+                reports =
+                    reports_for(&node.client, &address, access.as_ref(), wanted.clone()).await;
                 if reports.is_ok() {
                     break;
                 }
@@ -144,8 +200,7 @@ pub(crate) fn slots_of(status: &v1::StatusResponse) -> Vec<u8> {
 
 /// Returns lines as an HTTP response that goes on for as long as they do.
 pub fn answer(lines: impl Stream<Item = String> + Send + 'static) -> Response {
-    let headers = [(CONTENT_TYPE, "application/jsonl"), (CACHE_CONTROL, "no-cache")];
-    (headers, Body::from_stream(lines.map(Ok::<_, Infallible>))).into_response()
+    streamed("application/jsonl", Body::from_stream(lines.map(Ok::<_, Infallible>)))
 }
 
 /// Returns the innermost reason of an error, such as `Connection refused`.
@@ -231,8 +286,7 @@ where
                 Err(why) => why,
             };
             if told != why {
-                let away = json!({"kind": "away", "at": now(), "node": self.node, "why": why});
-                if self.lines.send(format!("{away}\n")).await.is_err() {
+                if self.lines.send(away(self.node, &why)).await.is_err() {
                     return;
                 }
                 told = why;

@@ -206,6 +206,10 @@ impl Network {
         self.way(from, to).link = link;
     }
 
+    pub(crate) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.ways[self.place(from, to)].link.cut
+    }
+
     pub(crate) fn connection(&self, from: NodeId, to: NodeId) -> u32 {
         self.ways[self.place(from, to)].connection
     }

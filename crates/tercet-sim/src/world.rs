@@ -2,126 +2,37 @@
 //! next due event.
 
 mod addresses;
+mod clients;
+mod config;
+mod links;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_raft::{
-    Event, Incarnation, Message, NodeId, NodeSet, Profile, Random, Rules, Status, Time,
-};
-use tercet_replica::gate::{Gate, GateChange, ReleasedMessage};
+use tercet_raft::{Event, Incarnation, NodeId, NodeSet, Random, Status, Time};
+use tercet_replica::gate::Gate;
 use tercet_replica::{
-    ClientName, Effect, Fatal, Identity, LabInput, LoggedContent, LoggedEntry, MemberError,
-    MemberRequest, Notice, PeerMessage, PendingJob, PendingRead, ReadError, Replica, ReplicaConfig,
-    RequestId, Retention, Submit, SubmitError, Submitted, escape_value, lines_from,
+    Effect, Fatal, Identity, LabInput, LoggedContent, LoggedEntry, Notice, PeerMessage, PendingJob,
+    PendingRead, Replica, ReplicaConfig, RequestId, Routes, Submit, escape_value, lines_from,
 };
-use tercet_wal::{CrashSurvival, Entry, MemDisk, MemFile, PendingSync, WalOptions};
+use tercet_wal::{CrashSurvival, MemDisk, MemFile, PendingSync};
 
+use self::clients::Op;
+pub use self::clients::{Answer, OpId};
+pub use self::config::WorldConfig;
 use crate::clock::Clock;
-use crate::flight::{Flight, FlightFate, FlightId, Flights, LossReason};
-use crate::network::{Fate, Link, MessageFaults, Network, Said};
+use crate::flight::{FlightId, Flights, LossReason};
+use crate::network::{MessageFaults, Network};
 
-/// The free space, in bytes, below which a disk counts as full.
-const RESERVE_BYTES: u64 = 1 << 20;
 /// The delay after which a node notices that a connection closed or opened.
 const LINK_NOTICE: Duration = Duration::from_millis(1);
 /// The delay until two nodes are connected again after one of them received a damaged frame.
 const LINK_AGAIN: Duration = Duration::from_millis(20);
 
-/// The pause before a change of the members is repeated.
-const REPEAT_AFTER: Duration = Duration::from_millis(2);
-/// The age from which a replayed message counts as late.
-const LATE: Duration = Duration::from_secs(60);
-
-/// The configuration of a world.
-#[derive(Clone, Debug)]
-pub struct WorldConfig {
-    /// The number of nodes. They are n1 to nN.
-    pub nodes: u8,
-    /// How many of them, the last ones, are no members of the cluster at its beginning.
-    pub spares: u8,
-    /// The variant of Raft that the nodes run.
-    pub profile: Profile,
-    /// The rules of Raft that are broken on purpose.
-    pub rules: Rules,
-    /// Whether election timers are frozen from the start.
-    pub timers_frozen: bool,
-    /// The seed of all randomness.
-    pub seed: u64,
-    /// The interval between two heartbeats of a leader.
-    pub heartbeat_interval: Duration,
-    /// The shortest election timeout.
-    pub election_timeout_min: Duration,
-    /// The longest election timeout.
-    pub election_timeout_max: Duration,
-    /// The shortest time that a message takes.
-    pub latency: Duration,
-    /// The most that is added to `latency`, at random for each message.
-    pub jitter: Duration,
-    /// The time that a disk takes for a sync or a read.
-    pub sync: Duration,
-    /// The time that a background job takes, such as a write of `values.log`.
-    pub job: Duration,
-    /// How much of its log a leader keeps.
-    pub retention: Retention,
-}
-
-impl WorldConfig {
-    /// Returns the configuration of a usual cluster with this number of nodes.
-    pub const fn new(nodes: u8, seed: u64) -> Self {
-        Self {
-            nodes,
-            spares: 0,
-            profile: Profile::Modern,
-            rules: Rules {
-                commit_old_terms: false,
-                truncate_always: false,
-                ignore_log_in_votes: false,
-                speak_before_durable: false,
-                trust_wiped: false,
-                no_pre_vote: false,
-                no_check_quorum: false,
-                changes_at_once: false,
-                change_before_own_commit: false,
-            },
-            timers_frozen: false,
-            seed,
-            heartbeat_interval: Duration::from_millis(50),
-            election_timeout_min: Duration::from_millis(150),
-            election_timeout_max: Duration::from_millis(300),
-            latency: Duration::from_micros(200),
-            jitter: Duration::from_micros(100),
-            sync: Duration::from_micros(150),
-            job: Duration::ZERO,
-            retention: Retention { age: None, bytes: None, records: None },
-        }
-    }
-
-    /// Returns the ids of the nodes, n1 first.
-    pub fn node_ids(&self) -> Vec<NodeId> {
-        (1..=self.nodes).map(|slot| NodeId::new(slot).expect("1 to 7")).collect()
-    }
-
-    /// Returns the ids of the nodes with which the cluster begins.
-    pub fn founders(&self) -> Vec<NodeId> {
-        let mut founders = self.node_ids();
-        founders.truncate(usize::from(self.nodes - self.spares));
-        founders
-    }
-
-    /// Returns the log options of every node. Segments are as small as possible, so that even a
-    /// short run fills several.
-    pub const fn wal(&self) -> WalOptions {
-        WalOptions {
-            segment_bytes: 0,
-            log_id: 0,
-            reserve_bytes: RESERVE_BYTES,
-            tail_bytes: 64 << 10,
-        }
-    }
-}
+/// How long an empty node listens before it forms a cluster. It is longer than both delays above.
+const LISTENS: Duration = Duration::from_millis(50);
 
 /// An event on a node.
 #[derive(Clone, Debug)]
@@ -163,40 +74,6 @@ impl What {
     }
 }
 
-/// The number of a client's request.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct OpId(pub u64);
-
-/// The answer to a client's request.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
-    /// The records are committed.
-    Submitted(Submitted),
-    /// The values that were read.
-    Read(Vec<Bytes>),
-    /// This attempt appended nothing. The client can retry at `leader`.
-    Refused {
-        /// The reason.
-        why: SubmitError,
-        /// The leader that the node knows, unless it is the node itself.
-        leader: Option<NodeId>,
-    },
-    /// The records may or may not have been appended, or a read was not confirmed.
-    Unknown,
-}
-
-/// A client's request.
-#[derive(Debug)]
-struct Op {
-    /// The node that the request was sent to.
-    at: NodeId,
-    /// For a read: the first sequence number, and the most records to return.
-    read: Option<(u64, usize)>,
-    /// For a change of the members: the request, to repeat it.
-    repeated: Option<Submit>,
-    answer: Option<Answer>,
-}
-
 #[derive(Debug)]
 struct Node {
     /// The peer address of the machine.
@@ -205,6 +82,10 @@ struct Node {
     homes: BTreeMap<Incarnation, String>,
     /// The addresses in the machine's configuration file, if they were set.
     file: Option<BTreeMap<NodeId, String>>,
+    /// The id of the cluster in that file.
+    cluster_id: Option<u128>,
+    /// The addresses at which the running node looks for its peers.
+    routes: Routes,
     disk: MemDisk,
     replica: Option<Replica<MemDisk>>,
     gate: Gate,
@@ -323,6 +204,8 @@ pub struct World {
     /// The requests that were answered since the last [`Self::take_answered`].
     answered: Vec<OpId>,
     next_op: u64,
+    /// The trims, revocations and changes of members that were not refused, by request.
+    changes: BTreeMap<OpId, RequestId>,
     /// Copies of all entries that [`Self::trim`] removes, so that the whole history can be checked.
     archive: Vec<LoggedEntry>,
     happened: Vec<WorldEvent>,
@@ -343,6 +226,8 @@ impl World {
             home: id.to_string(),
             homes: BTreeMap::new(),
             file: None,
+            cluster_id: None,
+            routes: Routes::new(),
             disk: MemDisk::new(),
             replica: None,
             gate: Gate::default(),
@@ -376,6 +261,7 @@ impl World {
             waiting: BTreeSet::new(),
             answered: Vec::new(),
             next_op: 1,
+            changes: BTreeMap::new(),
             archive: Vec::new(),
             happened: Vec::new(),
             fetched: (0, 0),
@@ -479,6 +365,11 @@ impl World {
         self.node(id).replica.is_some()
     }
 
+    /// Returns whether a write of a node's log is in flight.
+    pub fn is_syncing(&self, id: NodeId) -> bool {
+        self.node(id).unsynced.is_some()
+    }
+
     /// Returns how many times a node was started.
     pub fn life(&self, id: NodeId) -> u64 {
         self.node(id).life
@@ -542,6 +433,8 @@ impl World {
         let members = addresses.keys().copied().collect();
         let mut config = ReplicaConfig::new(id, members, "lab".to_owned());
         config.addresses = addresses;
+        config.cluster_id = self.node(id).cluster_id;
+        config.listens = LISTENS;
         config.profile = self.config.profile;
         config.rules = self.config.rules;
         config.election_timer_frozen = self.config.timers_frozen;
@@ -657,145 +550,6 @@ impl World {
     pub fn transfer(&mut self, id: NodeId, to: Option<NodeId>) {
         let now = self.local(id);
         self.with_replica(id, |replica| replica.transfer(now, to));
-    }
-
-    // --- clients ---
-
-    /// Submits records to a node as a client.
-    ///
-    /// The answer is [`Answer::Unknown`] if the node is down, or is killed before it answers.
-    pub fn submit(
-        &mut self,
-        at: NodeId,
-        request: impl Into<RequestId>,
-        records: Vec<Bytes>,
-    ) -> OpId {
-        self.submit_as(ClientName::ANONYMOUS, at, request, records, None)
-    }
-
-    /// Does the same as [`Self::submit`] for this client, on condition that the first record gets
-    /// the sequence number `expect_next`.
-    pub fn submit_as(
-        &mut self,
-        client: ClientName,
-        at: NodeId,
-        request: impl Into<RequestId>,
-        records: Vec<Bytes>,
-        expect_next: Option<u64>,
-    ) -> OpId {
-        let (id, tag) = self.new_op(at, None);
-        let request = request.into();
-        let submit = Submit { tag, records, client, request, expect_next, wait_all: false };
-        self.happen(at, Due::Submit(submit));
-        id
-    }
-
-    /// Asks a node, as a client, to trim the log before the entry with this record, which the node
-    /// has applied.
-    pub fn trim(&mut self, at: NodeId, before: u64) -> OpId {
-        let applied = self.replica(at).and_then(Replica::raft).map_or(0, |raft| raft.applied().0);
-        let known = self.archive.len();
-        let log = self.log(at).into_iter().take_while(|entry| entry.index <= applied);
-        let more: Vec<LoggedEntry> = log.skip(known).collect();
-        self.archive.extend(more);
-        self.submit(at, RequestId::Trim { before }, Vec::new())
-    }
-
-    /// Asks a node, as an operator, to change a member. The request is repeated while the leader asks the
-    /// voters whether they are there, as the server does.
-    pub fn change_member(&mut self, at: NodeId, request: MemberRequest) -> OpId {
-        let (id, tag) = self.new_op(at, None);
-        let (records, client, request) =
-            (Vec::new(), ClientName::ANONYMOUS, RequestId::Member(request));
-        let submit = Submit { tag, records, client, request, expect_next: None, wait_all: false };
-        self.ops.get_mut(&id).expect("it is new").repeated = Some(submit.clone());
-        self.happen(at, Due::Submit(submit));
-        id
-    }
-
-    /// Puts a new machine with an empty disk in the place of a node's machine, and returns its address.
-    /// The node must be down.
-    pub fn new_machine(&mut self, id: NodeId) -> String {
-        self.machines += 1;
-        let home = format!("{id}.{}", self.machines);
-        let node = self.node_mut(id);
-        assert!(node.replica.is_none(), "{id} runs");
-        node.disk = MemDisk::new();
-        node.lost = None;
-        node.home.clone_from(&home);
-        home
-    }
-
-    /// Returns the peer address of a node's machine.
-    pub fn home(&self, id: NodeId) -> &str {
-        &self.node(id).home
-    }
-
-    /// Reads all records at a node as a client. A `stale` read returns what the node has applied,
-    /// without asking the other nodes whether there is more. The client knows the trimmed records.
-    pub fn read(&mut self, at: NodeId, stale: bool) -> OpId {
-        self.read_from(at, 1, usize::MAX, stale)
-    }
-
-    /// Does the same as [`Self::read`], from the sequence number `from_seq` on and for at most
-    /// `limit` records.
-    pub fn read_from(&mut self, at: NodeId, from_seq: u64, limit: usize, stale: bool) -> OpId {
-        let (op, _) = self.new_op(at, Some((from_seq, limit)));
-        self.happen(at, Due::Read { op, stale });
-        op
-    }
-
-    fn new_op(&mut self, at: NodeId, read: Option<(u64, usize)>) -> (OpId, u64) {
-        let id = OpId(self.next_op);
-        self.next_op += 1;
-        self.ops.insert(id, Op { at, read, repeated: None, answer: None });
-        self.waiting.insert(id);
-        if !self.is_up(at) {
-            self.answer_op(id, Answer::Unknown);
-        }
-        (id, id.0)
-    }
-
-    fn answer_op(&mut self, id: OpId, answer: Answer) {
-        let Some(op) = self.ops.get_mut(&id) else { return };
-        op.answer = Some(answer);
-        if self.waiting.remove(&id) {
-            self.answered.push(id);
-        }
-    }
-
-    /// Returns the requests that were answered since the last call, in order.
-    pub fn take_answered(&mut self) -> Vec<OpId> {
-        std::mem::take(&mut self.answered)
-    }
-
-    /// Drops a request and its answer.
-    pub fn forget(&mut self, id: OpId) {
-        self.waiting.remove(&id);
-        self.ops.remove(&id);
-    }
-
-    /// Returns the answer to a request, or `None` while it is pending.
-    pub fn answer(&self, id: OpId) -> Option<&Answer> {
-        self.ops.get(&id)?.answer.as_ref()
-    }
-
-    fn finish_read(&mut self, id: OpId, confirmed: bool) {
-        let Some(Op { at, read: Some((from_seq, limit)), .. }) = self.ops.get(&id) else { return };
-        let values = self.replica(*at).filter(|_| confirmed).and_then(|replica| {
-            let mut values = Vec::new();
-            let records = match replica.read(*from_seq, *limit, usize::MAX) {
-                Err(ReadError::Trimmed { first_seq }) => {
-                    values = self.archived(*from_seq, first_seq);
-                    values.truncate(*limit);
-                    replica.read(first_seq, *limit - values.len(), usize::MAX)
-                }
-                read => read,
-            };
-            values.extend(records.ok()?.into_iter().map(|record| record.value));
-            Some(values)
-        });
-        self.answer_op(id, values.map_or(Answer::Unknown, Answer::Read));
     }
 
     // --- time ---
@@ -927,6 +681,7 @@ impl World {
                         replica.link_up(peer);
                         Ok(())
                     });
+                    self.call(peer, to);
                 }
             }
             Due::LinkLost { peer } => {
@@ -942,6 +697,11 @@ impl World {
     // --- inputs and effects of a node ---
 
     fn receive(&mut self, to: NodeId, from: NodeId, message: PeerMessage) {
+        // A connection between two clusters is refused, and so begins again and again.
+        let origin = |id| self.replica(id).map(Replica::origin);
+        if origin(from) != origin(to) {
+            self.call(from, to);
+        }
         let (now, home) = (self.local(to), self.home_of_sender(from, &message));
         self.with_replica(to, |replica| replica.receive(now, from, &home, message));
     }
@@ -966,11 +726,13 @@ impl World {
         self.note(id, What::Stopped(fatal.clone()));
         let survive = self.node(id).dies_with;
         self.crash(id, survive);
-        if let Fatal::StateLost(why) = fatal {
-            self.node_mut(id).lost = Some(why.clone());
-            if let Err(error) = self.start(id) {
-                self.note(id, What::Stopped(Fatal::Disk(error)));
-            }
+        match fatal {
+            Fatal::StateLost(why) => self.node_mut(id).lost = Some(why.clone()),
+            Fatal::Fenced(_) => {}
+            Fatal::Disk(_) | Fatal::Removed(_) => return,
+        }
+        if let Err(error) = self.start(id) {
+            self.note(id, What::Stopped(Fatal::Disk(error)));
         }
     }
 
@@ -1029,12 +791,21 @@ impl World {
     /// Carries out the effects that the replica has ready.
     fn drain(&mut self, id: NodeId) {
         let mut passed = Vec::new();
+        let node = self.node_mut(id);
+        if let Some(routes) = node.replica.as_mut().and_then(Replica::poll_routes) {
+            node.routes = routes;
+        }
         loop {
             let node = self.node_mut(id);
             let Some(replica) = node.replica.as_mut() else { break };
             let Some(effect) = replica.poll_effect() else { break };
             match effect {
                 Effect::SendOut { to, home, .. } if self.node(to).home != home => {}
+                Effect::Send { to, message } if self.is_up(to) && !self.finds(id, to) => {
+                    self.network.overhear(&message);
+                    let flight = self.flights.send(self.now, id, to, &message);
+                    self.flights.lose(flight, self.now, LossReason::Down);
+                }
                 Effect::Send { to, message } | Effect::SendOut { to, message, .. } => {
                     self.send(id, to, message, &mut passed);
                 }
@@ -1045,213 +816,6 @@ impl World {
                 Effect::Notice(notice) => self.note(id, What::Notice(notice)),
             }
         }
-    }
-
-    /// Sends a message through a node's gate. `passed` is an empty buffer.
-    fn send(
-        &mut self,
-        from: NodeId,
-        to: NodeId,
-        message: PeerMessage,
-        passed: &mut Vec<ReleasedMessage>,
-    ) {
-        self.network.overhear(&message);
-        let flight = self.flights.send(self.now, from, to, &message);
-        let gate = &mut self.node_mut(from).gate;
-        let is_cut = gate.cut.contains(&to);
-        if let Some(number) = gate.send(to, message, passed) {
-            self.flights.hold(flight, number);
-        } else if passed.is_empty() {
-            let why = if is_cut { LossReason::Cut } else { LossReason::Dropped };
-            self.flights.lose(flight, self.now, why);
-        }
-        self.transmit(from, flight, passed);
-    }
-
-    fn answer_submit(&mut self, at: NodeId, tag: u64, result: Result<Submitted, SubmitError>) {
-        let leader = self.replica(at).and_then(Replica::raft).and_then(|raft| raft.leader());
-        if self.ops.get(&OpId(tag)).is_none_or(|op| op.read.is_some()) {
-            return;
-        }
-        if result == Err(SubmitError::Member(MemberError::Unconfirmed))
-            && let Some(submit) = self.ops[&OpId(tag)].repeated.clone()
-        {
-            return self.after(REPEAT_AFTER, at, Due::Submit(submit));
-        }
-        let answer = match result {
-            Ok(submitted) => Answer::Submitted(submitted),
-            Err(SubmitError::LeadershipLost | SubmitError::KeyExpired) => Answer::Unknown,
-            Err(why) => Answer::Refused { why, leader: leader.filter(|leader| *leader != at) },
-        };
-        self.answer_op(OpId(tag), answer);
-    }
-
-    /// Changes the rules of a node's gate, and sends the messages that the gate releases.
-    pub fn change_gate(&mut self, from: NodeId, change: GateChange) {
-        let mut passed = Vec::new();
-        self.node_mut(from).gate.apply(change, &mut passed);
-        self.transmit(from, None, &mut passed);
-        let gate = &self.nodes[usize::from(from.slot()) - 1].gate;
-        let kept = gate.held().map(|held| held.number).collect();
-        self.flights.lose_held(self.now, from, &kept, |to| {
-            if gate.cut.contains(&to) { LossReason::Cut } else { LossReason::Dropped }
-        });
-    }
-
-    /// Sends the messages that passed a node's gate. `flight` is the record of those that the gate
-    /// had not held.
-    fn transmit(
-        &mut self,
-        from: NodeId,
-        flight: Option<FlightId>,
-        passed: &mut Vec<ReleasedMessage>,
-    ) {
-        for ReleasedMessage { to, later, held, message } in passed.drain(..) {
-            let flight = match held {
-                Some(number) => self.flights.release(self.now, from, number),
-                None => flight,
-            };
-            if !self.node(from).connected.contains(to) || !self.is_up(to) {
-                let why = if self.is_up(to) { LossReason::Reset } else { LossReason::Down };
-                self.flights.end(flight, FlightFate::Lost(self.now, why));
-                continue;
-            }
-            if let PeerMessage::Raft { envelope, entries, .. } = &message
-                && matches!(envelope.message, Message::Fetch { .. } | Message::FetchReply { .. })
-            {
-                self.fetched.0 += 1;
-                self.fetched.1 += entries.iter().map(|entry| entry.frame.len() as u64).sum::<u64>();
-            }
-            let jitter = u64::try_from(self.config.jitter.as_micros()).unwrap_or(0);
-            let jitter = Duration::from_micros(self.random.below(jitter + 1));
-            let earliest = self.now.after(self.config.latency + jitter + later);
-            let (from_run, to_run) = (self.node(from).life, self.node(to).life);
-            self.network.record(self.now, from, from_run, to, to_run, &message);
-            let connection = self.network.connection(from, to);
-            let Fate { at, again, is_damaged } = self.network.fate(from, to, &message, earliest);
-            if at.is_none() || is_damaged {
-                self.flights.end(flight, FlightFate::Lost(self.now, LossReason::Dropped));
-            }
-            if let Some(at) = at
-                && is_damaged
-            {
-                let in_entry = self.is_damage_in_an_entry(&message);
-                self.at(at, to, Due::Damaged { from, to_run, connection, in_entry });
-                continue;
-            }
-            if let Some(at) = again {
-                let message = message.clone();
-                let flight = self.flights.end(flight, FlightFate::Arrives(at));
-                self.at(at, to, Due::Arrive { from, to_run, connection, flight, message });
-            }
-            if let Some(at) = at {
-                let flight = self.flights.end(flight, FlightFate::Arrives(at));
-                self.at(at, to, Due::Arrive { from, to_run, connection, flight, message });
-            }
-        }
-    }
-
-    /// Decides at random whether the damaged byte of a message is in an entry or in the frame
-    /// around it.
-    ///
-    /// If it is in an entry, this asserts that the check of the receiver finds the damage. The
-    /// checksum of the frame is part of the server, whose tests flip every bit of it.
-    fn is_damage_in_an_entry(&mut self, message: &PeerMessage) -> bool {
-        let PeerMessage::Raft { entries, .. } = message else { return false };
-        let Some(entry) = entries.first().filter(|_| self.random.chance(70)) else { return false };
-        let mut bytes = entry.frame.to_vec();
-        let at = self.random.below(bytes.len() as u64);
-        bytes[usize::try_from(at).expect("it is in memory")] ^= 1 << self.random.below(8);
-        let found = Entry::split_first(&mut Bytes::from(bytes));
-        assert!(found.is_err(), "byte {at} of {entry:?} is damaged, and it is taken for whole");
-        true
-    }
-
-    /// Returns how many messages were lost, damaged or replayed so far.
-    pub const fn mishaps(&self) -> MessageFaults {
-        self.mishaps
-    }
-
-    /// Returns how many messages for the repair of corrupt entries were sent so far, and how many
-    /// bytes of entries were in them.
-    pub const fn fetched(&self) -> (u64, u64) {
-        self.fetched
-    }
-
-    // --- the network ---
-
-    /// Sets the faults of the messages from one node to another, from this call on.
-    pub fn set_link(&mut self, from: NodeId, to: NodeId, link: Link) {
-        self.network.set_link(from, to, link);
-    }
-
-    /// Returns the size of all entries that one node has sent to another, in bytes.
-    pub fn entry_bytes_sent(&self, from: NodeId, to: NodeId) -> u64 {
-        self.network.entry_bytes(from, to)
-    }
-
-    /// Returns whether a message between two nodes would arrive more than 200 ms from now, because
-    /// it must not overtake earlier ones.
-    pub fn is_clogged(&self, from: NodeId, to: NodeId) -> bool {
-        self.network.last_arrival(from, to) > self.now.after(Duration::from_millis(200))
-    }
-
-    /// Breaks the connections between two nodes. Messages in flight on them are lost, and the nodes
-    /// are connected again after `later`.
-    ///
-    /// A frame with a damaged byte ([`Link::damage_percent`]) has the same effect: its checksum is
-    /// wrong, and the receiver closes the connection.
-    pub fn reset_link(&mut self, one: NodeId, other: NodeId, later: Duration) {
-        self.network.reset(one, other);
-        for (id, peer) in [(one, other), (other, one)] {
-            self.after(Duration::ZERO, id, Due::LinkBroken { peer });
-            self.after(later.max(LINK_NOTICE), id, Due::LinkUp { peer });
-        }
-    }
-
-    /// Starts to record some of the messages, so that [`Self::replay`] can deliver them again.
-    pub fn record_messages(&mut self) {
-        self.network.record_messages();
-    }
-
-    /// Delivers a recorded message again, however old it is, and returns whether there was one.
-    ///
-    /// The message is one between processes that are still running, or one from or to an
-    /// incarnation that is gone. No network can deliver any other old message: a connection ends
-    /// with its process, and the handshake of the next one names the sender.
-    pub fn replay(&mut self) -> bool {
-        let nodes = &self.nodes;
-        let state = |id: NodeId| {
-            let node = &nodes[usize::from(id.slot()) - 1];
-            let incarnation = node.replica.as_ref().map(|replica| replica.identity().incarnation);
-            (node.life, incarnation)
-        };
-        let Some((sent, from, to, message)) = self.network.recall(state) else { return false };
-        self.mishaps.replayed_late += u64::from(self.now.since(sent) >= LATE);
-        self.after(Duration::ZERO, to, Due::Replay { from, message });
-        true
-    }
-
-    /// Starts to record a summary of each message that a node sends, for [`Self::take_said`].
-    pub fn overhear(&mut self) {
-        self.network.listen();
-    }
-
-    /// Moves the summaries of all messages that were sent since the last call to `into`, in order.
-    /// Lost messages are among them.
-    pub fn take_said(&mut self, into: &mut Vec<Said>) {
-        self.network.take_said(into);
-    }
-
-    /// Starts to record every message, for [`Self::flights`].
-    pub fn record_flights(&mut self) {
-        self.flights.start();
-    }
-
-    /// Returns all recorded messages with their present fates, in the order in which they were
-    /// sent. A copy of a message comes after the messages that were sent before the copy.
-    pub fn flights(&self) -> &[Flight] {
-        self.flights.all()
     }
 
     /// Returns the identities that the nodes have once they have formed a cluster.

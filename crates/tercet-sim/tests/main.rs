@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails loudly")]
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "a test reports to people")]
 
+mod addresses;
 mod clients;
 mod copies;
 mod determinism;
@@ -15,6 +16,7 @@ mod reads;
 mod recover;
 mod retention;
 mod scrub;
+mod second_log;
 mod seeded;
 mod slow_disks;
 mod support;

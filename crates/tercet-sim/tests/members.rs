@@ -19,7 +19,7 @@ fn with_spares(seed: u64) -> World {
 }
 
 /// Asks the leader to change a member, again and again while another change is pending.
-fn change(world: &mut World, request: &MemberRequest) -> Result<(), SubmitError> {
+pub(crate) fn change(world: &mut World, request: &MemberRequest) -> Result<(), SubmitError> {
     for _ in 0..100 {
         let at = await_leader(world);
         let op = world.change_member(at, request.clone());
@@ -35,36 +35,36 @@ fn change(world: &mut World, request: &MemberRequest) -> Result<(), SubmitError>
     panic!("{request:?} is not done after 5 s");
 }
 
-fn add(slot: u8) -> MemberRequest {
+pub(crate) fn add(slot: u8) -> MemberRequest {
     let node = node(slot);
     MemberRequest::Add { node, address: node.to_string().into(), is_learner: false }
 }
 
-fn remove(slot: u8) -> MemberRequest {
+pub(crate) fn remove(slot: u8) -> MemberRequest {
     MemberRequest::Remove { node: node(slot) }
 }
 
 /// Returns the slots that vote, according to the leader.
-fn voters(world: &World) -> Vec<u8> {
+pub(crate) fn voters(world: &World) -> Vec<u8> {
     let raft = leader(world).and_then(|id| world.replica(id)?.raft());
     raft.map_or(Vec::new(), |raft| raft.table().voters().iter().map(NodeId::slot).collect())
 }
 
-fn await_voters(world: &mut World, expected: &[u8]) {
+pub(crate) fn await_voters(world: &mut World, expected: &[u8]) {
     let is_so = |world: &World| {
         voters(world) == expected && expected.iter().all(|slot| is_voter(world, node(*slot)))
     };
     assert!(run_until(world, 20_000, is_so), "{:?} vote, not {expected:?}", voters(world));
 }
 
-fn put(world: &mut World, records: &mut Vec<Bytes>) {
+pub(crate) fn put(world: &mut World, records: &mut Vec<Bytes>) {
     let nth = records.len() as u128 + 1;
     let record = value(format!("value {nth}"));
     submit_anywhere(world, nth, std::slice::from_ref(&record));
     records.push(record);
 }
 
-fn check(world: &mut World, slots: &[u8], records: &[Bytes]) {
+pub(crate) fn check(world: &mut World, slots: &[u8], records: &[Bytes]) {
     for slot in slots {
         let has_all = |world: &World| {
             let replica = world.replica(node(*slot));
@@ -220,7 +220,7 @@ fn refusals() {
 }
 
 /// Returns a cluster that has grown from three voters to these, and the records in its log.
-fn grown(slots: &[u8]) -> (World, Vec<Bytes>) {
+pub(crate) fn grown(slots: &[u8]) -> (World, Vec<Bytes>) {
     let (mut world, mut records) = (with_spares(5), Vec::new());
     put(&mut world, &mut records);
     for slot in &slots[3..] {
@@ -232,7 +232,7 @@ fn grown(slots: &[u8]) -> (World, Vec<Bytes>) {
 }
 
 /// Makes a node the leader, and lets it hear from the others.
-fn lead(world: &mut World, slot: u8) {
+pub(crate) fn lead(world: &mut World, slot: u8) {
     let at = await_leader(world);
     world.transfer(at, Some(node(slot)));
     run_ms(world, 500);
@@ -252,7 +252,7 @@ fn await_removed(world: &mut World, slot: u8) {
 }
 
 /// Gives a node a configuration file with the present addresses of these machines.
-fn write_file(world: &mut World, slot: u8, names: &[u8]) {
+pub(crate) fn write_file(world: &mut World, slot: u8, names: &[u8]) {
     let named = names.iter().map(|name| (node(*name), world.home(node(*name)).to_owned()));
     world.set_file(node(slot), named.collect());
 }
@@ -486,7 +486,7 @@ fn two_operators_at_once() {
         (add(4), add(5), Some(MemberError::ChangePending)),
         (add(4), remove(4), Some(MemberError::ChangePending)),
         (remove(3), remove(2), Some(MemberError::ChangePending)),
-        (add(4), add_at(4, "other"), Some(MemberError::SlotTaken)),
+        (add(4), add_at(4, "other"), Some(MemberError::SlotAwaited)),
         (add(4), add_at(5, "n4"), Some(MemberError::AddressTaken { by: node(4) })),
     ] {
         let (mut world, _) = grown(&[1, 2, 3]);
@@ -558,8 +558,8 @@ fn a_file_need_not_name_everyone() {
     lead(&mut world, 5);
     put(&mut world, &mut records);
     check(&mut world, &[1, 2, 3, 4, 5], &records);
-    let homes = world.replica(node(5)).unwrap().homes();
-    assert_eq!(homes.into_values().collect::<Vec<_>>(), ["n1", "n2", "n3", "n4"]);
+    let routes = world.replica(node(5)).unwrap().routes().into_values().flatten();
+    assert_eq!(routes.map(|route| route.address).collect::<Vec<_>>(), ["n1", "n2", "n3", "n4"]);
 }
 
 /// The file of an empty machine names only machines that are gone. It waits, and names them.

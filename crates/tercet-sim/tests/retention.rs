@@ -156,3 +156,31 @@ fn a_node_is_filled_before_the_log_is_trimmed() {
     run_ms(&mut world, 2_000);
     assert!(first_seq(&world, from) > first, "a node that is down keeps nothing");
 }
+
+/// The records fill no segment, and nothing follows them.
+#[test]
+fn a_quiet_log_is_trimmed() {
+    let by_age = Retention { age: Some(Duration::from_secs(5)), ..Retention::default() };
+    let by_number = Retention { records: Some(10), ..Retention::default() };
+    for (retention, first) in [(by_age, 101), (by_number, 91)] {
+        let (mut world, mut records) = (with(retention), Vec::new());
+        fill(&mut world, &mut records, 100, 1);
+        run_ms(&mut world, 135_000);
+        assert_eq!(check(&mut world, &records), first, "{retention:?}");
+    }
+}
+
+/// Each trim stores the keys, which take more than a segment here. It must not cause the next trim.
+#[test]
+fn keys_do_not_push_the_records_out() {
+    let mut world = with(Retention { bytes: Some(2 << 20), ..Retention::default() });
+    let mut records = Vec::new();
+    fill(&mut world, &mut records, 5_000, 1);
+    let mut least = u64::MAX;
+    for last in 5_001..5_600 {
+        fill(&mut world, &mut records, last, RECORD_BYTES);
+        run_ms(&mut world, 200);
+        least = least.min(last as u64 - first_seq(&world, node(1)));
+    }
+    assert!(first_seq(&world, node(1)) > 5_000 && least >= 50, "{least} records were left");
+}

@@ -21,6 +21,8 @@ pub enum InspectedItem {
     Trimmed {
         /// The index of the last trimmed entry.
         index: u64,
+        /// The content of the head, which stands for the trimmed entries.
+        content: Bytes,
     },
     /// A segment that is in use.
     Segment {
@@ -100,7 +102,7 @@ fn walk_dyn(dir: &Path, found: &mut dyn FnMut(InspectedItem)) -> std::io::Result
     let mut first_number = 1;
     match std::fs::read(dir.join(HEAD_FILE)).map(|bytes| Head::decode(bytes.into())) {
         Ok(Some((head, first))) => {
-            found(InspectedItem::Trimmed { index: head.index });
+            found(InspectedItem::Trimmed { index: head.index, content: head.content.clone() });
             (next_frame, log_id, first_number) = (first.first_frame, first.log_id, first.number);
             (last_index, hard_state) = (first.last_index, first.hard_state);
             // A crash may have left segments that are no longer needed.

@@ -2,7 +2,7 @@
 //! and the file overrides the defaults. (The argument parser reads the environment.)
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,6 +16,7 @@ use toml::Spanned;
 
 use crate::args::ServeArgs;
 use crate::output::Failure;
+use crate::own_address::{instead_of, may_resolve_later, members_here};
 use crate::toml_file::Report;
 
 /// The address for clients if neither the flags nor the file have one.
@@ -50,6 +51,8 @@ struct File {
 #[serde(deny_unknown_fields)]
 struct ClusterSection {
     name: Option<String>,
+    #[serde(default, deserialize_with = "cluster_id")]
+    id: Option<u128>,
     #[serde(default, deserialize_with = "secrets")]
     secret: Vec<Secret>,
     #[serde(default)]
@@ -195,6 +198,10 @@ fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     text(from, parse_size)
 }
 
+fn cluster_id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u128>, D::Error> {
+    text(from, parse_cluster_id)
+}
+
 fn secrets<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Secret>, D::Error> {
     #[derive(Deserialize)]
     #[serde(
@@ -232,21 +239,12 @@ pub(crate) fn parse_listen(text: &str) -> Result<SocketAddr, String> {
     first.copied().ok_or_else(|| bad("the name has no address"))
 }
 
-/// Returns whether an address (`host:port`) belongs to this machine.
-fn is_here(address: &str) -> bool {
-    // A socket can only be bound to an address of its machine.
-    let is_own = |address: SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
-    address.to_socket_addrs().is_ok_and(|mut found| found.any(is_own))
-}
-
 /// Finds the member whose address belongs to this machine.
 ///
 /// # Errors
 /// Returns a sentence if that is not exactly one.
 fn member_here(members: &BTreeMap<u8, String>) -> Result<u8, String> {
-    let here = members.iter().filter(|(_, address)| is_here(address)).map(|(id, _)| *id);
-    let here: Vec<u8> = here.collect();
-    let found = match &here[..] {
+    let found = match &members_here(members)[..] {
         [id] => return Ok(*id),
         _ if members.is_empty() => String::new(),
         [] => "No member has an address of this machine. ".to_owned(),
@@ -262,6 +260,14 @@ fn member_here(members: &BTreeMap<u8, String>) -> Result<u8, String> {
 pub(crate) fn parse_node(name: &str) -> Result<u32, String> {
     let number = name.strip_prefix('n').unwrap_or(name).parse().ok();
     number.filter(|id| (1..=63).contains(id)).ok_or_else(|| "a node is n1 to n63".to_owned())
+}
+
+/// Parses the id of a cluster.
+pub(crate) fn parse_cluster_id(text: &str) -> Result<u128, String> {
+    let is_id = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    u128::from_str_radix(text, 16).ok().filter(|_| is_id).ok_or_else(|| {
+        format!("\"{text}\" is not the id of a cluster: `tercet members --toml` prints its 32 hex digits")
+    })
 }
 
 /// Parses a duration such as `500ms`.
@@ -349,7 +355,8 @@ fn text_of(path: &Path) -> Result<String, Failure> {
 fn parse<'a>(content: &'a str, path: Option<&Path>) -> (File, Report<'a>) {
     let (file, mut report) = Report::of::<File>(content);
     if let Some(path) = path.filter(|_| !file.cluster.secret.is_empty())
-        && has_permissions(path, 0o077)
+        // A mounted secret often belongs to root, and is shared by a group.
+&& has_permissions(path, 0o007)
     {
         let why = format!("other users can read this secret: chmod 600 {}", path.display());
         report.add(&["cluster.secret"], why);
@@ -362,15 +369,33 @@ fn parse<'a>(content: &'a str, path: Option<&Path>) -> (File, Report<'a>) {
 /// # Errors
 /// Names everything that is wrong, each with its line in the file.
 pub(crate) fn server_config(args: &ServeArgs) -> anyhow::Result<ServerConfig> {
+    with_warnings(args).map(|(config, _)| config)
+}
+
+/// Returns whether the node's number is not given, and no member's name stands for this machine yet.
+pub(crate) fn awaits_name(args: &ServeArgs) -> bool {
+    let content = args.config.as_deref().and_then(|path| text_of(path).ok()).unwrap_or_default();
+    let (file, report) = parse(&content, args.config.as_deref());
+    let listed = file.cluster.node.into_iter().map(|member| (*member.id.get_ref(), member.peer));
+    let members = args.cluster.clone().unwrap_or_else(|| listed.collect());
+    args.id.or(file.node.id).is_none()
+        && report.finish(None).is_ok()
+        && may_resolve_later(&members)
+        && members_here(&members).is_empty()
+}
+
+/// Does the same as [`server_config`], and also returns what the operator may not expect.
+pub(crate) fn with_warnings(args: &ServeArgs) -> anyhow::Result<(ServerConfig, Vec<String>)> {
     let path = args.config.as_deref();
     let content = path.map_or(Ok(String::new()), text_of)?;
     let (file, mut report) = parse(&content, path);
-    let config = combine(args, file, &mut report);
+    let mut warnings = Vec::new();
+    let config = combine(args, file, &mut report, &mut warnings);
     for mistake in config.check() {
         report.add(mistake.settings, mistake.why);
     }
     report.finish(path).map_err(|why| Failure::new(2, why))?;
-    Ok(config)
+    Ok((config, warnings))
 }
 
 /// Returns the secrets of a cluster and the client addresses of its nodes, from its configuration file.
@@ -409,7 +434,12 @@ fn has_permissions(path: &Path, bits: u32) -> bool {
 }
 
 /// Puts the flags, the file and the defaults together. Adds to the report what is missing.
-fn combine(args: &ServeArgs, file: File, report: &mut Report<'_>) -> ServerConfig {
+fn combine(
+    args: &ServeArgs,
+    file: File,
+    report: &mut Report<'_>,
+    warnings: &mut Vec<String>,
+) -> ServerConfig {
     let tls = file.tls;
     let pki = tls.pki(args.config.as_deref()).unwrap_or_else(|why| {
         report.add(&["tls.cert", "tls.key", "tls.ca"], why);
@@ -460,21 +490,39 @@ fn combine(args: &ServeArgs, file: File, report: &mut Report<'_>) -> ServerConfi
     // Without one of these, the port is open to this machine only.
     let is_guarded = insecure || security.covers_clients();
     let advertised = clients.remove(&id);
-    let listen = report.pick("node.listen", args.listen, file.node.listen).unwrap_or_else(|| {
-        let client = advertised.as_deref().and_then(|client| parse_listen(client).ok());
-        match client {
-            Some(client) if is_guarded || client.ip().is_loopback() => client,
-            Some(client) => (LISTEN_DEFAULT.0, client.port()).into(),
-            None => LISTEN_DEFAULT.into(),
-        }
+    let mut instead = |address: Option<&String>, is_guarded: bool| {
+        let others = members.iter().filter(|(other, _)| **other != id).map(|(_, other)| &**other);
+        let (all, warning) = instead_of(address.filter(|_| is_guarded)?, others)?;
+        warnings.push(warning);
+        Some(all)
+    };
+    let peer_listen = args.peer_listen.or(file.node.peer_listen);
+    let peer_listen =
+        peer_listen.or_else(|| instead(members.get(&id), insecure || security.covers_peers()));
+    let listen = report.pick("node.listen", args.listen, file.node.listen);
+    let listen = listen.or_else(|| instead(advertised.as_ref(), is_guarded)).unwrap_or_else(|| {
+        let Some(client) = &advertised else {
+            if !clients.is_empty() {
+                warnings.push(format!(
+                    "the entry of node {id} has no client address, so only this machine can use it, at \
+                     127.0.0.1:7100: add client = \"HOST:PORT\""
+                ));
+            }
+            return LISTEN_DEFAULT.into();
+        };
+        let port = client.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        let usable = parse_listen(client).ok().filter(|own| is_guarded || own.ip().is_loopback());
+        usable.unwrap_or_else(|| (LISTEN_DEFAULT.0, port.unwrap_or(LISTEN_DEFAULT.1)).into())
     });
+
     let mut config = ServerConfig::new(id, members, data, listen);
     if let Some(name) = report.pick("cluster.name", args.cluster_name.clone(), file.cluster.name) {
         config.cluster_name = name;
     }
     config.advertise =
         report.pick("node.advertise", args.advertise.clone(), file.node.advertise).or(advertised);
-    config.peer_listen = args.peer_listen.or(file.node.peer_listen);
+    config.peer_listen = peer_listen;
+    config.cluster_id = args.cluster_id.or(file.cluster.id);
     config.insecure = insecure;
     config.security = security;
     config.origins = origins;
@@ -631,7 +679,9 @@ size = "10GiB"
             open[0].contains("pretend to be a node") && open[0].contains("tercet init"),
             "{open:?}"
         );
-        std::fs::set_permissions(file.path(), PermissionsExt::from_mode(0o640)).unwrap();
+        std::fs::set_permissions(file.path(), PermissionsExt::from_mode(0o440)).unwrap();
+        assert!(server_config(&args).is_ok(), "a group may read it");
+        std::fs::set_permissions(file.path(), PermissionsExt::from_mode(0o644)).unwrap();
         let error = server_config(&args).unwrap_err().to_string();
         assert!(error.contains(":3: other users can read this secret: chmod 600 "), "{error}");
     }

@@ -6,6 +6,7 @@ mod config;
 mod dev;
 mod discovery;
 mod output;
+mod own_address;
 mod shell;
 mod toml_file;
 

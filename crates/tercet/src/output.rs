@@ -37,6 +37,18 @@ pub(crate) fn api_failure(error: &ApiError) -> anyhow::Error {
     Failure::new(code, error.to_string()).into()
 }
 
+/// Converts the error of a change that is safe to repeat, as [`api_failure`] does.
+pub(crate) fn change_failure(error: &ApiError) -> anyhow::Error {
+    if error.outcome == Outcome::NotAppended {
+        return api_failure(error);
+    }
+    let ApiError { message, reason, .. } = error;
+    let why = format!(
+        "{message} ({reason}, outcome unknown: it may be done, or may still happen; it is safe to repeat)"
+    );
+    Failure::new(4, why).into()
+}
+
 /// Prints a line of data. Fails if the reader of the output went away, which is not an error of the
 /// program: see [`is_broken_pipe`].
 pub(crate) fn line(text: impl AsRef<[u8]>) -> io::Result<()> {

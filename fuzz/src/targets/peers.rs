@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tercet_raft::{
     AppendOutcome, ConflictHint, DenyReason, EntryKind, EntryMeta, Envelope, Incarnation, Index,
-    LogPos, Message, NodeId, Term, Time,
+    LogPos, Message, NodeId, NodeSet, Term, Time,
 };
 use tercet_replica::prepare::{PreparedEntry, identities, prepare};
 use tercet_replica::{
@@ -191,7 +191,14 @@ fn every_message() -> Vec<PeerMessage> {
     let fresh = |genesis| answer(Standing::Fresh { genesis });
     let known = |consent| {
         let (members, voters) = (members.clone(), 3);
-        answer(Standing::Known { cluster_id: 9, generation, members, voters, consent })
+        answer(Standing::Known {
+            cluster_id: 9,
+            generation,
+            members,
+            voters,
+            slots: NodeSet::EMPTY,
+            consent,
+        })
     };
     for message in [
         FormMessage::Ask { round: 0, begins: None },
@@ -201,7 +208,12 @@ fn every_message() -> Vec<PeerMessage> {
         known(Consent::Lives),
         known(Consent::Agrees),
         FormMessage::Agreed { round: 1, generation },
-        FormMessage::Genesis { cluster_id: 9, generation, members: members.clone() },
+        FormMessage::Genesis {
+            cluster_id: 9,
+            generation,
+            members: members.clone(),
+            left_out: NodeSet::EMPTY,
+        },
         FormMessage::GenesisAck { cluster_id: 9 },
         FormMessage::Start { cluster_id: 9 },
         FormMessage::Out { incarnation: Incarnation(1), is_removed: false },
@@ -242,7 +254,7 @@ fn messages(input: &[u8]) {
                 Ok(()) => {}
                 // The replica heard that the cluster was recovered without it. It stops, in order
                 // to join the new generation.
-                Err(Fatal::StateLost(_) | Fatal::Removed(_)) => return,
+                Err(Fatal::StateLost(_) | Fatal::Removed(_) | Fatal::Fenced(_)) => return,
                 Err(Fatal::Disk(why)) => panic!("the disk is well, but: {why}"),
             }
         }

@@ -59,7 +59,7 @@ pub struct SubmitResponse {
     /// The sequence number of the last record.
     #[prost(uint64, tag = "2")]
     pub last_seq: u64,
-    /// The term of the entry that contains the records.
+    /// The term of the entry that contains the records. 0 if a repetition finds that entry trimmed.
     #[prost(uint64, tag = "3")]
     pub term: u64,
     /// The index of the entry that contains the records.
@@ -183,8 +183,9 @@ pub struct StatusResponse {
     /// The slot of the node that answers.
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// The role of the node: follower, pre-candidate, candidate, leader, quarantined, forming or
-    /// survivor. A survivor was recovered with a loss and waits for the other nodes.
+    /// The role of the node: follower, pre-candidate, candidate, leader, quarantined, forming,
+    /// survivor or fenced. A survivor was recovered with a loss and waits for the other nodes. A fenced
+    /// node has begun a second log, and serves nothing.
     #[prost(string, tag = "2")]
     pub role: ::prost::alloc::string::String,
     /// The slot of the leader, if this node knows one.
@@ -269,6 +270,25 @@ pub struct StatusResponse {
     /// The names of clients that the log of this node has revoked.
     #[prost(string, repeated, tag = "29")]
     pub revoked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The members, by this node's log. Empty before the cluster is formed.
+    #[prost(message, repeated, tag = "30")]
+    pub members: ::prost::alloc::vec::Vec<Member>,
+    /// The id of the cluster's first generation, which all later ones share: the value for `cluster.id`.
+    /// Empty before the cluster is formed, and on a fenced node.
+    #[prost(string, tag = "31")]
+    pub origin_id: ::prost::alloc::string::String,
+    /// The address at which this node lives for other nodes, by its configuration.
+    #[prost(string, tag = "32")]
+    pub peer_address: ::prost::alloc::string::String,
+    /// Whether this node leads, and refuses records because too many disks are full.
+    #[prost(bool, tag = "33")]
+    pub refuses_records: bool,
+    /// The faults of the lab that are active on this node, in words.
+    #[prost(string, repeated, tag = "34")]
+    pub lab_faults: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The members whose configuration could form a second cluster, as far as this node knows.
+    #[prost(uint32, repeated, tag = "35")]
+    pub could_form: ::prost::alloc::vec::Vec<u32>,
 }
 /// The limits of the log. The leader deletes what exceeds one of them. Without limits, all is kept.
 #[derive(serde::Serialize)]
@@ -318,6 +338,9 @@ pub struct PeerStatus {
     /// Whether this node is connected to the peer without TLS.
     #[prost(bool, tag = "10")]
     pub plain: bool,
+    /// Whether the peer has not answered for an election timeout. Only on a leader.
+    #[prost(bool, tag = "11")]
+    pub silent: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeRequest {
@@ -340,6 +363,9 @@ pub struct MembersResponse {
     /// The client address that the leader advertises. Empty if it is not known.
     #[prost(string, tag = "3")]
     pub leader_address: ::prost::alloc::string::String,
+    /// The value for `cluster.id`. Empty before the cluster is formed.
+    #[prost(string, tag = "4")]
+    pub origin_id: ::prost::alloc::string::String,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -805,8 +831,8 @@ pub struct ErrorDetail {
     /// The stable reason, such as CONFLICT or NO_LEADER.
     #[prost(string, tag = "1")]
     pub reason: ::prost::alloc::string::String,
-    /// Whether the records of a submit were appended: not_appended or unknown. It has no meaning for a
-    /// read.
+    /// Whether the request may have changed anything: not_appended (it has not, and never will) or
+    /// unknown. It has no meaning for a read.
     #[prost(string, tag = "2")]
     pub outcome: ::prost::alloc::string::String,
     /// The time after which to try again, in milliseconds.
@@ -1842,7 +1868,7 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("tercet.v1.Cluster", "ChangeMember"));
             self.inner.unary(req, path, codec).await
         }
-        /// Transfers leadership to another node.
+        /// Transfers leadership to another node. A follower passes the request on.
         pub async fn transfer_leadership(
             &mut self,
             request: impl tonic::IntoRequest<super::TransferLeadershipRequest>,
@@ -1936,7 +1962,7 @@ pub mod cluster_server {
             tonic::Response<super::ChangeMemberResponse>,
             tonic::Status,
         >;
-        /// Transfers leadership to another node.
+        /// Transfers leadership to another node. A follower passes the request on.
         async fn transfer_leadership(
             &self,
             request: tonic::Request<super::TransferLeadershipRequest>,

@@ -50,8 +50,8 @@ impl Raft {
         }
     }
 
-    /// Requires that a majority of the members `after` a change replies to a new heartbeat round. What
-    /// this leader heard before the request may be from a node that has died since.
+    /// Requires that a majority of the members `after` a change replies to a new heartbeat round. An
+    /// earlier reply may be from a node that has died since.
     fn confirm(&mut self, after: &Table, node: NodeId) -> Result<(), Refusal> {
         let (now, timeout) = (self.now, self.timeout());
         let leader = self.leading().expect("a leader changes members");

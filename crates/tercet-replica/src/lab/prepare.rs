@@ -10,7 +10,7 @@ use tercet_wal::{Batch, Disk, DiskFile, Entry, EntryHeader, HardState, Wal, WalE
 
 use crate::client::ClientName;
 use crate::content::{KIND_NOOP, KIND_RECORDS};
-use crate::identity::{Generation, Identity, IdentityError, IdentityState};
+use crate::identity::{Generation, Identity, IdentityError, IdentityState, RecoveryPlan};
 use crate::record::records_body;
 use crate::request::RequestId;
 
@@ -222,6 +222,7 @@ pub fn identities(cluster_name: &str, nodes: &[NodeId], seed: u64) -> Vec<Identi
             generation: Generation::first(cluster_id),
             state: IdentityState::Voter,
             has_remains: false,
+            plan: RecoveryPlan::default(),
             members: nodes.iter().map(|node| (*node, incarnation(*node))).collect(),
         })
         .collect()

@@ -90,7 +90,7 @@ impl<D: Disk> Replica<D> {
                 Ok(())
             }
             Written::NoSpaceToTrim => {
-                // The lines can be written again, and the head is small beside them.
+                // The lines can be written again, and the head is small in comparison.
                 log.values.rebuild();
                 Ok(())
             }

@@ -1,6 +1,6 @@
 //! Forming a cluster, and leaving it when it has another generation.
 
-use tercet_raft::{NodeId, Time};
+use tercet_raft::{Incarnation, NodeId, Time};
 use tercet_wal::Disk;
 
 use super::{LEADERLESS_TIMEOUTS, LOST_DIR, Phase, Replica};
@@ -21,7 +21,7 @@ impl<D: Disk> Replica<D> {
     pub(super) fn on_form_message(
         &mut self,
         now: Time,
-        from: NodeId,
+        (from, disk, home): (NodeId, Incarnation, &str),
         message: FormMessage,
     ) -> Result<(), Fatal> {
         let Phase::Running(log) = &mut self.phase else { return Ok(()) };
@@ -44,9 +44,17 @@ impl<D: Disk> Replica<D> {
                     generation: own.generation,
                     members: own.members.clone(),
                     voters: raft.table().voters().len(),
+                    slots: raft.table().slots.keys().copied().collect(),
                     consent,
                 };
-                self.say(from, FormMessage::Answer { round, standing });
+                let (incarnation, message) =
+                    (own.incarnation, FormMessage::Answer { round, standing });
+                let message = PeerMessage::Form { incarnation, message };
+                self.effects.push_back(if self.has_route(from, disk, home) {
+                    Effect::Send { to: from, message }
+                } else {
+                    Effect::SendOut { to: from, home: home.to_owned(), message }
+                });
                 Ok(())
             }
             FormMessage::Agreed { round, generation }
@@ -58,6 +66,7 @@ impl<D: Disk> Replica<D> {
                 ))
             }
             FormMessage::Answer { standing, .. } => {
+                log.note_standing(&standing);
                 match log.others.on_answer(from, standing, own) {
                     Some(later) => Err(self.give_up(
                         later,

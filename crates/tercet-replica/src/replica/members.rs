@@ -6,6 +6,7 @@
 //! founders, so that the configuration of a node that joins need not name them all.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use tercet_raft::{
     EntryKind, EntryMeta, Envelope, Incarnation, Index, Message, NodeId, RoleKind, SlotState,
@@ -18,7 +19,7 @@ use super::waiters::PendingSubmit;
 use super::{Log, Phase, ProposedSubmit, Replica};
 use crate::content::{KIND_MEMBER, kind_of, member_body};
 use crate::dedup::RequestRecord;
-use crate::forming::{FormMessage, ROUND};
+use crate::forming::{Consent, FormMessage, ROUND, Standing};
 use crate::io::{Effect, Member, MemberError, PeerMessage, Submit, SubmitError};
 use crate::request::{ADDRESS_BYTES_MAX, MemberRequest, RequestId};
 
@@ -29,9 +30,12 @@ const MEMBERS_MAX: usize = 15;
 /// In a Member entry, this byte precedes the slot and the address of another member. UTF-8 never has it.
 const NEXT_ADDRESS: u8 = 0xff;
 
+/// After its last message, a stranger is still reported for this time.
+const STRANGER_FOR: Duration = Duration::from_secs(10);
+
 /// The peer address of each slot.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PeerAddresses {
+pub(crate) struct PeerAddresses {
     /// The addresses in this node's configuration.
     configured: BTreeMap<NodeId, String>,
     /// Entries up to this index are of an earlier generation of the cluster, and do not count.
@@ -41,19 +45,21 @@ pub(super) struct PeerAddresses {
     /// The addresses that each Member entry of the log gave, by index. `None` takes the slot's address
     /// away.
     changes: BTreeMap<u64, Vec<(NodeId, Option<String>)>>,
-    /// For each slot, the address from which another machine asked for it last.
-    strangers: BTreeMap<NodeId, String>,
+    /// For each slot, the address from which another machine asked for it last, and when.
+    strangers: BTreeMap<NodeId, (String, Time)>,
+    /// Whether the last member that had a leader knew nothing of this node's slot.
+    is_unknown: bool,
     /// The time at which this node asked last whether it is removed.
     asked_at: Option<Time>,
 }
 
 impl PeerAddresses {
-    pub(super) fn new(configured: BTreeMap<NodeId, String>, floor: u64) -> Self {
+    pub(crate) fn new(configured: BTreeMap<NodeId, String>, floor: u64) -> Self {
         Self { configured, floor, ..Self::default() }
     }
 
     /// Records the address that an entry gives, if it gives one.
-    pub(super) fn note(&mut self, entry: &Entry) {
+    pub(crate) fn note(&mut self, entry: &Entry) {
         let index = entry.header.index;
         if entry.header.kind != KIND_MEMBER || index <= self.floor {
             return;
@@ -83,12 +89,16 @@ impl PeerAddresses {
         }
     }
 
+    pub(super) fn forget_strangers(&mut self, now: Time) {
+        self.strangers.retain(|_, (_, at)| now.since(*at) < STRANGER_FOR);
+    }
+
     pub(super) fn truncate(&mut self, from: u64) {
         self.changes.split_off(&from);
     }
 
     /// Forgets the entries up to `to`, which gave these addresses.
-    pub(super) fn trim(&mut self, to: u64, addresses: &BTreeMap<NodeId, String>) {
+    pub(crate) fn trim(&mut self, to: u64, addresses: &BTreeMap<NodeId, String>) {
         if to > self.floor {
             self.trimmed.clone_from(addresses);
             self.changes = self.changes.split_off(&(to + 1));
@@ -107,6 +117,21 @@ impl PeerAddresses {
         addresses
     }
 
+    /// Returns the members of a table, each with its address.
+    pub(crate) fn members(&self, table: &Table) -> Vec<Member> {
+        let logged = self.logged_at(u64::MAX);
+        let address = |node| logged.get(node).or_else(|| self.configured.get(node));
+        let slots = table.slots.iter();
+        slots
+            .map(|(node, slot)| Member {
+                node: *node,
+                state: slot.state,
+                disk: slot.disk,
+                address: address(node).cloned().unwrap_or_default(),
+            })
+            .collect()
+    }
+
     /// Returns the address of a slot, if it is known.
     pub(super) fn of(&self, node: NodeId) -> Option<String> {
         self.logged_at(u64::MAX).remove(&node).or_else(|| self.configured.get(&node).cloned())
@@ -115,14 +140,18 @@ impl PeerAddresses {
 
 impl<D: Disk> Replica<D> {
     /// Contacts all peers if this node has no vote and hears no leader. A node learns of its removal
-    /// only in reply to a message. Voters campaign and quarantined nodes ask to be readmitted, but a
-    /// learner would stay silent.
+    /// only in reply to a message. Voters campaign, but a learner would stay silent, and nobody
+    /// answers an empty machine that is no member.
     pub(super) fn ask_if_removed(&mut self, now: Time) {
         let Phase::Running(log) = &mut self.phase else { return };
-        let is_silent = !log.raft.is_in_touch()
-            && log.raft.role() == RoleKind::Follower
-            && !log.raft.table().has_voter(self.config.node, self.identity.incarnation)
-            && !self.config.rules.trust_wiped;
+        let has_no_vote = match log.raft.role() {
+            RoleKind::Follower => {
+                !log.raft.table().has_voter(self.config.node, self.identity.incarnation)
+            }
+            RoleKind::Quarantined => !self.config.election_timer_frozen,
+            RoleKind::PreCandidate | RoleKind::Candidate | RoleKind::Leader => false,
+        };
+        let is_silent = has_no_vote && !log.raft.is_in_touch() && !self.config.rules.trust_wiped;
         if is_silent && log.addresses.asked_at.is_none_or(|at| now.since(at) >= ROUND) {
             log.addresses.asked_at = Some(now);
             for peer in self.peers() {
@@ -135,17 +164,7 @@ impl<D: Disk> Replica<D> {
 impl<D: Disk> Log<D> {
     /// Returns the members, each with its address.
     pub(super) fn members(&self) -> Vec<Member> {
-        let logged = self.addresses.logged_at(u64::MAX);
-        let address = |node| logged.get(node).or_else(|| self.addresses.configured.get(node));
-        let slots = self.raft.table().slots.iter();
-        slots
-            .map(|(node, slot)| Member {
-                node: *node,
-                state: slot.state,
-                disk: slot.disk,
-                address: address(node).cloned().unwrap_or_default(),
-            })
-            .collect()
+        self.addresses.members(self.raft.table())
     }
 
     /// Returns whether a quarantined node lives elsewhere than the member in its slot. If a machine
@@ -161,18 +180,47 @@ impl<D: Disk> Log<D> {
     /// Warns that a node asks for the slot of a member that lives elsewhere.
     pub(super) fn warn_of_stranger(
         &mut self,
-        from: NodeId,
-        home: &str,
+        now: Time,
+        (from, home): (NodeId, &str),
         effects: &mut VecDeque<Effect>,
     ) {
-        let address = self.addresses.of(from).unwrap_or_default();
-        if self.addresses.strangers.insert(from, home.to_owned()).as_deref() != Some(home) {
-            let slot = from.slot();
-            effects.push_back(Effect::warning(format!(
-                "{home} asks for the place of {from}, which lives at {address}: if it is the new \
-                 machine of {from}, say so (tercet member replace {slot} --peer {home})"
-            )));
+        let before = self.addresses.strangers.insert(from, (home.to_owned(), now));
+        if before.is_none_or(|(before, _)| before != home) {
+            effects.extend(self.stranger(from, home).map(Effect::warning));
         }
+    }
+
+    /// Describes the machines that have lately asked for the slot of a member that lives elsewhere.
+    pub(super) fn strangers(&self) -> Vec<String> {
+        let strangers = self.addresses.strangers.iter();
+        strangers.filter_map(|(node, (home, _))| self.stranger(*node, home)).collect()
+    }
+
+    /// Describes such a machine, unless the slot has its address by now.
+    fn stranger(&self, node: NodeId, home: &str) -> Option<String> {
+        let address = self.addresses.of(node).filter(|address| address != home)?;
+        let verb = if self.raft.table().disk(node).is_some() { "replace" } else { "move" };
+        Some(format!(
+            "{home} asks for the place of {node}, which lives at {address}: if it is the machine of \
+             {node}, say so (tercet member {verb} {} --peer {home})",
+            node.slot()
+        ))
+    }
+
+    /// Records whether a peer that has a leader knows this node's slot.
+    pub(super) fn note_standing(&mut self, standing: &Standing) {
+        if let Standing::Known { cluster_id, slots, consent: Consent::Lives, .. } = standing
+            && *cluster_id == self.cluster_id
+            && !slots.is_empty()
+        {
+            self.addresses.is_unknown = !slots.contains(self.raft.node());
+        }
+    }
+
+    /// Returns whether this node is no member. A leader sends only to members.
+    pub(super) fn is_outsider(&self) -> bool {
+        let has_slot = self.raft.table().slots.contains_key(&self.raft.node());
+        !self.raft.is_in_touch() && (self.addresses.is_unknown || !has_slot)
     }
 
     /// Returns a sentence for people about a committed change of the members.
@@ -274,8 +322,12 @@ impl<D: Disk> Log<D> {
                 check_count(table, *is_learner)?;
                 Ok(Some((if *is_learner { SlotState::Learner } else { SlotState::Joining }, false)))
             }
-            (MemberRequest::Add { address, .. }, Some(_)) if !is_at(address) => {
-                Err(MemberError::SlotTaken)
+            (MemberRequest::Add { address, .. }, Some(slot)) if !is_at(address) => {
+                Err(if slot.disk.is_some() {
+                    MemberError::SlotTaken
+                } else {
+                    MemberError::SlotAwaited
+                })
             }
             (MemberRequest::Add { is_learner, .. }, Some(slot)) => match (slot.state, is_learner) {
                 (SlotState::Learner, false) => {
@@ -289,13 +341,18 @@ impl<D: Disk> Log<D> {
                     Err(MemberError::SlotTaken)
                 }
             },
-            // The removal is not committed, and may be lost. The machine may still be needed.
-            (MemberRequest::Remove { .. }, None)
-                if self.raft.table_at(self.raft.commit()).slots.contains_key(&node) =>
-            {
-                Ok(None)
-            }
+            (MemberRequest::Remove { .. }, None) if self.last_change_of(node).is_some() => Ok(None),
             (_, None) => Err(MemberError::NotAMember),
+            // A new machine at the same address takes the place by itself. Success would say that the
+            // machine which runs there is out.
+            (MemberRequest::Replace { address, even_if_alive: true, .. }, Some(slot))
+                if is_at(address)
+                    && slot.disk.is_some()
+                    && self.is_heard(node)
+                    && !self.last_change_of(node).is_some_and(|(_, fresh)| fresh) =>
+            {
+                Err(MemberError::SameMachine)
+            }
             (
                 MemberRequest::Replace { address, .. } | MemberRequest::Move { address, .. },
                 Some(_),
@@ -318,6 +375,17 @@ impl<D: Disk> Log<D> {
                 Ok(Some((SlotState::Gone, false)))
             }
         }
+    }
+
+    /// Returns the state that the last Member entry of a slot gave it, and whether it took the disk
+    /// out. A request for the same is a repetition.
+    fn last_change_of(&self, node: NodeId) -> Option<(SlotState, bool)> {
+        let changes = self.raft.changes(Index::ZERO, self.raft.last().index);
+        let of_slot = changes.filter_map(|kind| {
+            let EntryKind::Member { node: changed, state, fresh } = kind else { return None };
+            (changed == node).then_some((state, fresh))
+        });
+        of_slot.last()
     }
 
     /// Returns whether this leader hears a member.

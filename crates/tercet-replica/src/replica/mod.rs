@@ -7,6 +7,7 @@
 //! entries are in flight to the followers while its own disk writes them, and no heartbeat waits for a
 //! disk.
 
+mod claims;
 mod encoder;
 mod flush;
 mod form;
@@ -18,6 +19,7 @@ mod read;
 mod repair;
 mod requests;
 mod retention;
+mod routes;
 mod send;
 mod space;
 mod submit;
@@ -25,7 +27,7 @@ mod trim;
 mod values;
 mod waiters;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tercet_raft::{
@@ -34,14 +36,17 @@ use tercet_raft::{
 };
 use tercet_wal::{Disk, Entry, Room, Wal, WalError};
 
+pub use self::claims::Introduction;
 use self::encoder::Encoder;
 pub use self::jobs::{CompletedJob, PendingJob};
-use self::members::PeerAddresses;
+pub(crate) use self::members::PeerAddresses;
 use self::open::LOST_DIR;
 pub use self::read::{FoundRecords, PendingRecords, Reading};
 use self::repair::Repairs;
 use self::requests::Requests;
 use self::retention::RetentionTimer;
+use self::routes::Routing;
+pub use self::routes::{Route, Routes};
 use self::send::PeerReads;
 pub use self::send::{CompletedRead, PendingRead};
 use self::space::Space;
@@ -136,6 +141,9 @@ pub struct Replica<D: Disk> {
     phase: Phase<D>,
     effects: VecDeque<Effect>,
     connected: NodeSet,
+    routing: Routing,
+    /// The reason why this node serves nothing; see `claims.rs`.
+    fenced: Option<String>,
     /// The number after which the core numbers its requests to leaders. It is random, so that each
     /// start uses other numbers.
     first_question: u64,
@@ -160,19 +168,17 @@ impl<D: Disk> Replica<D> {
         self.log().map_or(Vec::new(), Log::members)
     }
 
-    /// Returns the peer addresses of all nodes that this one should be connected to. They are the
-    /// members, and the nodes in its configuration: a node that is behind may not know the members.
-    pub fn homes(&self) -> BTreeMap<NodeId, String> {
-        let mut homes = self.config.addresses.clone();
-        let members = self.members().into_iter();
-        homes.extend(members.map(|member| (member.node, member.address)));
-        homes.retain(|node, address| *node != self.config.node && !address.is_empty());
-        homes
-    }
-
     /// Returns the names that the log has revoked, or `None` until the cluster is formed.
     pub fn revoked(&self) -> Option<&Revoked> {
         self.log().map(|log| &log.revocations.names)
+    }
+
+    /// Returns whether no revocation is missing from this node's log that it once had, or that came
+    /// before the node joined.
+    pub fn knows_revocations(&self) -> bool {
+        self.log().is_some_and(|log| {
+            log.raft.role() != RoleKind::Quarantined && log.revocations.unread.is_empty()
+        })
     }
 
     /// Returns the next action or report for the driver, if there is one.
@@ -226,6 +232,8 @@ impl<D: Disk> Replica<D> {
                 raft: None,
                 awaited: forming.awaited(),
                 recovery: forming.recovery(),
+                strangers: Vec::new(),
+                is_outsider: false,
                 next_seq: 1,
                 disk_full: false,
 
@@ -241,6 +249,8 @@ impl<D: Disk> Replica<D> {
                 raft: Some(log.raft.status()),
                 awaited: Vec::new(),
                 recovery: log.others.recovery(),
+                strangers: log.strangers(),
+                is_outsider: log.is_outsider(),
                 next_seq: log.applied_next_seq,
                 disk_full: log.space.is_full(),
 
@@ -297,8 +307,9 @@ impl<D: Disk> Replica<D> {
                 if now >= log.check_files_at {
                     log.check_files_at = now.after(FILES_INTERVAL);
                     log.others.forget(now);
+                    log.addresses.forget_strangers(now);
                     log.check_files(&mut self.disk, &mut self.effects)?;
-                    // A trim that is on its way to the disk must not be requested again.
+                    // A trim that is being written must not be requested again.
                     if !log.wal.is_trimming() {
                         log.begin_trim()?;
                     }
@@ -327,6 +338,12 @@ impl<D: Disk> Replica<D> {
         home: &str,
         message: PeerMessage,
     ) -> Result<(), Fatal> {
+        if self.fenced.is_some() {
+            return Ok(());
+        }
+        if let Some(disk) = self.disk_to_follow(from, &message) {
+            self.routing.note_caller(from, disk, home);
+        }
         match (message, &mut self.phase) {
             (PeerMessage::Form { incarnation, message }, Phase::Forming(forming)) => {
                 if !forming.is_of_this_cluster(&message) {
@@ -348,7 +365,7 @@ impl<D: Disk> Replica<D> {
                 // If this process was paused, it must first notice that it has heard no leader
                 // since.
                 self.tick(now)?;
-                self.on_form_message(now, from, message)
+                self.on_form_message(now, (from, incarnation, home), message)
             }
             // A node that does not belong to a running cluster takes no part in Raft. But this one may
             // be the new machine of a member, and all nodes in its configuration may be gone.
@@ -378,7 +395,7 @@ impl<D: Disk> Replica<D> {
                         home,
                     ));
                 } else if log.lives_elsewhere(from, home, &envelope) {
-                    log.warn_of_stranger(from, home, &mut self.effects);
+                    log.warn_of_stranger(now, (from, home), &mut self.effects);
                     return Ok(());
                 }
                 if !metas_match(&envelope, &entries) {

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tercet_raft::{Config, Incarnation, Index, LogPos, NodeId, NodeSet, Profile, Raft, Time};
 use tercet_wal::{Disk, DiskFile, Entry, Recovered, Room, Wal, WalError};
 
+use super::claims::read_mark;
 use super::encoder::Encoder;
 use super::members::{FoundChanges, PeerAddresses};
 use super::repair::{Repairs, entries};
 use super::requests::Requests;
 use super::retention::RetentionTimer;
+use super::routes::Routing;
 use super::send::PeerReads;
 use super::space::Space;
 use super::values::ValuesWriter;
@@ -23,7 +25,7 @@ use crate::error::{OpenError, io};
 use crate::forming::{FormStep, Forming};
 use crate::generations::OtherGenerations;
 use crate::health::DiskHealth;
-use crate::identity::{Generation, Identity, IdentityError, IdentityState};
+use crate::identity::{Generation, Identity, IdentityError, IdentityState, RecoveryPlan};
 use crate::io::{Effect, Level, NoticeKind, PeerMessage};
 use crate::log_clock::LogClock;
 use crate::log_head::{LogHead, trimmed_head};
@@ -94,11 +96,19 @@ impl<D: Disk> Replica<D> {
                         IdentityState::Fresh
                     },
                     has_remains: false,
+                    plan: RecoveryPlan::default(),
                     members: BTreeMap::new(),
                 };
                 (identity, 0)
             }
         };
+        let fenced = read_mark(&mut disk, &identity, config.cluster_id.is_some());
+        if let Some(why) = fenced.map_err(io("read the file fenced"))? {
+            let mut replica = Self::unformed(disk, config, (identity, identity_count), random, now);
+            replica.effects.push_back(Effect::notice(Level::Error, NoticeKind::Other, why.clone()));
+            replica.fenced = Some(why);
+            return Ok(replica);
+        }
         if identity.has_remains {
             lost.get_or_insert_with(|| "it was giving up what it had when it stopped".to_owned());
         }
@@ -134,23 +144,8 @@ impl<D: Disk> Replica<D> {
         if lost.is_some() {
             identity_count = settle(&mut disk, &mut identity, identity_count)?;
         }
-        let first_question = (random() >> 65) as u64;
-        let mut replica = Self {
-            first_question,
-            // The code below replaces this phase.
-            phase: Phase::Forming(Box::new(Forming::new(
-                Identity { state: identity.state, cluster_id: None, ..identity.clone() },
-                Vec::new(),
-                0,
-                now,
-            ))),
-            config,
-            disk,
-            identity,
-            identity_count,
-            effects,
-            connected: NodeSet::EMPTY,
-        };
+        let mut replica = Self::unformed(disk, config, (identity, identity_count), random, now);
+        replica.effects = effects;
         if is_member {
             let wal = match wal {
                 Some(opened) => opened,
@@ -169,11 +164,38 @@ impl<D: Disk> Replica<D> {
             let peers = replica.peers();
             let mut forming = Forming::new(replica.identity.clone(), peers, random(), now);
             forming.forms_any_size = replica.config.forms_any_size;
+            forming.joins = replica.config.cluster_id;
+            let (listens, is_new) =
+                (replica.config.listens, replica.identity.generation.number == 0);
+            forming.listens_until = (is_new && !listens.is_zero()).then(|| now.after(listens));
             let steps = forming.begin();
             replica.phase = Phase::Forming(Box::new(forming));
             replica.form(steps, now)?;
         }
         Ok(replica)
+    }
+
+    /// Returns a replica that has no log, and asks nobody.
+    fn unformed(
+        disk: D,
+        config: ReplicaConfig,
+        (identity, identity_count): (Identity, u64),
+        random: &mut dyn FnMut() -> u128,
+        now: Time,
+    ) -> Self {
+        let without_cluster = Identity { cluster_id: None, ..identity.clone() };
+        Self {
+            first_question: (random() >> 65) as u64,
+            phase: Phase::Forming(Box::new(Forming::new(without_cluster, Vec::new(), 0, now))),
+            config,
+            disk,
+            identity,
+            identity_count,
+            effects: VecDeque::new(),
+            connected: NodeSet::EMPTY,
+            routing: Routing::default(),
+            fenced: None,
+        }
     }
 
     /// Carries out the actions that [`Forming`] requests.
@@ -479,6 +501,13 @@ fn check_identity(identity: &Identity, config: &ReplicaConfig) -> Result<(), Ope
             found: identity.cluster_name.clone(),
             expected: config.cluster_name.clone(),
         });
+    }
+    // A fresh node holds at most a genesis, and no record.
+    if let (Some(found), Some(expected)) = (identity.generation.origin, config.cluster_id)
+        && found != expected
+        && identity.state != IdentityState::Fresh
+    {
+        return Err(OpenError::OtherId { found, expected });
     }
     if identity.node != config.node {
         return Err(OpenError::OtherNode {

@@ -97,7 +97,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Returns whether this follower can store these entries. What it stages must be written before its
+    /// Returns whether this follower can store these entries. Staged entries must be written before its
     /// next vote.
     pub(super) fn has_space_for(&self, entries: &[Entry]) -> bool {
         if !self.space.is_full() || entries.is_empty() {

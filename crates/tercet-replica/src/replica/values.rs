@@ -67,7 +67,7 @@ impl Seen {
 /// Keeps `values.log` equal to the applied records of the log.
 #[derive(Debug)]
 pub(super) struct ValuesWriter<D: Disk> {
-    /// The file; `None` while a job has it. What concerns it meanwhile waits in the fields below.
+    /// The file; `None` while a job has it. Changes to it meanwhile wait in the fields below.
     file: Option<ValuesFile<D::File>>,
     seen: Seen,
     /// The lowest index from which the log was truncated.
@@ -78,6 +78,8 @@ pub(super) struct ValuesWriter<D: Disk> {
     /// Whether the next job deletes the file, and begins it again from the first record of the log.
     rebuilds: bool,
     error: Option<String>,
+    /// The last written index at the last warning about such an error.
+    warned_at: Option<u64>,
     kept: Vec<String>,
 }
 
@@ -93,6 +95,7 @@ impl<D: Disk> ValuesWriter<D> {
             is_check_due: false,
             rebuilds: false,
             error: None,
+            warned_at: None,
             kept: unknown_values(disk).map_err(io("list lost"))?,
         })
     }
@@ -229,8 +232,13 @@ impl<D: Disk> ValuesWriter<D> {
         match failure {
             // The node goes on. The file is only a copy of the log, and can be written later.
             Some(ValuesFailure::File(error)) => {
-                effects
-                    .push_back(Effect::warning(format!("values.log cannot be written: {error}")));
+                // The write is tried again twenty times a second.
+                let written = self.written();
+                if self.warned_at.replace(written) != Some(written) {
+                    effects.push_back(Effect::warning(format!(
+                        "values.log cannot be written: {error}"
+                    )));
+                }
                 self.error = Some(error.to_string());
                 Ok(())
             }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use tercet_client::v1::change_member_request::Change;
 use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{ApiError, Reason, explain, to_detail, to_status, v1};
 use tercet_raft::NodeId;
 use tercet_replica::{ADDRESS_BYTES_MAX, MemberRequest, Numbered, Record, RequestId};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -20,8 +21,8 @@ use super::intake::key;
 use super::tail::{TailBroadcaster, TailPosition};
 use crate::config::is_peer_address;
 use crate::forward::response_of;
-use crate::node::{NodeHandle, Page, Range, Submit};
-use crate::watch::reports;
+use crate::node::{NodeHandle, Page, Range, Submit, stopping};
+use crate::watch::{client_behind, reports};
 
 /// How many requests of one stream are handled at the same time.
 const STREAM_WINDOW: usize = 1024;
@@ -133,8 +134,7 @@ impl v1::log_server::Log for LogService {
         request: Request<Streaming<v1::SubmitRequest>>,
     ) -> Result<Response<Self::SubmitStreamStream>, Status> {
         let of_stream = timeout_of(&request);
-        let (context, stopping) =
-            (self.context.of(request.extensions()), stopping(&self.context.node));
+        let context = self.context.of(request.extensions());
         let submit = move |request: Result<v1::SubmitRequest, Status>| {
             let context = context.clone();
             async move {
@@ -154,8 +154,10 @@ impl v1::log_server::Log for LogService {
                 Ok(v1::SubmitStreamResponse { id, result })
             }
         };
-        let requests = request.into_inner().take_until(stopping);
-        Ok(Response::new(up_to_error(requests.map(submit).buffer_unordered(STREAM_WINDOW))))
+        let (requests, end) = until_stop(&self.context.node, request.into_inner());
+        Ok(Response::new(up_to_error(
+            requests.map(submit).buffer_unordered(STREAM_WINDOW).chain(end),
+        )))
     }
 
     type ReadStream = BoxStream<v1::ReadResponse>;
@@ -170,16 +172,19 @@ impl v1::log_server::Log for LogService {
         let page = reading.first(node, deadline).await.map_err(status)?;
         // A read that does not follow the log ends where the log ended when the read began.
         reading.end = page.next_seq;
+        let node = node.clone().in_this_generation();
         let first = tokio_stream::iter(reading.take(page).map(Ok));
         if reading.is_done() {
             return Ok(Response::new(Box::pin(first)));
         }
         if reading.request.follow {
             let feed = Arc::clone(&self.context.feed);
-            let following = TailReader { head: feed.join(), feed, node: node.clone(), reading };
+            let is_local = reading.request.consistency() == v1::Consistency::Local;
+            let ended = Box::pin(self.context.freshness.end_of_stream(&node, is_local));
+            let following = TailReader { head: feed.join(), feed, node, reading, ended };
             return Ok(Response::new(Box::pin(first.chain(following.stream()))));
         }
-        Ok(Response::new(Box::pin(first.chain(reading.rest(node.clone())))))
+        Ok(Response::new(Box::pin(first.chain(reading.rest(node)))))
     }
 
     type ReadStreamStream = BoxStream<v1::ReadResponse>;
@@ -188,7 +193,7 @@ impl v1::log_server::Log for LogService {
         &self,
         request: Request<Streaming<v1::ReadRequest>>,
     ) -> Result<Response<Self::ReadStreamStream>, Status> {
-        let node = self.context.of(request.extensions()).node.pipelined();
+        let node = self.context.of(request.extensions()).node.pipelined().in_this_generation();
         let (context, timeout) = (Context { node, ..self.context.clone() }, timeout_of(&request));
         let read = move |request: Result<v1::ReadRequest, Status>| {
             let context = context.clone();
@@ -203,7 +208,8 @@ impl v1::log_server::Log for LogService {
                 Ok(reading.take(page).unwrap_or_default())
             }
         };
-        Ok(Response::new(up_to_error(request.into_inner().map(read).buffered(STREAM_WINDOW))))
+        let (requests, end) = until_stop(&self.context.node, request.into_inner());
+        Ok(Response::new(up_to_error(requests.map(read).buffered(STREAM_WINDOW).chain(end))))
     }
 
     async fn tail(
@@ -215,6 +221,7 @@ impl v1::log_server::Log for LogService {
         if request.into_inner().consistency() == v1::Consistency::Linearizable {
             node.read_barrier(deadline).await.map_err(status)?;
         }
+        node.check_reader().map_err(status)?;
         let progress = *node.progress().borrow();
         Ok(Response::new(v1::TailResponse {
             first_seq: progress.first_seq,
@@ -273,12 +280,17 @@ fn up_to_error<T: Send + 'static>(
     }))
 }
 
-/// Completes when the node begins to stop.
-fn stopping(node: &NodeHandle) -> impl Future<Output = ()> + Send + use<> {
-    let mut progress = node.progress();
-    async move {
-        let _ = progress.wait_for(|progress| progress.stopping).await;
-    }
+/// Takes requests until the node begins to stop. The second stream has the error that must follow
+/// their answers then: the client may have sent more.
+fn until_stop<R: Send + 'static, A: Send + 'static>(
+    node: &NodeHandle,
+    requests: Streaming<R>,
+) -> (BoxStream<R>, BoxStream<A>) {
+    let (tell, told) = oneshot::channel();
+    let stop = node.until(|_| Ok(())).map(|error| tell.send(error));
+    let end = stream::once(told).filter_map(async |error| Some(Err(status(error.ok()?))));
+    // The chain drops the sender when the requests end by themselves.
+    (Box::pin(requests.take_until(stop).chain(stream::empty())), Box::pin(end))
 }
 
 /// Returns the records to read for one message, from `from_seq` on. If `bytes_max` is 0, the
@@ -366,9 +378,13 @@ impl Reading {
     /// Streams the rest of a read that ends with the log. Each page is read when the previous one
     /// is in flight.
     fn rest(self, node: NodeHandle) -> impl Stream<Item = Result<v1::ReadResponse, Status>> + Send {
-        futures_util::stream::unfold((Some(self), node), |(reading, node)| async {
+        stream::unfold((Some(self), node), |(reading, node)| async {
             let mut reading = reading.filter(|reading| !reading.is_done())?;
             match node.read_local(reading.range()).await {
+                Ok(page) if page.records.is_empty() => {
+                    let why = "this node has lost its state during the read: go on at another";
+                    Some((Err(status(ApiError::new(Reason::Quarantined, why))), (None, node)))
+                }
                 Ok(page) => reading.take(page).map(|answer| (Ok(answer), (Some(reading), node))),
                 Err(error) => Some((Err(status(error)), (None, node))),
             }
@@ -382,13 +398,15 @@ struct TailReader {
     head: watch::Receiver<TailPosition>,
     node: NodeHandle,
     reading: Reading,
+    /// Completes when the stream must end.
+    ended: BoxFuture<'static, ApiError>,
 }
 
 impl TailReader {
     /// Streams one message after the other. Each is made only when the previous one is in flight. A
     /// client that does not read therefore uses no memory and delays no other client.
     fn stream(self) -> impl Stream<Item = Result<v1::ReadResponse, Status>> + Send {
-        futures_util::stream::unfold(Some(self), |following| async {
+        stream::unfold(Some(self), |following| async {
             let mut following = following?;
             match following.next().await? {
                 Ok(answer) => Some((Ok(answer), Some(following))),
@@ -397,12 +415,15 @@ impl TailReader {
         })
     }
 
-    /// Waits for the next message. Returns `None` when the read is done or the node stops.
+    /// Waits for the next message. Returns `None` when the read is done.
     async fn next(&mut self) -> Option<Result<v1::ReadResponse, ApiError>> {
         while !self.reading.is_done() {
             let head = *self.head.borrow_and_update();
             if head.stopping {
-                return None;
+                return Some(Err(stopping()));
+            }
+            if let Err(error) = self.node.check_reader() {
+                return Some(Err(error));
             }
             if self.reading.is_usual()
                 && let Some((message, next_seq)) = self.feed.page(self.reading.from)
@@ -422,7 +443,11 @@ impl TailReader {
                     Err(error) => return Some(Err(error)),
                 }
             }
-            self.head.changed().await.ok()?;
+            tokio::select! {
+                biased;
+                error = &mut self.ended => return Some(Err(error)),
+                Ok(()) = self.head.changed() => {}
+            }
         }
         None
     }
@@ -461,7 +486,14 @@ impl v1::cluster_server::Cluster for ClusterService {
         &self,
         request: Request<v1::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        Ok(Response::new(reports(&self.context.node, &request.into_inner())))
+        let mut node = self.context.of(request.extensions()).node;
+        if let Some(client) = client_behind(request.metadata()).map_err(status)? {
+            node = node.for_client(&client);
+        }
+        node.check_revocations()
+            .and_then(|()| node.guard.check_name(&node.client))
+            .map_err(status)?;
+        Ok(Response::new(reports(&node, &request.into_inner())))
     }
 
     async fn members(
@@ -516,21 +548,24 @@ pub(super) async fn explained(node: &NodeHandle) -> Result<v1::ExplainResponse, 
     Ok(explain::explain(&[(format!("n{}", node.id()), Ok(report))]))
 }
 
-/// Keeps the status in `grpc.health.v1.Health` up to date; see [`NodeHandle::serves`].
+/// Keeps the status in `grpc.health.v1.Health` up to date; it is that of `/readyz`.
 pub(super) async fn report_health(
     reporter: tonic_health::server::HealthReporter,
     node: NodeHandle,
 ) {
-    let mut serves = node.serves();
+    let (mut changes, mut reported) = (node.condition.clone(), None);
     loop {
-        let status = if *serves.borrow_and_update() {
+        let status = if node.unready().is_none() {
             tonic_health::ServingStatus::Serving
         } else {
             tonic_health::ServingStatus::NotServing
         };
-        reporter.set_service_status("", status).await;
-        reporter.set_service_status("tercet.v1.Log", status).await;
-        if serves.changed().await.is_err() {
+        if reported.replace(status) != Some(status) {
+            reporter.set_service_status("", status).await;
+            reporter.set_service_status("tercet.v1.Log", status).await;
+        }
+        // A driver that is stuck announces nothing.
+        if let Ok(Err(_)) = tokio::time::timeout(Duration::from_secs(1), changes.changed()).await {
             return;
         }
     }

@@ -1,7 +1,6 @@
 //! The HTTP API: submitting and reading records, and the pages for operators.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::error::Error;
 use std::time::{Duration, Instant};
 
@@ -12,30 +11,26 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
-use futures_util::stream;
 use hyper::body::Body as _;
 use serde_json::json;
+use tercet_client::explain::NO_QUORUM;
 use tercet_client::v1::change_member_request::Change;
 use tercet_client::{ApiError, Outcome, Reason, from_status, to_status, v1};
-use tercet_replica::Record;
-use tokio::sync::watch::Receiver;
 
 use super::Context;
 use super::grpc::{explained, member_request};
 use super::intake::key;
-use super::json;
 use super::openapi::OPENAPI;
 use super::xmlrpc;
+use super::{events, json};
 use crate::forward::response_of;
-use crate::node::{NodeHandle, Page, Progress, Range, Submit};
+use crate::node::{NodeHandle, Page, Range, Submit};
 use crate::{page, watch};
 
 /// How many records a read returns if the client gives no limit.
 const LIMIT_DEFAULT: u64 = 1000;
 /// The longest time that a read may wait for a record.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// The longest time without data on a stream of records.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// The most bytes of values in one answer.
 const READ_BYTES: u64 = 4 << 20;
 
@@ -58,7 +53,7 @@ pub(super) fn router(context: Context) -> Router {
 /// Returns the routes that operators need when something is wrong.
 pub(super) fn router_for_operators(context: Context) -> Router {
     Router::new()
-        .route("/livez", get(|| async { "ok\n" }))
+        .route("/livez", get(live))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
         .route("/v1/status", get(status))
@@ -104,7 +99,7 @@ impl From<ApiError> for Problem {
     }
 }
 
-const fn status_of(reason: Reason) -> StatusCode {
+pub(super) const fn status_of(reason: Reason) -> StatusCode {
     match reason {
         Reason::Conflict => StatusCode::PRECONDITION_FAILED,
         Reason::NoLeader | Reason::LeadershipLost | Reason::Quarantined => {
@@ -313,45 +308,47 @@ fn refusal(error: &(dyn Error + 'static)) -> Option<ApiError> {
 }
 
 async fn read(
-    context: Context,
+    mut context: Context,
     Query(params): Query<Params>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    known(&params, &["from", "limit", "wait", "consistency"])?;
-    let node = &context.node;
+    known(&params, &["from", "limit", "wait", "consistency", "generation"])?;
+    context.node.generation = number(&params, "generation")?.or(context.node.generation);
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or("");
     let wait = duration(&params, "wait")?.unwrap_or_default().min(WAIT_MAX);
     let deadline = Instant::now() + wait;
-    match params.get("consistency").map(String::as_str) {
-        None | Some("linearizable") => {
-            node.read_barrier(context.intake.deadline(Instant::now(), None)).await?;
-        }
-        Some("local") => {}
+    let is_local = match params.get("consistency").map(String::as_str) {
+        None | Some("linearizable") => false,
+        Some("local") => true,
         Some(other) => {
             return Err(
                 invalid(format!("consistency=\"{other}\" is not linearizable or local")).into()
             );
         }
-    }
+    };
     let from = number(&params, "from")?;
-    let first_seq = node.progress.borrow().first_seq;
-    if accept.contains("text/event-stream") {
+    if accept.contains(events::CONTENT_TYPE) {
         let last =
             headers.get("last-event-id").and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-        let from = last.map(|last| last.saturating_add(1)).or(from).unwrap_or(first_seq);
-        return Ok(follow(node.clone(), from.max(1)));
+        let from = last.map(|last| last.saturating_add(1)).or(from);
+        return Ok(events::follow(context, from.map(|from| from.max(1)), is_local)?);
     }
-    let from = from.unwrap_or(first_seq).max(1);
+    if !is_local {
+        context.node.read_barrier(context.intake.deadline(Instant::now(), None)).await?;
+    }
+    let node = context.node.in_this_generation();
+    node.check_reader()?;
+    let from = from.unwrap_or_else(|| node.progress.borrow().first_seq).max(1);
     let limit = number(&params, "limit")?.unwrap_or(LIMIT_DEFAULT);
     let mut progress = node.progress();
-    let mut next_seq = progress.borrow_and_update().next_seq;
-    while from >= next_seq && Instant::now() < deadline {
-        let changed = tokio::time::timeout_at(deadline.into(), progress.changed()).await;
-        next_seq = progress.borrow_and_update().next_seq;
-        if !matches!(changed, Ok(Ok(()))) {
-            break;
+    if from >= progress.borrow().next_seq && Instant::now() < deadline {
+        tokio::select! {
+            _ = progress.wait_for(|now| now.next_seq > from) => {}
+            () = tokio::time::sleep_until(deadline.into()) => {}
+            error = context.freshness.end_of_stream(&node, is_local) => return Err(error.into()),
         }
     }
+    let next_seq = progress.borrow().next_seq;
     if from > next_seq {
         let mut error =
             ApiError::new(Reason::Future, format!("the next sequence number is {next_seq}"));
@@ -378,41 +375,15 @@ async fn read(
     Ok(response)
 }
 
-/// Streams records as server-sent events. The id of an event is the sequence number, so that a
-/// browser resumes at the right record. Records are read when the client has received the previous
-/// ones.
-fn follow(node: NodeHandle, from: u64) -> Response {
-    let progress = node.progress();
-    let events = stream::unfold((node, progress, from), |(node, mut progress, from)| async move {
-        let (text, next) = next_events(&node, &mut progress, from).await?;
-        Some((Ok::<_, Infallible>(text), (node, progress, next)))
-    });
-    let headers =
-        [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-cache")];
-    (headers, Body::from_stream(events)).into_response()
-}
-
-/// Waits for records from `from` on. Returns them as events, with the sequence number after them.
-/// If none arrive for [`SILENCE_MAX`], returns a comment, which shows that the connection is alive.
-/// Returns `None` if the node stops or the records cannot be read.
-async fn next_events(
-    node: &NodeHandle,
-    progress: &mut Receiver<Progress>,
-    from: u64,
-) -> Option<(String, u64)> {
-    let more = progress.wait_for(|now| now.stopping || now.next_seq > from);
-    let Ok(now) = tokio::time::timeout(SILENCE_MAX, more).await else {
-        return Some((":\n\n".to_owned(), from));
-    };
-    if now.ok()?.stopping {
-        return None;
-    }
-    let range = Range { from_seq: from, limit: 256, bytes_max: 256 << 10 };
-    let Page { records, .. } = node.read_local(range).await.ok()?;
-    let last = records.last()?.seq;
-    let event =
-        |record: &Record| format!("id: {}\ndata: {}\n\n", record.seq, json::record_to_json(record));
-    Some((records.iter().map(event).collect(), last + 1))
+/// Returns an answer that goes on for as long as its body does.
+pub(crate) fn streamed(content_type: &'static str, body: Body) -> Response {
+    // By default, nginx would hold the bytes back until its buffer is full.
+    let headers = [
+        ("content-type", content_type),
+        ("cache-control", "no-cache"),
+        ("x-accel-buffering", "no"),
+    ];
+    (headers, body).into_response()
 }
 
 /// Trims the log.
@@ -489,7 +460,8 @@ async fn change_member(
     };
     let deadline = context.intake.deadline(Instant::now(), duration(&params, "timeout")?);
     context.node.change_member(member_request(wanted)?, deadline).await?;
-    members(context).await
+    // The change is made, even if this node has ended over it.
+    members(context).await.map_err(|Problem(error)| error.with_outcome(Outcome::Unknown).into())
 }
 
 /// Revokes the name of a client.
@@ -526,6 +498,7 @@ pub fn wanted(params: &BTreeMap<String, String>) -> Result<v1::WatchRequest, Api
 async fn watch_all(context: Context, Query(params): Query<Params>) -> Result<Response, Problem> {
     let node = context.node;
     let wanted = wanted(&params)?;
+    node.check_revocations()?;
     let status = node.status().await?;
     let nodes = watch::slots_of(&status);
     let addresses = status.peers.iter().filter(|peer| !peer.client_address.is_empty());
@@ -542,7 +515,7 @@ async fn watch_all(context: Context, Query(params): Query<Params>) -> Result<Res
         "version": status.version,
         "insecure": status.insecure,
     });
-    let mut stopping = node.progress();
+    let (ended, slot) = (node.until(NodeHandle::check_revocations), node.id());
     let asked = node.clone();
     let members = move || {
         let node = asked.clone();
@@ -552,32 +525,33 @@ async fn watch_all(context: Context, Query(params): Query<Params>) -> Result<Res
         let node = node.clone();
         async move { watch::reports_of_peer(&node, slot, wanted).await }
     });
-    let until_stop = async move {
-        let _ = stopping.wait_for(|progress| progress.stopping).await;
-    };
-    let lines = futures_util::StreamExt::take_until(lines, until_stop);
+    let lines = watch::end_with(lines, async move { watch::away(slot, &ended.await.message) });
     Ok(watch::answer(lines))
 }
 
+/// Answers a probe: 200, or 503 with the reason.
+fn probe(failure: Option<String>) -> Response {
+    match failure {
+        None => "ok\n".into_response(),
+        Some(why) => Problem(ApiError::new(Reason::NoLeader, why)).into_response(),
+    }
+}
+
+async fn live(context: Context) -> Response {
+    probe(context.node.condition.borrow().stuck())
+}
+
 async fn ready(context: Context) -> Response {
-    let progress = *context.node.progress().borrow();
-    let reason = if progress.stopping {
-        "this node is shutting down"
-    } else if !progress.serving {
-        "the cluster is not formed yet, or this node is not readmitted yet"
-    } else if progress.leader.is_none() {
-        "no leader is known"
-    } else {
-        return "ok\n".into_response();
-    };
-    let mut error = ApiError::new(Reason::NoLeader, reason);
-    error.outcome = Outcome::NotAppended;
-    Problem(error).into_response()
+    probe(context.node.unready())
 }
 
 async fn metrics(context: Context) -> Response {
+    let metrics = context.node.metrics();
+    if context.node.condition.borrow().stuck().is_some() {
+        metrics.note_health(NO_QUORUM, false);
+    }
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, kind)], context.node.metrics().encode()).into_response()
+    ([(header::CONTENT_TYPE, kind)], metrics.encode()).into_response()
 }
 
 async fn openapi() -> Response {

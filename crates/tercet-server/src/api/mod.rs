@@ -4,12 +4,14 @@
 //! [`NodeHandle`](crate::NodeHandle) carries them out.
 
 mod connection;
+mod events;
 mod grpc;
 mod http;
 mod intake;
 mod json;
 mod openapi;
 mod origin;
+mod pin;
 mod places;
 mod rights;
 mod tail;
@@ -41,11 +43,13 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tower::Service as _;
 
 use crate::budget::Budget;
+use crate::condition::Freshness;
 use crate::metrics::Metrics;
 use crate::node::NodeHandle;
 use crate::peer::transport::TLS_HANDSHAKE;
 use crate::security::{Principal, Proof};
 use connection::Connection;
+pub(crate) use http::streamed;
 pub use http::wanted;
 pub(crate) use intake::Intake;
 pub(crate) use origin::Origins;
@@ -56,8 +60,9 @@ use places::Places;
 use rights::Arrival;
 use tail::TailBroadcaster;
 
-/// How long a client may take to send the headers of a request.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an HTTP/1 connection may be idle, up to the end of the next request's headers. It is longer
+/// than the minute after which load balancers close theirs. The first request has [`PATIENCE`].
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// How long a client may stall: it sends no more of a request, or receives no more of an answer.
 /// Its connection is closed after this time, or after up to twice as long.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -87,12 +92,13 @@ pub(crate) struct Context {
     pub(crate) node: NodeHandle,
     pub(crate) intake: Arc<Intake>,
     feed: Arc<TailBroadcaster>,
+    freshness: Freshness,
 }
 
 impl Context {
     fn new(node: NodeHandle, intake: Arc<Intake>) -> Self {
         let feed = TailBroadcaster::start(node.clone());
-        Self { node, intake, feed }
+        Self { freshness: Freshness::start(node.clone()), node, intake, feed }
     }
 
     /// Returns the context for the client of a request. A handler that asks the node for something
@@ -102,6 +108,7 @@ impl Context {
         if let Some(Principal { name, .. }) = request.get() {
             context.node = context.node.for_client(name);
         }
+        context.node.generation = request.get().map(|pin::Generation(number)| *number);
         context
     }
 }
@@ -185,7 +192,7 @@ pub(crate) async fn serve(
 
 /// Begins TLS if the client asks for it, and serves the client.
 async fn greet(mut stream: TcpStream, node: &NodeHandle, served: Served) -> Result<(), BoxError> {
-    let (mut first, from) = ([0], stream.peer_addr()?.ip());
+    let (mut first, from) = ([0], stream.peer_addr()?.ip().to_canonical());
     let connection = Arc::clone(&served.connection);
     if stream.peek(&mut first).await? == 0 || first != [TLS_HANDSHAKE] {
         return served
@@ -248,7 +255,7 @@ fn builder() -> auto::Builder<TokioExecutor> {
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
+        .header_read_timeout(IDLE_TIMEOUT)
         .max_buf_size(HTTP1_BYTES)
         // Write answers without copying them: only the original bytes are counted in the budget.
         .writev(true);
@@ -335,10 +342,11 @@ fn router_for_operators(context: &Context, health: HealthServer<impl Health>) ->
 }
 
 /// Adds the checks that come before every handler: first whether a foreign web page makes the
-/// request, then whether the client may.
+/// request, then whether the client may, and then whether it means this cluster.
 fn checked(router: axum::Router, context: &Context) -> axum::Router {
     let node = Arc::new(context.node.clone());
     router
+        .layer(from_fn_with_state(Arc::clone(&node), pin::check))
         .layer(from_fn_with_state(Arc::clone(&node), rights::check))
         .layer(from_fn_with_state(node, origin::check))
 }

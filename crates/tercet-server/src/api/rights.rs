@@ -22,6 +22,7 @@ use tercet_client::{ApiError, Outcome, Reason, to_status};
 use tercet_replica::ClientName;
 
 use super::connection::Connection;
+use super::events;
 use super::http::{self, Problem, is_grpc};
 use crate::node::NodeHandle;
 use crate::page;
@@ -143,7 +144,15 @@ pub(super) async fn check(
     if response.body().size_hint().exact().is_some() {
         return response;
     }
-    response.map(|body| Body::new(GuardedBody { body, is_grpc, refused: Some(refused) }))
+    let kind = response.headers().get(header::CONTENT_TYPE);
+    let framing = if is_grpc {
+        Framing::Grpc
+    } else if kind.is_some_and(|kind| kind == events::CONTENT_TYPE) {
+        Framing::Events
+    } else {
+        Framing::Lines(node.id())
+    };
+    response.map(|body| Body::new(GuardedBody { body, framing, refused: Some(refused) }))
 }
 
 /// Returns who makes a request, if they may.
@@ -189,10 +198,19 @@ pub(super) fn allow(
     })
 }
 
+/// The form of a streamed answer, in which its last error is written.
+#[derive(Clone, Copy)]
+enum Framing {
+    Grpc,
+    Events,
+    /// The lines of a trace, from the node in this slot.
+    Lines(u8),
+}
+
 /// An answer that ends as soon as the proof of its client is not valid any more.
 struct GuardedBody {
     body: Body,
-    is_grpc: bool,
+    framing: Framing,
     /// Completes at that moment; `None` after it.
     refused: Option<BoxFuture<'static, ApiError>>,
 }
@@ -210,11 +228,17 @@ impl HttpBody for GuardedBody {
             return Pin::new(&mut self.body).poll_frame(task);
         };
         self.refused = None;
-        // A stream may have submits in flight.
-        let status = to_status(&error.with_outcome(Outcome::Unknown));
-        let mut trailers = HeaderMap::new();
-        let has_status = self.is_grpc && status.add_header(&mut trailers).is_ok();
-        Poll::Ready(has_status.then(|| Ok(Frame::trailers(trailers))))
+        Poll::Ready(Some(Ok(match self.framing {
+            Framing::Grpc => {
+                // A stream may have submits in flight.
+                let status = to_status(&error.with_outcome(Outcome::Unknown));
+                let mut trailers = HeaderMap::new();
+                status.add_header(&mut trailers).map_err(axum::Error::new)?;
+                Frame::trailers(trailers)
+            }
+            Framing::Events => Frame::data(events::error_event(&error).into()),
+            Framing::Lines(slot) => Frame::data(crate::watch::away(slot, &error.message).into()),
+        })))
     }
 }
 

@@ -150,7 +150,7 @@ impl TailBroadcaster {
 
     async fn run(self: Arc<Self>, node: NodeHandle) {
         let mut progress = node.progress();
-        let mut next_seq = 0;
+        let (mut next_seq, mut generation) = (0, 0);
         loop {
             if self.head.receiver_count() == 0 {
                 *self.kept() = RecentPages::default();
@@ -164,6 +164,12 @@ impl TailBroadcaster {
             if now.stopping {
                 self.head.send_replace(TailPosition { next_seq, stopping: true });
                 return;
+            }
+            let present = node.condition.borrow().generation;
+            if std::mem::replace(&mut generation, present) != present {
+                // The pages are of another log.
+                *self.kept() = RecentPages::default();
+                next_seq = 0;
             }
             if next_seq != 0 && next_seq < now.next_seq {
                 next_seq = match self.read(&node, next_seq, now.next_seq).await {
@@ -479,9 +485,9 @@ mod tests {
         }
         log.progress.send_modify(|progress| progress.stopping = true);
         for follower in &mut followers {
-            assert!(follower.next().await.is_none());
+            assert!(matches!(follower.next().await, Some(Err(_))));
         }
-        // A stream that begins later ends at once.
-        assert!(log.follow(2, 0).await.next().await.is_none());
+        // A stream that begins later fails at once.
+        assert!(matches!(log.follow(2, 0).await.next().await, Some(Err(_))));
     }
 }

@@ -1,4 +1,4 @@
-//! What waits for the disk: the writes of the log, and background jobs such as `values.log`. The
+//! The work for the disk: the writes of the log, and background jobs such as `values.log`. The
 //! driver hands each to a worker thread, so that heartbeats and their answers never wait.
 
 use std::time::{Duration, Instant};

@@ -38,13 +38,13 @@ impl Driver<'_> {
 
     /// Returns the error for a request that needs a leader while this node knows none.
     pub(super) fn no_leader(&self) -> ApiError {
+        if let Some(why) = self.replica.fenced() {
+            return ApiError::new(Reason::Quarantined, why);
+        }
         let why = match self.replica.raft() {
             None => {
-                let awaited = self.replica.status().awaited;
-                return ApiError::new(
-                    Reason::NoLeader,
-                    format!("the cluster is not formed yet: waiting for {awaited:?}"),
-                );
+                let why = super::view::unformed(&self.replica.status());
+                return ApiError::new(Reason::NoLeader, why);
             }
             Some(raft) if raft.role() == RoleKind::Quarantined => {
                 return ApiError::new(
@@ -131,7 +131,7 @@ impl Driver<'_> {
             ),
             TransferError::TimedOut => ApiError::new(
                 Reason::Deadline,
-                "the target did not take over in time: nothing has changed",
+                "the target did not take over in time, and may still do so: see tercet status",
             ),
             TransferError::Busy => {
                 ApiError::new(Reason::Overloaded, "another transfer is in progress")
@@ -148,6 +148,16 @@ fn member_error(error: MemberError) -> ApiError {
             "another member has this slot (tercet members): take a free one, or put a new machine in \
              its place (tercet member replace)"
                 .to_owned(),
+        ),
+        MemberError::SlotAwaited => (
+            Reason::SlotTaken,
+            "this slot was added with another address, and awaits its machine (tercet members): take a \
+             free one, or correct the address (tercet member move)".to_owned(),
+        ),
+        MemberError::SameMachine => (
+            Reason::StillAlive,
+            "the machine of this node runs at that address, so nothing would change. Give the address \
+             of the new machine; or, for a new disk, stop the node and start it with an empty directory".to_owned(),
         ),
         MemberError::AddressTaken { by } => {
             (Reason::AddressTaken, format!("{by} lives at this address: give the other one"))

@@ -12,11 +12,13 @@
 //! This file has the loop. The files beside it have what the loop calls: each adds methods to
 //! [`Driver`] for one subject.
 
+mod diagnosis;
 mod disk;
 mod errors;
 mod notes;
 mod peers;
 mod reads;
+mod transfers;
 mod view;
 
 use std::cell::RefCell;
@@ -27,23 +29,25 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use tercet_client::{ApiError, Reason};
+use tercet_client::ApiError;
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
-    ClientName, CompletedJob, CompletedRead, Effect, Fatal, IdentityState, Notice, OpenError,
-    PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig,
+    ClientName, CompletedJob, CompletedRead, Effect, Fatal, Notice, OpenError, PendingJob,
+    PendingRead, PendingRecords, Reading, Replica, ReplicaConfig,
 };
 use tercet_wal::{FileDisk, WalOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::errors::read_error;
-use self::peers::{Forwarded, MembersVersion, PeerLink};
+use self::peers::{Forwarded, PeerLink};
 use self::reads::{BarrierWaiter, read_records};
+use self::transfers::TransferWaiter;
 use self::view::role_name;
 use crate::api::Intake;
 use crate::budget::{Budget, Reservation};
 use crate::busy_poll::BusyPoll;
+use crate::condition::Condition;
 use crate::config::ServerConfig;
 use crate::history::Reporter;
 use crate::lab;
@@ -68,15 +72,18 @@ const STAGED_BYTES_MAX: usize = 4 << 20;
 /// How long a leader that is asked to stop waits for another node to take over.
 const HANDOVER: Duration = Duration::from_millis(1500);
 
+/// How long an empty node listens for a running cluster before it forms one: on loopback, and on a
+/// network. A peer dials again after 250 ms, and there an attempt may first take 1,250 ms to fail.
+const LISTENS: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(2));
+
 /// The driver's channels to the rest of the process, and what must survive when the driver is
 /// restarted.
 #[derive(Debug)]
 pub(crate) struct DriverChannels {
     pub(crate) commands: mpsc::UnboundedReceiver<Command>,
     pub(crate) progress: watch::Sender<Progress>,
-    /// Whether the node can serve clients. It is separate from `progress`, which changes with every
-    /// commit.
-    pub(crate) serves: watch::Sender<bool>,
+    /// It is separate from `progress`, which changes with every commit.
+    pub(crate) condition: watch::Sender<Condition>,
     pub(crate) metrics: Arc<Metrics>,
     /// The limits on what clients may submit.
     pub(crate) intake: Arc<Intake>,
@@ -101,6 +108,8 @@ pub(crate) enum Ended {
     StateLost(String),
     /// The node is no member any more.
     Removed(String),
+    /// The node was fenced. The caller must open it again.
+    Fenced,
 }
 
 /// An error that keeps a node from running.
@@ -141,14 +150,18 @@ struct Driver<'a> {
     links: Links,
     local: Rc<Local>,
     peers: BTreeMap<NodeId, PeerLink>,
-    /// The members for which the links were made.
-    members_of: Option<MembersVersion>,
+    /// The nodes with which each peer that has called would form a cluster if it were empty.
+    forms_with: BTreeMap<NodeId, NodeSet>,
+    /// When the next diagnosis is due; `None` if something has changed.
+    diagnosis_due: Option<Instant>,
     /// The receivers of the answers to submits, by tag.
     replies: BTreeMap<u64, ReplyTo>,
     /// The receivers of the answers to read barriers, by tag.
     barriers: BTreeMap<u64, BarrierWaiter>,
     /// The callers that wait for a transfer of leadership to end.
-    transfers: Vec<oneshot::Sender<Result<u8, ApiError>>>,
+    transfers: Vec<TransferWaiter>,
+    /// The transfers that were forwarded and are not answered yet, by id, each with the leader.
+    forwarded_transfers: BTreeMap<u64, (NodeId, oneshot::Sender<Result<u8, ApiError>>)>,
     /// The submits that were forwarded to peers and are not answered yet, by id.
     forwarded: BTreeMap<u64, Forwarded>,
     /// The submits that arrived in this turn. They are appended together at its end.
@@ -205,15 +218,12 @@ pub(crate) async fn run(
             .map(|(slot, address)| (NodeId::new(*slot).expect("checked"), address.clone()))
             .collect(),
         incarnation: replica.identity().incarnation,
-        origin: RefCell::new(None),
+        introduction: RefCell::new(replica.introduction()),
+        has_cluster_id: config.cluster_id.is_some(),
         client_address: config.client_address(),
         guard: desk.guard.clone(),
     });
-    let (mut links, mailbox) = Links::start(&local, listener);
-    let homes = replica.homes();
-    for (peer, address) in &homes {
-        links.dial(*peer, address);
-    }
+    let (links, mailbox) = Links::start(&local, listener);
     let failed = |error: io::Error| DriverError::Failed { data: data(), what: error.to_string() };
     let mut driver = Driver {
         config,
@@ -225,8 +235,10 @@ pub(crate) async fn run(
         record_reader: Worker::start("tercet-records", read_records).map_err(failed)?,
         replica,
         links,
-        peers: homes.into_keys().map(|peer| (peer, PeerLink::default())).collect(),
-        members_of: None,
+        peers: BTreeMap::new(),
+        forms_with: BTreeMap::new(),
+        diagnosis_due: None,
+        forwarded_transfers: BTreeMap::new(),
         local,
         replies: BTreeMap::new(),
         barriers: BTreeMap::new(),
@@ -242,6 +254,8 @@ pub(crate) async fn run(
     };
     driver.desk.lab.on_open(config, &driver.replica);
     driver.desk.reporter.opened();
+    // The driver before may have ended in a write.
+    driver.desk.metrics.end_flush();
     match driver.serve(mailbox).await {
         Ok(()) => {
             driver.desk.lab.on_stop(driver.term());
@@ -249,6 +263,7 @@ pub(crate) async fn run(
         }
         Err(Fatal::StateLost(why)) => Ok(Ended::StateLost(why)),
         Err(Fatal::Removed(why)) => Ok(Ended::Removed(why)),
+        Err(Fatal::Fenced(_)) => Ok(Ended::Fenced),
         Err(Fatal::Disk(what)) => Err(DriverError::Failed { data: data(), what }),
     }
 }
@@ -263,6 +278,8 @@ fn replica_config(config: &ServerConfig) -> ReplicaConfig {
     replica.election_timeout_min = config.timing.election_min;
     replica.election_timeout_max = config.timing.election_max;
     replica.seed = config.seed;
+    replica.cluster_id = config.cluster_id;
+    replica.listens = if config.has_local_peers() { LISTENS.0 } else { LISTENS.1 };
     replica.request_bytes_max = config.limits.key_memory_bytes;
     #[cfg(feature = "lab")]
     if let Some(lab) = &config.lab {
@@ -411,6 +428,7 @@ impl Driver<'_> {
     /// acknowledged.
     fn begin_stop(&mut self) -> Result<Duration, Fatal> {
         self.desk.progress.send_modify(|progress| progress.stopping = true);
+        self.diagnosis_due = None;
         if self.can_hand_over() {
             let now = self.now();
             self.replica.transfer(now, None)?;
@@ -511,29 +529,20 @@ impl Driver<'_> {
             Command::Interfere { action, reply } => {
                 let (now, lab) = (self.now(), &mut self.desk.lab);
                 let done = lab.interfere(action, now, self.config, &mut self.replica, &self.links);
+                self.diagnosis_due = None;
                 let _ = reply.send(done?);
             }
-            Command::Transfer { to, reply } => match to.map(NodeId::new) {
-                Some(None) => {
-                    let error = ApiError::new(Reason::Invalid, "there is no such node");
-                    let _ = reply.send(Err(error));
-                }
-                to => {
-                    self.transfers.push(reply);
-                    let now = self.now();
-                    self.replica.transfer(now, to.flatten())?;
-                }
-            },
+            Command::Transfer { client, to, reply } => self.transfer(&client, to, reply)?,
         }
         Ok(())
     }
 
     /// Carries out what the replica wants done: disk reads, messages, answers and events.
     fn act(&mut self) {
-        // Publish first. A client that reads after its answer must find its records, if this node
-        // has them on disk.
+        self.follow_routes();
+        // Publish before the answers. A client that reads after its answer must find its records, if
+        // this node has them on disk.
         self.publish();
-        self.follow_members();
         while let Some(unread) = self.replica.poll_unread() {
             self.reader.begin(unread);
         }
@@ -562,11 +571,7 @@ impl Driver<'_> {
                         self.end_barrier(waiter, done);
                     }
                 }
-                Effect::TransferEnded { result } => {
-                    for reply in std::mem::take(&mut self.transfers) {
-                        let _ = reply.send(self.transferred(result));
-                    }
-                }
+                Effect::TransferEnded { result } => self.end_transfer(result),
                 Effect::Event(event) => {
                     self.desk.metrics.note_event(&event);
                     self.desk.lab.on_event(self.term(), &event);
@@ -575,16 +580,6 @@ impl Driver<'_> {
                 Effect::Notice(Notice { level, text, .. }) => self.notice(level, text),
             }
         }
-        // Links compare the id of the cluster's first generation, which all later ones share. A
-        // node of an old generation can thus connect, and learns that its generation has ended.
-        let identity = self.replica.identity();
-        *self.local.origin.borrow_mut() = match identity.state {
-            IdentityState::Fresh => None,
-            IdentityState::Quarantined
-            | IdentityState::Voter
-            | IdentityState::Survivor
-            | IdentityState::Removed => identity.generation.origin,
-        };
         self.links.pump();
         self.desk.lab.on_applied(&self.replica);
     }

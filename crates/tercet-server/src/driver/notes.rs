@@ -65,15 +65,13 @@ impl Driver<'_> {
         if let Some(led) = led.and_then(NodeId::new) {
             self.fail_forwarded(led);
         }
-        self.desk.progress.send_if_modified(|progress| {
-            let changed = *progress != next;
-            *progress = next;
-            changed
-        });
-        self.report();
-        let serves = next.serving && next.leader.is_some() && !next.stopping;
-        self.desk.serves.send_if_modified(|now| std::mem::replace(now, serves) != serves);
         let role = self.replica.raft().map(|raft| raft.role());
+        if role != self.role || self.desk.progress.borrow().leader != next.leader {
+            self.diagnosis_due = None;
+        }
+        self.desk.progress.send_if_modified(|progress| std::mem::replace(progress, next) != next);
+        self.diagnose();
+        self.report();
         if role != self.role {
             self.role = role;
             let name = role_name(role);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason};
-use tercet_raft::{Index, NodeId, Term};
+use tercet_raft::NodeId;
 use tercet_replica::{ClientName, Fatal, Submitted};
 use tokio::sync::oneshot;
 
@@ -11,7 +11,7 @@ use super::{Driver, ReplyTo};
 use crate::forward::{self, ForwardReply};
 use crate::node::{Answered, Submit};
 use crate::peer::frame::{Frame, Kind};
-use crate::peer::hello::Channel;
+use crate::peer::hello::{Caller, Channel};
 use crate::peer::link::{Body, LinkEvent, ReceivedMessage};
 
 /// How long a reason for refusing connections is not logged again.
@@ -29,6 +29,10 @@ pub(super) struct PeerLink {
     pub(super) client_address: String,
     /// Why a link failed last; empty if all links are up.
     pub(super) error: String,
+    /// The version of the protocol on the last link that came up.
+    pub(super) protocol: u32,
+    /// When that link came up.
+    pub(super) since: Option<Instant>,
 }
 
 impl PeerLink {
@@ -45,18 +49,6 @@ pub(super) struct Forwarded {
     pub(super) reply: oneshot::Sender<Answered>,
 }
 
-/// A value that changes whenever the members may have changed.
-#[derive(PartialEq, Eq, Debug)]
-pub(super) struct MembersVersion {
-    /// The entry that last changed the members, and its term.
-    index: Index,
-    term: Option<Term>,
-    /// The base of the log: a head brings its members along.
-    base: Index,
-    /// Whether all changes can be read: a corrupt entry may hide one until it is repaired.
-    is_complete: bool,
-}
-
 impl Driver<'_> {
     pub(super) fn on_arrived(&mut self, arrived: ReceivedMessage) -> Result<(), Fatal> {
         let from = arrived.from.node;
@@ -65,53 +57,36 @@ impl Driver<'_> {
                 self.desk.lab.on_message(from, &message);
                 self.desk.reporter.message(from, &message);
                 let now = self.now();
-                self.replica.receive(now, from, &arrived.from.home, message)?;
-                self.answer_at(from, &arrived.from.home);
-                Ok(())
+                self.replica.receive(now, from, &arrived.from.home, message)
             }
-            Body::Forward(frame) => {
-                self.on_forward(from, frame);
-                Ok(())
-            }
+            Body::Forward(frame) => self.on_forward(from, frame),
             Body::Ended => self.on_link_lost(from),
         }
     }
 
-    /// Makes sure that a node which called can be answered. This node may never have heard of it, or
-    /// may not know where its leader lives now.
-    fn answer_at(&mut self, from: NodeId, home: &str) {
-        let known = self.links.address(from);
-        let is_new =
-            known.is_none() || self.leader() == Some(from) && known.as_deref() != Some(home);
-        if is_new && !home.is_empty() {
-            self.links.dial(from, home);
-        }
-    }
-
-    /// Opens and closes links if the members have changed.
-    pub(super) fn follow_members(&mut self) {
-        let last = self.replica.raft().map(|raft| MembersVersion {
-            index: raft.last_change(),
-            term: raft.term_at(raft.last_change()),
-            base: raft.base().index,
-            is_complete: raft.knows_members(),
-        });
-        if last == self.members_of {
-            return;
-        }
-        self.members_of = last;
-        let (homes, leader) = (self.replica.homes(), self.leader());
-        self.links.keep_only(|peer| homes.contains_key(&peer) || leader == Some(peer));
-        self.peers.retain(|peer, link| homes.contains_key(peer) || link.up > 0);
-        for (peer, address) in homes {
+    /// Opens and closes links if the routes to the peers have changed.
+    pub(super) fn follow_routes(&mut self) {
+        let Some(routes) = self.replica.poll_routes() else { return };
+        self.links.follow(&routes);
+        self.peers.retain(|peer, link| routes.contains_key(peer) || link.up > 0);
+        for peer in routes.into_keys() {
             self.peers.entry(peer).or_default();
-            if leader != Some(peer) || self.links.address(peer).is_none() {
-                self.links.dial(peer, &address);
-            }
         }
+        self.diagnosis_due = None;
     }
 
-    fn on_forward(&mut self, from: NodeId, frame: Frame) {
+    fn on_call(
+        &mut self,
+        Caller { remote, introduction, forms_with }: Caller,
+    ) -> Result<(), Fatal> {
+        match forms_with {
+            Some(nodes) => self.forms_with.insert(remote.node, nodes),
+            None => self.forms_with.remove(&remote.node),
+        };
+        self.replica.on_call((remote.node, remote.incarnation, &remote.home), &introduction)
+    }
+
+    fn on_forward(&mut self, from: NodeId, frame: Frame) -> Result<(), Fatal> {
         match frame.kind {
             Kind::Forward => match forward::decode_submit(frame.message) {
                 Ok((id, client, submit)) => match self
@@ -136,10 +111,14 @@ impl Driver<'_> {
                 }
                 Err(why) => self.warn(format!("an answer of {from} cannot be read: {why}")),
             },
+            Kind::Transfer | Kind::TransferReply => {
+                return self.on_transfer(from, frame.kind == Kind::TransferReply, frame.message);
+            }
             Kind::Hello | Kind::HelloReply | Kind::Form | Kind::Raft => {
-                unreachable!("the link hands on only forwarded submits and their answers")
+                unreachable!("the link hands on only forwarded requests and their answers")
             }
         }
+        Ok(())
     }
 
     pub(super) fn forward(
@@ -196,15 +175,19 @@ impl Driver<'_> {
             self.replica.link_up(peer);
         }
         self.fail_forwarded(peer);
+        self.fail_transfers(peer);
         Ok(())
     }
 
     pub(super) fn on_link(&mut self, event: LinkEvent) -> Result<(), Fatal> {
         match event {
+            LinkEvent::Called(caller) => self.on_call(caller)?,
             LinkEvent::Up(remote) => {
+                self.diagnosis_due = None;
                 let link = self.peers.entry(remote.node).or_default();
                 link.up += 1;
                 link.client_address = remote.client_address;
+                (link.protocol, link.since) = (remote.protocol, Some(Instant::now()));
                 if link.is_up() {
                     link.error.clear();
                     self.replica.link_up(remote.node);
@@ -217,6 +200,7 @@ impl Driver<'_> {
                 link.error.clone_from(&why);
                 if was_up {
                     link.up = link.up.saturating_sub(1);
+                    self.diagnosis_due = None;
                     self.on_link_lost(peer)?;
                 }
                 if is_news {

@@ -1,13 +1,18 @@
 //! What the node says of itself: its status and the members.
 
+use std::time::Duration;
+
 use tercet_client::v1;
 use tercet_raft::{
     FaultyEntry, Index, LogPos, NodeId, NodeSet, ProgressKind, RoleKind, SlotState, quorum,
 };
-use tercet_replica::{IdentityState, Member, SlowDisk, UNKNOWN_VALUES_ADVICE};
+use tercet_replica::{IdentityState, Member, ReplicaStatus, SlowDisk, UNKNOWN_VALUES_ADVICE};
 
 use super::errors::MAKE_SPACE;
 use super::{Driver, PeerLink};
+
+/// The time that a peer has for its first answer on a new link.
+const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 impl Driver<'_> {
     /// Describes the members, as far as this node's log knows them.
@@ -48,39 +53,61 @@ impl Driver<'_> {
             members: self.replica.members().into_iter().map(member).collect(),
             leader: self.leader().map(|leader| u32::from(leader.slot())),
             leader_address: self.leader_address().unwrap_or_default(),
+            origin_id: self.origin_id(),
         }
     }
 
-    pub(super) fn status(&self) -> v1::StatusResponse {
-        let status = self.replica.status();
-        let raft = status.raft.as_ref();
-        let mut problems = Vec::new();
-        problems.extend(status.recovery);
-        if !status.awaited.is_empty() && problems.is_empty() {
-            let list: Vec<String> = status.awaited.iter().map(ToString::to_string).collect();
-            problems
-                .push(format!("the cluster is not formed yet: waiting for {}", list.join(", ")));
+    fn origin_id(&self) -> String {
+        let origin = self.replica.origin().filter(|_| self.replica.fenced().is_none());
+        origin.map_or(String::new(), |id| format!("{id:032x}"))
+    }
+
+    fn home(&self) -> String {
+        self.config.members.get(&self.config.node).cloned().unwrap_or_default()
+    }
+
+    /// Returns the members that could form a cluster without some of the others, if they were empty.
+    fn could_form(&self) -> Vec<u32> {
+        let Some(table) = self.replica.raft().map(|raft| raft.table()) else { return Vec::new() };
+        let own: NodeSet = self.local.members.keys().copied().collect();
+        let own = (!self.local.has_cluster_id).then_some((&self.local.node, &own));
+        let could_form = |(node, file): &(&NodeId, &NodeSet)| {
+            matches!(file.len(), 1 | 3 | 5 | 7)
+                && table.slots.contains_key(node)
+                && table.slots.keys().any(|member| !file.contains(*member))
+        };
+        let files = self.forms_with.iter().chain(own);
+        files.filter(could_form).map(|(node, _)| u32::from(node.slot())).collect()
+    }
+
+    /// Describes everything that keeps this node from working normally.
+    fn problems(&self, status: &ReplicaStatus) -> Vec<String> {
+        if let Some(why) = self.replica.fenced() {
+            return vec![why.to_owned()];
         }
-        let is_member = raft.is_none_or(|raft| raft.table.slots.contains_key(&self.local.node));
-        if !is_member {
-            let (slot, home) = (self.local.node.slot(), self.config.members.get(&self.config.node));
+        let Some(raft) = &status.raft else { return vec![unformed(status)] };
+        let mut problems = Vec::from_iter(status.recovery.clone());
+        if status.is_outsider {
+            let (slot, home) = (self.local.node.slot(), self.home());
             problems.push(format!(
-                "n{slot} is not a member yet: tercet member add {slot} --peer {}",
-                home.map_or("HOST:PORT", String::as_str)
+                "n{slot} is not a member yet: tercet member add {slot} --peer {home}"
             ));
         } else if status.identity.state == IdentityState::Quarantined {
             problems.push(
                 "this node has lost its state: it has no vote until it is readmitted".to_owned(),
             );
         }
+        problems.extend(status.strangers.iter().cloned());
+        let writing = self.desk.metrics.flush_running().as_secs();
+        if writing >= 3 {
+            problems.push(format!("the disk is stalled: a write has taken {writing} s so far"));
+        }
         if status.disk_full {
             problems.push(format!("the disk is full: new records are refused. {MAKE_SPACE}"));
         } else if status.refuses_records {
             problems.push(format!("{}: new records are refused. {MAKE_SPACE}", self.full_disks()));
         }
-        if let Some(raft) = raft {
-            problems.extend(damage(&raft.faulty));
-        }
+        problems.extend(damage(&raft.faulty));
         if let Some(SlowDisk { usual, latest }) = status.slow_disk {
             problems.push(format!(
                 "the disk has become slow: a sync takes {latest:.1?}, usually {usual:.1?}"
@@ -94,7 +121,15 @@ impl Driver<'_> {
                 "{file} holds records that the log of this node lacked: {UNKNOWN_VALUES_ADVICE}"
             ));
         }
-        let homes = self.replica.homes();
+        problems
+    }
+
+    pub(super) fn status(&self) -> v1::StatusResponse {
+        let status = self.replica.status();
+        let raft = status.raft.as_ref();
+        let is_member = raft.is_none_or(|raft| raft.table.slots.contains_key(&self.local.node));
+        let responsive = self.replica.raft().filter(|raft| raft.heartbeat_override().is_none());
+        let responsive = responsive.map(|raft| (raft.table().voters(), raft.responsive_voters()));
         // A node in the configuration may have been removed.
         let is_peer = |(node, _): &(&NodeId, &PeerLink)| {
             raft.is_none_or(|raft| !is_member || raft.table.slots.contains_key(node))
@@ -118,7 +153,12 @@ impl Driver<'_> {
                     None => "unknown",
                 }
                 .to_owned(),
-                peer_address: homes.get(node).cloned().unwrap_or_default(),
+                peer_address: self.links.address(*node).unwrap_or_default(),
+                silent: progress.is_some_and(|p| !p.active && !p.quarantined)
+                    && link.since.is_some_and(|since| since.elapsed() > FIRST_ANSWER)
+                    && responsive.is_some_and(|(voters, heard)| {
+                        voters.contains(*node) && !heard.contains(*node)
+                    }),
                 client_address: link.client_address.clone(),
                 error: link.error.clone(),
                 plain: self.links.is_plain(*node),
@@ -130,6 +170,7 @@ impl Driver<'_> {
         v1::StatusResponse {
             node: u32::from(self.local.node.slot()),
             role: match status.identity.state {
+                _ if self.replica.fenced().is_some() => "fenced",
                 IdentityState::Survivor => "survivor",
                 IdentityState::Fresh
                 | IdentityState::Quarantined
@@ -155,7 +196,13 @@ impl Driver<'_> {
                 .and_then(|raft| raft.hard_state.vote)
                 .map(|vote| u32::from(vote.slot())),
             sync_p99_us: self.desk.metrics.sync_p99_us(),
-            problems,
+            problems: self.problems(&status),
+            members: self.members().members,
+            origin_id: self.origin_id(),
+            peer_address: self.home(),
+            refuses_records: status.refuses_records,
+            lab_faults: self.desk.lab.faults(&self.replica),
+            could_form: self.could_form(),
             cautions: trust.cautions(),
             insecure: trust.is_open,
             revoked: revoked.map(ToString::to_string).collect(),
@@ -179,6 +226,15 @@ impl Driver<'_> {
             uptime_ms: u64::try_from(self.desk.started.elapsed().as_millis()).unwrap_or(u64::MAX),
         }
     }
+}
+
+/// Says what a node without a log waits for.
+pub(super) fn unformed(status: &ReplicaStatus) -> String {
+    status.recovery.clone().unwrap_or_else(|| {
+        let awaited: Vec<String> = status.awaited.iter().map(ToString::to_string).collect();
+        let awaited = if awaited.is_empty() { "a moment".to_owned() } else { awaited.join(", ") };
+        format!("the cluster is not formed yet: waiting for {awaited}")
+    })
 }
 
 /// Describes the corrupt entries of this node's log. Returns `None` if no entry is corrupt.

@@ -38,6 +38,10 @@ impl Hooks {
         false
     }
 
+    pub(crate) const fn faults(&self, _: &Replica<FileDisk>) -> Vec<String> {
+        Vec::new()
+    }
+
     pub(crate) const fn send_delayed(&self, _: &Links) {}
     pub(crate) const fn on_open(&self, _: &ServerConfig, _: &Replica<FileDisk>) {}
     pub(crate) const fn on_stop(&self, _: u64) {}

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_raft::NodeId;
+use tercet_raft::{NodeId, NodeSet, Rules};
 use tercet_replica::gate::{Gate, GateChange, ReleasedMessage, describe};
-use tercet_replica::{LoggedContent, LoggedEntry, PeerMessage, RequestId};
+use tercet_replica::{LabInput, LoggedContent, LoggedEntry, PeerMessage, RequestId};
 
 use super::{LabConfig, broken_rules};
 
@@ -28,6 +28,9 @@ pub(crate) struct Faults {
     pub(crate) sync_delay: Duration,
     /// How far the wall clock is shifted, in milliseconds.
     pub(crate) clock_ms: i64,
+    pub(crate) is_disk_full: bool,
+    is_timer_frozen: bool,
+    breaks_rules: bool,
     events: VecDeque<v1::LabEvent>,
     /// The number of the next event.
     events_next: u64,
@@ -45,6 +48,9 @@ impl Faults {
             later_count: 0,
             sync_delay: Duration::ZERO,
             clock_ms: 0,
+            is_disk_full: false,
+            is_timer_frozen: config.timers_frozen,
+            breaks_rules: config.rules != Rules::default(),
             events: VecDeque::new(),
             events_next: 0,
         }
@@ -67,6 +73,46 @@ impl Faults {
     /// Returns whether the gate loses everything that is sent to this peer.
     pub(crate) fn is_cut(&self, to: NodeId) -> bool {
         self.gate.cut.contains(&to)
+    }
+
+    /// Records what an input to the replica changes for [`Self::describe`].
+    pub(crate) fn note_input(&mut self, input: LabInput) {
+        match input {
+            LabInput::FreezeElectionTimer { frozen } => self.is_timer_frozen = frozen,
+            LabInput::SetRules { rules } => self.breaks_rules = rules != Rules::default(),
+            LabInput::Campaign | LabInput::SetHeartbeatInterval { .. } => {}
+        }
+    }
+
+    /// Describes the faults that are active. `heartbeat` is the interval that the lab has set.
+    pub(crate) fn describe(&self, heartbeat: Option<Duration>) -> Vec<String> {
+        let Gate { cut, delay, hold, lose, double, .. } = &self.gate;
+        let to = |what: &str, nodes: NodeSet| {
+            let names: Vec<String> = nodes.iter().map(|node| node.to_string()).collect();
+            (!nodes.is_empty()).then(|| format!("{what} to {}", names.join(", ")))
+        };
+        let flag = |is_set: bool, what: &str| is_set.then(|| what.to_owned());
+        let faults = [
+            to("it loses all messages", cut.iter().copied().collect()),
+            to("it delays messages", delay.keys().copied().collect()),
+            to("it holds messages", hold.keys().copied().collect()),
+            to(
+                "it loses some messages",
+                lose.iter().filter(|rule| rule.2 > 0).map(|rule| rule.0).collect(),
+            ),
+            to(
+                "it doubles some messages",
+                double.iter().filter(|rule| rule.2 > 0).map(|rule| rule.0).collect(),
+            ),
+            heartbeat.map(|interval| format!("its heartbeats are {interval:?} apart")),
+            (!self.sync_delay.is_zero())
+                .then(|| format!("its syncs take {:?} longer", self.sync_delay)),
+            flag(self.is_disk_full, "its disk counts as full"),
+            flag(self.is_timer_frozen, "its election timer is frozen"),
+            flag(self.breaks_rules, "it breaks rules of Raft"),
+            flag(self.clock_ms != 0, "its time of day is shifted"),
+        ];
+        faults.into_iter().flatten().collect()
     }
 
     /// Keeps the delayed messages and returns the others.
@@ -175,7 +221,7 @@ pub(crate) fn logged(entry: LoggedEntry) -> v1::LoggedEntry {
 /// An action of the lab on this node.
 #[derive(Debug)]
 pub(crate) enum Action {
-    Replica(tercet_replica::LabInput),
+    Replica(LabInput),
     Gate(GateChange),
     SyncDelay(Duration),
     /// The disk counts as full, or no longer does.
@@ -192,7 +238,6 @@ pub(crate) enum Action {
 
 impl Action {
     pub(crate) fn of(request: v1::InterfereRequest) -> Result<Self, ApiError> {
-        use tercet_replica::LabInput;
         use v1::interfere_request::Action as Asked;
         let invalid = |why: String| ApiError::new(Reason::Invalid, why);
         Ok(match request.action {

@@ -68,6 +68,12 @@ impl Hooks {
         self.faults.as_ref().is_some_and(|faults| faults.is_cut(peer))
     }
 
+    /// Describes the faults that are active.
+    pub(crate) fn faults(&self, replica: &Replica<FileDisk>) -> Vec<String> {
+        let heartbeat = replica.raft().and_then(|raft| raft.heartbeat_override());
+        self.faults.as_ref().map_or(Vec::new(), |faults| faults.describe(heartbeat))
+    }
+
     /// The data directory was opened: at the start, or after the node lost its state.
     pub(crate) fn on_open(&mut self, config: &ServerConfig, replica: &Replica<FileDisk>) {
         self.classic = config.classic.clone().map(Classic::new);
@@ -150,11 +156,15 @@ impl Hooks {
     ) -> Result<Result<(), ApiError>, Fatal> {
         let Some(faults) = &mut self.faults else { return Ok(Ok(())) };
         match action {
-            Action::Replica(input) => replica.interfere(now, input)?,
+            Action::Replica(input) => {
+                faults.note_input(input);
+                replica.interfere(now, input)?;
+            }
             Action::Gate(change) => send_all(links, faults.change_gate(change)),
             Action::SyncDelay(delay) => faults.sync_delay = delay,
             Action::DiskFull(full) => {
                 let usual = config.disk_reserve_bytes;
+                faults.is_disk_full = full;
                 replica.set_disk_reserve_bytes(if full { u64::MAX } else { usual });
             }
             Action::JumpClock(by) => faults.clock_ms = faults.clock_ms.saturating_add(by),

@@ -53,6 +53,10 @@ pub(crate) enum Kind {
     Forward = 5,
     /// The answer to a forwarded submit.
     ForwardReply = 6,
+    /// A transfer of leadership that is forwarded to the leader. It needs protocol 5.
+    Transfer = 7,
+    /// The answer to a forwarded transfer.
+    TransferReply = 8,
 }
 
 impl Kind {
@@ -64,6 +68,8 @@ impl Kind {
             4 => Some(Self::Raft),
             5 => Some(Self::Forward),
             6 => Some(Self::ForwardReply),
+            7 => Some(Self::Transfer),
+            8 => Some(Self::TransferReply),
             _ => None,
         }
     }

@@ -7,7 +7,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tercet_raft::{Incarnation, NodeId};
+use tercet_raft::{Incarnation, NodeId, NodeSet};
+use tercet_replica::Introduction;
 
 use super::wire::{id_bytes, id_of};
 use crate::security::Guard;
@@ -15,7 +16,9 @@ use crate::security::Guard;
 /// The oldest version of the peer protocol that this program speaks.
 pub(crate) const PROTOCOL_MIN: u32 = 4;
 /// The newest version of the peer protocol that this program speaks.
-pub(crate) const PROTOCOL_MAX: u32 = 4;
+pub(crate) const PROTOCOL_MAX: u32 = 5;
+/// The first version in which a follower may forward a transfer of leadership.
+pub(crate) const FORWARDS_TRANSFERS: u32 = 5;
 /// The longest HELLO, in bytes. It holds a few names and addresses. Frames on a control link have
 /// the same limit.
 pub(crate) const HELLO_BYTES_MAX: usize = 16 << 10;
@@ -71,6 +74,15 @@ pub(crate) struct Hello {
     /// there.
     #[prost(string, tag = "11")]
     home: String,
+    /// The members by the dialler's log, in the form of `members`.
+    #[prost(string, repeated, tag = "12")]
+    logged_members: Vec<String>,
+    /// The slots that the dialler claims as their leader. Bit `n` stands for slot `n`.
+    #[prost(uint64, tag = "13")]
+    claimed: u64,
+    /// Whether the dialler's configuration has the cluster's id, so that it never forms a cluster.
+    #[prost(bool, tag = "14")]
+    has_cluster_id: bool,
 }
 
 /// The answer to [`Hello`].
@@ -99,6 +111,29 @@ pub(crate) struct Remote {
     pub(crate) client_address: String,
     /// The peer address at which it lives.
     pub(crate) home: String,
+    /// The version of the protocol on this link.
+    pub(crate) protocol: u32,
+}
+
+/// A node of a cluster with this name that has called, whether its link is accepted or not.
+#[derive(Debug)]
+pub(crate) struct Caller {
+    pub(crate) remote: Remote,
+    pub(crate) introduction: Introduction,
+    /// The nodes with which it would form a cluster if it were empty; `None` if it never would.
+    pub(crate) forms_with: Option<NodeSet>,
+}
+
+fn lines_of(members: &BTreeMap<NodeId, String>) -> Vec<String> {
+    members.iter().map(|(node, address)| format!("{}={address}", node.slot())).collect()
+}
+
+fn members_in(lines: &[String]) -> BTreeMap<NodeId, String> {
+    let member = |line: &String| {
+        let (slot, address) = line.split_once('=')?;
+        Some((NodeId::new(slot.parse().ok()?)?, address.to_owned()))
+    };
+    lines.iter().filter_map(member).collect()
 }
 
 /// The properties of this node that it states in a handshake.
@@ -109,15 +144,20 @@ pub(crate) struct Local {
     /// The peer addresses in this node's configuration.
     pub(crate) members: BTreeMap<NodeId, String>,
     pub(crate) incarnation: Incarnation,
-    /// The id of the cluster's first generation; `None` until the cluster is formed or found.
-    pub(crate) origin: RefCell<Option<u128>>,
+    pub(crate) introduction: RefCell<Introduction>,
+    /// Whether the configuration has the cluster's id.
+    pub(crate) has_cluster_id: bool,
     pub(crate) client_address: String,
     pub(crate) guard: Guard,
 }
 
 impl Local {
+    fn origin(&self) -> Option<u128> {
+        self.introduction.borrow().origin
+    }
+
     fn origin_bytes(&self) -> Bytes {
-        self.origin.borrow().map_or(Bytes::new(), id_bytes)
+        self.origin().map_or(Bytes::new(), id_bytes)
     }
 
     /// Returns the peer address at which this node lives.
@@ -126,8 +166,7 @@ impl Local {
     }
 
     fn member_lines(&self) -> Vec<String> {
-        let line = |(node, address): (&NodeId, &String)| format!("{}={address}", node.slot());
-        self.members.iter().map(line).collect()
+        lines_of(&self.members)
     }
 
     /// Returns the HELLO for a link to this peer.
@@ -144,6 +183,9 @@ impl Local {
             channel: channel.to_wire(),
             client_address: self.client_address.clone(),
             home: self.home(),
+            logged_members: lines_of(&self.introduction.borrow().members),
+            claimed: self.introduction.borrow().claimed.bits(),
+            has_cluster_id: self.has_cluster_id,
         }
     }
 
@@ -154,15 +196,7 @@ impl Local {
         hello: &Hello,
         certified: Option<NodeId>,
     ) -> (HelloReply, Result<Remote, String>) {
-        let remote = match certified {
-            Some(certified) if u32::from(certified.slot()) != hello.node => Err(format!(
-                "it says that it is node {}, but has the certificate of node {}. Whoever does that \
-                 has the secret of the cluster, or the key of that node: replace it",
-                hello.node,
-                certified.slot()
-            )),
-            _ => self.check(hello),
-        };
+        let remote = self.identify(hello, certified).and_then(|remote| self.check(hello, remote));
         let refused = remote.as_ref().err().cloned().unwrap_or_default();
         let reply = HelloReply {
             protocol: if refused.is_empty() { PROTOCOL_MAX.min(hello.protocol_max) } else { 0 },
@@ -174,7 +208,47 @@ impl Local {
         (reply, remote)
     }
 
-    fn check(&self, hello: &Hello) -> Result<Remote, String> {
+    /// Returns the sender of a HELLO, if it is meant for this node. `certified` is as in [`Self::answer`].
+    pub(crate) fn caller(&self, hello: &Hello, certified: Option<NodeId>) -> Option<Caller> {
+        let introduction = Introduction {
+            origin: id_of(&hello.origin).ok(),
+            members: members_in(&hello.logged_members),
+            claimed: NodeSet::from_bits(hello.claimed),
+        };
+        let forms_with =
+            (!hello.has_cluster_id).then(|| members_in(&hello.members).into_keys().collect());
+        Some(Caller { remote: self.identify(hello, certified).ok()?, introduction, forms_with })
+    }
+
+    /// Checks that two nodes belong to one cluster, or could form one.
+    fn check(&self, hello: &Hello, remote: Remote) -> Result<Remote, String> {
+        let is_new = hello.origin.is_empty()
+            && self.origin().is_none()
+            && !hello.has_cluster_id
+            && !self.has_cluster_id;
+        if is_new && hello.members != self.member_lines() {
+            return Err(format!(
+                "the member lists differ: node {} has {}; node {} has {}: make them the same",
+                hello.node,
+                hello.members.join(","),
+                self.node.slot(),
+                self.member_lines().join(",")
+            ));
+        }
+        self.check_cluster(remote.node, &hello.origin)?;
+        Ok(remote)
+    }
+
+    /// Checks that a HELLO comes from a peer, and is meant for this node.
+    fn identify(&self, hello: &Hello, certified: Option<NodeId>) -> Result<Remote, String> {
+        if let Some(certified) = certified.filter(|node| u32::from(node.slot()) != hello.node) {
+            return Err(format!(
+                "it says that it is node {}, but has the certificate of node {}. Whoever does that \
+                 has the secret of the cluster, or the key of that node: replace it",
+                hello.node,
+                certified.slot()
+            ));
+        }
         if hello.protocol_max < PROTOCOL_MIN || hello.protocol_min > PROTOCOL_MAX {
             return Err(format!(
                 "node {} speaks peer protocol {} to {}, node {} speaks {PROTOCOL_MIN} to \
@@ -193,16 +267,6 @@ impl Local {
                 hello.cluster_name,
                 self.node.slot(),
                 self.cluster_name
-            ));
-        }
-        let is_new = hello.origin.is_empty() && self.origin.borrow().is_none();
-        if is_new && hello.members != self.member_lines() {
-            return Err(format!(
-                "the member lists differ: node {} has {}; node {} has {}: make them the same",
-                hello.node,
-                hello.members.join(","),
-                self.node.slot(),
-                self.member_lines().join(",")
             ));
         }
         if hello.to_node != u32::from(self.node.slot()) {
@@ -224,7 +288,7 @@ impl Local {
             .into_iter()
             .find(|channel| channel.to_wire() == hello.channel)
             .ok_or_else(|| format!("link {} is unknown", hello.channel))?;
-        self.check_cluster(node, &hello.origin)?;
+
         let incarnation = id_of(&hello.incarnation).map_err(|error| error.to_string())?;
         Ok(Remote {
             node,
@@ -232,13 +296,13 @@ impl Local {
             channel,
             client_address: hello.client_address.clone(),
             home: hello.home.clone(),
+            protocol: PROTOCOL_MAX.min(hello.protocol_max),
         })
     }
 
     /// Checks that both sides belong to the same cluster, as far as they know theirs.
     fn check_cluster(&self, node: NodeId, theirs: &[u8]) -> Result<(), String> {
-        let ours = *self.origin.borrow();
-        match (ours, id_of(theirs)) {
+        match (self.origin(), id_of(theirs)) {
             (Some(ours), Ok(theirs)) if ours != theirs => Err(format!(
                 "node {} belongs to the cluster {theirs:032x}, node {} to {ours:032x}: one of the \
                  directories is of another cluster",
@@ -272,6 +336,7 @@ impl Local {
             channel,
             client_address: reply.client_address.clone(),
             home: address.to_owned(),
+            protocol: reply.protocol,
         })
     }
 }
@@ -287,7 +352,8 @@ pub(super) mod tests {
             cluster_name: "demo".to_owned(),
             members,
             incarnation: Incarnation(u128::from(slot)),
-            origin: RefCell::new(None),
+            introduction: RefCell::default(),
+            has_cluster_id: false,
             client_address: format!("h{slot}:8"),
             guard: Guard::default(),
         }
@@ -300,7 +366,7 @@ pub(super) mod tests {
     #[test]
     fn peers_of_one_cluster_accept_each_other() {
         let (one, two) = (local(1), local(2));
-        *one.origin.borrow_mut() = Some(9);
+        one.introduction.borrow_mut().origin = Some(9);
         let (reply, remote) = two.answer(&one.hello(two.node, Channel::Bulk), Some(one.node));
         let remote = remote.unwrap();
         assert_eq!((remote.node, remote.channel), (one.node, Channel::Bulk));
@@ -309,6 +375,28 @@ pub(super) mod tests {
             one.accept(two.node, Channel::Bulk, "h2:7", &reply).unwrap().incarnation,
             two.incarnation
         );
+    }
+
+    #[test]
+    fn a_refused_caller_is_heard_unless_it_is_of_another_name() {
+        let (one, two) = (local(1), local(2));
+        let claimed = NodeSet::from_bits(6);
+        let claim = Introduction { origin: Some(5), members: one.members.clone(), claimed };
+        one.introduction.replace(claim.clone());
+        two.introduction.borrow_mut().origin = Some(6);
+        let hello = one.hello(two.node, Channel::Control);
+        assert!(two.answer(&hello, None).1.is_err());
+        let caller = two.caller(&hello, None).unwrap();
+        assert_eq!((caller.introduction, caller.forms_with), (claim, Some(NodeSet::from_bits(14))));
+        assert!(two.caller(&hello, NodeId::new(3)).is_none());
+        assert!(two.caller(&Hello { cluster_name: "prod".to_owned(), ..hello }, None).is_none());
+    }
+
+    #[test]
+    fn an_earlier_release_gets_its_own_protocol() {
+        let hello = Hello { protocol_max: 4, ..local(1).hello(local(2).node, Channel::Bulk) };
+        let (reply, remote) = local(2).answer(&hello, None);
+        assert_eq!((reply.protocol, remote.unwrap().protocol), (4, 4));
     }
 
     #[test]
@@ -329,7 +417,7 @@ pub(super) mod tests {
         let me = Hello { node: 2, ..hello.clone() };
         assert!(refusal(&me).contains("not a peer"));
         let two = local(2);
-        *two.origin.borrow_mut() = Some(1);
+        two.introduction.borrow_mut().origin = Some(1);
         let foreign = Hello { origin: id_bytes(5), ..hello };
         assert!(two.answer(&foreign, None).0.refused.contains("another cluster"));
     }

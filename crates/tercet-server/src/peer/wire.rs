@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use tercet_raft::{
     AppendOutcome, ConflictHint, DenyReason, EntryMeta, Envelope, FetchOutcome, Incarnation, Index,
-    LogPos, Message, NodeId, Term,
+    LogPos, Message, NodeId, NodeSet, Term,
 };
 use tercet_replica::{
     Consent, FormMessage, Generation, PeerMessage, Recovery, Standing, UnconfirmedGenesis,
@@ -145,6 +145,9 @@ struct WireForm {
     /// For 8: whether the slot is gone, or another machine has it.
     #[prost(bool, tag = "11")]
     is_removed: bool,
+    /// For 3: the members now. For 4: the members that are left out. Bit `n` stands for slot `n`.
+    #[prost(uint64, tag = "12")]
+    slots: u64,
 }
 
 pub(crate) fn id_bytes(id: u128) -> Bytes {
@@ -423,13 +426,14 @@ fn form_to_wire(incarnation: Incarnation, message: &FormMessage) -> WireForm {
         }
         FormMessage::Answer {
             round,
-            standing: Standing::Known { cluster_id, generation, members, voters, consent },
+            standing: Standing::Known { cluster_id, generation, members, voters, slots, consent },
         } => {
             wire.round = *round;
             wire.cluster_id = id_bytes(*cluster_id);
             wire.generation = generation_to_wire(generation);
             wire.members = members_to_wire(members);
             wire.voters = u32::try_from(*voters).expect("at most 63");
+            wire.slots = slots.bits();
             (wire.consent, wire.ahead) = match consent {
                 Consent::Lives => (1, 0),
                 Consent::Waits => (2, 0),
@@ -443,7 +447,8 @@ fn form_to_wire(incarnation: Incarnation, message: &FormMessage) -> WireForm {
             wire.generation = generation_to_wire(generation);
             7
         }
-        FormMessage::Genesis { cluster_id, generation, members } => {
+        FormMessage::Genesis { cluster_id, generation, members, left_out } => {
+            wire.slots = left_out.bits();
             wire.cluster_id = id_bytes(*cluster_id);
             wire.generation = generation_to_wire(generation);
             wire.members = members_to_wire(members);
@@ -497,6 +502,7 @@ fn form_of(wire: &WireForm) -> Result<PeerMessage, WireError> {
                 generation: generation()?,
                 members: members_of(&wire.members)?,
                 voters: wire.voters as usize,
+                slots: NodeSet::from_bits(wire.slots),
                 consent,
             };
             FormMessage::Answer { round, standing }
@@ -505,6 +511,7 @@ fn form_of(wire: &WireForm) -> Result<PeerMessage, WireError> {
             cluster_id: cluster_id()?,
             generation: generation()?,
             members: members_of(&wire.members)?,
+            left_out: NodeSet::from_bits(wire.slots),
         },
         5 => FormMessage::GenesisAck { cluster_id: cluster_id()? },
         6 => FormMessage::Start { cluster_id: cluster_id()? },
@@ -558,9 +565,12 @@ pub(crate) fn decode(frame: Frame) -> Result<PeerMessage, WireError> {
                 entries,
             })
         }
-        Kind::Hello | Kind::HelloReply | Kind::Forward | Kind::ForwardReply => {
-            Err(bad("not a message between replicas"))
-        }
+        Kind::Hello
+        | Kind::HelloReply
+        | Kind::Forward
+        | Kind::ForwardReply
+        | Kind::Transfer
+        | Kind::TransferReply => Err(bad("not a message between replicas")),
     }
 }
 
@@ -707,6 +717,7 @@ mod tests {
                 generation: Generation::first(5),
                 members: members.clone(),
                 voters: 5,
+                slots: NodeSet::from_bits(6),
                 consent,
             },
         };
@@ -728,7 +739,12 @@ mod tests {
             known(Consent::Ahead { entries: 3 }),
             known(Consent::Agrees),
             FormMessage::Agreed { round: 8, generation: later },
-            FormMessage::Genesis { cluster_id: 5, generation: later, members: members.clone() },
+            FormMessage::Genesis {
+                cluster_id: 5,
+                generation: later,
+                members: members.clone(),
+                left_out: NodeSet::from_bits(16),
+            },
             FormMessage::GenesisAck { cluster_id: 5 },
             FormMessage::Start { cluster_id: 5 },
             FormMessage::Out { incarnation: Incarnation(9), is_removed: true },

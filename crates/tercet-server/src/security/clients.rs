@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use axum::http::Uri;
 use rustls::ServerConfig as TlsConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::server::danger::ClientCertVerifier;
@@ -162,6 +163,10 @@ fn names(config: &ServerConfig) -> Vec<String> {
     let hosts = hosts.map(|host| host.trim_matches(['[', ']']).to_owned());
     let mut names: Vec<String> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
     names.extend(hosts);
+    let origins = config.origins.iter().filter_map(|origin| origin.parse::<Uri>().ok());
+    names.extend(
+        origins.filter_map(|origin| Some(origin.host()?.trim_matches(['[', ']']).to_owned())),
+    );
     names.push(config.listen.ip().to_string());
     names.retain(|name| !name.parse().is_ok_and(|address: IpAddr| address.is_unspecified()));
     names.sort_unstable();

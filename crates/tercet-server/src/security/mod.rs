@@ -192,10 +192,18 @@ impl Guard {
     pub(crate) fn principal(&self, proof: &Proof) -> Result<Principal, ApiError> {
         let owner = self.trust().clients.owner(proof);
         let owner = owner.map_err(|why| ApiError::new(Reason::Unauthenticated, why))?;
-        if self.revoked.borrow().contains_key(&owner.name) {
-            return Err(revoked(Some(&owner.name)));
-        }
-        Ok(owner)
+        self.check_name(&owner.name).map(|()| owner)
+    }
+
+    /// Checks that a name is not revoked.
+    pub(crate) fn check_name(&self, name: &ClientName) -> Result<(), ApiError> {
+        if self.revoked.borrow().contains_key(name) { Err(revoked(Some(name))) } else { Ok(()) }
+    }
+
+    /// Waits until a name is revoked, and returns the error for its client.
+    pub(crate) async fn until_revoked(self, name: ClientName) -> ApiError {
+        let _ = self.revoked.subscribe().wait_for(|names| names.contains_key(&name)).await;
+        revoked(Some(&name))
     }
 
     /// Waits until a proof is not valid any more, and returns the reason.

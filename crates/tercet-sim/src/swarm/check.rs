@@ -2,13 +2,68 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tercet_raft::{Invariant, Violation};
-use tercet_replica::{LoggedContent, Replica, RequestId, Submitted};
+use tercet_raft::{Invariant, SlotState, Violation};
+use tercet_replica::{
+    LoggedContent, LoggedEntry, MemberChange, MemberRequest, Replica, RequestId, Submitted,
+};
 
 use super::load::Load;
 use super::run::Found;
 use crate::history::{self, Violation as ClientViolation};
 use crate::world::World;
+
+/// Checks that no refused change took effect: each one in the log needs a request of its own that was
+/// not refused.
+fn check_changes(world: &World, log: &[LoggedEntry]) -> Found {
+    let mut left: BTreeMap<String, u64> = BTreeMap::new();
+    for request in world.unrefused_changes() {
+        let (what, entries) = match request {
+            RequestId::Trim { .. } => ("a trim".to_owned(), 1),
+            RequestId::Revoke(_) => ("a revocation".to_owned(), 1),
+            RequestId::Member(MemberRequest::Remove { node }) => {
+                (format!("a removal of {node}"), 1)
+            }
+            RequestId::Member(MemberRequest::Replace { node, .. }) => {
+                (format!("a replacement of {node}"), 1)
+            }
+            RequestId::Member(MemberRequest::Move { node, .. }) => {
+                (format!("an addition or move of {node}"), 1)
+            }
+            // The leader gives the vote with an entry of its own.
+            RequestId::Member(MemberRequest::Add { node, is_learner, .. }) => {
+                (format!("an addition or move of {node}"), if *is_learner { 1 } else { 2 })
+            }
+            RequestId::Key(_) | RequestId::Numbered(_) | RequestId::OpenSession { .. } => continue,
+        };
+        *left.entry(what).or_default() += entries;
+    }
+    for entry in log {
+        let what = match entry.content {
+            LoggedContent::Trim { .. } => "a trim".to_owned(),
+            LoggedContent::Revoke => "a revocation".to_owned(),
+            LoggedContent::Member(MemberChange { node, state: SlotState::Gone, .. }) => {
+                format!("a removal of {node}")
+            }
+            LoggedContent::Member(MemberChange { node, fresh: true, .. }) => {
+                format!("a replacement of {node}")
+            }
+            LoggedContent::Member(MemberChange { node, .. }) => {
+                format!("an addition or move of {node}")
+            }
+            LoggedContent::Noop
+            | LoggedContent::Session
+            | LoggedContent::Readmit(_)
+            | LoggedContent::Records { .. }
+            | LoggedContent::Damaged => continue,
+        };
+        let Some(count) = left.get_mut(&what).filter(|count| **count > 0) else {
+            let text = format!("entry {} is {what}, and its request was refused", entry.index);
+            return Err(Violation::new(Invariant::ExactlyOnce, text));
+        };
+        *count -= 1;
+    }
+    Ok(())
+}
 
 /// Checks a cluster that has converged.
 pub(crate) fn check(world: &mut World, load: &Load) -> Found {
@@ -25,6 +80,7 @@ pub(crate) fn check(world: &mut World, load: &Load) -> Found {
             return Err(Violation::new(Invariant::SameContent, text));
         }
     }
+    check_changes(world, &log)?;
     let known: BTreeSet<&RequestId> =
         load.requests.iter().filter_map(|request| request.name.as_ref()).collect();
     let mut finals: Vec<&[u8]> = Vec::new();

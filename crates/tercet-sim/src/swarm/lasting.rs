@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use tercet_raft::{Invariant, NodeId, Random, Violation};
-use tercet_replica::{ClientName, RequestId, SubmitError};
+use tercet_raft::{Invariant, NodeId, Random, RoleKind, Violation, quorum};
+use tercet_replica::{ClientName, MemberRequest, RequestId, SubmitError};
 use tercet_wal::CrashSurvival;
 
 use super::faults::leader;
 use super::run::{Found, SimulationRun, states};
+use super::watch::identity;
 use crate::network::Link;
 use crate::world::{Answer, OpId, World};
 
@@ -27,12 +28,23 @@ pub enum Condition {
     FullDisks,
     /// Only one disk is full, that of the leader. The others take the records.
     FullLeader,
+    /// Machines have moved, and the log has their old addresses. No command corrects them.
+    MovedAddresses,
+    /// A node loses its disk, and its file names no other node. It must not begin a second log.
+    StaleFile,
 }
 
 impl Condition {
     /// All conditions.
-    pub const ALL: &[Self] =
-        &[Self::SlowDisks, Self::LongLinks, Self::ThinLink, Self::FullDisks, Self::FullLeader];
+    pub const ALL: &[Self] = &[
+        Self::SlowDisks,
+        Self::LongLinks,
+        Self::ThinLink,
+        Self::FullDisks,
+        Self::FullLeader,
+        Self::MovedAddresses,
+        Self::StaleFile,
+    ];
 
     /// Returns the name under which a run counts the condition.
     pub(super) const fn name(self) -> &'static str {
@@ -42,6 +54,8 @@ impl Condition {
             Self::ThinLink => "a node caught up over a thin link",
             Self::FullDisks => "a trim while all disks are full",
             Self::FullLeader => "progress while the leader's disk is full",
+            Self::MovedAddresses => "progress while the log has old addresses",
+            Self::StaleFile => "an empty node with a stale file rejoined",
         }
     }
 }
@@ -67,6 +81,8 @@ impl SimulationRun<'_> {
             Condition::ThinLink => self.thin_link(),
             Condition::FullDisks => self.full_disks(random),
             Condition::FullLeader => self.full_leader(),
+            Condition::MovedAddresses => self.moved_addresses(random),
+            Condition::StaleFile => self.stale_file(random),
         }?;
         self.watch.count(condition.name());
         Ok(())
@@ -251,6 +267,70 @@ impl SimulationRun<'_> {
         };
         self.wait(self.scaled(WRITABLE_MS), "a trim does not reach a full disk", has_trimmed)?;
         self.heal("the disks are larger");
+        Ok(())
+    }
+
+    /// Gives a node a file with the present addresses of these machines.
+    fn write_file(&mut self, id: NodeId, names: &[NodeId]) {
+        let named = names.iter().map(|name| (*name, self.world.home(*name).to_owned()));
+        self.world.set_file(id, named.collect());
+    }
+
+    fn moved_addresses(&mut self, random: &mut Random) -> Found {
+        let ids = self.world.node_ids();
+        // After one change, the log has the addresses of all members.
+        let node = self.led()?;
+        let request = MemberRequest::Move { node, address: "nowhere".into() };
+        let ask = |world: &mut World, at| world.change_member(at, request.clone());
+        self.ask((WRITABLE_MS, "no member moves"), ask, |answer| {
+            matches!(answer, Answer::Submitted(_))
+        })?;
+        let all_move = random.chance(50);
+        for id in &ids {
+            self.world.crash(*id, CrashSurvival::All);
+            if all_move || random.chance(50) {
+                self.world.set_home(*id, &format!("{id} elsewhere"));
+            }
+        }
+        // Only a bare majority starts.
+        let first = usize::try_from(random.below(ids.len() as u64)).expect("few nodes");
+        for (at, id) in ids.iter().cycle().skip(first).take(ids.len()).enumerate() {
+            self.write_file(*id, &ids);
+            if at < quorum(ids.len()) {
+                self.start(*id)?;
+            }
+        }
+        let is_whole = |id: &NodeId| {
+            self.world
+                .status(*id)
+                .is_none_or(|raft| raft.role != RoleKind::Quarantined && raft.faulty.is_empty())
+        };
+        // The start may find damage of an earlier fault. The majority then lacks a whole disk.
+        if ids.iter().all(is_whole) {
+            self.commits_within(WRITABLE_MS, "a majority with right files does not commit")?;
+        }
+        self.heal("the others start");
+        for node in ids {
+            let request = MemberRequest::Move { node, address: self.world.home(node).into() };
+            let ask = |world: &mut World, at| world.change_member(at, request.clone());
+            let is_done = |answer: &Answer| matches!(answer, Answer::Submitted(_));
+            self.ask((STABLE_MS, "an address cannot be corrected"), ask, is_done)?;
+        }
+        Ok(())
+    }
+
+    fn stale_file(&mut self, random: &mut Random) -> Found {
+        let ids = self.world.node_ids();
+        let lost = ids[usize::try_from(random.below(ids.len() as u64)).expect("few nodes")];
+        let (home, had) = (self.world.home(lost).to_owned(), identity(&mut self.world, lost));
+        self.world.crash(lost, CrashSurvival::All);
+        self.watch.quarantine(lost, had.as_ref());
+        self.world.new_machine(lost);
+        self.world.set_home(lost, &home);
+        self.write_file(lost, &[lost]);
+        self.start(lost)?;
+        self.agree()?;
+        self.write_file(lost, &ids);
         Ok(())
     }
 

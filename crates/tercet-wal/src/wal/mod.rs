@@ -277,7 +277,7 @@ pub struct Wal<D: Disk> {
     staged: bool,
     /// Whether a write has begun and not ended.
     is_writing: bool,
-    /// The first index of the frame that is on its way to the disk.
+    /// The first index of the frame that is being written.
     unwritten_from: Option<u64>,
     /// A frame for which the disk had no space. It is written again before the next one.
     refused: Option<FrameWrite<D::File>>,

@@ -39,7 +39,7 @@ pub(super) struct SegmentWrite<F> {
     pub(super) follows: Follows<F>,
 }
 
-/// What comes before a new segment.
+/// The state of the log before a new segment.
 #[derive(Debug)]
 pub(super) enum Follows<F> {
     Nothing,

@@ -23,7 +23,7 @@ const GAP: u64 = 2 * BLOCK;
 /// The size of a segment that is taken from the reserve of the disk.
 const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 
-/// What a write has achieved.
+/// The result of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Written {
     /// Everything is durable that was staged when the write began.
@@ -44,7 +44,7 @@ fn space(count: usize, bytes: usize) -> u64 {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Writes and syncs everything that is pending, on the calling thread. What is staged becomes one
+    /// Writes and syncs everything that is pending, on the calling thread. The staged data becomes one
     /// frame.
     ///
     /// # Errors
@@ -302,7 +302,7 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Frees the memory of old entries. Those that are not on disk yet stay.
+    /// Frees the memory of old entries. An entry stays until it is on disk.
     fn shrink_tail(&mut self) {
         while self.tail_bytes > self.options.tail_bytes && self.tail.len() > self.staged_count + 1 {
             let entry = self.tail.pop_front().expect("it has more than one");
@@ -378,7 +378,7 @@ const fn segment_for(need: u64) -> u64 {
     SEGMENT_HEADER_BYTES + need + 2 * VOTES_RESERVE
 }
 
-/// Returns the bytes of a summary, which are all zeros if there is none.
+/// Returns the bytes of a summary, or zeros for a segment without one.
 fn summary_block(summary: Option<&SegmentIndex>) -> Vec<u8> {
     let mut bytes = summary.map_or_else(Vec::new, SegmentIndex::encode);
     bytes.resize(SUMMARY_BYTES_MAX, 0);

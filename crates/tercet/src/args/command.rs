@@ -133,6 +133,9 @@ The node must not run. Acknowledged values can be lost by this: docs/runbook.md.
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
+        /// Members to leave out of the recovered cluster; they are not asked for their records
+        #[arg(long, value_delimiter = ',', value_name = "NODE,…", value_parser = crate::config::parse_node)]
+        without: Vec<u32>,
     },
     /// Open a prompt on nodes that run, or on the simulator
     #[command(

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use clap::Args as ClapArgs;
 
-use crate::config::{parse_cluster, parse_listen, parse_range, parse_size, parse_time};
+use crate::config::{
+    parse_cluster, parse_cluster_id, parse_listen, parse_range, parse_size, parse_time,
+};
 
 #[derive(ClapArgs, Clone, Debug, Default)]
 pub(crate) struct ServeArgs {
@@ -26,6 +28,10 @@ pub(crate) struct ServeArgs {
     /// Name of the cluster
     #[arg(long, env = "TERCET_CLUSTER_NAME", value_name = "NAME")]
     pub(crate) cluster_name: Option<String>,
+    /// Id of the cluster, from `tercet members --toml`; with it, an empty node joins that cluster and
+    /// never forms one
+    #[arg(long, env = "TERCET_CLUSTER_ID", value_name = "ID", value_parser = parse_cluster_id)]
+    pub(crate) cluster_id: Option<u128>,
     /// Address to listen on for clients [default: that of the file with a secret or --insecure, else
     /// its port on 127.0.0.1; without one 127.0.0.1:7100]
     #[arg(long, env = "TERCET_LISTEN", value_name = "ADDR", value_parser = parse_listen)]

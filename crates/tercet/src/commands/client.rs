@@ -12,13 +12,13 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use serde_json::json;
 use tercet_client::v1::{self, Trim};
-use tercet_client::{Client, SubmitOptions};
+use tercet_client::{Client, Reason, SubmitOptions};
 use tercet_replica::unescape_value;
 use tokio_stream::StreamExt as _;
 
 use crate::args::{Nodes, ReadArgs, SubmitArgs, TailArgs, TransferArgs, TrimArgs};
 use crate::config::parse_time;
-use crate::output::{self, Failure, api_failure, shown};
+use crate::output::{self, Failure, api_failure, change_failure, shown};
 
 /// The most values, and the most bytes, from standard input in one request.
 const BATCH: (usize, usize) = (1000, 1 << 20);
@@ -358,27 +358,39 @@ pub(crate) async fn tail(args: TailArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
     let tail = client.tail(false).await.map_err(|error| api_failure(&error))?;
     let last = tail.next_seq.saturating_sub(args.lines).max(tail.first_seq);
-    let mut from = args.from.unwrap_or(last);
+    let from = args.from.unwrap_or(last);
     let mut format = Format::new(json, args.escaped);
     if !args.follow {
         let limit = args.from.map_or(args.lines, |_| u64::MAX);
         print_values(&client, from, limit, false, &mut format).await?;
         return Ok(0);
     }
+    tokio::select! {
+        failed = follow(&client, from, format) => failed,
+        _ = tokio::signal::ctrl_c() => Ok(0),
+    }
+}
+
+/// Prints records as they come, until an error is final or no node runs.
+async fn follow(client: &Client, mut from: u64, mut format: Format) -> anyhow::Result<u8> {
+    let mut is_waiting = false;
     loop {
-        let mut records = client.follow(from).await.map_err(|error| api_failure(&error))?;
-        loop {
-            tokio::select! {
-                record = records.next() => match record {
-                    Some(Ok(record)) => {
-                        std::io::stdout().write_all(&format.line(&record))?;
-                        from = record.seq + 1;
-                    }
-                    // The connection ended. The next request continues on another node.
-                    Some(Err(_)) | None => break,
-                },
-                _ = tokio::signal::ctrl_c() => return Ok(0),
+        let mut records = match client.follow(from).await {
+            Ok(records) => records,
+            Err(error) if error.is_retryable() || error.reason == Reason::Deadline => {
+                check_reachable(client.addresses(), START_A_CLUSTER)?;
+                if !std::mem::replace(&mut is_waiting, true) {
+                    output::note(&format!("waiting for the cluster: {}", error.message));
+                }
+                continue;
             }
+            Err(error) => return Err(api_failure(&error)),
+        };
+        is_waiting = false;
+        // After an error, the next request goes on at another node, or fails for the same reason.
+        while let Some(Ok(record)) = records.next().await {
+            std::io::stdout().write_all(&format.line(&record))?;
+            from = record.seq + 1;
         }
     }
 }
@@ -393,7 +405,7 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
             Trim::OlderThanMs(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
         }
     };
-    let first = client.trim(what).await.map_err(|error| api_failure(&error))?;
+    let first = client.trim(what).await.map_err(|error| change_failure(&error))?;
     if json {
         output::line(json!({ "first_seq": first }).to_string())?;
     } else {

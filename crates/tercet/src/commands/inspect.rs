@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde_json::json;
-use tercet_replica::{escape_value, lines_from, records_of};
+use tercet_raft::SlotState;
+use tercet_replica::{Identity, Member, Roster, escape_value, lines_from, records_of};
 use tercet_wal::inspect::{InspectedItem, walk};
 use tercet_wal::{Entry, EntryHeader, HardState};
 
@@ -17,6 +18,8 @@ use crate::output::{self, Failure};
 struct Summary {
     /// The index of the last entry that was trimmed, or 0.
     trimmed: u64,
+    /// The entry that stands for the trimmed ones.
+    head: Option<Entry>,
     segments: usize,
     frames: u64,
     hard_state: HardState,
@@ -74,7 +77,9 @@ impl Summary {
 fn read(dir: &Path, mut each: impl FnMut(&Entry)) -> anyhow::Result<Summary> {
     let mut summary = Summary::default();
     walk(dir, |found| match found {
-        InspectedItem::Trimmed { index } => summary.trimmed = index,
+        InspectedItem::Trimmed { index, content } => {
+            (summary.trimmed, summary.head) = (index, Entry::parse(content).ok());
+        }
         InspectedItem::Segment { hard_state, .. } => {
             summary.segments += 1;
             summary.hard_state = hard_state;
@@ -178,7 +183,9 @@ pub(crate) fn verify(dirs: &[PathBuf], json: bool) -> anyhow::Result<u8> {
     bar.finish_and_clear();
     for (position, (dir, summary)) in summaries.iter().enumerate() {
         for (other_dir, other) in &summaries[position + 1..] {
-            if let Some(fault) = difference(summary, other) {
+            if let Some(fault) =
+                other_history(dir, other_dir).or_else(|| difference(summary, other))
+            {
                 faults.push(format!("{} and {}: {fault}", dir.display(), other_dir.display()));
             }
         }
@@ -216,6 +223,37 @@ pub(crate) fn verify(dirs: &[PathBuf], json: bool) -> anyhow::Result<u8> {
     Err(Failure::new(1, faults.join("\n")).into())
 }
 
+/// Says so if two directories are of different clusters or generations. Their entries cannot show that
+/// if they do not overlap.
+fn other_history(a: &Path, b: &Path) -> Option<String> {
+    let [a, b] =
+        [a, b].map(|dir| Identity::load_from(dir).ok().map(|identity| identity.generation));
+    let (a, b) = (a?, b?);
+    if a.origin? != b.origin? {
+        return Some(format!(
+            "they belong to different clusters, {:032x} and {:032x}",
+            a.origin?, b.origin?
+        ));
+    }
+    (a.number != b.number).then(|| {
+        format!("they belong to the generations {} and {} of their cluster", a.number, b.number)
+    })
+}
+
+/// Returns the members in one line.
+pub(super) fn describe_members(members: &[Member]) -> String {
+    let describe = |Member { node, state, address, .. }: &Member| {
+        let at = if address.is_empty() { String::new() } else { format!(" at {address}") };
+        let state = match state {
+            SlotState::Learner => " (learner)",
+            SlotState::Joining => " (joining)",
+            SlotState::Voter | SlotState::Gone => "",
+        };
+        format!("{node}{at}{state}")
+    };
+    members.iter().map(describe).collect::<Vec<_>>().join(", ")
+}
+
 /// Describes how two logs contradict each other, if they do. By the Log Matching Property (§5.3),
 /// logs that share an entry also share all entries before it.
 fn difference(a: &Summary, b: &Summary) -> Option<String> {
@@ -236,10 +274,14 @@ fn difference(a: &Summary, b: &Summary) -> Option<String> {
 }
 
 pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u8> {
-    let identity = tercet_replica::Identity::load_from(dir)
+    let identity = Identity::load_from(dir)
         .with_context(|| format!("{}: its identity cannot be read", dir.display()))?;
-    let mut listed = Vec::new();
+    let (mut listed, mut marks) = (Vec::new(), BTreeMap::new());
     let summary = read(dir, |entry| {
+        // Trims and sessions are many, and change neither members nor names.
+        if matches!(kind(&entry.header), "readmit" | "member" | "revoke") {
+            marks.insert(entry.header.index, entry.clone());
+        }
         if entries {
             let header = entry.header;
             let client = records_of(entry).ok().map(|records| records.client.to_string());
@@ -250,6 +292,13 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
             }));
         }
     })?;
+    let stays = |entry: &&Entry| {
+        summary.entries.get(&entry.header.index) == Some(&(entry.header.term, entry.header.crc))
+    };
+    let Roster { members, revoked } =
+        Roster::of(&identity, summary.head.as_ref(), marks.values().filter(stays));
+    let revoked: Vec<String> = revoked.iter().map(ToString::to_string).collect();
+    let member_json = |member: &Member| json!({ "id": member.node.slot(), "peer_address": member.address, "learner": member.state == SlotState::Learner });
     let incarnation = identity.incarnation.to_string();
     let cluster_id = identity.cluster_id.map(|id| format!("{id:032x}"));
     if json {
@@ -260,6 +309,8 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
                 "vote": summary.hard_state.vote, "segments": summary.segments, "frames": summary.frames,
                 "last_index": summary.last_index(), "torn_tail": summary.torn,
                 "faults": summary.all_faults(), "damaged": summary.damaged_json(), "entries": listed,
+                "first_index": summary.trimmed + 1, "revoked": revoked,
+                "members": members.iter().map(member_json).collect::<Vec<_>>(),
             })
             .to_string(),
         )?;
@@ -279,11 +330,19 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
             identity.generation.number, recovery.survivor, recovery.floor
         ))?;
     }
+    // The survivor of a recovery has no members until its generation begins.
+    if identity.cluster_id.is_some() {
+        output::line(format!("members      {}", describe_members(&members)))?;
+    }
+    if !revoked.is_empty() {
+        output::line(format!("revoked      {revoked:?}"))?;
+    }
     let vote = summary.hard_state.vote.map_or("nobody".to_owned(), |vote| format!("n{vote}"));
     output::line(format!("term         {}, voted for {vote}", summary.hard_state.term))?;
     output::line(format!(
-        "log          {} entries, {} frames, {} segments",
+        "log          {} entries, up to entry {}, {} frames, {} segments",
         summary.last_index() - summary.trimmed,
+        summary.last_index(),
         summary.frames,
         summary.segments
     ))?;

@@ -2,21 +2,30 @@
 
 use comfy_table::{Table, presets};
 use serde_json::json;
+use tercet_client::explain::stale_files;
 use tercet_client::v1;
 use tercet_client::v1::change_member_request::Change;
 
 use super::client::open;
 use crate::args::{MemberAt, MemberCommand, MembersArgs};
-use crate::output::{self, api_failure};
+use crate::output::{self, api_failure, change_failure};
 
 /// Prints the members, and what an operator may have to do about them.
 pub(crate) async fn show(args: MembersArgs, json: bool) -> anyhow::Result<u8> {
     let members = open(&args.nodes)?.members().await.map_err(|error| api_failure(&error))?;
     if args.toml {
         let entry = |member: &v1::Member| {
-            toml_entry(member.id, &member.peer_address, &member.client_address)
+            let entry = toml_entry(member.id, &member.peer_address, &member.client_address);
+            if member.state == "learner" {
+                format!("# a learner: it has no vote\n{entry}")
+            } else {
+                entry
+            }
         };
-        let entries: Vec<String> = members.members.iter().map(entry).collect();
+        let id = Some(&members.origin_id).filter(|id| !id.is_empty());
+        let id = id.map(|id| format!("[cluster]\nid = \"{id}\"\n"));
+        let entries: Vec<String> =
+            id.into_iter().chain(members.members.iter().map(entry)).collect();
         output::line(entries.join("\n").trim_end())?;
     } else if json {
         output::line(json!(members).to_string())?;
@@ -112,11 +121,20 @@ pub(crate) async fn change(command: MemberCommand, json: bool) -> anyhow::Result
             (nodes, request, format!("n{node} is no member any more: its node ends by itself"))
         }
     };
-    open(&nodes)?.change_member(request.clone()).await.map_err(|error| api_failure(&error))?;
+    let client = open(&nodes)?;
+    client.change_member(request.clone()).await.map_err(|error| change_failure(&error))?;
+    let cautions = if request.change() == Change::Add {
+        Vec::from_iter(stale_files(&client.statuses().await))
+    } else {
+        Vec::new()
+    };
     if json {
-        output::line(json!({ "node": request.id }).to_string())?;
+        output::line(json!({ "node": request.id, "cautions": cautions }).to_string())?;
     } else {
         output::line(said)?;
+        for caution in cautions {
+            output::note(&format!("caution: {caution}"));
+        }
     }
     Ok(0)
 }

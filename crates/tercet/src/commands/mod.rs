@@ -58,7 +58,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Trim(trim) => block_on(client::trim(trim, json)),
         Command::Verify { dirs } => inspect::verify(&dirs, json),
         Command::Inspect { dir, entries } => inspect::inspect(&dir, entries, json),
-        Command::Recover { from, accept_loss, yes } => recover::run(&from, accept_loss, yes, json),
+        Command::Recover { from, accept_loss, yes, without } => {
+            recover::run(&from, &without, accept_loss, yes, json)
+        }
         Command::Sh(args) => dev::sh(&args, json),
         Command::Do(args) => dev::run_lines(&args, json),
         Command::Lab { command: Some(command), .. } => lab::run(command, json),
@@ -67,7 +69,10 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Bench(bench) => bench::run(&bench, json),
         Command::Doctor { dir } => doctor::run(&dir, json),
         Command::Config { command: ConfigCommand::Check(args) } => {
-            let config = config::server_config(&args.into())?;
+            let (config, warnings) = config::with_warnings(&args.into())?;
+            for warning in warnings {
+                output::note(&format!("warning: {warning}"));
+            }
             let accepted = config.security.describe();
             output::line(format!(
                 "ok: node {} of {} in \"{}\", data in {}, clients at {}; it accepts {accepted}",

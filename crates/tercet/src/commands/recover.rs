@@ -6,22 +6,40 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde_json::json;
-use tercet_raft::Incarnation;
-use tercet_replica::{IdentityState, Survey, recover, survey};
+use tercet_raft::{Incarnation, NodeId, NodeSet, SlotState};
+use tercet_replica::{Identity, IdentityState, RecoverError, Survey, recover_without, survey};
 use tercet_wal::{FileDisk, WalOptions};
 
+use super::inspect::describe_members;
 use crate::output::{self, Failure};
 
-pub(crate) fn run(from: &Path, accept_loss: bool, yes: bool, json: bool) -> anyhow::Result<u8> {
+pub(crate) fn run(
+    from: &Path,
+    without: &[u32],
+    accept_loss: bool,
+    yes: bool,
+    json: bool,
+) -> anyhow::Result<u8> {
     let mut disk = open(from)?;
-    let refused = |error: tercet_replica::RecoverError| {
-        Failure::new(1, format!("{}: {error}", from.display()))
+    let refused = |error: RecoverError| Failure::new(1, format!("{}: {error}", from.display()));
+    let without: NodeSet =
+        without.iter().filter_map(|slot| NodeId::new(u8::try_from(*slot).ok()?)).collect();
+    let found = match survey(&mut disk, WalOptions::default()) {
+        // Only the list of those who are left out is to change.
+        Err(RecoverError::Already { .. }) if !without.is_empty() => None,
+        found => Some(found.map_err(refused)?),
     };
-    let found = survey(&mut disk, WalOptions::default()).map_err(refused)?;
-    if !json {
-        for line in describe(&found) {
-            output::line(line)?;
-        }
+    let own = Identity::load_from(from)?;
+    let is_other = |node| {
+        found.as_ref().is_none_or(|found| found.members.iter().any(|member| member.node == node))
+    };
+    if let Some(node) = without.iter().find(|node| *node == own.node || !is_other(*node)) {
+        return Err(
+            Failure::new(2, format!("--without: {node} is no other member of this log")).into()
+        );
+    }
+    for line in found.iter().filter(|_| !json).flat_map(|found| describe(found, without)) {
+        output::line(line)?;
     }
     if !accept_loss {
         return Err(Failure::new(
@@ -31,27 +49,34 @@ pub(crate) fn run(from: &Path, accept_loss: bool, yes: bool, json: bool) -> anyh
         )
         .into());
     }
-    if !yes && !is_wanted(&found)? {
+    if !yes && !is_wanted(&own.cluster_name)? {
         return Err(Failure::new(1, "nothing was changed").into());
     }
     let incarnation = Incarnation(tercet_server::random_u128());
-    let identity = recover(&mut disk, WalOptions::default(), incarnation).map_err(refused)?;
-    let number = identity.generation.number;
+    let identity =
+        recover_without(&mut disk, WalOptions::default(), incarnation, without).map_err(refused)?;
+    let (number, id) = (identity.generation.number, identity.generation.origin.unwrap_or_default());
     if json {
-        output::line(
-            json!({
-                "node": identity.node.slot(), "cluster_name": identity.cluster_name,
-                "generation": number, "term": found.hard_state.term,
-                "last_index": found.last.index.0, "last_seq": found.last_seq,
-                "committed_seq": found.committed_seq,
-            })
-            .to_string(),
-        )?;
+        let mut value = json!({
+            "node": identity.node.slot(), "cluster_name": identity.cluster_name,
+            "generation": number, "origin_id": format!("{id:032x}"),
+        });
+        if let Some(Survey { hard_state, last, last_seq, committed_seq, members, .. }) = found {
+            value["term"] = hard_state.term.into();
+            value["last_index"] = last.index.0.into();
+            value["last_seq"] = last_seq.into();
+            value["committed_seq"] = committed_seq.into();
+            value["members"] = members.iter().map(|member| member.node.slot()).collect();
+        }
+        output::line(value.to_string())?;
     } else {
         output::line(format!(
-            "\ndone: {} holds the log of generation {number}. Start all nodes, each with the same \
-             file as before; the generation begins when all of them have met.",
-            identity.node
+            "\ndone: {node} holds the log of generation {number}. Next:\n\
+             1. Give all files the line id = \"{id:032x}\" under [cluster]. Without it, empty nodes \
+             may form a new cluster.\n\
+             2. List in all files each member that goes on, with its present address.\n\
+             3. Start {node}, and then the others. The generation begins when all of them have met.",
+            node = identity.node
         ))?;
     }
     Ok(0)
@@ -67,20 +92,20 @@ fn open(from: &Path) -> anyhow::Result<FileDisk> {
 }
 
 /// Describes the contents of the directory, and the consequences of a recovery from it.
-fn describe(found: &Survey) -> Vec<String> {
-    let Survey { identity, hard_state, last, last_seq, committed_seq } = found;
+fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
+    let Survey { identity, hard_state, last, last_seq, committed_seq, members } = found;
     let (node, number) = (identity.node, identity.generation.number.max(1));
     let vote = hard_state.vote.map_or("nobody".to_owned(), |vote| format!("n{vote}"));
-    let others: Vec<String> = identity
-        .members
-        .keys()
-        .filter(|member| **member != node)
-        .map(ToString::to_string)
-        .collect();
+    let others =
+        members.iter().filter(|member| member.node != node && !without.contains(member.node));
+    let learners = others.clone().filter(|member| member.state == SlotState::Learner);
+    let learners: Vec<String> = learners.map(|member| member.node.to_string()).collect();
+    let others: Vec<String> = others.map(|member| member.node.to_string()).collect();
     let mut lines = vec![
         format!("node         {node} of \"{}\", generation {number}", identity.cluster_name),
         format!("term         {}, voted for {vote}", hard_state.term),
-        format!("log          {} entries, the last one of term {}", last.index, last.term),
+        format!("members      {}", describe_members(members)),
+        format!("log          up to entry {}, which is of term {}", last.index, last.term),
         format!("records      {last_seq}, of which {committed_seq} are known to be committed"),
     ];
     if identity.state == IdentityState::Quarantined {
@@ -101,26 +126,36 @@ fn describe(found: &Survey) -> Vec<String> {
         "- whatever was acknowledged after record {last_seq} is gone for good, and its numbers are \
          given to other records;"
     ));
-    lines.push(format!(
-        "- {} take part as new nodes: what their directories hold is moved to lost/, unless it is more \
+    if !others.is_empty() {
+        lines.push(format!( "- {} take part as new nodes: what their directories hold is moved to lost/, unless it is more \
          than what is here. Such a node waits until you have moved its directory away. If a majority \
          of them still has a leader, nothing begins, and it is this log that goes to lost/.",
-        others.join(", ")
-    ));
+        others.join(", ") ));
+    }
+    if !learners.is_empty() {
+        lines.push(format!(
+            "- {} must agree, but get no vote: add them again afterwards (tercet member add --learner).",
+            learners.join(", ")
+        ));
+    }
+    if !without.is_empty() {
+        let names: Vec<String> = without.iter().map(|node| node.to_string()).collect();
+        lines.push(format!("- {} are not asked, and are no members any more.", names.join(", ")));
+    }
     lines.push(
         "Compare first: of the directories that are left, the one with the highest term of its last \
-         entry, and among those with the most entries, has lost least."
+         entry, and among those with the highest number of it, has lost least."
             .to_owned(),
     );
     lines
 }
 
 /// Asks for confirmation. Returns whether the answer was the name of the cluster.
-fn is_wanted(found: &Survey) -> anyhow::Result<bool> {
+fn is_wanted(name: &str) -> anyhow::Result<bool> {
     let mut err = std::io::stderr().lock();
     write!(err, "\nType the cluster's name to go on: ")?;
     err.flush()?;
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer)?;
-    Ok(answer.trim() == found.identity.cluster_name)
+    Ok(answer.trim() == name)
 }

@@ -29,10 +29,14 @@ pub(crate) fn run(
     log_json: bool,
     json: bool,
 ) -> anyhow::Result<u8> {
-    let mut config = config::server_config(args)?;
+    await_own_name(args);
+    let (mut config, warnings) = config::with_warnings(args)?;
     // The classic sentences say the same as the log at the level of info.
     let level = log.unwrap_or(if args.classic { "warn" } else { "info" });
     let log_queue = start_logging(level, log_json, !args.classic)?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
     let with_stdin = args.stop_with_stdin;
     let on_ready = move |listening: Listening| {
         let Listening { node, client, peer, data } = listening;
@@ -77,6 +81,19 @@ pub(crate) fn run(
         // The message would block, too.
         Err(error) if !is_read => Ok(error.exit_code()),
         Err(error) => Err(Failure::new(error.exit_code(), error.to_string()).into()),
+    }
+}
+
+/// Waits until a member's name stands for this machine. A name server may learn of it late.
+fn await_own_name(args: &ServeArgs) {
+    for second in (0_u64..).take_while(|_| config::awaits_name(args)) {
+        if second.is_multiple_of(60) {
+            output::note(
+                "no member has an address of this machine: waiting until one of their names resolves \
+                 to it. With --id, or id under [node], the node starts at once",
+            );
+        }
+        std::thread::sleep(Duration::from_secs(1));
     }
 }
 

@@ -74,6 +74,11 @@ pub(crate) fn status_of(reports: &[Report]) -> (Value, String) {
             "\ngeneration {generation}: an operator recovered this cluster, and accepted a loss"
         ));
     }
+    let said = explained::explain(reports);
+    if said.level != explained::HEALTHY || !said.findings.is_empty() {
+        let summary = textwrap::fill(&said.summary, 80);
+        text.push_str(&format!("\n{summary}\n`tercet explain` says more"));
+    }
     (json!(nodes), text)
 }
 
@@ -145,7 +150,7 @@ fn table(reports: &[Report]) -> Table {
 fn role_cell(role: &str) -> Cell {
     let color = match role {
         "leader" => Color::Green,
-        "down" => Color::Red,
+        "down" | "fenced" => Color::Red,
         "quarantined" => Color::Yellow,
         _ => return Cell::new(role),
     };

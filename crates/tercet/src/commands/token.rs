@@ -35,7 +35,8 @@ async fn revoke(
     json: bool,
 ) -> anyhow::Result<u8> {
     let (addresses, access) = nodes.resolve_with(config, "token", &[Right::Operate])?;
-    Client::with_access(addresses, access.as_ref())?.revoke(name.as_str()).await?;
+    let client = Client::with_access(addresses, access.as_ref())?;
+    client.revoke(name.as_str()).await.map_err(|error| output::change_failure(&error))?;
     output::line(if json {
         json!({ "revoked": name.as_str() }).to_string()
     } else {

@@ -355,20 +355,19 @@ fn a_redirect_keeps_the_path_and_the_query() {
     }
     on_three(NAME, 1, |cluster, _| {
         cluster.start_all()?;
-        for target in ["/v1/transfer?to=n1", "/v1/records?wait=all"] {
-            // An election may come between the two calls.
-            let mut answer = String::new();
-            for _ in 0..10 {
-                let url =
-                    format!("http://{}{target}", cluster.address(1 + cluster.await_leader()? % 3));
-                answer = curl(&["-i", "-H", "Forward: never", "-d", "{}", &url])?;
-                if answer.starts_with("HTTP/1.1 307") {
-                    break;
-                }
+        let target = "/v1/records?wait=all";
+        // An election may come between the two calls.
+        let mut answer = String::new();
+        for _ in 0..10 {
+            let url =
+                format!("http://{}{target}", cluster.address(1 + cluster.await_leader()? % 3));
+            answer = curl(&["-i", "-H", "Forward: never", "-d", "{}", &url])?;
+            if answer.starts_with("HTTP/1.1 307") {
+                break;
             }
-            let location = answer.lines().find_map(|line| line.strip_prefix("location: //"));
-            ensure!(location.is_some_and(|location| location.ends_with(target)), "{answer}");
         }
+        let location = answer.lines().find_map(|line| line.strip_prefix("location: //"));
+        ensure!(location.is_some_and(|location| location.ends_with(target)), "{answer}");
         Ok(())
     });
 }

@@ -147,6 +147,64 @@ fn three_machines_by_address() {
     });
 }
 
+/// Gives a machine its own `/etc/hosts`, and removes it when this is dropped.
+struct Hosts(std::path::PathBuf);
+
+impl Hosts {
+    fn write(machines: &Machines, id: usize, lines: &str) -> anyhow::Result<Self> {
+        let dir = Path::new("/etc/netns").join(machines.namespace(id));
+        fs::create_dir_all(&dir)?;
+        fs::write(dir.join("nsswitch.conf"), "hosts: files\n")?;
+        fs::write(dir.join("hosts"), lines)?;
+        Ok(Self(dir))
+    }
+}
+
+impl Drop for Hosts {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// alpha maps its own name to loopback, as Debian does. That of beta does not resolve there, and that
+/// of gamma to an earlier address.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn machines_that_misread_their_own_names() {
+    let name = "machines_that_misread_their_own_names";
+    if !is_root() || !has("ip") {
+        return not_run(name, "network namespaces need root and the command ip");
+    }
+    let mut machines = match Machines::new() {
+        Ok(machines) => machines,
+        Err(error) => return not_run(name, &format!("{error:#}")),
+    };
+    let mut run = || -> anyhow::Result<()> {
+        machines.shell("tercet init demo alpha beta gamma")?;
+        let own =
+            ["127.0.1.1 alpha\n".to_owned(), String::new(), format!("{} gamma\n", machines.ip(9))];
+        let mut hosts = Vec::new();
+        for (id, own) in (1..).zip(own) {
+            let others = (1..).zip(["alpha", "beta", "gamma"]).filter(|(other, _)| *other != id);
+            let lines: Vec<String> =
+                others.map(|(other, name)| format!("{} {name}\n", machines.ip(other))).collect();
+            hosts.push(Hosts::write(&machines, id, &(own + &lines.concat()))?);
+            machines.start(id, &format!("tercet serve --config demo.toml --id {id}"))?;
+        }
+        for (id, why) in (1..).zip(["127.0.1.1 here", "does not resolve", "not of this machine"]) {
+            let token = "TERCET_URL=$(tercet token --config demo.toml --name test --may append)";
+            machines.shell(&format!(
+                "{token} tercet submit x --timeout 20s --node {}:7101",
+                machines.ip(id)
+            ))?;
+            let log = fs::read_to_string(machines.dir.path().join(format!("n{id}.log")))?;
+            ensure!(log.contains(why), "{log}");
+        }
+        Ok(())
+    };
+    run().unwrap_or_else(|error| panic!("{error:#}"));
+}
+
 async fn leader(client: &Client, not: Option<u32>) -> anyhow::Result<u32> {
     let begun = Instant::now();
     loop {

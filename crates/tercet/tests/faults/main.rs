@@ -12,15 +12,18 @@
 //! test fail.
 #![allow(clippy::print_stdout, reason = "tests talk to people")]
 
+mod addresses;
 mod bench;
 mod classic;
 mod clients;
 mod dev;
+mod diagnosis;
 mod dirs;
 mod disks;
 mod doctor;
 mod documents;
 mod inputs;
+mod installations;
 mod kills;
 mod lab;
 mod lab_hosts;
@@ -28,12 +31,16 @@ mod lasting;
 mod machines;
 mod members;
 mod memory;
+mod operator;
+mod outcomes;
 mod partitions;
 mod peers;
 mod pki;
 mod power;
 mod restarts;
+mod revoked;
 mod rotation;
+mod second_log;
 mod secrets;
 mod sheet;
 mod shell;

@@ -17,10 +17,10 @@ use crate::{PATIENCE, Run, on_disk};
 type Cut = (usize, usize);
 
 /// The gates of the nodes. A gate can drop the messages to another node.
-struct Gates(RealBackend);
+pub(crate) struct Gates(RealBackend);
 
 impl Gates {
-    fn of(cluster: &Cluster) -> anyhow::Result<Self> {
+    pub(crate) fn of(cluster: &Cluster) -> anyhow::Result<Self> {
         let setup = RealSetup {
             profile: Profile::Modern,
             timers: Timers::Auto,
@@ -31,12 +31,12 @@ impl Gates {
         Ok(Self(RealBackend::attach(nodes, setup, RealOptions::default())?))
     }
 
-    fn change(&mut self, id: usize, change: GateChange) -> anyhow::Result<()> {
+    pub(crate) fn change(&mut self, id: usize, change: GateChange) -> anyhow::Result<()> {
         Ok(self.0.gate(node(id)?, change)?)
     }
 }
 
-fn node(id: usize) -> anyhow::Result<NodeId> {
+pub(crate) fn node(id: usize) -> anyhow::Result<NodeId> {
     u8::try_from(id).ok().and_then(NodeId::new).context("a node of the cluster")
 }
 

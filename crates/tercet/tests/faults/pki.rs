@@ -124,7 +124,15 @@ fn a_cluster_uses_its_own_pki() {
         )?;
         try_certificates(cluster)?;
 
+        let plain = format!(
+            "openssl req {NEW_KEY} -keyout v1.key -subj /CN=v1 | openssl x509 -req -CA new.pem -CAkey \
+             new.key -out v1.pem && openssl x509 -in v1.pem -text"
+        );
+        // OpenSSL 3.2 and later make no certificates of version 1.
+        let has_version_1 = expect(dir, &plain, "Version: 1").is_ok();
+        let about_v1 = if has_version_1 { "has X.509 version 1" } else { "OU=tercet-node-1" };
         for (text, expected) in [
+            (config("v1", "both"), about_v1),
             (config("n2", "both"), "its subject needs OU=tercet-node-1"),
             (config("expired", "both"), "renew it"),
             (config("foreign", "both"), "the other nodes would refuse this one"),

@@ -18,7 +18,7 @@ use crate::{PATIENCE, TERCET, await_logged, has, not_run, on_three, on_three_wit
 
 /// Writes the configuration file of a new cluster on this machine. Returns the fingerprint of its
 /// secret.
-fn init(dir: &Path, name: &str) -> anyhow::Result<String> {
+pub(crate) fn init(dir: &Path, name: &str) -> anyhow::Result<String> {
     let hosts = ["127.0.0.1"; 3];
     let output = Command::new(TERCET)
         .current_dir(dir)
@@ -151,7 +151,7 @@ pub(crate) fn said_by(program: &str, arguments: &[&str]) -> anyhow::Result<(Opti
 }
 
 /// Returns what a command of the program prints about the cluster of a file.
-fn told(command: &str, file: &Path, arguments: &[&str]) -> anyhow::Result<String> {
+pub(crate) fn told(command: &str, file: &Path, arguments: &[&str]) -> anyhow::Result<String> {
     let config = format!("--config={}", file.display());
     let (code, said) = said_by(TERCET, &[&[command, &config], arguments].concat())?;
     ensure!(code == Some(0), "{said}");

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use tercet_raft::{Incarnation, LogPos, NodeId, Random, RoleKind, Time};
 use tercet_replica::prepare::{Forget, forget};
-use tercet_replica::{LabInput, LoggedContent, LoggedEntry, MemberRequest, recover, survey};
+use tercet_replica::{
+    ClientName, LabInput, LoggedContent, LoggedEntry, MemberRequest, RequestId, recover, survey,
+};
 use tercet_wal::{CrashSurvival, Disk, DiskFile, MemDisk};
 
 pub use self::kinds::Fault;
@@ -230,7 +232,8 @@ impl Faults {
             disk.fail_sync(u64::MAX);
             world.set_clock_rate(id, 1000);
             world.resume(id);
-            if world.is_up(id) {
+            // A write in flight may have failed already.
+            if world.is_up(id) && !world.is_syncing(id) {
                 watch.expect_no_stop(id);
             }
             self.start(id, world, watch);
@@ -721,6 +724,11 @@ impl StartedFault<'_> {
                 (applied > 0 && !self.world.log(id).iter().any(is_damaged)).then_some(())?;
                 let before = applied - self.random.below(applied.min(30));
                 self.world.trim(id, before);
+                // A revocation is a change, too. No client has this name, and a follower refuses it.
+                let name = ClientName::new(&format!("c{before}")).expect("it is a name");
+                let ids = self.world.node_ids();
+                let at = ids[usize::try_from(before % ids.len() as u64).expect("few nodes")];
+                self.world.submit(at, RequestId::Revoke(name), Vec::new());
                 format!("{id}, before record {before}")
             }
             Fault::Campaign => {

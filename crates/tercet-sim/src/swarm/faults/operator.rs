@@ -27,9 +27,10 @@ fn next_home(world: &World, id: NodeId) -> String {
     format!("{id}.{}", number.unwrap_or(0_u32) + 1)
 }
 
-/// Gives a machine a configuration file that names all slots.
+/// Gives a machine a configuration file that names all slots, with their present addresses.
 pub(super) fn update_file(world: &mut World, id: NodeId) {
-    world.set_file(id, world.node_ids().into_iter().map(|id| (id, id.to_string())).collect());
+    let named = world.node_ids().into_iter().map(|id| (id, world.home(id).to_owned()));
+    world.set_file(id, named.collect());
 }
 
 /// Puts an empty machine in the place of one that is down.
@@ -83,7 +84,7 @@ fn ask(world: &mut World, watch: &mut Watch, request: &MemberRequest) -> Option<
 fn will_be_told(world: &World, id: NodeId) -> Option<bool> {
     let table = world.replica(leader(world)?)?.raft()?.table();
     let replica = world.replica(id)?;
-    let knows = |member: &NodeId| *member != id && table.slots.contains_key(member);
+    let knows = |member: &NodeId| table.slots.contains_key(member) && world.finds(id, *member);
     let is_out = table.out.contains(&replica.identity().incarnation);
     Some(is_out && replica.raft()?.table().slots.keys().any(knows))
 }
@@ -168,6 +169,8 @@ impl StartedFault<'_> {
         let home = next_home(self.world, node);
         self.crash(node);
         self.world.set_home(node, &home);
+        // The files of the others stay as they are.
+        update_file(self.world, node);
         MemberRequest::Move { node, address: home.into() }
     }
 

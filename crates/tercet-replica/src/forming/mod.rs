@@ -6,6 +6,9 @@
 //! cluster. It sends the *genesis*: the cluster's id, generation and members. So neither one wiped
 //! node nor two of three can create a second, empty cluster.
 //!
+//! The configuration may lack members that were added later. So a node first listens for their
+//! calls, and never helps to form a cluster once it has heard of one, or was given the id of one.
+//!
 //! ```text
 //!  n1 (lowest)            n2                    n3
 //!   │◄── Ask/Answer(fresh) ──►│◄── Ask/Answer(fresh) ──►│
@@ -34,150 +37,16 @@
 //! 2. n1 and n2 acknowledge a record, and both are wiped.
 //! 3. n3 comes up. All three are "new", and form a second, empty cluster.
 
+mod messages;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tercet_raft::{Incarnation, NodeId, NodeSet, Time, quorum};
 
-use crate::identity::{Generation, Identity, IdentityState};
-
-/// A node's answer to the question which cluster it belongs to.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Standing {
-    /// The node does not belong to a running cluster, as far as it knows.
-    Fresh {
-        /// The genesis that the node holds, if any.
-        genesis: Option<UnconfirmedGenesis>,
-    },
-    /// The node belongs to this cluster.
-    Known {
-        /// The id of the cluster.
-        cluster_id: u128,
-        /// The generation of the cluster.
-        generation: Generation,
-        /// The members at the beginning of that generation.
-        members: BTreeMap<NodeId, Incarnation>,
-        /// The number of members that vote now.
-        voters: usize,
-        /// Whether the node would give up this generation for the one that the sender of the
-        /// question wants to begin.
-        consent: Consent,
-    },
-}
-
-/// Whether a member would give up its generation for the one that a survivor wants to begin.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Consent {
-    /// No: the member is a voter, and leads or hears a leader.
-    Lives,
-    /// Not yet: the member has not been without a leader for long enough.
-    Waits,
-    /// No: the member has entries that the survivor lacks, and they may have been acknowledged. An
-    /// operator must decide.
-    Ahead {
-        /// The number of these entries.
-        entries: u64,
-    },
-    /// Yes.
-    Agrees,
-}
-
-impl Consent {
-    /// Returns the sentence that explains the answer of `member` to `survivor`.
-    pub(crate) fn of(self, member: &str, survivor: NodeId) -> String {
-        match self {
-            Self::Lives => format!("{member} hears a leader, and gives nothing up"),
-            Self::Waits => {
-                format!("{member} has not been without a leader for long enough to agree")
-            }
-            Self::Ahead { entries } => format!(
-                "{member} has {entries} entries that {survivor} lacks, and does not give them up by \
-                 itself. To go on without them, stop it, move its directory away, and start it again"
-            ),
-            Self::Agrees => format!("{member} agrees"),
-        }
-    }
-}
-
-/// Returns whether a majority of its voters reports that this cluster has a leader.
-pub(crate) fn lives_in<'a>(
-    cluster_id: u128,
-    standings: impl Iterator<Item = &'a Standing>,
-) -> bool {
-    let says_so = |standing: &Standing| match standing {
-        Standing::Known { cluster_id: id, consent: Consent::Lives, voters, .. } => {
-            (*id == cluster_id).then_some(*voters)
-        }
-        Standing::Known { .. } | Standing::Fresh { .. } => None,
-    };
-    let voters: Vec<usize> = standings.filter_map(says_so).collect();
-    voters.iter().max().is_some_and(|all| voters.len() >= quorum(*all))
-}
-
-/// A genesis that a node has stored without having heard that the cluster started.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct UnconfirmedGenesis {
-    /// The id of the cluster that it would start.
-    pub cluster_id: u128,
-    /// The node that made it, with the incarnation that the node had.
-    pub maker: (NodeId, Incarnation),
-}
-
-/// A message between nodes while a cluster is formed, or while a later generation of it begins.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum FormMessage {
-    /// Asks which cluster the receiver belongs to.
-    Ask {
-        /// The number of the round. The answer repeats it, so that an answer to an earlier round
-        /// can be told apart. It is 0 if that does not matter.
-        round: u64,
-        /// The generation that an operator lets the sender begin from its log. `None` unless the
-        /// sender is a survivor. The receiver answers whether it would give up its own generation.
-        begins: Option<Generation>,
-    },
-    /// Answers an `Ask`.
-    Answer {
-        /// The round of the question.
-        round: u64,
-        /// The cluster that the sender belongs to.
-        standing: Standing,
-    },
-    /// Reports that all members agreed in this round, so that the receiver gives up its generation.
-    /// Only a survivor sends it.
-    Agreed {
-        /// The round in which they agreed.
-        round: u64,
-        /// The generation that begins.
-        generation: Generation,
-    },
-    /// Asks a fresh node to store the genesis of a cluster. The maker of the cluster sends it.
-    Genesis {
-        /// The id of the cluster.
-        cluster_id: u128,
-        /// The generation of the cluster.
-        generation: Generation,
-        /// The members of the cluster.
-        members: BTreeMap<NodeId, Incarnation>,
-    },
-    /// Reports that the sender has stored the genesis.
-    GenesisAck {
-        /// The id in the genesis.
-        cluster_id: u128,
-    },
-    /// Reports that all nodes have stored the genesis. The receiver becomes a voter.
-    Start {
-        /// The id of the cluster that starts.
-        cluster_id: u128,
-    },
-    /// Reports that a committed entry took the receiver's disk out.
-    Out {
-        /// The disk.
-        incarnation: Incarnation,
-        /// Whether the slot is gone or has another machine. Otherwise the receiver rejoins with an
-        /// empty log.
-        is_removed: bool,
-    },
-}
+pub(crate) use self::messages::lives_in;
+pub use self::messages::{Consent, FormMessage, Standing, UnconfirmedGenesis};
+use crate::identity::{Generation, Identity, IdentityState, RecoveryPlan};
 
 /// An action that [`Forming`] requests from the replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -213,7 +82,14 @@ struct PeerAnswer {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Forming {
     identity: Identity,
+    /// The other nodes in the configuration.
     peers: Vec<NodeId>,
+    /// The nodes that have called as members of a cluster, or as its survivor.
+    callers: NodeSet,
+    /// The end of the time in which this node only listens; `None` after it.
+    pub(crate) listens_until: Option<Time>,
+    /// The origin of the only cluster that this node may belong to.
+    pub(crate) joins: Option<u128>,
     /// The cluster id for the next genesis that this node makes. Each genesis gets another id.
     next_cluster_id: u128,
     answers: BTreeMap<NodeId, PeerAnswer>,
@@ -233,15 +109,24 @@ impl Forming {
     /// Creates the state of a node that has just started. `cluster_id` must be random. It becomes
     /// the id of the cluster if this node makes it. Its upper half is the number of the first
     /// round, so that no two processes use the same rounds.
-    pub(crate) fn new(identity: Identity, peers: Vec<NodeId>, cluster_id: u128, now: Time) -> Self {
+    pub(crate) fn new(
+        identity: Identity,
+        mut peers: Vec<NodeId>,
+        cluster_id: u128,
+        now: Time,
+    ) -> Self {
         assert!(
             matches!(identity.state, IdentityState::Fresh | IdentityState::Survivor)
                 || identity.cluster_id.is_none(),
             "a node that knows its cluster does not form one"
         );
+        peers.retain(|peer| !identity.plan.without.contains(*peer));
         Self {
             identity,
             peers,
+            callers: NodeSet::EMPTY,
+            listens_until: None,
+            joins: None,
             next_cluster_id: cluster_id,
             answers: BTreeMap::new(),
             round: u64::try_from(cluster_id >> 64).expect("half of the bits"),
@@ -255,13 +140,57 @@ impl Forming {
 
     /// Asks this node, too, from now on, because it belongs to a running cluster.
     pub(crate) fn hear_of(&mut self, node: NodeId) {
-        if !self.is_survivor() && node != self.identity.node && !self.peers.contains(&node) {
-            self.peers.push(node);
+        if !self.is_survivor() && node != self.identity.node {
+            self.callers.insert(node);
         }
     }
 
-    pub(crate) const fn poll_timeout(&self) -> Time {
-        self.ask_at
+    /// Returns the callers that the configuration lacks.
+    fn unlisted(&self) -> impl Iterator<Item = NodeId> {
+        self.callers.iter().filter(|node| !self.peers.contains(node))
+    }
+
+    /// Returns whether this node may help to form the first generation of a cluster.
+    fn may_form(&self) -> bool {
+        self.listens_until.is_none() && self.joins.is_none() && self.unlisted().next().is_none()
+    }
+
+    /// Returns whether this node may go over to a generation of which `from` speaks. A genesis that
+    /// never started does not bind a node for which a cluster has called.
+    fn may_belong_to(&self, from: NodeId, generation: &Generation) -> bool {
+        let own = self.identity.generation;
+        let is_unbound = self.identity.state == IdentityState::Fresh && own.number <= 1;
+        match self.joins {
+            Some(origin) => generation.origin == Some(origin),
+            None => own.is_related(generation) || is_unbound && self.callers.contains(from),
+        }
+    }
+
+    /// Returns the peers that vote in the generation that this node would make.
+    fn voters(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().copied().filter(|peer| !self.identity.plan.learners.contains(*peer))
+    }
+
+    /// Returns why a survivor cannot begin, if its configuration lacks members of its log. They may
+    /// have records that the survivor lacks, and would never be asked.
+    fn lacks_members(&self) -> Option<String> {
+        let RecoveryPlan { required, without, .. } = self.identity.plan;
+        let lacks = |node: &NodeId| !without.contains(*node) && !self.peers.contains(node);
+        let slots: Vec<String> =
+            required.iter().filter(lacks).map(|node| node.slot().to_string()).collect();
+        (!slots.is_empty()).then(|| {
+            format!(
+                "the recovery cannot begin: the file of this node lacks n{}, which its log has as \
+                 members. Add them to all files, and restart the nodes. To go on without them, stop \
+                 this node, and run `tercet recover` again with --without {}",
+                slots.join(", n"),
+                slots.join(",")
+            )
+        })
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Time {
+        self.listens_until.map_or(self.ask_at, |until| until.min(self.ask_at))
     }
 
     /// Returns the peers for which this node waits: those that have not answered, or that belong to
@@ -277,7 +206,8 @@ impl Forming {
             };
             self.peers.iter().copied().filter(|peer| !holds(peer)).collect::<Vec<_>>()
         };
-        let silent = without(None);
+        let mut silent = without(None);
+        silent.extend(self.unlisted());
         match self.undecided().filter(|_| silent.is_empty()) {
             None => silent,
             undecided => without(undecided),
@@ -328,34 +258,43 @@ impl Forming {
     fn is_maker(&self) -> bool {
         let is_lowest = self.peers.iter().all(|peer| self.identity.node < *peer);
         let is_new = self.identity.state == IdentityState::Fresh;
-        self.is_survivor() || is_new && is_lowest && self.identity.generation.number <= 1
+        let is_first = self.identity.generation.number <= 1;
+        self.is_survivor() || is_new && is_lowest && is_first && self.may_form()
     }
 
     /// Asks all peers again, if that is due, and repeats the genesis to those that have not stored
     /// it.
     pub(crate) fn on_timeout(&mut self, now: Time) -> Vec<FormStep> {
-        if now < self.ask_at {
-            return Vec::new();
+        let mut steps = Vec::new();
+        if self.listens_until.take_if(|until| now >= *until).is_some() {
+            self.maybe_genesis(&mut steps);
+        }
+        if now < self.ask_at || steps.contains(&FormStep::Done) {
+            return steps;
         }
         self.ask_at = now.after(ASK_INTERVAL);
         if now >= self.round_ends {
             self.round = self.round.wrapping_add(1);
             self.round_ends = now.after(ROUND);
         }
-        let mut steps = Vec::new();
         let begins = self.is_survivor().then_some(self.identity.generation);
-        for peer in &self.peers {
-            steps.push(FormStep::Send(*peer, FormMessage::Ask { round: self.round, begins }));
+        for peer in self.peers.iter().copied().chain(self.unlisted()) {
+            steps.push(FormStep::Send(peer, FormMessage::Ask { round: self.round, begins }));
         }
         self.offer_genesis(&mut steps);
         steps
     }
 
-    /// Returns whether a new cluster would have the configured members. Other messages have none.
+    /// Returns whether a genesis fits the configuration. A new cluster has exactly its nodes. A later
+    /// generation may have more, and may leave some out on purpose. Other messages always fit.
     pub(crate) fn is_of_this_cluster(&self, message: &FormMessage) -> bool {
-        let FormMessage::Genesis { members, .. } = message else { return true };
-        let is_member = |node: &NodeId| *node == self.identity.node || self.peers.contains(node);
-        members.len() == self.peers.len() + 1 && members.keys().all(is_member)
+        let FormMessage::Genesis { members, generation, left_out, .. } = message else {
+            return true;
+        };
+        let is_named = |node: &NodeId| members.contains_key(node) || left_out.contains(*node);
+        self.peers.iter().all(is_named)
+            && members.contains_key(&self.identity.node)
+            && (generation.recovery.is_some() || members.len() == self.peers.len() + 1)
     }
 
     pub(crate) fn on_message(
@@ -365,7 +304,11 @@ impl Forming {
         message: FormMessage,
     ) -> Vec<FormStep> {
         let mut steps = Vec::new();
-        if !self.peers.contains(&from) || !self.is_of_this_cluster(&message) {
+        if matches!(message, FormMessage::Ask { begins: Some(_), .. }) {
+            self.hear_of(from);
+        }
+        let is_known = self.peers.contains(&from) || self.callers.contains(from);
+        if !is_known || !self.is_of_this_cluster(&message) {
             return steps;
         }
         match message {
@@ -373,7 +316,10 @@ impl Forming {
                 if let Some(generation) = begins {
                     self.on_survivor(from, generation, &mut steps);
                 }
-                if !self.is_survivor() {
+                // The answer "fresh" lets the sender form a cluster.
+                let helps =
+                    begins.map_or(self.may_form(), |begins| self.may_belong_to(from, &begins));
+                if helps && !self.is_survivor() {
                     let standing = Standing::Fresh { genesis: self.unstarted() };
                     steps.push(FormStep::Send(from, FormMessage::Answer { round, standing }));
                 }
@@ -384,7 +330,7 @@ impl Forming {
                 self.maybe_agreed(&mut steps);
                 self.on_known(from, &mut steps);
             }
-            FormMessage::Genesis { cluster_id, generation, members } => {
+            FormMessage::Genesis { cluster_id, generation, members, .. } => {
                 // Accept a genesis only from the maker of the cluster, and only if it has the
                 // incarnation of this node. A late genesis may have an earlier incarnation, whose
                 // disk is gone.
@@ -392,7 +338,10 @@ impl Forming {
                 let is_lowest =
                     self.peers.iter().all(|peer| from <= *peer) && from < self.identity.node;
                 let is_maker =
-                    generation.recovery.map_or(is_lowest, |recovery| recovery.survivor == from);
+                    generation.recovery.map_or(is_lowest && self.may_form(), |recovery| {
+                        recovery.survivor == from
+                            && self.joins.is_none_or(|id| generation.origin == Some(id))
+                    });
                 let may_form = self.identity.state == IdentityState::Fresh
                     && generation.number >= self.identity.generation.number;
                 if for_me && is_maker && may_form && members.get(&from) == Some(&incarnation) {
@@ -439,7 +388,7 @@ impl Forming {
     fn on_survivor(&mut self, from: NodeId, generation: Generation, steps: &mut Vec<FormStep>) {
         let own = self.identity.generation;
         self.answers.remove(&from);
-        if !own.is_related(&generation) {
+        if !self.may_belong_to(from, &generation) {
             return;
         }
         if self.is_survivor() {
@@ -478,7 +427,7 @@ impl Forming {
                     )
             })
         };
-        if !self.is_survivor() || !self.peers.iter().all(agrees) {
+        if !self.is_survivor() || !self.peers.iter().all(agrees) || self.lacks_members().is_some() {
             return;
         }
         let (round, generation) = (self.round, self.identity.generation);
@@ -499,7 +448,14 @@ impl Forming {
             return;
         };
         let own = self.identity.generation;
-        if !own.is_related(&generation) {
+        if !self.may_belong_to(from, &generation) {
+            if let (Some(wanted), Some(found)) = (self.joins, generation.origin) {
+                let text = format!(
+                    "{from} belongs to the cluster {found:032x}, and cluster.id of this node is \
+                     {wanted:032x}: correct the id or the addresses (tercet members --toml)"
+                );
+                self.warn(from, text, steps);
+            }
             return;
         }
         let now = self.answers.values().filter(|answered| answered.round == self.round);
@@ -550,7 +506,7 @@ impl Forming {
     fn wrong_size(&self) -> Option<String> {
         let count = self.peers.len() + 1;
         let is_wrong = count.is_multiple_of(2) || count > 7;
-        (is_wrong && !self.forms_any_size && !self.is_survivor()).then(|| {
+        (is_wrong && !self.forms_any_size && !self.is_survivor() && self.may_form()).then(|| {
             format!(
                 "a new cluster has 1, 3, 5 or 7 nodes, and the list of members has {count}: correct the \
                  list, or start the cluster that this node is to join"
@@ -561,8 +517,20 @@ impl Forming {
     /// Returns a sentence for people about the recovery of this directory, if it was recovered, or about
     /// a cluster that cannot be formed.
     pub(crate) fn recovery(&self) -> Option<String> {
-        if let Some(why) = self.wrong_size().filter(|_| self.awaited().is_empty()) {
+        let wrong_size = self.wrong_size().filter(|_| self.awaited().is_empty());
+        if let Some(why) = wrong_size.or_else(|| self.lacks_members()) {
             return Some(why);
+        }
+        if let Some(id) = self.joins.filter(|_| !self.is_survivor()) {
+            return Some(format!(
+                "this node has no log, and waits for a member of the cluster {id:032x} (cluster.id). \
+                 To form a new cluster, take the id out of all files"
+            ));
+        }
+        if let Some(caller) = self.unlisted().next() {
+            return Some(format!(
+                "this node has no log, and waits for the cluster of {caller}, which has called"
+            ));
         }
         let say = |peer: &NodeId| {
             let latest = |answered: &&PeerAnswer| self.round.wrapping_sub(answered.round) <= 1;
@@ -589,7 +557,7 @@ impl Forming {
     /// has a new incarnation, so an older genesis does not fit and is replaced.
     fn maybe_genesis(&mut self, steps: &mut Vec<FormStep>) {
         let all_fresh = self.awaited().is_empty();
-        if !all_fresh || !self.is_maker() {
+        if !all_fresh || !self.is_maker() || self.lacks_members().is_some() {
             return;
         }
         if let Some(why) = self.wrong_size() {
@@ -598,6 +566,7 @@ impl Forming {
         }
         let mut members: BTreeMap<NodeId, Incarnation> =
             self.fresh().map(|(peer, incarnation, _)| (peer, incarnation)).collect();
+        members.retain(|node, _| self.voters().any(|voter| voter == *node));
         members.insert(self.identity.node, self.identity.incarnation);
         let is_stored = self.identity.cluster_id.is_some() && self.identity.members == members;
         if !is_stored {
@@ -623,28 +592,28 @@ impl Forming {
         if !self.awaited().is_empty() {
             return;
         }
-        for peer in &self.peers {
-            if !self.acked.contains(*peer) {
-                let Identity { generation, members, .. } = self.identity.clone();
-                let genesis = FormMessage::Genesis { cluster_id, generation, members };
-                steps.push(FormStep::Send(*peer, genesis));
-            }
+        let RecoveryPlan { learners, without, .. } = self.identity.plan;
+        let left_out = learners.iter().chain(without.iter()).collect();
+        for peer in self.voters().filter(|peer| !self.acked.contains(*peer)) {
+            let Identity { generation, members, .. } = self.identity.clone();
+            let genesis = FormMessage::Genesis { cluster_id, generation, members, left_out };
+            steps.push(FormStep::Send(peer, genesis));
         }
     }
 
     /// Makes this node a voter and starts the cluster, if all peers have stored the genesis.
     fn maybe_start(&mut self, steps: &mut Vec<FormStep>) {
-        if self.acked.len() < self.peers.len() || self.identity.cluster_id.is_none() {
+        if self.acked.len() < self.voters().count() || self.identity.cluster_id.is_none() {
             return;
         }
         let cluster_id = self.identity.cluster_id.expect("checked above");
-        let store =
-            FormStep::Store(Identity { state: IdentityState::Voter, ..self.identity.clone() });
+        let starts =
+            self.voters().map(|peer| FormStep::Send(peer, FormMessage::Start { cluster_id }));
+        let starts: Vec<FormStep> = starts.collect();
         self.identity.state = IdentityState::Voter;
-        steps.push(store);
-        for peer in &self.peers {
-            steps.push(FormStep::Send(*peer, FormMessage::Start { cluster_id }));
-        }
+        self.identity.plan = RecoveryPlan::default();
+        steps.push(FormStep::Store(self.identity.clone()));
+        steps.extend(starts);
         steps.push(FormStep::Done);
     }
 
@@ -654,9 +623,13 @@ impl Forming {
         steps.push(FormStep::Done);
     }
 
-    /// Forms a cluster of one node, which has no peers to ask. Does nothing in a larger cluster.
+    /// Takes the first steps. A cluster of one node has no peers to ask, and is formed at once unless it
+    /// listens.
     pub(crate) fn begin(&mut self) -> Vec<FormStep> {
         let mut steps = Vec::new();
+        if let Some(why) = self.lacks_members() {
+            steps.push(FormStep::Warn(why));
+        }
         if self.peers.is_empty() && self.is_maker() {
             self.maybe_genesis(&mut steps);
         }
@@ -686,6 +659,7 @@ mod tests {
             let members = members(slots);
             let generation = Generation::default();
             let known = Standing::Known {
+                slots: NodeSet::EMPTY,
                 cluster_id: 9,
                 generation,
                 members: members.clone(),
@@ -694,7 +668,12 @@ mod tests {
             };
             for message in [
                 FormMessage::Answer { round: 0, standing: known },
-                FormMessage::Genesis { cluster_id: 9, generation, members },
+                FormMessage::Genesis {
+                    cluster_id: 9,
+                    generation,
+                    members,
+                    left_out: NodeSet::EMPTY,
+                },
             ] {
                 let identity = Identity {
                     node: node(2),
@@ -705,6 +684,7 @@ mod tests {
                     state: IdentityState::Fresh,
                     members: BTreeMap::new(),
                     has_remains: false,
+                    plan: RecoveryPlan::default(),
                 };
                 let mut forming = Forming::new(identity, vec![node(1), node(3)], 5, Time(0));
                 let steps = forming.on_message(node(1), Incarnation(1), message.clone());

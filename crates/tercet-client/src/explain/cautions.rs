@@ -1,0 +1,66 @@
+//! Findings that leave a cluster healthy.
+
+use std::collections::BTreeSet;
+
+use super::{Cluster, names, origin};
+
+impl Cluster<'_> {
+    pub(super) fn cautions(&self) -> Vec<String> {
+        let mut cautions = Vec::from_iter(self.stale_files());
+        for status in &self.known {
+            let slot = status.node;
+            let home = &status.peer_address;
+            match self.view.members.iter().find(|member| member.id == slot) {
+                None if self.is_outsider(slot) => cautions.push(format!(
+                    "n{slot} runs, but is no member: add it (tercet member add {slot} --peer {home}), or \
+                     stop it."
+                )),
+                // The leader names the remedy for a machine with another disk.
+                Some(member)
+                    if member.incarnation == status.incarnation
+                        && ![&member.peer_address, home].iter().any(|address| address.is_empty())
+                        && member.peer_address != *home =>
+                {
+                    cautions.push(format!(
+                        "n{slot} lives at {home}, but the cluster knows it at {}. It could not rejoin \
+                         after the loss of its disk: tercet member move {slot} --peer {home}",
+                        member.peer_address
+                    ));
+                }
+                Some(_) | None => {}
+            }
+        }
+        for (address, report) in self.reports {
+            if report.is_err() && self.is_surplus(address) {
+                cautions.push(format!(
+                    "{address} does not answer, and no member announces it: take it out of the \
+                     clients' addresses."
+                ));
+            }
+        }
+        if self.leads() {
+            // These links are needed only for the next election.
+            let is_reached =
+                |slot| self.view.peers.iter().any(|peer| peer.id == slot && peer.reachable);
+            cautions.extend(self.broken_links(is_reached));
+        }
+        cautions
+    }
+
+    /// Names the members whose files could form a second cluster.
+    pub(super) fn stale_files(&self) -> Option<String> {
+        let says_so = |slot: &u32| {
+            let own = self.status_of(*slot).filter(|status| !status.peer_address.is_empty());
+            own.is_none_or(|own| own.could_form.contains(slot)) && !self.is_outsider(*slot)
+        };
+        let named = self.known.iter().flat_map(|status| &status.could_form).copied();
+        let slots: BTreeSet<u32> = named.filter(says_so).collect();
+        let id = origin(self.view).filter(|_| !slots.is_empty())?;
+        Some(format!(
+            "The configuration of {} lacks some members, and could form a second cluster after the loss \
+             of disks. Add the line id = \"{id}\" under [cluster] (or --cluster-id), and restart one \
+             node at a time.",
+            names(slots)
+        ))
+    }
+}

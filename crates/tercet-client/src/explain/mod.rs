@@ -1,0 +1,342 @@
+//! The diagnosis of a cluster, from the statuses of its nodes. `tercet explain` and `tercet status`
+//! make it from all nodes. Each node makes it from its own status, for its probe, its metrics and the
+//! page.
+
+mod cautions;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use crate::v1::{ExplainResponse, StatusResponse};
+
+/// The level of a cluster without problems.
+pub const HEALTHY: u32 = 0;
+/// The level of a cluster that works but needs attention.
+pub const DEGRADED: u32 = 2;
+/// The level of a cluster that cannot append records.
+pub const NO_QUORUM: u32 = 3;
+
+/// A peer that lacks more entries than this is reported.
+const FAR_BEHIND: u64 = 10_000;
+
+/// The address of a node with its status, or with the reason why it is unknown.
+pub type Report = (String, Result<StatusResponse, String>);
+
+/// Explains the state of the cluster. If there is only one report, the node's view of its peers is
+/// used instead of theirs. The findings end with the [`cautions`], which do not change the level.
+pub fn explain(reports: &[Report]) -> ExplainResponse {
+    let (level, summary, mut findings) = match Cluster::of(reports) {
+        None => {
+            (NO_QUORUM, "no node answers".to_owned(), reports.iter().filter_map(silent).collect())
+        }
+        Some(cluster) => cluster.several().unwrap_or_else(|| cluster.diagnose()),
+    };
+    findings.extend(cautions(reports));
+    ExplainResponse { level, summary, findings }
+}
+
+/// Returns what does no harm today, but would on a bad day, each with the next step.
+pub fn cautions(reports: &[Report]) -> Vec<String> {
+    let cluster = Cluster::of(reports).filter(|cluster| cluster.several().is_none());
+    cluster.map_or(Vec::new(), |cluster| cluster.cautions())
+}
+
+/// Returns the one of the [`cautions`] that names the members whose configuration could form a second
+/// cluster.
+pub fn stale_files(reports: &[Report]) -> Option<String> {
+    Cluster::of(reports)?.stale_files()
+}
+
+/// The level, the summary and the findings.
+type Diagnosis = (u32, String, Vec<String>);
+
+/// The nodes that answered.
+struct Cluster<'a> {
+    reports: &'a [Report],
+    known: Vec<&'a StatusResponse>,
+    /// The node that knows the cluster best: the leader, if there is one.
+    view: &'a StatusResponse,
+    /// The slots that vote.
+    voters: Vec<u32>,
+}
+
+fn silent((address, report): &Report) -> Option<String> {
+    let why = report.as_ref().err()?;
+    Some(format!(
+        "{address} does not answer ({why}): is its process running? Start it again; its data is found \
+         by the same command."
+    ))
+}
+
+fn is_forming(status: &StatusResponse) -> bool {
+    matches!(&*status.role, "forming" | "survivor")
+}
+
+fn has_state(status: &StatusResponse) -> bool {
+    !is_forming(status) && !matches!(&*status.role, "quarantined" | "fenced")
+}
+
+/// Returns the id that all generations of a node's cluster share. Release 7b2ceea does not state it.
+fn origin(status: &StatusResponse) -> Option<&str> {
+    let is_first = status.origin_id.is_empty() && status.generation == 1 && has_state(status);
+    Some(if is_first { &*status.cluster_id } else { &*status.origin_id })
+        .filter(|id| !id.is_empty())
+}
+
+fn names(slots: impl IntoIterator<Item = u32>) -> String {
+    slots.into_iter().map(|slot| format!("n{slot}")).collect::<Vec<_>>().join(", ")
+}
+
+fn needed(quorum: u32) -> String {
+    format!("{quorum} {} needed", if quorum == 1 { "is" } else { "are" })
+}
+
+impl<'a> Cluster<'a> {
+    fn of(reports: &'a [Report]) -> Option<Self> {
+        let mut known: Vec<&StatusResponse> = Vec::new();
+        // Two addresses may lead to one node.
+        for status in reports.iter().filter_map(|(_, report)| report.as_ref().ok()) {
+            let is_same = |other: &&StatusResponse| {
+                (other.node, &other.incarnation) == (status.node, &status.incarnation)
+            };
+            if !known.iter().any(is_same) {
+                known.push(status);
+            }
+        }
+        let view = *known.iter().max_by_key(|status| {
+            let leads = status.role == "leader";
+            (leads, has_state(status), status.generation, status.term, status.last_index)
+        })?;
+        let voters = if view.members.is_empty() {
+            view.peers.iter().map(|peer| peer.id).chain([view.node]).collect()
+        } else {
+            let votes = view.members.iter().filter(|m| matches!(&*m.state, "voter" | "vacant"));
+            votes.map(|member| member.id).collect()
+        };
+        Some(Self { reports, known, view, voters })
+    }
+
+    fn leads(&self) -> bool {
+        self.view.role == "leader"
+    }
+
+    fn status_of(&self, slot: u32) -> Option<&'a StatusResponse> {
+        self.known.iter().copied().find(|status| status.node == slot)
+    }
+
+    /// Returns whether the leader has no member in this slot.
+    fn is_outsider(&self, slot: u32) -> bool {
+        let members = &self.view.members;
+        self.leads() && !members.is_empty() && members.iter().all(|member| member.id != slot)
+    }
+
+    /// Returns whether an address that does not answer can be no member's.
+    fn is_surplus(&self, address: &str) -> bool {
+        let mut missing = self.view.peers.iter().filter(|peer| self.status_of(peer.id).is_none());
+        self.leads() && missing.all(|peer| peer.reachable && peer.client_address != address)
+    }
+
+    /// Returns the diagnosis if the nodes belong to more than one cluster.
+    fn several(&self) -> Option<Diagnosis> {
+        let mut clusters: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for (address, report) in self.reports {
+            if let Some((status, id)) = report.as_ref().ok().and_then(|s| Some((s, origin(s)?))) {
+                clusters.entry(id).or_default().push(format!("n{} at {address}", status.node));
+            }
+        }
+        (clusters.len() > 1).then(|| {
+            let summary = format!(
+                "these addresses belong to {} different clusters: a client that has them all refuses to work",
+                clusters.len()
+            );
+            let of = |(id, nodes): (&str, Vec<String>)| format!("The cluster {id} has {}.", nodes.join(", "));
+            let advice = "If the list of addresses is wrong, correct it. If a node has begun a second \
+                          log after it lost its disk, stop it at once, move its directory away, and put \
+                          the id of the right cluster into its file (cluster.id).";
+            (NO_QUORUM, summary, clusters.into_iter().map(of).chain([advice.to_owned()]).collect())
+        })
+    }
+
+    fn diagnose(&self) -> Diagnosis {
+        let mut findings = Vec::new();
+        for report @ (address, answer) in self.reports {
+            let reached =
+                self.view.peers.iter().find(|p| p.reachable && p.client_address == *address);
+            match (answer, reached) {
+                (Err(why), Some(peer)) => findings.push(format!(
+                    "n{} runs, and n{} reaches it, but this client gets no answer at {address} ({why}).",
+                    peer.id, self.view.node
+                )),
+                _ if self.is_surplus(address) => {}
+                _ => findings.extend(silent(report)),
+            }
+        }
+        for status in self.known.iter().filter(|status| !self.is_outsider(status.node)) {
+            let slot = status.node;
+            findings.extend(status.problems.iter().map(|problem| format!("n{slot}: {problem}.")));
+            if !status.lab_faults.is_empty() {
+                findings.push(format!(
+                    "n{slot} has faults of the lab: {}.",
+                    status.lab_faults.join("; ")
+                ));
+            }
+        }
+        match self.view.leader {
+            _ if self.leads() => self.with_leader(findings),
+            // If only one node was asked and it knows a leader, that is sufficient.
+            Some(leader) if self.known.len() == 1 => {
+                findings.extend(self.broken_links(|_| true));
+                let level = if findings.is_empty() { HEALTHY } else { DEGRADED };
+                let StatusResponse { node, term, .. } = self.view;
+                (level, format!("n{node} follows n{leader} in term {term}"), findings)
+            }
+            Some(_) | None => self.without_leader(findings),
+        }
+    }
+
+    /// Describes the links that are down, to the peers that are `wanted`. Each error names the
+    /// addresses that were tried.
+    fn broken_links(&self, wanted: impl Fn(u32) -> bool) -> Vec<String> {
+        let mut callers: BTreeMap<(u32, &str), Vec<u32>> = BTreeMap::new();
+        for status in self.known.iter().filter(|status| !self.is_outsider(status.node)) {
+            for peer in status.peers.iter().filter(|peer| !peer.reachable && wanted(peer.id)) {
+                callers.entry((peer.id, &peer.error)).or_default().push(status.node);
+            }
+        }
+        let say = |((slot, error), callers): ((u32, &str), Vec<u32>)| {
+            format!("n{slot} cannot be reached by {} ({error}).", names(callers))
+        };
+        callers.into_iter().map(say).collect()
+    }
+
+    fn with_leader(&self, mut findings: Vec<String>) -> Diagnosis {
+        let leader = self.view;
+        let members = self.known.iter().filter(|status| !self.is_outsider(status.node));
+        let others: Vec<String> = members
+            .filter(|status| status.retention != leader.retention)
+            .map(|status| format!("n{}", status.node))
+            .collect();
+        if !others.is_empty() {
+            findings.push(format!(
+                "{} would keep more or less of the log than n{} does, which leads: give all nodes the same limits under [retention].",
+                others.join(" and "), leader.node
+            ));
+        }
+        let mut available = usize::from(self.voters.contains(&leader.node));
+        for peer in &leader.peers {
+            let (slot, lag) = (peer.id, peer.lag.unwrap_or(0));
+            let is_fenced = self.status_of(slot).is_some_and(|status| status.role == "fenced");
+            if is_fenced {
+                // Its own problem says what to do.
+            } else if !peer.reachable {
+                let lacks = match peer.lag {
+                    Some(0) => "it lacks no entry so far".to_owned(),
+                    Some(1) => "it lacks 1 entry, and gets it when it is back".to_owned(),
+                    Some(lag) => format!("it lacks {lag} entries, and gets them when it is back"),
+                    // It has not answered since this leader was elected.
+                    None => "it gets the entries that it lacks when it is back".to_owned(),
+                };
+                let error = &peer.error;
+                findings
+                    .push(format!("n{slot} cannot be reached by the leader ({error}): {lacks}."));
+            } else if peer.silent {
+                findings.push(format!(
+                    "n{slot} is connected at {}, but does not answer the leader.",
+                    peer.peer_address
+                ));
+            } else if peer.state == "quarantined" {
+                findings.push(format!(
+                    "n{slot} has lost its state: it receives the log from the leader, and has no vote until it is readmitted. You need not do anything."
+                ));
+            } else if lag > FAR_BEHIND {
+                findings.push(format!("n{slot} is {lag} entries behind and is catching up."));
+            }
+            // A node that lost its state may know this before the leader does.
+            let counts = peer.reachable
+                && !peer.silent
+                && peer.state != "quarantined"
+                && self.status_of(slot).is_none_or(has_state);
+            available += usize::from(counts && self.voters.contains(&slot));
+        }
+        let (StatusResponse { node, term, quorum, .. }, voters) = (leader, self.voters.len());
+        let count = format!("{available} of {voters} voters are available");
+        let needed = needed(*quorum);
+        let (level, summary) = if available < *quorum as usize {
+            let summary = format!(
+                "n{node} leads term {term}, but only {count}, and {needed}: nothing can be committed"
+            );
+            (NO_QUORUM, summary)
+        } else if leader.refuses_records {
+            let summary = format!(
+                "n{node} leads term {term}, but refuses all records: too many disks are full"
+            );
+            (NO_QUORUM, summary)
+        } else if findings.is_empty() {
+            (HEALTHY, format!("healthy: n{node} leads in term {term}; {count}; {needed}"))
+        } else {
+            (DEGRADED, format!("degraded: n{node} leads in term {term}; {count}; {needed}"))
+        };
+        (level, summary, findings)
+    }
+
+    fn without_leader(&self, mut findings: Vec<String>) -> Diagnosis {
+        let broken = self.broken_links(|_| true);
+        let is_linked = broken.is_empty();
+        findings.extend(broken);
+        let has_survivor = self.known.iter().any(|status| status.role == "survivor");
+        if has_survivor || self.known.iter().all(|status| is_forming(status)) {
+            let generation = self.known.iter().map(|status| status.generation).max().unwrap_or(0);
+            let summary = if generation > 1 {
+                format!(
+                    "no leader: generation {generation} has not begun yet, for which all nodes must agree"
+                )
+            } else {
+                "the cluster is not formed yet: its first start needs all of its nodes".to_owned()
+            };
+            return (NO_QUORUM, summary, findings);
+        }
+        if self.view.role == "fenced" {
+            return (
+                NO_QUORUM,
+                format!("n{} is fenced, and serves nothing", self.view.node),
+                findings,
+            );
+        }
+        let up = self.known.iter().filter(|status| self.voters.contains(&status.node));
+        let able = up.clone().filter(|status| has_state(status)).count();
+        let (lost, voters, quorum) =
+            (up.count() - able, self.voters.len(), self.view.quorum as usize);
+        let reason = if lost > 0 && able < quorum {
+            findings.push(format!(
+                "{lost} of {voters} nodes have lost their state and may not vote: the cluster waits for a node that has its log. Start the nodes that are down; do not delete their directories."
+            ));
+            let lost_max = voters.saturating_sub(quorum);
+            findings.push(if lost > lost_max {
+                format!(
+                    "That is more than the {lost_max} that {voters} nodes can spare: if no other directory comes back, only an operator can let the cluster begin again from one that is left, with a loss: stop its node and see `tercet recover --from DIR`."
+                )
+            } else {
+                "If those that are down are lost for good, only an operator can let the cluster begin again from a directory that is left, with a loss: see `tercet recover --from DIR`.".to_owned()
+            });
+            "too few nodes may vote"
+        } else if able < quorum && self.reports.len() > 1 {
+            "too few nodes are up"
+        } else if is_linked {
+            findings.push(
+                "All links are up. Election timeouts grow by themselves while disks or links are slow; \
+                 if that lasts, raise timing.election on all nodes."
+                    .to_owned(),
+            );
+            "an election is in progress"
+        } else {
+            "an election is in progress, or nodes cannot reach each other"
+        };
+        let needed = needed(self.view.quorum);
+        (
+            NO_QUORUM,
+            format!("no leader: {reason} ({able} of {voters} can vote, {needed})"),
+            findings,
+        )
+    }
+}

@@ -1,0 +1,230 @@
+use super::*;
+use crate::v1::{Member, PeerStatus, Retention};
+
+fn status(node: u32, role: &str, leader: Option<u32>) -> StatusResponse {
+    let peer = |id| PeerStatus {
+        id,
+        reachable: true,
+        state: "replicate".to_owned(),
+        ..PeerStatus::default()
+    };
+    StatusResponse {
+        node,
+        role: role.to_owned(),
+        leader,
+        term: 4,
+        quorum: 2,
+        peers: (1..=3).filter(|id| *id != node).map(peer).collect(),
+        ..StatusResponse::default()
+    }
+}
+
+fn up(status: StatusResponse) -> Report {
+    (format!("127.0.0.1:710{}", status.node), Ok(status))
+}
+
+fn down(node: u32) -> Report {
+    (format!("127.0.0.1:710{node}"), Err("connection refused".to_owned()))
+}
+
+#[test]
+fn all_is_well() {
+    let reports =
+        [1, 2, 3].map(|n| up(status(n, if n == 2 { "leader" } else { "follower" }, Some(2))));
+    let said = explain(&reports);
+    assert_eq!((said.level, said.findings.len()), (HEALTHY, 0));
+    assert!(said.summary.starts_with("healthy: n2 leads in term 4; 3 of 3"), "{}", said.summary);
+}
+
+#[test]
+fn one_node_down_is_degraded_and_named() {
+    let mut leader = status(1, "leader", Some(1));
+    leader.peers[0].reachable = false;
+    leader.peers[0].error = "refused".to_owned();
+    let said = explain(&[up(leader), down(2), up(status(3, "follower", Some(1)))]);
+    assert_eq!(said.level, DEGRADED);
+    assert!(said.findings.iter().any(|f| f.starts_with("127.0.0.1:7102 does not answer")));
+    assert!(said.findings.iter().any(|f| f.starts_with("n2 cannot be reached")));
+}
+
+#[test]
+fn only_entries_that_a_node_is_known_to_lack_are_counted() {
+    for (lag, expected) in [
+        (None, "gets the entries that it lacks"),
+        (Some(1), "lacks 1 entry"),
+        (Some(7), "lacks 7 entries"),
+    ] {
+        let mut leader = status(1, "leader", Some(1));
+        leader.peers[0].reachable = false;
+        leader.peers[0].lag = lag;
+        let said = explain(&[up(leader), down(2), up(status(3, "follower", Some(1)))]);
+        assert!(said.findings[1].contains(expected), "{:?}", said.findings);
+    }
+}
+
+#[test]
+fn what_a_node_complains_of_is_degraded() {
+    let mut follower = status(2, "follower", Some(1));
+    follower.problems = vec!["lost/values-1-from-58.log holds records".to_owned()];
+    let said = explain(&[up(status(1, "leader", Some(1))), up(follower)]);
+    assert_eq!(said.level, DEGRADED);
+    assert_eq!(said.findings, ["n2: lost/values-1-from-58.log holds records."]);
+}
+
+#[test]
+fn other_limits_than_those_of_the_leader_are_named() {
+    let keeps = |mut status: StatusResponse, records| {
+        status.retention = Some(Retention { records, ..Retention::default() });
+        up(status)
+    };
+    let mut reports = [
+        keeps(status(1, "leader", Some(1)), Some(1000)),
+        keeps(status(2, "follower", Some(1)), Some(1000)),
+        keeps(status(3, "follower", Some(1)), Some(1000)),
+    ];
+    assert_eq!(explain(&reports).level, HEALTHY);
+    reports[2] = keeps(status(3, "follower", Some(1)), None);
+    let said = explain(&reports);
+    assert_eq!(said.level, DEGRADED);
+    assert!(said.findings[0].starts_with("n3 would keep more or less"), "{:?}", said.findings);
+}
+
+#[test]
+fn without_a_majority_it_says_how_many_are_missing() {
+    let said = explain(&[up(status(1, "pre-candidate", None)), down(2), down(3)]);
+    assert_eq!(said.level, NO_QUORUM);
+    assert!(said.summary.contains("1 of 3 can vote, 2 are needed"), "{}", said.summary);
+    assert_eq!(explain(&[down(1), down(2), down(3)]).level, NO_QUORUM);
+}
+
+#[test]
+fn two_that_lost_their_memory_wait_for_the_third() {
+    let said =
+        explain(&[up(status(1, "quarantined", None)), up(status(2, "quarantined", None)), down(3)]);
+    assert_eq!(said.level, NO_QUORUM);
+    assert!(said.findings.iter().any(|f| f.contains("2 of 3 nodes have lost their state")));
+    let way_out = "more than the 1 that 3 nodes can spare";
+    assert!(said.findings.iter().any(|f| f.contains(way_out) && f.contains("tercet recover")));
+}
+
+#[test]
+fn a_recovered_cluster_that_waits_is_not_a_new_one() {
+    let mut survivor = status(1, "survivor", None);
+    survivor.generation = 2;
+    for other in ["forming", "quarantined", "pre-candidate"] {
+        let said = explain(&[up(survivor.clone()), up(status(2, other, None)), down(3)]);
+        assert_eq!(said.level, NO_QUORUM);
+        assert!(said.summary.contains("generation 2 has not begun yet"), "{}", said.summary);
+    }
+}
+
+/// An operator has recovered one directory although the other nodes are still running. The
+/// recovered node does not count, and the nodes that hear from it report it.
+#[test]
+fn a_survivor_beside_a_cluster_that_lives_is_named() {
+    let mut follower = status(3, "follower", Some(2));
+    follower.problems.push("n1 was recovered with a loss".to_owned());
+    let survivor = status(1, "survivor", None);
+    let said = explain(&[up(survivor), up(status(2, "leader", Some(2))), up(follower.clone())]);
+    assert_eq!(said.level, DEGRADED);
+    assert!(said.summary.contains("2 of 3 voters are available"), "{}", said.summary);
+    assert!(said.findings.contains(&"n3: n1 was recovered with a loss.".to_owned()));
+    assert_eq!(explain(&[up(follower)]).level, DEGRADED);
+}
+
+fn with_members(mut status: StatusResponse, states: &[&str]) -> StatusResponse {
+    let member = |(state, id): (&&str, u32)| Member {
+        id,
+        state: (*state).to_owned(),
+        peer_address: format!("h{id}:7201"),
+        ..Member::default()
+    };
+    status.members = states.iter().zip(1..).map(member).collect();
+    let others = status.members.iter().filter(|member| member.id != status.node);
+    status.peers =
+        others.map(|member| PeerStatus { id: member.id, ..status.peers[0].clone() }).collect();
+    status.peer_address = format!("h{}:7201", status.node);
+    status.origin_id = "a1".to_owned();
+    status
+}
+
+/// Returns the statuses of a cluster that n1 leads.
+fn led(states: &[&str]) -> Vec<StatusResponse> {
+    let of = |n| status(n, if n == 1 { "leader" } else { "follower" }, Some(1));
+    (1..).zip(states).map(|(n, _)| with_members(of(n), states)).collect()
+}
+
+fn explain_up(statuses: Vec<StatusResponse>) -> ExplainResponse {
+    explain(&statuses.into_iter().map(up).collect::<Vec<_>>())
+}
+
+#[test]
+fn only_voters_count() {
+    let states = ["voter", "voter", "voter", "learner", "joining"];
+    assert!(explain_up(led(&states)).summary.contains("3 of 3 voters are available; 2 are needed"));
+    let mut cut = led(&states);
+    cut[0].peers[0].reachable = false;
+    cut[0].peers[1].silent = true;
+    assert_eq!(explain_up(cut).level, NO_QUORUM);
+    let roles = ["pre-candidate", "quarantined", "quarantined", "follower", "follower"];
+    let wiped = (1..).zip(roles).map(|(n, role)| with_members(status(n, role, None), &states));
+    let said = explain_up(wiped.collect());
+    assert!(said.summary.contains("too few nodes may vote (1 of 3"), "{}", said.summary);
+    assert!(said.findings.iter().any(|finding| finding.contains("tercet recover")));
+}
+
+#[test]
+fn a_removed_machine_is_not_missed() {
+    let mut reports: Vec<Report> = led(&["voter"; 3]).into_iter().map(up).collect();
+    reports.push(down(4));
+    let mut empty = status(5, "quarantined", None);
+    empty.problems.push("it has lost its state".to_owned());
+    reports.push(up(empty));
+    let said = explain(&reports);
+    assert_eq!((said.level, said.findings.len()), (HEALTHY, 2), "{said:?}");
+    assert!(said.findings.iter().all(|finding| finding.contains("no member")), "{said:?}");
+}
+
+#[test]
+fn refused_records_are_not_healthy() {
+    let mut statuses = led(&["voter"; 3]);
+    statuses[0].refuses_records = true;
+    let said = explain_up(statuses);
+    assert!(said.level == NO_QUORUM && said.summary.contains("refuses all records"), "{said:?}");
+}
+
+#[test]
+fn two_clusters_are_never_healthy() {
+    let mut statuses = led(&["voter"; 3]);
+    statuses[0].origin_id = "b2".to_owned();
+    let said = explain_up(statuses);
+    assert!(said.level == NO_QUORUM && said.findings[1].contains("b2 has n1 at"), "{said:?}");
+}
+
+#[test]
+fn cautions_leave_a_cluster_healthy() {
+    let mut statuses = led(&["voter"; 3]);
+    // A node knows its own file better than a peer that it called before its restart.
+    statuses[0].could_form = vec![1, 2];
+    statuses[2].peer_address = "new:7201".to_owned();
+    let said = explain_up(statuses);
+    assert_eq!((said.level, said.findings.len()), (HEALTHY, 2), "{said:?}");
+    assert!(said.findings[0].contains("of n1 lacks") && said.findings[0].contains("id = \"a1\""));
+    assert!(
+        said.findings[1].contains("h3:7201") && said.findings[1].contains("move 3 --peer new:7201")
+    );
+}
+
+#[test]
+fn without_a_leader_links_and_lab_faults_are_named() {
+    let mut statuses = [1, 2, 3].map(|n| status(n, "pre-candidate", None));
+    statuses[0].peers[1].reachable = false;
+    statuses[0].peers[1].error = "gamma:7201 has no address".to_owned();
+    statuses[1].lab_faults.push("its link to n1 is cut".to_owned());
+    let findings = explain_up(statuses.into()).findings;
+    let expected = [
+        "n2 has faults of the lab: its link to n1 is cut.",
+        "n3 cannot be reached by n1 (gamma:7201 has no address).",
+    ];
+    assert_eq!(findings, expected);
+}

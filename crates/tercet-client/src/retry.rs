@@ -1,0 +1,308 @@
+//! The attempts of a request: which node is next, when to give up, and what is known then.
+
+use std::collections::hash_map::RandomState;
+use std::hash::BuildHasher;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tonic::{Request, Response, Status};
+
+use crate::access::NotOfCluster;
+use crate::client::{Client, Node};
+use crate::error::{ApiError, Outcome, Reason};
+use crate::status::from_status;
+use crate::v1;
+
+/// The first and the longest pause between two attempts.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+/// The time limit for one attempt, if there are other nodes to ask. A node that is paused or cut
+/// off must not hold up its clients.
+const ATTEMPT: Duration = Duration::from_millis(1500);
+
+/// The time that a node gets to answer after its own time limit has passed.
+const PATIENCE: Duration = Duration::from_millis(200);
+/// The minimum time before the deadline at which another attempt may begin. A certain refusal is
+/// better than a last attempt with an unknown outcome.
+const LEAST_TIME: Duration = Duration::from_millis(20);
+
+/// The time limit for all attempts of a request that has none of its own.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest time in which the nodes are asked for their cluster, before the first request.
+const SURVEY: Duration = Duration::from_millis(500);
+
+/// A type of request that is safe to repeat.
+pub(crate) trait Repeatable: Clone {
+    /// Whether the request changes the cluster. If an attempt gets no clear answer, the change may
+    /// have happened, whatever later attempts say.
+    const CHANGES: bool;
+
+    /// Returns whether the request names a record. Another generation has other records there.
+    fn has_position(&self) -> bool {
+        false
+    }
+}
+
+impl Repeatable for v1::ReadRequest {
+    const CHANGES: bool = false;
+
+    fn has_position(&self) -> bool {
+        self.from_seq > 1
+    }
+}
+
+impl Repeatable for v1::TailRequest {
+    const CHANGES: bool = false;
+}
+
+/// A session that nobody uses changes nothing for clients.
+impl Repeatable for v1::OpenSessionRequest {
+    const CHANGES: bool = false;
+}
+
+impl Repeatable for v1::TrimRequest {
+    const CHANGES: bool = true;
+
+    fn has_position(&self) -> bool {
+        matches!(self.what, Some(v1::Trim::Before(_)))
+    }
+}
+
+impl Repeatable for v1::ChangeMemberRequest {
+    const CHANGES: bool = true;
+}
+
+impl Repeatable for v1::RevokeRequest {
+    const CHANGES: bool = true;
+}
+
+impl Client {
+    /// Repeats a request until one node succeeds, an error is final, or ten seconds have passed.
+    pub(crate) async fn call<R: Repeatable, T, F>(
+        &self,
+        message: R,
+        send: impl Fn(Node, Request<R>) -> F,
+    ) -> Result<T, ApiError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.call_within(TIMEOUT, message, send).await
+    }
+
+    /// Does the same as [`Self::call`], with another time limit.
+    pub(crate) async fn call_within<R: Repeatable, T, F>(
+        &self,
+        timeout: Duration,
+        message: R,
+        send: impl Fn(Node, Request<R>) -> F,
+    ) -> Result<T, ApiError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let attempt = |node, left| {
+            let mut request = Request::new(message.clone());
+            request.set_timeout(left);
+            self.pin.add_to(request.metadata_mut(), message.has_position());
+            send(node, request)
+        };
+        let mut maybe_done = false;
+        let answer = self.retry(timeout, attempt, &mut maybe_done).await;
+        let outcome =
+            if R::CHANGES && maybe_done { Outcome::Unknown } else { Outcome::NotAppended };
+        answer.map_err(|error| error.with_outcome(outcome))
+    }
+
+    /// Checks, once, that all addresses belong to one cluster. It takes at most half of `timeout`.
+    pub(crate) async fn check_addresses(&self, timeout: Duration) -> Result<(), ApiError> {
+        if self.nodes.len() == 1 || self.surveyed.initialized() {
+            return Ok(());
+        }
+        let survey = || {
+            // Most requests go to the first node. The other connections are closed afterwards.
+            let others = self.nodes[1..].iter().filter_map(|node| {
+                Some((&*node.address, crate::client::channel(&node.address, self.access()).ok()?))
+            });
+            let first = (&*self.nodes[0].address, self.nodes[0].channel.clone());
+            self.pin.survey([first].into_iter().chain(others).collect(), SURVEY.min(timeout / 2))
+        };
+        // Boxed, because it would make the future of every request larger.
+        Box::pin(self.surveyed.get_or_try_init(survey)).await.copied()
+    }
+
+    /// Asks one node after the other until one succeeds, an error is final, or the time is up.
+    pub(crate) async fn retry<T, F>(
+        &self,
+        timeout: Duration,
+        call: impl Fn(Node, Duration) -> F,
+        maybe_appended: &mut bool,
+    ) -> Result<T, ApiError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let deadline = Instant::now() + timeout;
+        self.check_addresses(timeout).await?;
+        let (mut pause, mut foreign) = (PAUSE.0, 0);
+        let mut at = self.preferred.load(Ordering::Relaxed) % self.nodes.len();
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let attempt = if self.nodes.len() > 1 { left.min(ATTEMPT) } else { left };
+            // The node reaches its time limit first and reports whether it appended anything. Only
+            // a node that is paused or cut off does not answer at all.
+            let patience = attempt + PATIENCE;
+            let answer =
+                tokio::time::timeout(patience, call(self.nodes[at].clone(), attempt)).await;
+            let error = match answer {
+                Ok(Ok(response)) => {
+                    self.preferred.store(at, Ordering::Relaxed);
+                    self.pin.note(response.metadata());
+                    return Ok(response.into_inner());
+                }
+                Ok(Err(status)) => {
+                    let mut error = from_status(&status);
+                    if let Some(why) = cause::<NotOfCluster>(&status) {
+                        error = ApiError::new(Reason::Unauthenticated, why.to_string());
+                    } else if is_unreached(&status) {
+                        error.reason = Reason::NoLeader;
+                        error.outcome = Outcome::NotAppended;
+                        error.message = format!(
+                            "{} cannot be reached: {}",
+                            self.nodes[at].address,
+                            plain(&status)
+                        );
+                    }
+                    error
+                }
+                Err(_) => {
+                    let why = format!("{} did not answer in time", self.nodes[at].address);
+                    ApiError::new(Reason::Deadline, why)
+                }
+            };
+            // An attempt that fails because the session expired has appended nothing.
+            *maybe_appended |=
+                error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
+            let is_over = Instant::now() + pause + LEAST_TIME >= deadline;
+            // Another address may still lead to the right cluster.
+            foreign += usize::from(error.reason == Reason::WrongCluster);
+            let retryable = error.is_retryable()
+                || error.reason == Reason::Deadline
+                || error.reason == Reason::WrongCluster && foreign < self.nodes.len();
+            if !retryable || is_over {
+                return Err(error);
+            }
+            // Continue with the leader that the node named, or else with the next node.
+            let hinted = error.leader.as_deref();
+            let next =
+                hinted.and_then(|hint| self.nodes.iter().position(|node| node.address == hint));
+            at = next.filter(|next| *next != at).unwrap_or((at + 1) % self.nodes.len());
+            tokio::time::sleep(jittered(pause)).await;
+            // On a busy machine, the pause may have been much longer.
+            if Instant::now() + LEAST_TIME >= deadline {
+                return Err(error);
+            }
+            pause = (pause * 2).min(PAUSE.1);
+        }
+    }
+}
+
+/// Returns whether no connection was made, so that the request cannot have reached the node.
+fn is_unreached(status: &Status) -> bool {
+    let is_refused = |error: &std::io::Error| error.kind() == std::io::ErrorKind::ConnectionRefused;
+    cause::<tonic::ConnectError>(status).is_some() || cause(status).is_some_and(is_refused)
+}
+
+/// Returns the first cause of this type.
+fn cause<E: std::error::Error + 'static>(status: &Status) -> Option<&E> {
+    let mut source = std::error::Error::source(status);
+    while let Some(error) = source {
+        if let Some(found) = error.downcast_ref() {
+            return Some(found);
+        }
+        source = error.source();
+    }
+    None
+}
+
+/// Returns the innermost cause of an error, such as "connection refused" instead of "transport
+/// error".
+pub(crate) fn plain(status: &Status) -> String {
+    let mut innermost = status.message().to_owned();
+    let mut source = std::error::Error::source(status);
+    while let Some(error) = source {
+        innermost = error.to_string();
+        source = error.source();
+    }
+    innermost
+}
+
+/// Returns a random number. It is not suitable for cryptography.
+pub fn random_u64() -> u64 {
+    // The operating system provides the keys of the first hash state, and each further state has
+    // others.
+    RandomState::new().hash_one(0)
+}
+
+/// Returns a random time between half of the pause and all of it, so that clients do not retry at
+/// the same time.
+fn jittered(pause: Duration) -> Duration {
+    let percent = u32::try_from(random_u64() % 50).expect("below 50");
+    pause / 2 + pause * percent / 100
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicU64;
+
+    use super::*;
+    use crate::status::to_status;
+
+    /// The first attempt gets no clear answer, and the second a refusal.
+    async fn outcome_of(message: impl Repeatable, first: Reason) -> Outcome {
+        let (client, attempts) = (Client::new(["127.0.0.1:1"]).unwrap(), AtomicU64::new(0));
+        let refuse = |_, _| {
+            let is_first = attempts.fetch_add(1, Ordering::Relaxed) == 0;
+            let error = ApiError::new(if is_first { first } else { Reason::Forbidden }, "no");
+            std::future::ready(Err::<Response<()>, _>(to_status(&error)))
+        };
+        client.call(message, refuse).await.unwrap_err().outcome
+    }
+
+    #[tokio::test]
+    async fn a_change_that_may_have_happened_is_never_reported_as_refused() {
+        for (first, outcome) in [
+            (Reason::LeadershipLost, Outcome::Unknown),
+            (Reason::Deadline, Outcome::Unknown),
+            (Reason::NoLeader, Outcome::NotAppended),
+        ] {
+            assert_eq!(outcome_of(v1::TrimRequest::default(), first).await, outcome);
+            assert_eq!(outcome_of(v1::ChangeMemberRequest::default(), first).await, outcome);
+            assert_eq!(outcome_of(v1::RevokeRequest::default(), first).await, outcome);
+            assert_eq!(outcome_of(v1::ReadRequest::default(), first).await, Outcome::NotAppended);
+        }
+    }
+
+    #[tokio::test]
+    async fn no_attempt_begins_just_before_the_deadline() {
+        let client = Arc::new(Client::new(["127.0.0.1:1", "127.0.0.1:2"]).unwrap());
+        let mut requests = tokio::task::JoinSet::new();
+        // The deadlines are spread over all parts of a pause.
+        for timeout in (30_000..70_000).step_by(200).map(Duration::from_micros) {
+            let client = Arc::clone(&client);
+            requests.spawn(async move {
+                let least = AtomicU64::new(u64::MAX);
+                let refuse = |_, left: Duration| {
+                    let left = u64::try_from(left.as_micros()).expect("below a second");
+                    least.fetch_min(left, Ordering::Relaxed);
+                    let refusal = to_status(&ApiError::new(Reason::NoLeader, "no leader"));
+                    std::future::ready(Err::<Response<()>, _>(refusal))
+                };
+                let error = client.retry(timeout, refuse, &mut false).await.unwrap_err();
+                assert_eq!(error.reason, Reason::NoLeader);
+                Duration::from_micros(least.into_inner())
+            });
+        }
+        let least = requests.join_all().await;
+        let late = least.iter().filter(|left| **left < LEAST_TIME / 2).count();
+        // A busy machine may wake some of the tasks late.
+        assert!(late < 10, "{late} of {} began so late: {least:?}", least.len());
+    }
+}

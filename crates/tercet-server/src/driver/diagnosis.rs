@@ -1,0 +1,64 @@
+//! The node's diagnosis of itself. Its probes, its metrics and the page all show this one.
+
+use std::time::{Duration, Instant};
+
+use tercet_client::explain::{HEALTHY, NO_QUORUM, explain};
+use tercet_raft::RoleKind;
+use tercet_replica::report::Health;
+
+use super::Driver;
+use crate::condition::Condition;
+
+/// The longest time between two diagnoses.
+const EVERY: Duration = Duration::from_millis(250);
+/// A node whose write to the log takes longer than this is not ready. A leader has stepped down by then.
+const STALLED: Duration = Duration::from_secs(12);
+
+impl Driver<'_> {
+    /// Makes a diagnosis and publishes it, if one is due.
+    pub(super) fn diagnose(&mut self) {
+        let now = Instant::now();
+        let knows_revocations = self.replica.knows_revocations();
+        if self.diagnosis_due.is_some_and(|due| now < due)
+            && self.desk.condition.borrow().knows_revocations == knows_revocations
+        {
+            return;
+        }
+        self.diagnosis_due = Some(now + EVERY);
+        self.local.introduction.replace(self.replica.introduction());
+        let status = self.status();
+        let (refuses_records, generation) = (status.refuses_records, status.generation);
+        let said = explain(&[(self.local.node.to_string(), Ok(status))]);
+        let (raft, is_stopping) = (self.replica.raft(), self.desk.progress.borrow().stopping);
+        let unready = if is_stopping {
+            Some("this node is shutting down".to_owned())
+        } else if said.level == NO_QUORUM && !refuses_records {
+            // Full disks leave a node ready: reads and the trim that helps must still reach it.
+            Some(said.summary.clone())
+        } else if raft.is_some_and(|raft| raft.role() == RoleKind::Quarantined) {
+            Some("this node is not readmitted yet".to_owned())
+        } else {
+            let is_stalled = self.desk.metrics.flush_running() > STALLED;
+            is_stalled.then(|| "the disk of this node is stalled".to_owned())
+        };
+        self.desk.metrics.note_health(said.level, unready.is_none());
+        let finding = said.findings.into_iter().next().filter(|_| said.level != NO_QUORUM);
+        let text = finding.unwrap_or(said.summary);
+        self.desk
+            .reporter
+            .health((said.level != HEALTHY).then_some(Health { level: said.level, text }));
+        let next = Condition {
+            unready,
+            origin: raft.and(self.replica.origin()),
+            generation: raft.map_or(0, |_| generation),
+            fenced: self.replica.fenced().map(str::to_owned),
+            knows_revocations,
+            is_stopping,
+            at: now,
+        };
+        self.desk.condition.send_if_modified(|condition| {
+            condition.at = now;
+            std::mem::replace(condition, next) != *condition
+        });
+    }
+}

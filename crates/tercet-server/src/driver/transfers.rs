@@ -1,0 +1,134 @@
+//! Transfers of leadership. A follower passes the request on to the leader.
+
+use bytes::Bytes;
+use prost::Message as _;
+use tercet_client::{ApiError, Reason, from_detail, to_detail, v1};
+use tercet_raft::{NodeId, TransferError};
+use tercet_replica::{ClientName, Fatal};
+use tokio::sync::oneshot;
+
+use super::Driver;
+use crate::peer::frame::Kind;
+use crate::peer::hello::FORWARDS_TRANSFERS;
+
+/// The receiver of the result of a transfer.
+#[derive(Debug)]
+pub(super) enum TransferWaiter {
+    /// A client of this node.
+    Here(oneshot::Sender<Result<u8, ApiError>>),
+    /// A peer that forwarded the request. `id` is the peer's number for it.
+    Peer { node: NodeId, id: u64 },
+}
+
+/// A forwarded transfer, or the answer to it, on the wire.
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireTransfer {
+    /// A number that the answer repeats.
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    /// The slot of the next leader. In a request, 0 stands for the most up-to-date peer.
+    #[prost(uint32, tag = "2")]
+    leader: u32,
+    /// In a request: the name of the client; empty if it is anonymous.
+    #[prost(string, tag = "3")]
+    client: String,
+    /// In an answer: the reason of a failure.
+    #[prost(message, optional, tag = "4")]
+    error: Option<v1::ErrorDetail>,
+}
+
+impl Driver<'_> {
+    /// Begins a transfer for a client of this node.
+    pub(super) fn transfer(
+        &mut self,
+        client: &ClientName,
+        to: Option<u8>,
+        reply: oneshot::Sender<Result<u8, ApiError>>,
+    ) -> Result<(), Fatal> {
+        let understands = |leader: &NodeId| {
+            self.peers.get(leader).is_some_and(|link| link.protocol >= FORWARDS_TRANSFERS)
+        };
+        let leader = self.leader().filter(understands).filter(|peer| !self.desk.lab.is_cut(*peer));
+        if let Some(leader) = leader.filter(|_| to != Some(0)) {
+            let (id, client) = (self.tag(), client.to_string());
+            let request = WireTransfer { id, leader: to.map_or(0, u32::from), client, error: None };
+            if self.links.send_frame(leader, Kind::Transfer, &request) {
+                self.forwarded_transfers.retain(|_, (_, reply)| !reply.is_closed());
+                self.forwarded_transfers.insert(id, (leader, reply));
+                return Ok(());
+            }
+        }
+        self.begin_transfer(to, TransferWaiter::Here(reply))
+    }
+
+    fn begin_transfer(&mut self, to: Option<u8>, waiter: TransferWaiter) -> Result<(), Fatal> {
+        let to = to.map(NodeId::new);
+        if to == Some(None) {
+            self.answer_transfer(
+                waiter,
+                Err(ApiError::new(Reason::Invalid, "there is no such node")),
+            );
+            return Ok(());
+        }
+        self.transfers.push(waiter);
+        self.replica.transfer(self.now(), to.flatten())
+    }
+
+    /// Answers all who wait for the transfer that has ended.
+    pub(super) fn end_transfer(&mut self, result: Result<NodeId, TransferError>) {
+        for waiter in std::mem::take(&mut self.transfers) {
+            self.answer_transfer(waiter, self.transferred(result));
+        }
+    }
+
+    fn answer_transfer(&self, waiter: TransferWaiter, result: Result<u8, ApiError>) {
+        match waiter {
+            TransferWaiter::Here(reply) => drop(reply.send(result)),
+            TransferWaiter::Peer { node, id } => {
+                let answer = WireTransfer {
+                    id,
+                    leader: result.as_ref().map_or(0, |slot| u32::from(*slot)),
+                    client: String::new(),
+                    error: result.as_ref().err().map(to_detail),
+                };
+                self.links.send_frame(node, Kind::TransferReply, &answer);
+            }
+        }
+    }
+
+    /// Handles a transfer that a peer has forwarded, or the answer to one.
+    pub(super) fn on_transfer(
+        &mut self,
+        from: NodeId,
+        is_answer: bool,
+        message: Bytes,
+    ) -> Result<(), Fatal> {
+        let Ok(WireTransfer { id, leader, client, error }) = WireTransfer::decode(message) else {
+            self.warn(format!("a message of {from} about a transfer cannot be read"));
+            return Ok(());
+        };
+        let leader = u8::try_from(leader).unwrap_or(u8::MAX);
+        if is_answer {
+            if let Some((_, reply)) = self.forwarded_transfers.remove(&id) {
+                let _ = reply.send(error.map_or(Ok(leader), |error| Err(from_detail(error))));
+            }
+            return Ok(());
+        }
+        let waiter = TransferWaiter::Peer { node: from, id };
+        // The node that took the request may not know of a revocation.
+        let revoked = self.replica.revoked().zip(ClientName::new(&client));
+        if let Some((_, name)) = revoked.filter(|(revoked, name)| revoked.contains_key(name)) {
+            self.answer_transfer(waiter, Err(crate::security::revoked(Some(&name))));
+            return Ok(());
+        }
+        self.begin_transfer(Some(leader).filter(|slot| *slot != 0), waiter)
+    }
+
+    /// Fails the transfers that were forwarded on a link that has ended.
+    pub(super) fn fail_transfers(&mut self, peer: NodeId) {
+        for (_, (_, reply)) in self.forwarded_transfers.extract_if(.., |_, (to, _)| *to == peer) {
+            let why = format!("{peer} was lost with the request in flight: see tercet status");
+            let _ = reply.send(Err(ApiError::new(Reason::LeadershipLost, why)));
+        }
+    }
+}

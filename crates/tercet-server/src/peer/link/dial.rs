@@ -1,0 +1,368 @@
+//! The links that this node dials, and on which it sends.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, IoSlice};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use prost::Message as _;
+use tercet_raft::NodeId;
+use tercet_replica::Route;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{sleep, timeout};
+
+use super::{HELLO_TIMEOUT, LinkEvent, RETRY, outdated, set_options, write};
+use crate::peer::frame::{self, FrameReader, Kind};
+use crate::peer::hello::{Channel, HELLO_BYTES_MAX, HelloReply, Local, Remote};
+use crate::peer::transport::{Stream, Tls, Transport};
+
+/// The most bytes that wait for one link. Further frames are dropped, and the protocol repeats
+/// them.
+const QUEUE_BYTES_MAX: usize = 96 << 20;
+/// How long a TCP connection may take to open. With the pause after it, this bounds the time between
+/// two calls, for which an empty node listens.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1250);
+/// The time between the first attempts on two routes.
+const NEXT_ROUTE: Duration = Duration::from_millis(50);
+
+/// A link that this node dials.
+#[derive(Debug)]
+pub(crate) struct DialledLink {
+    /// The addresses that are dialled. An empty list ends the link.
+    pub(super) routes: RefCell<Vec<Route>>,
+    /// The peer at the other end of the connection; `None` while the link is down.
+    pub(super) reached: RefCell<Option<Remote>>,
+    pub(super) state: RefCell<DialledState>,
+    wake: Notify,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct DialledState {
+    /// The connection; `None` while the link is down.
+    pub(super) stream: Option<Rc<Transport>>,
+    /// The bytes that the connection has not taken yet.
+    queue: VecDeque<Bytes>,
+    pub(super) queue_bytes: usize,
+    /// The error for which the link's task must close the connection.
+    broken: Option<io::Error>,
+}
+
+impl DialledLink {
+    pub(super) fn new(routes: Vec<Route>) -> Self {
+        Self {
+            routes: RefCell::new(routes),
+            reached: RefCell::default(),
+            state: RefCell::default(),
+            wake: Notify::new(),
+        }
+    }
+
+    /// Takes other routes. The connection stays unless it has lost its route, or there is a new best one.
+    pub(super) fn reroute(&self, routes: &[Route]) {
+        let before = self.routes.replace(routes.to_vec());
+        let stays = |remote: &Remote| {
+            let kept = if before.first() == routes.first() { routes.len() } else { 1 };
+            routes.iter().take(kept).any(|route| route.leads_to(&remote.home, remote.incarnation))
+        };
+        if before != routes && !self.reached.borrow().as_ref().is_some_and(stays) {
+            self.reset();
+        }
+    }
+
+    /// Queues a frame, which [`Self::pump`] then writes. Returns `false` if the frame is lost,
+    /// because the link is down or its queue is full.
+    pub(crate) fn send(&self, pieces: Vec<Bytes>) -> bool {
+        {
+            let mut state = self.state.borrow_mut();
+            let bytes: usize = pieces.iter().map(Bytes::len).sum();
+            if state.stream.is_none() || state.queue_bytes + bytes > QUEUE_BYTES_MAX {
+                return false;
+            }
+            state.queue_bytes += bytes;
+            state.queue.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
+        }
+        true
+    }
+
+    /// Writes as much of the queue as the socket takes. The driver calls this after a batch of
+    /// sends.
+    pub(crate) fn pump(&self) {
+        let mut state = self.state.borrow_mut();
+        let Some(stream) = state.stream.clone() else {
+            return;
+        };
+        while state.is_waiting() {
+            let written = {
+                let slices: Vec<IoSlice<'_>> =
+                    state.queue.iter().take(64).map(|piece| IoSlice::new(piece)).collect();
+                stream.try_write(&slices)
+            };
+            match written {
+                Ok(n) => state.advance(n),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) => {
+                    state.broken = Some(error);
+                    break;
+                }
+            }
+        }
+        if state.is_waiting() || state.broken.is_some() {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Breaks the connection as if the other side had closed it.
+    pub(super) fn reset(&self) {
+        self.state.borrow_mut().broken = Some(io::ErrorKind::ConnectionReset.into());
+        self.wake.notify_one();
+    }
+
+    /// Begins with an empty queue on this connection, or marks the link as down.
+    pub(super) fn install(&self, stream: Option<Rc<Transport>>) {
+        *self.state.borrow_mut() = DialledState { stream, ..DialledState::default() };
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.state.borrow().is_waiting()
+    }
+
+    fn take_broken(&self) -> Option<io::Error> {
+        self.state.borrow_mut().broken.take()
+    }
+}
+
+impl DialledState {
+    /// Returns whether there are bytes that the socket has not taken yet.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.queue.is_empty() || self.stream.as_ref().is_some_and(|stream| stream.is_waiting())
+    }
+
+    /// Removes bytes from the queue that the connection has taken.
+    fn advance(&mut self, mut written: usize) {
+        self.queue_bytes -= written;
+        while written > 0 {
+            let front = self.queue.front_mut().expect("what was written was queued");
+            if front.len() <= written {
+                written -= front.len();
+                self.queue.pop_front();
+            } else {
+                front.advance(written);
+                written = 0;
+            }
+        }
+    }
+}
+
+/// Dials a link to a peer, and dials it again whenever it ends.
+pub(super) async fn dial(
+    link: Rc<DialledLink>,
+    peer: NodeId,
+    channel: Channel,
+    local: Rc<Local>,
+    events: mpsc::UnboundedSender<LinkEvent>,
+) {
+    let mut pause = RETRY.0;
+    loop {
+        let routes = link.routes.borrow().clone();
+        if routes.is_empty() {
+            return;
+        }
+        let replaced = local.guard.replaced();
+        let attempt = tokio::select! {
+            biased;
+            // The peer has other routes now.
+            () = link.wake.notified() => continue,
+            attempt = connect(peer, channel, &routes, &local) => attempt,
+        };
+        let why = match attempt {
+            Ok((stream, remote)) => {
+                pause = RETRY.0;
+                let stream = Rc::new(stream);
+                link.install(Some(Rc::clone(&stream)));
+                let address = remote.home.clone();
+                link.reached.replace(Some(remote.clone()));
+                if events.send(LinkEvent::Up(remote)).is_err() {
+                    return;
+                }
+                let error = tokio::select! {
+                    error = keep(&link, stream.socket()) => error,
+                    () = outdated(replaced, local.node, peer) => {
+                        io::Error::other("this node has new secrets or certificates")
+                    }
+                };
+                link.install(None);
+                link.reached.take();
+                (true, format!("the connection to {address} ended: {error}"))
+            }
+            Err(why) => (false, why),
+        };
+        if events.send(LinkEvent::Down { peer, was_up: why.0, why: why.1 }).is_err() {
+            return;
+        }
+        let _ = timeout(pause, link.wake.notified()).await;
+        pause = (pause * 2).min(RETRY.1);
+    }
+}
+
+/// Connects to a peer by the first route that answers. The error has the reason of each.
+pub(super) async fn connect(
+    peer: NodeId,
+    channel: Channel,
+    routes: &[Route],
+    local: &Local,
+) -> Result<(Transport, Remote), String> {
+    // An address that swallows packets must not hold up the next one.
+    let begin = |(route, rank): (&Route, u32)| {
+        let route = route.clone();
+        async move {
+            if rank > 0 {
+                sleep(NEXT_ROUTE * rank).await;
+            }
+            (rank, open(&route.address).await, route)
+        }
+    };
+    let mut opened: FuturesUnordered<_> = routes.iter().zip(0..).map(begin).collect();
+    let mut errors = BTreeMap::new();
+    while let Some((rank, stream, Route { address, disk })) = opened.next().await {
+        let greeted = async { shake_hands(stream?, peer, channel, &address, local).await };
+        errors.insert(
+            rank,
+            match greeted.await {
+                Ok((_, remote)) if disk.is_some_and(|disk| disk != remote.incarnation) => {
+                    format!("{address} has another disk than that of {peer}")
+                }
+                Ok(link) => return Ok(link),
+                Err(why) => why,
+            },
+        );
+    }
+    Err(errors.into_values().collect::<Vec<_>>().join("; "))
+}
+
+/// Opens a TCP connection. A name is looked up anew each time.
+async fn open(address: &str) -> Result<TcpStream, String> {
+    let silent = |_| format!("{address} does not answer");
+    let found = timeout(HELLO_TIMEOUT, lookup_host(address)).await.map_err(silent)?;
+    let found: Vec<_> =
+        found.map_err(|error| format!("{address} cannot be resolved: {error}"))?.collect();
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&found[..])).await.map_err(silent)?;
+    let stream = stream.map_err(|error| format!("{address} cannot be reached: {error}"))?;
+    set_options(&stream).map_err(|error| format!("{address}: {error}"))?;
+    Ok(stream)
+}
+
+/// Performs the handshakes with a peer, in the first way that both accept.
+async fn shake_hands(
+    stream: TcpStream,
+    peer: NodeId,
+    channel: Channel,
+    address: &str,
+    local: &Local,
+) -> Result<(Transport, Remote), String> {
+    let begin = async |stream: TcpStream, tls: Option<&Tls>| -> Result<_, String> {
+        let Some(tls) = tls else {
+            let (stream, remote) = say_hello(stream, peer, channel, address, local).await?;
+            return Ok((stream.into(), remote));
+        };
+        let stream = tls.connect(stream, peer, address).await?;
+        let (stream, remote) = say_hello(stream, peer, channel, address, local).await?;
+        Ok((stream.into(), remote))
+    };
+    let attempts = async {
+        let (mut refusals, mut first) = (Vec::new(), Some(stream));
+        for tls in local.guard.trust().peers.ways() {
+            let stream = match first.take() {
+                Some(stream) => stream,
+                None => open(address).await?,
+            };
+            match begin(stream, tls).await {
+                Ok(link) => return Ok(link),
+                Err(why) => refusals.push(why),
+            }
+        }
+        refusals.dedup();
+        Err(refusals.join("; "))
+    };
+    timeout(HELLO_TIMEOUT, attempts).await.map_err(|_| format!("{address} does not answer"))?
+}
+
+/// Sends a short frame on a connection of its own. A new socket takes it at once.
+pub(super) async fn send_once(to: NodeId, route: Route, pieces: Vec<Bytes>, local: &Local) {
+    if let Ok((stream, _)) = connect(to, Channel::Control, &[route], local).await {
+        let link = DialledLink::new(Vec::new());
+        link.install(Some(Rc::new(stream)));
+        link.send(pieces);
+        link.pump();
+    }
+}
+
+/// Sends the HELLO on a dialled connection and checks the answer.
+pub(super) async fn say_hello<S: Stream>(
+    mut stream: S,
+    peer: NodeId,
+    channel: Channel,
+    address: &str,
+    local: &Local,
+) -> Result<(S, Remote), String> {
+    let mut pieces = Vec::new();
+    frame::encode(Kind::Hello, &local.hello(peer, channel), &[], &mut pieces);
+    write(&mut stream, pieces).await.map_err(|error| format!("{address} hung up: {error}"))?;
+    let mut reader = FrameReader::new(stream, HELLO_BYTES_MAX);
+    let frame = match reader.next().await {
+        Ok(Some(frame)) if frame.kind == Kind::HelloReply => frame,
+        Ok(_) => return Err(format!("{address} hung up without an answer")),
+        Err(error) => return Err(format!("{address}: {error}")),
+    };
+    let reply = HelloReply::decode(frame.message)
+        .map_err(|error| format!("{address}: its answer cannot be read: {error}"))?;
+    let remote = local.accept(peer, channel, address, &reply)?;
+    Ok((reader.into_stream(), remote))
+}
+
+/// Writes what the driver could not, until the connection ends. Returns the reason for its end.
+pub(super) async fn keep(link: &DialledLink, stream: &TcpStream) -> io::Error {
+    let mut scratch = [0; 64];
+    loop {
+        if let Some(error) = link.take_broken() {
+            return error;
+        }
+        tokio::select! {
+            // The other side never sends more on a link that this node dialled. If the socket
+            // becomes readable, the connection has ended.
+            ready = stream.readable() => {
+                if let Err(error) = ready {
+                    return error;
+                }
+                match stream.try_read(&mut scratch) {
+                    Ok(0) => return io::ErrorKind::ConnectionReset.into(),
+                    Ok(_) => return io::Error::other("unexpected bytes"),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                    Err(error) => return error,
+                }
+            }
+            ready = stream.writable(), if link.is_waiting() => {
+                if let Err(error) = ready {
+                    return error;
+                }
+                link.pump();
+            }
+            () = link.wake.notified() => {}
+        }
+    }
+}
+
+/// Reads these bytes as the answer to this node's HELLO.
+#[cfg(feature = "fuzzing")]
+pub(crate) async fn dial_bytes(
+    bytes: &[u8],
+    peer: NodeId,
+    local: &Local,
+) -> Result<Remote, String> {
+    let stream = tokio::io::join(bytes, tokio::io::sink());
+    say_hello(stream, peer, Channel::Control, "a peer", local).await.map(|(_, remote)| remote)
+}

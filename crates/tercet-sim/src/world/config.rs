@@ -1,0 +1,98 @@
+//! The configuration of a world.
+
+use std::time::Duration;
+
+use tercet_raft::{NodeId, Profile, Rules};
+use tercet_replica::Retention;
+use tercet_wal::WalOptions;
+
+/// The free space, in bytes, below which a disk counts as full.
+const RESERVE_BYTES: u64 = 1 << 20;
+
+/// The configuration of a world.
+#[derive(Clone, Debug)]
+pub struct WorldConfig {
+    /// The number of nodes. They are n1 to nN.
+    pub nodes: u8,
+    /// How many of them, the last ones, are no members of the cluster at its beginning.
+    pub spares: u8,
+    /// The variant of Raft that the nodes run.
+    pub profile: Profile,
+    /// The rules of Raft that are broken on purpose.
+    pub rules: Rules,
+    /// Whether election timers are frozen from the start.
+    pub timers_frozen: bool,
+    /// The seed of all randomness.
+    pub seed: u64,
+    /// The interval between two heartbeats of a leader.
+    pub heartbeat_interval: Duration,
+    /// The shortest election timeout.
+    pub election_timeout_min: Duration,
+    /// The longest election timeout.
+    pub election_timeout_max: Duration,
+    /// The shortest time that a message takes.
+    pub latency: Duration,
+    /// The most that is added to `latency`, at random for each message.
+    pub jitter: Duration,
+    /// The time that a disk takes for a sync or a read.
+    pub sync: Duration,
+    /// The time that a background job takes, such as a write of `values.log`.
+    pub job: Duration,
+    /// How much of its log a leader keeps.
+    pub retention: Retention,
+}
+
+impl WorldConfig {
+    /// Returns the configuration of a usual cluster with this number of nodes.
+    pub const fn new(nodes: u8, seed: u64) -> Self {
+        Self {
+            nodes,
+            spares: 0,
+            profile: Profile::Modern,
+            rules: Rules {
+                commit_old_terms: false,
+                truncate_always: false,
+                ignore_log_in_votes: false,
+                speak_before_durable: false,
+                trust_wiped: false,
+                no_pre_vote: false,
+                no_check_quorum: false,
+                changes_at_once: false,
+                change_before_own_commit: false,
+            },
+            timers_frozen: false,
+            seed,
+            heartbeat_interval: Duration::from_millis(50),
+            election_timeout_min: Duration::from_millis(150),
+            election_timeout_max: Duration::from_millis(300),
+            latency: Duration::from_micros(200),
+            jitter: Duration::from_micros(100),
+            sync: Duration::from_micros(150),
+            job: Duration::ZERO,
+            retention: Retention { age: None, bytes: None, records: None },
+        }
+    }
+
+    /// Returns the ids of the nodes, n1 first.
+    pub fn node_ids(&self) -> Vec<NodeId> {
+        (1..=self.nodes).map(|slot| NodeId::new(slot).expect("1 to 7")).collect()
+    }
+
+    /// Returns the ids of the nodes with which the cluster begins.
+    pub fn founders(&self) -> Vec<NodeId> {
+        let mut founders = self.node_ids();
+        founders.truncate(usize::from(self.nodes - self.spares));
+        founders
+    }
+
+    /// Returns the log options of every node. Segments are as small as possible, so that even a
+    /// short run fills several.
+    pub const fn wal(&self) -> WalOptions {
+        WalOptions {
+            segment_bytes: 0,
+            log_id: 0,
+            reserve_bytes: RESERVE_BYTES,
+            tail_bytes: 64 << 10,
+        }
+    }
+}
