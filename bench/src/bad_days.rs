@@ -99,8 +99,11 @@ fn after_a_kill(cluster: &mut Cluster, leader: usize) -> anyhow::Result<[Cell; 4
     Ok([ms(stable), late.into(), commits.len().into(), ms(longest_pause(&commits)?)])
 }
 
+/// The links to a node, and the options that start it behind its relay.
+type Relayed = (Arc<Link>, StartOptions);
+
 /// Starts three nodes, each behind a relay. Returns the links to each node.
-fn behind_relays(program: &Path) -> anyhow::Result<(Cluster, Vec<(Arc<Link>, StartOptions)>)> {
+fn behind_relays(program: &Path) -> anyhow::Result<(Cluster, Vec<Relayed>)> {
     let (mut cluster, mut links) = (cluster(program, 3)?, Vec::new());
     for (id, port) in (1..=3).zip(free_ports(3)?) {
         let (to, link) = (format!("127.0.0.1:{port}"), Arc::<Link>::default());

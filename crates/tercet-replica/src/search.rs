@@ -24,7 +24,7 @@ const CLUSTER: u128 = 100;
 
 #[derive(Clone, Hash, Debug)]
 enum Phase {
-    Forming(Forming),
+    Forming(Box<Forming>),
     Running(OtherGenerations),
 }
 
@@ -226,7 +226,7 @@ impl State {
             Phase::Running(OtherGenerations::default())
         } else {
             let peers = (0..NODES).filter(|other| *other != at).map(slot).collect();
-            Phase::Forming(Forming::new(node.identity.clone(), peers, random, Time(0)))
+            Phase::Forming(Box::new(Forming::new(node.identity.clone(), peers, random, Time(0))))
         };
     }
 

@@ -482,7 +482,7 @@ impl NodeHandle {
     ///
     /// # Errors
     /// - `NO_LEADER` if none is known; `NOT_LEADER`, with the leader's address, if the request cannot
-    /// be passed on to it.
+    ///   be passed on to it.
     /// - `INVALID` if `to` is not a peer or is quarantined.
     /// - `OVERLOADED` if another transfer is running.
     /// - `DEADLINE` if the target did not take over in time.

@@ -53,10 +53,20 @@ struct ClusterSection {
     name: Option<String>,
     #[serde(default, deserialize_with = "cluster_id")]
     id: Option<u128>,
+    /// See [`join_pasted`].
+    #[serde(default)]
+    pasted: Pasted,
     #[serde(default, deserialize_with = "secrets")]
     secret: Vec<Secret>,
     #[serde(default)]
     node: Vec<Member>,
+}
+
+#[derive(Deserialize, Debug, Default)]
+#[serde(deny_unknown_fields)]
+struct Pasted {
+    #[serde(default, deserialize_with = "cluster_id")]
+    id: Option<u128>,
 }
 
 #[derive(Deserialize, Debug)]
@@ -347,8 +357,19 @@ fn lab_config(args: &ServeArgs) -> Result<LabConfig, String> {
 
 /// Reads the text of a configuration file.
 fn text_of(path: &Path) -> Result<String, Failure> {
-    let content = std::fs::read_to_string(path);
+    let content = std::fs::read_to_string(path).map(join_pasted);
     content.map_err(|error| Failure::new(2, format!("{}: cannot be read: {error}", path.display())))
+}
+
+/// Renames a second `[cluster]` that begins with the id. The output of `members --toml` does, and it is
+/// appended to files that have that table, which TOML does not allow twice.
+fn join_pasted(mut content: String) -> String {
+    const HEADER: &str = "[cluster]";
+    let headers = content.lines().filter(|line| line.trim_start().starts_with(HEADER)).count();
+    if let Some(at) = content.rfind("[cluster]\nid = ").filter(|_| headers > 1) {
+        content.replace_range(at..at + HEADER.len(), "[cluster.pasted]");
+    }
+    content
 }
 
 /// Parses the text of a configuration file. The report has everything that is wrong with it.
@@ -522,7 +543,14 @@ fn combine(
     config.advertise =
         report.pick("node.advertise", args.advertise.clone(), file.node.advertise).or(advertised);
     config.peer_listen = peer_listen;
-    config.cluster_id = args.cluster_id.or(file.cluster.id);
+    let (id, pasted) = (file.cluster.id, file.cluster.pasted.id);
+    if id.zip(pasted).is_some_and(|(id, pasted)| id != pasted) {
+        report.add(
+            &["cluster.id"],
+            "the file has two different ids of a cluster: take one out".to_owned(),
+        );
+    }
+    config.cluster_id = args.cluster_id.or(id).or(pasted);
     config.insecure = insecure;
     config.security = security;
     config.origins = origins;
@@ -601,6 +629,22 @@ size = "10GiB"
         let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
         std::fs::write(file.path(), content).unwrap();
         server_config(&ServeArgs { config: Some(file.path().to_owned()), ..args })
+    }
+
+    #[test]
+    fn the_id_may_stand_in_the_table_or_be_appended_with_the_members() {
+        let line = |id: u8| format!("[cluster]\nid = \"{id:032x}\"\n");
+        let id_of =
+            |text: &str| with_file(text, ServeArgs::default()).map(|config| config.cluster_id);
+        let inside = FILE.replace("[cluster]\n", &line(7));
+        for text in
+            [inside.clone(), format!("{FILE}\n{}", line(7)), format!("{inside}\n{}", line(7))]
+        {
+            assert_eq!(id_of(&text).unwrap(), Some(7), "{text}");
+        }
+        let error = |text: &str| id_of(text).unwrap_err().to_string();
+        assert!(error(&format!("{inside}\n{}", line(8))).contains("two different ids"));
+        assert!(error(&inside.replace("0007", "7")).contains("32 hex digits"));
     }
 
     #[test]

@@ -69,7 +69,11 @@ impl Raft {
         }
         // On storage that all nodes share, the followers stall in one of the next writes.
         let open = self.writes.partition_point(|write| write.committed_at.is_some());
-        let keep_up = self.writes.get(open).is_none_or(|next| now.since(next.since) < timeout);
+        let is_quick = |write: &PendingWrite| {
+            write.committed_at.is_none_or(|at| at.since(write.since) * BETTER <= waited)
+        };
+        let keep_up = self.writes.get(open).is_none_or(|next| now.since(next.since) < timeout)
+            && self.writes.iter().all(is_quick);
         let Some(leader) = self.leading() else { return false };
         let may_try = leader.transfer.is_none() && leader.hand_over_at <= now;
         if oldest.is_outrun(now) && keep_up && may_try {

@@ -97,6 +97,24 @@ fn a_leader_stays_if_the_followers_stall_in_the_next_write() {
     assert_eq!(net.count(1, |event| event.kind() == "transfer_begun"), 0);
 }
 
+/// The followers have stalled, too, and come back a moment before the leader.
+#[test]
+fn a_leader_stays_if_the_followers_were_slow_during_its_stall() {
+    let mut net = Net::new(3, Modern);
+    net.elect(1);
+    net.slow(1, true);
+    net.submit(1);
+    (2..=3).for_each(|slot| net.slow(slot, true));
+    net.propose(1);
+    net.run_ms(1_300);
+    (2..=3).for_each(|slot| net.sync(slot));
+    net.settle();
+    net.run_ms(1_000);
+    assert_eq!(net.count(1, |event| event.kind() == "transfer_begun"), 0);
+    net.run_ms(4_000);
+    assert_ne!(net.count(1, |event| event.kind() == "transfer_begun"), 0);
+}
+
 /// Lets five heartbeat rounds pass before anything arrives at n3.
 fn delay_n3(net: &mut Net) {
     for _ in 0..5 {

@@ -168,7 +168,8 @@ fn member_error(error: MemberError) -> ApiError {
         ),
         MemberError::StillAlive => (
             Reason::StillAlive,
-            "the leader hears this node. If a new machine is to take its place all the same, say --yes"
+            "the leader hears this node. If a new machine is to take its place all the same, say --yes \
+             (over HTTP: alive=true)"
                 .to_owned(),
         ),
         MemberError::NotAMember => {

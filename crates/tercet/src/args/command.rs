@@ -50,7 +50,7 @@ curl --cacert ca.pem -H \"Authorization: Bearer $TOKEN\" https://10.0.0.1:7101/v
 --cluster 1=127.0.0.1:7201,2=127.0.0.1:7202,3=127.0.0.1:7203 --listen 127.0.0.1:7101\n\n\
 The same command is right for the first start, a restart, and after a lost disk. Flags go before TERCET_* variables, those before the file."
     )]
-    Serve(ServeArgs),
+    Serve(Box<ServeArgs>),
     /// Run one node of a lab class, in a window of its own
     #[command(
         after_help = "Examples, one in each window:\n  tercet node 1\n  tercet node 2\n  tercet node 3\n  tercet sh\n\n\

@@ -71,7 +71,7 @@ pub(crate) fn add(cluster: &mut Cluster, id: usize, options: &str) -> anyhow::Re
     Ok(said)
 }
 
-/// A program that runs beside a test, and whose output is read line by line.
+/// A program that runs in the background, and whose output is read line by line.
 pub(crate) struct Running {
     child: Child,
     lines: Receiver<String>,
@@ -118,7 +118,7 @@ impl Running {
 }
 
 impl Drop for Running {
-    /// SIGTERM lets a program end its own children, or let go of those that it traces.
+    /// SIGTERM lets a program end its own children, or release those that it traces.
     fn drop(&mut self) {
         if let Ok(None) = self.child.try_wait() {
             let pid = rustix::process::Pid::from_child(&self.child);

@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, ensure};
-use rustix::process::Signal;
+
 use tercet_client::v1::log_client::LogClient;
 use tercet_client::{Channel, Reason, v1};
 use tercet_lab::backend::GateChange;
@@ -14,8 +14,8 @@ use crate::operator::{Running, at, gets, says, soon};
 use crate::partitions::{Gates, node};
 use crate::{TERCET, has, not_run, on_three, on_three_with};
 
-/// The leader has each change in its log, and its followers are paused. The paper's leader does not
-/// step down, so the change is committed when they go on.
+/// All nodes have each change in their logs, but the leader hears no answer. The paper's leader does
+/// not step down, so it commits the changes when it hears again.
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_change_in_doubt_is_not_called_refused() {
@@ -27,7 +27,8 @@ fn a_change_in_doubt_is_not_called_refused() {
         let there = at(cluster, &[leader]);
         says(&format!("submit 2 {there}"), 0, "ok")?;
         let followers = || (1..=3).filter(|id| *id != leader);
-        followers().try_for_each(|id| cluster.signal(id, Signal::STOP))?;
+        let mut gates = Gates::of(cluster)?;
+        followers().try_for_each(|id| gates.change(id, GateChange::Cut(node(leader)?)))?;
         let changes = ["trim --before=2", "token revoke billing"];
         let started = changes.map(|change| Running::start(&format!("{TERCET} {change} {there}")));
         for change in started {
@@ -35,7 +36,7 @@ fn a_change_in_doubt_is_not_called_refused() {
             change.expect("outcome unknown")?;
             ensure!(change.end()? == Some(4), "{}", change.said);
         }
-        followers().try_for_each(|id| cluster.signal(id, Signal::CONT))?;
+        followers().try_for_each(|id| gates.change(id, GateChange::Heal))?;
         soon(|| {
             says(&format!("submit 3 {there}"), 0, "ok")?;
             let status = cluster.status(leader).context("it runs")?;
