@@ -432,9 +432,9 @@ impl Client {
             status.ok().map(|status| {
                 (
                     status.leader.is_some(),
-                    !status.members.is_empty(),
                     status.term,
                     status.role == "leader",
+                    !status.members.is_empty(),
                 )
             })
         };
@@ -482,12 +482,20 @@ impl Client {
                 "none of the nodes that answer knows a leader",
             ));
         };
-        let mut cluster = ClusterClient::new(node.channel.clone());
-        let mut request = Request::new(v1::TransferLeadershipRequest { to: to.unwrap_or(0) });
-        self.pin.add_to(request.metadata_mut(), false);
-        match cluster.transfer_leadership(request).await {
-            Ok(response) => Ok(response.into_inner().leader),
-            Err(status) => Err(from_status(&status)),
+        let ask = async |channel: Channel| {
+            let mut request = Request::new(v1::TransferLeadershipRequest { to: to.unwrap_or(0) });
+            self.pin.add_to(request.metadata_mut(), false);
+            let answer = ClusterClient::new(channel).transfer_leadership(request).await;
+            answer.map(|answer| answer.into_inner().leader).map_err(|status| from_status(&status))
+        };
+        match ask(node.channel.clone()).await {
+            // A follower cannot pass the request on if it or its leader is of release 7b2ceea.
+            Err(ApiError { reason: Reason::NotLeader, leader: Some(leader), .. })
+                if let Ok(channel) = channel(&leader, self.access()) =>
+            {
+                ask(channel).await
+            }
+            answer => answer,
         }
     }
 }

@@ -82,6 +82,8 @@ pub struct Recovery {
 /// The treatment of the earlier members in a recovery. It is empty unless the node is a survivor.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct RecoveryPlan {
+    /// The other members, by the survivor's log.
+    pub members: NodeSet,
     /// The members that the survivor's configuration must name, so that they are asked.
     pub required: NodeSet,
     /// The members that are asked, and get no vote.
@@ -94,7 +96,7 @@ impl RecoveryPlan {
     /// Writes nothing for an empty plan. Earlier releases ignore the bytes of any other.
     fn encode(self, out: &mut Vec<u8>) {
         if self != Self::default() {
-            for nodes in [self.required, self.learners, self.without] {
+            for nodes in [self.members, self.required, self.learners, self.without] {
                 out.put_u64_le(nodes.bits());
             }
         }
@@ -102,7 +104,7 @@ impl RecoveryPlan {
 
     fn decode(mut rest: &[u8]) -> Self {
         let mut next = || NodeSet::from_bits(rest.try_get_u64_le().unwrap_or(0));
-        Self { required: next(), learners: next(), without: next() }
+        Self { members: next(), required: next(), learners: next(), without: next() }
     }
 }
 

@@ -348,6 +348,8 @@ pub struct ReplicaStatus {
     pub strangers: Vec<String>,
     /// Whether this node knows its cluster, and is no member of it.
     pub is_outsider: bool,
+    /// Whether the last write of the log found no space, so that this node cannot even vote.
+    pub is_unwritable: bool,
     /// The sequence number that follows the last applied record.
     pub next_seq: u64,
     /// Whether appends are refused because the disk is full.

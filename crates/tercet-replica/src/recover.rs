@@ -147,7 +147,7 @@ pub fn recover<D: Disk>(
 }
 
 /// Does the same as [`recover`], and leaves these members out of the next generation. A directory
-/// that was recovered before, and still waits, only gets the new list.
+/// that was recovered before, and still waits, only gets these added to its list.
 ///
 /// # Errors
 /// As [`recover`].
@@ -169,6 +169,7 @@ pub fn recover_without<D: Disk>(
     let required = others().filter(|member| !is_founder(member.node) || !is_founder(identity.node));
     let learners = others().filter(|member| member.state == SlotState::Learner);
     identity.plan = RecoveryPlan {
+        members: others().map(|member| member.node).collect(),
         required: required.map(|member| member.node).collect(),
         learners: learners.map(|member| member.node).collect(),
         without,
@@ -191,7 +192,7 @@ pub fn recover_without<D: Disk>(
 fn leave_out<D: Disk>(disk: &mut D, without: NodeSet) -> Result<Identity, RecoverError> {
     let found = Identity::load(disk).map_err(no_identity)?;
     let (mut identity, count) = found.ok_or(RecoverError::NeverMember)?;
-    identity.plan.without = without;
+    identity.plan.without = without.iter().chain(identity.plan.without.iter()).collect();
     identity.store(disk, count + 1).map_err(no_identity)?;
     Ok(identity)
 }

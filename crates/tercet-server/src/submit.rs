@@ -229,7 +229,8 @@ async fn repeat(
         let retry = waits || (moved && !submit.never_forward);
         // A retry with `expect_next` is safe, too. The log recognises the request's name before it
         // checks the condition, so a success does not turn into a conflict.
-        let mut again = retry && !node.progress.borrow().stopping;
+        let mut again =
+            retry && !node.progress.borrow().stopping && node.condition.borrow().fenced.is_none();
         if again {
             // The next attempt is likely to succeed only after a change of the leader, the term or
             // the log. The first call returns at once, because this receiver has not seen any value

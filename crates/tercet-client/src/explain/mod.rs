@@ -161,8 +161,11 @@ impl<'a> Cluster<'a> {
     fn diagnose(&self) -> Diagnosis {
         let mut findings = Vec::new();
         for report @ (address, answer) in self.reports {
-            let reached =
-                self.view.peers.iter().find(|p| p.reachable && p.client_address == *address);
+            let reached = self
+                .view
+                .peers
+                .iter()
+                .find(|p| p.reachable && !p.silent && p.client_address == *address);
             match (answer, reached) {
                 (Err(why), Some(peer)) => findings.push(format!(
                     "n{} runs, and n{} reaches it, but this client gets no answer at {address} ({why}).",
@@ -256,7 +259,7 @@ impl<'a> Cluster<'a> {
             let counts = peer.reachable
                 && !peer.silent
                 && peer.state != "quarantined"
-                && self.status_of(slot).is_none_or(has_state);
+                && self.status_of(slot).is_none_or(|own| has_state(own) && !own.unwritable);
             available += usize::from(counts && self.voters.contains(&slot));
         }
         let (StatusResponse { node, term, quorum, .. }, voters) = (leader, self.voters.len());
@@ -291,6 +294,9 @@ impl<'a> Cluster<'a> {
                 format!(
                     "no leader: generation {generation} has not begun yet, for which all nodes must agree"
                 )
+            } else if self.known.iter().any(|status| status.has_cluster_id) {
+                "no node that answers has a log, and none has found a member of its cluster"
+                    .to_owned()
             } else {
                 "the cluster is not formed yet: its first start needs all of its nodes".to_owned()
             };
@@ -304,9 +310,9 @@ impl<'a> Cluster<'a> {
             );
         }
         let up = self.known.iter().filter(|status| self.voters.contains(&status.node));
-        let able = up.clone().filter(|status| has_state(status)).count();
-        let (lost, voters, quorum) =
-            (up.count() - able, self.voters.len(), self.view.quorum as usize);
+        let able = up.clone().filter(|status| has_state(status) && !status.unwritable).count();
+        let lost = up.clone().filter(|status| !has_state(status)).count();
+        let (voters, quorum) = (self.voters.len(), self.view.quorum as usize);
         let reason = if lost > 0 && able < quorum {
             findings.push(format!(
                 "{lost} of {voters} nodes have lost their state and may not vote: the cluster waits for a node that has its log. Start the nodes that are down; do not delete their directories."
@@ -320,12 +326,14 @@ impl<'a> Cluster<'a> {
                 "If those that are down are lost for good, only an operator can let the cluster begin again from a directory that is left, with a loss: see `tercet recover --from DIR`.".to_owned()
             });
             "too few nodes may vote"
+        } else if able < quorum && up.count() >= quorum {
+            "too few nodes can store a vote"
         } else if able < quorum && self.reports.len() > 1 {
             "too few nodes are up"
         } else if is_linked {
             findings.push(
-                "All links are up. Election timeouts grow by themselves while disks or links are slow; \
-                 if that lasts, raise timing.election on all nodes."
+                "No link has failed so far. Election timeouts grow by themselves while disks or links are \
+                 slow; if that is permanent, raise timing.election on all nodes."
                     .to_owned(),
             );
             "an election is in progress"

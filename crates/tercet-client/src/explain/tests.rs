@@ -228,3 +228,10 @@ fn without_a_leader_links_and_lab_faults_are_named() {
     ];
     assert_eq!(findings, expected);
 }
+
+#[test]
+fn a_node_that_cannot_write_cannot_vote() {
+    let full = StatusResponse { unwritable: true, ..status(1, "follower", None) };
+    let said = explain(&[up(full), down(2), up(status(3, "candidate", None))]);
+    assert!(said.summary.contains("too few nodes can store a vote (1 of 3"), "{said:?}");
+}

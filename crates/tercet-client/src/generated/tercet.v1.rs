@@ -289,6 +289,12 @@ pub struct StatusResponse {
     /// The members whose configuration could form a second cluster, as far as this node knows.
     #[prost(uint32, repeated, tag = "35")]
     pub could_form: ::prost::alloc::vec::Vec<u32>,
+    /// Whether this node has `cluster.id`, and so never forms a cluster.
+    #[prost(bool, tag = "36")]
+    pub has_cluster_id: bool,
+    /// Whether the disk has no space even for a vote.
+    #[prost(bool, tag = "37")]
+    pub unwritable: bool,
 }
 /// The limits of the log. The leader deletes what exceeds one of them. Without limits, all is kept.
 #[derive(serde::Serialize)]

@@ -521,10 +521,17 @@ impl Forming {
         if let Some(why) = wrong_size.or_else(|| self.lacks_members()) {
             return Some(why);
         }
+        let number = self.identity.generation.number;
+        if !self.is_survivor() && number > 1 {
+            return Some(format!(
+                "this node has no log, and waits for generation {number} to begin"
+            ));
+        }
         if let Some(id) = self.joins.filter(|_| !self.is_survivor()) {
             return Some(format!(
-                "this node has no log, and waits for a member of the cluster {id:032x} (cluster.id). \
-                 To form a new cluster, take the id out of all files"
+                "this node has no log, and waits for a member of the cluster {id:032x} (cluster.id): \
+                 start the members, or check the network. Take the id out only if that cluster is gone \
+                 for good"
             ));
         }
         if let Some(caller) = self.unlisted().next() {

@@ -107,7 +107,7 @@ impl<D: Disk> Replica<D> {
         let last_seq = self.log().map_or(1, |log| log.encoder.next_seq) - 1;
         let text = format!(
             "this node has begun a second log, and serves nothing: {from} at {home} leads the cluster \
-             {theirs:032x}, of which {me} is a member. The second log has {last_seq} records; they \
+             {theirs:032x}, of which {me} is a member. Its records, {last_seq} in all, \
              stay in this directory (values.log). Stop this node, move its directory away, put \
              id = \"{theirs:032x}\" under [cluster] in its file, and start it. Only if this log is \
              the right one, put id = \"{own:032x}\" there instead"

@@ -47,8 +47,8 @@ pub(crate) struct PeerAddresses {
     changes: BTreeMap<u64, Vec<(NodeId, Option<String>)>>,
     /// For each slot, the address from which another machine asked for it last, and when.
     strangers: BTreeMap<NodeId, (String, Time)>,
-    /// Whether the last member that had a leader knew nothing of this node's slot.
-    is_unknown: bool,
+    /// Whether this node's slot exists, by the last word of a leader or of a member that had one.
+    has_slot: Option<bool>,
     /// The time at which this node asked last whether it is removed.
     asked_at: Option<Time>,
 }
@@ -144,6 +144,9 @@ impl<D: Disk> Replica<D> {
     /// answers an empty machine that is no member.
     pub(super) fn ask_if_removed(&mut self, now: Time) {
         let Phase::Running(log) = &mut self.phase else { return };
+        if log.raft.is_in_touch() {
+            log.addresses.has_slot = Some(true);
+        }
         let has_no_vote = match log.raft.role() {
             RoleKind::Follower => {
                 !log.raft.table().has_voter(self.config.node, self.identity.incarnation)
@@ -213,14 +216,14 @@ impl<D: Disk> Log<D> {
             && *cluster_id == self.cluster_id
             && !slots.is_empty()
         {
-            self.addresses.is_unknown = !slots.contains(self.raft.node());
+            self.addresses.has_slot = Some(slots.contains(self.raft.node()));
         }
     }
 
     /// Returns whether this node is no member. A leader sends only to members.
     pub(super) fn is_outsider(&self) -> bool {
         let has_slot = self.raft.table().slots.contains_key(&self.raft.node());
-        !self.raft.is_in_touch() && (self.addresses.is_unknown || !has_slot)
+        !self.raft.is_in_touch() && !self.addresses.has_slot.unwrap_or(has_slot)
     }
 
     /// Returns a sentence for people about a committed change of the members.

@@ -212,7 +212,8 @@ impl<D: Disk> Replica<D> {
 
     /// Returns the sequence number of the first record that is not trimmed.
     pub fn first_seq(&self) -> u64 {
-        self.log().map_or(1, |log| log.first_seq)
+        // The head of a leader counts as applied only when it is durable.
+        self.log().map_or(1, |log| log.first_seq.min(log.applied_next_seq))
     }
 
     /// Returns the sequence number that follows the last applied record.
@@ -234,6 +235,7 @@ impl<D: Disk> Replica<D> {
                 recovery: forming.recovery(),
                 strangers: Vec::new(),
                 is_outsider: false,
+                is_unwritable: false,
                 next_seq: 1,
                 disk_full: false,
 
@@ -251,6 +253,7 @@ impl<D: Disk> Replica<D> {
                 recovery: log.others.recovery(),
                 strangers: log.strangers(),
                 is_outsider: log.is_outsider(),
+                is_unwritable: log.space.is_unwritable(),
                 next_seq: log.applied_next_seq,
                 disk_full: log.space.is_full(),
 

@@ -51,6 +51,11 @@ impl Space {
         self.is_low || self.refused.is_some()
     }
 
+    /// Returns whether the last write found no space at all, not even in the reserve.
+    pub(super) const fn is_unwritable(&self) -> bool {
+        self.refused.is_some()
+    }
+
     /// Returns whether a write would only fail again.
     pub(super) fn blocks_writes(&self) -> bool {
         self.refused == Some(Retry::Later)

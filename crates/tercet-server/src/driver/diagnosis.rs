@@ -28,6 +28,7 @@ impl Driver<'_> {
         self.local.introduction.replace(self.replica.introduction());
         let status = self.status();
         let (refuses_records, generation) = (status.refuses_records, status.generation);
+        let is_unwritable = status.unwritable;
         let said = explain(&[(self.local.node.to_string(), Ok(status))]);
         let (raft, is_stopping) = (self.replica.raft(), self.desk.progress.borrow().stopping);
         let unready = if is_stopping {
@@ -38,8 +39,8 @@ impl Driver<'_> {
         } else if raft.is_some_and(|raft| raft.role() == RoleKind::Quarantined) {
             Some("this node is not readmitted yet".to_owned())
         } else {
-            let is_stalled = self.desk.metrics.flush_running() > STALLED;
-            is_stalled.then(|| "the disk of this node is stalled".to_owned())
+            let is_stalled = is_unwritable || self.desk.metrics.flush_running() > STALLED;
+            is_stalled.then(|| "the disk of this node takes no writes".to_owned())
         };
         self.desk.metrics.note_health(said.level, unready.is_none());
         let finding = said.findings.into_iter().next().filter(|_| said.level != NO_QUORUM);

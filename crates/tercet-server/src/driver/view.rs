@@ -102,10 +102,16 @@ impl Driver<'_> {
         if writing >= 3 {
             problems.push(format!("the disk is stalled: a write has taken {writing} s so far"));
         }
-        if status.disk_full {
-            problems.push(format!("the disk is full: new records are refused. {MAKE_SPACE}"));
+        if status.is_unwritable {
+            let why = "the disk is full to the last byte: this node can neither vote nor trim. Make space there";
+            problems.push(why.to_owned());
         } else if status.refuses_records {
             problems.push(format!("{}: new records are refused. {MAKE_SPACE}", self.full_disks()));
+        } else if status.disk_full {
+            problems
+                .push(format!("the disk is full: this node stores no new records. {MAKE_SPACE}"));
+        } else if self.leads() && !self.replica.full_peers().is_empty() {
+            problems.push(format!("{}: the others take the records", self.full_disks()));
         }
         problems.extend(damage(&raft.faulty));
         if let Some(SlowDisk { usual, latest }) = status.slow_disk {
@@ -203,6 +209,8 @@ impl Driver<'_> {
             refuses_records: status.refuses_records,
             lab_faults: self.desk.lab.faults(&self.replica),
             could_form: self.could_form(),
+            has_cluster_id: self.local.has_cluster_id,
+            unwritable: status.is_unwritable,
             cautions: trust.cautions(),
             insecure: trust.is_open,
             revoked: revoked.map(ToString::to_string).collect(),

@@ -12,7 +12,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use serde_json::json;
 use tercet_client::v1::{self, Trim};
-use tercet_client::{Client, Reason, SubmitOptions};
+use tercet_client::{Client, Outcome, Reason, SubmitOptions};
 use tercet_replica::unescape_value;
 use tokio_stream::StreamExt as _;
 
@@ -417,7 +417,13 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
 pub(crate) async fn transfer(args: TransferArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
     let leader =
-        client.transfer(args.leader.or(args.to)).await.map_err(|error| api_failure(&error))?;
+        client.transfer(args.leader.or(args.to)).await.map_err(|error| match error.outcome {
+            Outcome::NotAppended => api_failure(&error),
+            Outcome::Unknown => {
+                Failure::new(4, format!("{} ({}, outcome unknown)", error.message, error.reason))
+                    .into()
+            }
+        })?;
     if json {
         output::line(json!({ "leader": leader }).to_string())?;
     } else {

@@ -8,12 +8,27 @@ use tercet_client::v1::change_member_request::Change;
 
 use super::client::open;
 use crate::args::{MemberAt, MemberCommand, MembersArgs};
-use crate::output::{self, api_failure, change_failure};
+use crate::output::{self, Failure, api_failure, change_failure};
 
 /// Prints the members, and what an operator may have to do about them.
 pub(crate) async fn show(args: MembersArgs, json: bool) -> anyhow::Result<u8> {
-    let members = open(&args.nodes)?.members().await.map_err(|error| api_failure(&error))?;
+    let client = open(&args.nodes)?;
+    let mut members = client.members().await.map_err(|error| api_failure(&error))?;
+    if members.members.is_empty() && !json {
+        let why = "no node that answers knows the members: `tercet explain` says why";
+        return Err(Failure::new(3, why).into());
+    }
     if args.toml {
+        // A file must name where a machine is, even if the log still has its old address.
+        for status in
+            client.statuses_of_members().await.into_iter().filter_map(|(_, status)| status.ok())
+        {
+            let own =
+                members.members.iter_mut().find(|member| member.incarnation == status.incarnation);
+            if let Some(own) = own.filter(|_| !status.peer_address.is_empty()) {
+                own.peer_address = status.peer_address;
+            }
+        }
         let entry = |member: &v1::Member| {
             let entry = toml_entry(member.id, &member.peer_address, &member.client_address);
             if member.state == "learner" {

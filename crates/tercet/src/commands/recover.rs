@@ -30,8 +30,9 @@ pub(crate) fn run(
         found => Some(found.map_err(refused)?),
     };
     let own = Identity::load_from(from)?;
-    let is_other = |node| {
-        found.as_ref().is_none_or(|found| found.members.iter().any(|member| member.node == node))
+    let is_other = |node| match &found {
+        Some(found) => found.members.iter().any(|member| member.node == node),
+        None => own.plan.members.contains(node),
     };
     if let Some(node) = without.iter().find(|node| *node == own.node || !is_other(*node)) {
         return Err(
@@ -70,6 +71,11 @@ pub(crate) fn run(
         }
         output::line(value.to_string())?;
     } else {
+        let names: Vec<String> =
+            identity.plan.without.iter().map(|node| node.to_string()).collect();
+        if !names.is_empty() {
+            output::line(format!("\nleft out: {}", names.join(", ")))?;
+        }
         output::line(format!(
             "\ndone: {node} holds the log of generation {number}. Next:\n\
              1. Give all files the line id = \"{id:032x}\" under [cluster]. Without it, empty nodes \
@@ -127,20 +133,26 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
          given to other records;"
     ));
     if !others.is_empty() {
-        lines.push(format!( "- {} take part as new nodes: what their directories hold is moved to lost/, unless it is more \
+        lines.push(format!( "- the others ({}) take part as new nodes: what their directories hold is moved to lost/, unless it is more \
          than what is here. Such a node waits until you have moved its directory away. If a majority \
          of them still has a leader, nothing begins, and it is this log that goes to lost/.",
         others.join(", ") ));
     }
+    if members.iter().any(|member| member.node == node && member.state == SlotState::Learner) {
+        lines.push(format!("- {node}, a learner so far, becomes a voter: only its log can lead."));
+    }
     if !learners.is_empty() {
         lines.push(format!(
-            "- {} must agree, but get no vote: add them again afterwards (tercet member add --learner).",
+            "- the learners ({}) must agree, but get no vote: add them again afterwards (tercet member add --learner).",
             learners.join(", ")
         ));
     }
     if !without.is_empty() {
         let names: Vec<String> = without.iter().map(|node| node.to_string()).collect();
-        lines.push(format!("- {} are not asked, and are no members any more.", names.join(", ")));
+        lines.push(format!(
+            "- those left out ({}) are not asked, and are no members any more.",
+            names.join(", ")
+        ));
     }
     lines.push(
         "Compare first: of the directories that are left, the one with the highest term of its last \

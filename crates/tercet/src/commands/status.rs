@@ -130,7 +130,7 @@ fn table(reports: &[Report]) -> Table {
                     Cell::new(status.term),
                     Cell::new(status.commit_index),
                     Cell::new(lag),
-                    Cell::new(status.next_seq - status.first_seq),
+                    Cell::new(status.next_seq.saturating_sub(status.first_seq)),
                     Cell::new(format!("{:.2} ms", sync.as_secs_f64() * 1e3)),
                 ]);
             }

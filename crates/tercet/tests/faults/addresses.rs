@@ -40,6 +40,7 @@ fn move_machines() {
         let remedy = format!("member move 2 --peer {}", cluster.peer_address(2));
         // The removed machine is still among the addresses, and is not missed.
         soon(|| says(&format!("explain {}", at(cluster, &[1, 2, 3, 4])), 0, &remedy))?;
+        says(&format!("members --toml {all}"), 0, &cluster.peer_address(2))?;
         says(&format!("{remedy} {all}"), 0, "n2 lives")?;
         says(
             &format!("member replace 2 --yes --peer={} {all}", cluster.peer_address(2)),

@@ -18,6 +18,7 @@ fn a_learner_is_no_voter() {
         soon(|| {
             says(&explain, 3, &format!("n2 cannot be reached by n4 ({}", cluster.peer_address(2)))
         })?;
+        anyhow::ensure!(!says(&explain, 3, "no leader")?.contains("not a member"));
         says(&format!("status {}", at(cluster, &[4])), 0, "no leader")?;
         gets(&learner, "/metrics", 200, "tercet_ready 0")?;
         gets(&learner, "/livez", 200, "ok")

@@ -7,11 +7,11 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use tercet_client::Client;
 use tercet_testkit::cluster::free_ports;
 
-use crate::operator::{Running, at, on_nodes, says, soon};
+use crate::operator::{Running, at, gets, on_nodes, says, soon};
 use crate::secrets::{init, said_by, told};
 use crate::{PATIENCE, TERCET, has, is_root, not_run, on_three};
 
@@ -123,6 +123,11 @@ fn a_write_without_space_ends_no_node() {
         strace.expect("attached")?;
         says(&format!("submit a {all}"), 0, "ok: 1 ")?;
         soon(|| says(&format!("explain {all}"), 2, &format!("n{full}: the disk is full")))?;
+        soon(|| gets(&cluster.address(full), "/readyz", 503, "takes no writes"))?;
+        says(&format!("trim --keep=0 {all}"), 0, "record 2")?;
+        says(&format!("status {all}"), 0, "degraded")?;
+        let status = cluster.status(full).context("it runs")?;
+        ensure!(status.first_seq <= status.next_seq, "{status:?}");
         soon(|| says(&format!("transfer {all}"), 0, "leads"))?;
         drop(strace);
         says(&format!("submit b --wait=all {all}"), 0, "ok: 2 ")?;

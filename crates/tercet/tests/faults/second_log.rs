@@ -79,6 +79,7 @@ fn a_second_log_is_fenced() {
         soon(|| says(&format!("explain {all}"), 2, "has begun a second log"))?;
         gets(&cluster.address(1), "/readyz", 503, "fenced")?;
         gets(&cluster.address(1), "/v1/records?consistency=local", 503, "second log")?;
+        says(&format!("members --toml {first}"), 3, "no node that answers knows")?;
         says(&format!("submit third {all}"), 0, "ok: 3 ")?;
         cluster.stop(1)?;
         ensure!(fs::read_to_string(cluster.data(1).join("values.log"))? == "write forked\n");
@@ -118,7 +119,8 @@ fn recover_knows_the_members() {
             statuses[..3].iter().all(|status| status.as_ref().is_some_and(|s| s.generation == 2))
         })?;
         cluster.stop(5)?;
-        says(&format!("{recover} --without=4"), 0, "done")?;
+        says(&format!("{recover} --without=9"), 2, "n9 is no other member")?;
+        says(&format!("{recover} --without=4"), 0, "left out: n4")?;
         cluster.start(5)?;
         soon(|| says(&format!("read {all}"), 0, "kept\n")).map(drop)
     });
