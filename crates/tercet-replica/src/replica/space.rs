@@ -31,8 +31,8 @@ pub(super) struct Space {
     refused: Option<Retry>,
     /// The full peers, each with the base of the last head that it was offered.
     peers: BTreeMap<NodeId, Index>,
-    /// Whether a full leader transfers leadership. That of the paper does not.
-    hands_over: bool,
+    /// Whether the profile is the modern one. A leader of the paper does not hand over.
+    is_modern: bool,
     transfer_at: Time,
 }
 
@@ -43,8 +43,8 @@ enum Retry {
 }
 
 impl Space {
-    pub(super) fn new(hands_over: bool) -> Self {
-        Self { hands_over, ..Self::default() }
+    pub(super) fn new(is_modern: bool) -> Self {
+        Self { is_modern, ..Self::default() }
     }
 
     pub(super) const fn is_full(&self) -> bool {
@@ -137,14 +137,17 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns whether a peer gets no records, because its disk is full and no commit depends on it.
+    /// The paper's leader spares nobody: its entries are its heartbeats, and without their answers it
+    /// would never hear that there is space again.
     pub(super) fn spares(&self, peer: NodeId) -> bool {
-        self.space.peers.contains_key(&peer)
+        self.space.is_modern
+            && self.space.peers.contains_key(&peer)
             && (!self.raft.table().voters().contains(peer) || self.has_majority_with_space())
     }
 
     /// Returns the peer that should lead, if this leader's disk is full and a majority has space.
     pub(super) fn successor_with_space(&self) -> Option<NodeId> {
-        if !self.space.hands_over || !self.space.is_full() || !self.has_majority_with_space() {
+        if !self.space.is_modern || !self.space.is_full() || !self.has_majority_with_space() {
             return None;
         }
         let (voters, peers) = (self.voters_with_space(), self.raft.stored_on_peers().into_iter());

@@ -74,7 +74,18 @@ pub(crate) fn check(world: &mut World, load: &Load) -> Found {
             let text = format!("the log of {id} is not that of {}", nodes[0]);
             return Err(Violation::new(Invariant::SameContent, text));
         }
-        let [own, first] = [*id, nodes[0]].map(|id| world.replica(id).map(Replica::members));
+        // Before the first change, each node takes the addresses from its own file.
+        let has_addresses =
+            log.iter().any(|entry| matches!(entry.content, LoggedContent::Member(_)));
+        let [own, first] = [*id, nodes[0]].map(|id| {
+            let mut members = world.replica(id).map(Replica::members);
+            members
+                .iter_mut()
+                .flatten()
+                .filter(|_| !has_addresses)
+                .for_each(|member| member.address.clear());
+            members
+        });
         if own != first {
             let text = format!("{id} has the members {own:?}, and {} has {first:?}", nodes[0]);
             return Err(Violation::new(Invariant::SameContent, text));

@@ -370,8 +370,16 @@ impl<'a> SimulationRun<'a> {
         let healed = self.world.now();
         let probe = self.load.come(healed);
         let is_led = |life: &Self| leader(&life.world).is_some();
-        let backoff = self.backoff();
-        self.wait(self.timeouts(LEADER_TIMEOUTS) + backoff, "no leader", is_led)?;
+        let mut backoff = self.backoff();
+        let end = healed.after(self.timeouts(LEADER_TIMEOUTS) + backoff);
+        self.wait(AGREE * 10, "no leader", |life| is_led(life) || life.world.now() >= end)?;
+        if !is_led(self) {
+            // A vote whose write had stalled became durable only after the faults ended. Its node waits for
+            // as long as such a disk would need.
+            let more = self.backoff();
+            backoff += more;
+            self.wait(more, "no leader", is_led)?;
+        }
         let left = (self.timeouts(COMMIT_TIMEOUTS) + backoff)
             .saturating_sub(self.world.now().since(healed));
         self.commit(probe, left, "a leader, and no commit")?;
