@@ -416,6 +416,9 @@ impl<F: DiskFile> ValuesFile<F> {
                 self.points.clear();
             }
             self.file.set_len(self.bytes)?;
+            // After a power failure, the old lines could follow new ones, and look like records that the
+            // log lacks.
+            self.file.sync()?;
             self.cut = self.found - self.bytes;
             self.found = self.bytes;
         }
@@ -469,6 +472,7 @@ fn fill<F: DiskFile>(file: &F, buffer: &mut [u8], at: u64, enough: usize) -> io:
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use tercet_wal::{CrashSurvival, MemDisk};
 
     use super::*;
 
@@ -491,6 +495,17 @@ mod tests {
         assert_eq!(escaped(b"\0\x1b[31m\x7f"), r"\x00\x1b[31m\x7f");
         assert_eq!(escaped("\u{85}".as_bytes()), r"\xc2\x85");
         assert_eq!(escaped(b"\xff\xfea"), r"\xff\xfea");
+    }
+
+    #[test]
+    fn lines_that_were_cut_do_not_come_back_after_a_power_failure() {
+        let mut disk = MemDisk::new();
+        let old = disk.create(FILE).unwrap();
+        old.write_at(b"write old\n", 0).unwrap();
+        old.sync().unwrap();
+        disk.sync_dir("").unwrap();
+        ValuesFile::open(&mut disk, 1, (1, 1)).unwrap().cut_unconfirmed().unwrap();
+        assert_eq!(disk.after_crash(CrashSurvival::None).contents(FILE), Some(Vec::new()));
     }
 
     /// Escapes a value in the simplest way: one character after the other.
