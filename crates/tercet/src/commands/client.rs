@@ -378,7 +378,8 @@ async fn follow(client: &Client, mut from: u64, mut format: Format) -> anyhow::R
         let mut records = match client.follow(from).await {
             Ok(records) => records,
             Err(error) if error.is_retryable() || error.reason == Reason::Deadline => {
-                check_reachable(client.addresses(), START_A_CLUSTER)?;
+                let next_step = format!("start a node, and go on with `tail -f --from {from}`");
+                check_reachable(client.addresses(), &next_step)?;
                 if !std::mem::replace(&mut is_waiting, true) {
                     output::note(&format!("waiting for the cluster: {}", error.message));
                 }

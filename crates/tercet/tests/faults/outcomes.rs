@@ -89,7 +89,12 @@ fn readers_leave_a_node_that_is_cut_off() {
 
         says(&format!("trim --keep=1 {all}"), 0, "record 2")?;
         soon(|| gets(&cluster.address(1), "/v1/records?from=1", 410, "TRIMMED"))?;
-        Running::events(&format!("{url}?from=1"), "")?.expect("410 Gone")
+        Running::events(&format!("{url}?from=1"), "")?.expect("410 Gone")?;
+
+        (1..=3).try_for_each(|id| cluster.kill(id).map(drop))?;
+        tail.expect("go on with `tail -f --from 3`")?;
+        ensure!(tail.end()? == Some(3));
+        Ok(())
     });
 }
 
