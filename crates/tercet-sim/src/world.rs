@@ -166,6 +166,10 @@ enum Due {
     LinkUp {
         peer: NodeId,
     },
+    /// The node dials a peer again, because it has a new address or their link is back.
+    Dial {
+        peer: NodeId,
+    },
     /// The connection closes because the peer's process has ended.
     LinkLost {
         peer: NodeId,
@@ -684,6 +688,7 @@ impl World {
                     self.call(peer, to);
                 }
             }
+            Due::Dial { peer } => self.call(to, peer),
             Due::LinkLost { peer } => {
                 // A peer that has restarted has a new connection already.
                 if !self.is_up(peer) {
@@ -793,7 +798,7 @@ impl World {
         let mut passed = Vec::new();
         let node = self.node_mut(id);
         if let Some(routes) = node.replica.as_mut().and_then(Replica::poll_routes) {
-            node.routes = routes;
+            self.follow_routes(id, routes);
         }
         loop {
             let node = self.node_mut(id);

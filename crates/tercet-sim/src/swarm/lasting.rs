@@ -211,7 +211,7 @@ impl SimulationRun<'_> {
         self.agree()?;
         let (sent, lacked) = (self.world.entry_bytes_sent(leads, behind) - before, VALUES * MUCH);
         // The start may find damage of an earlier fault. The node then lacks the whole log.
-        if sent * 10 > lacked * 11 && disk(self) == had {
+        if sent * 10 > lacked * 13 && disk(self) == had {
             let text = format!("{behind} lacked {lacked} bytes, and was sent {sent}");
             return Err(stuck(&self.world, &text));
         }

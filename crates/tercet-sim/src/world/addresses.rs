@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use tercet_raft::{Incarnation, NodeId};
-use tercet_replica::{Introduction, PeerMessage};
+use tercet_replica::{Introduction, PeerMessage, Routes};
 use tercet_wal::MemDisk;
 
-use super::World;
+use super::{Due, LINK_NOTICE, World};
 
 impl World {
     /// Gives a node's machine another peer address. It keeps its disk. The node must be down.
@@ -59,6 +59,16 @@ impl World {
             return false;
         };
         routes.iter().any(|route| route.leads_to(self.home(to), replica.identity().incarnation))
+    }
+
+    /// Lets a node dial the peers for which it has new addresses.
+    pub(super) fn follow_routes(&mut self, id: NodeId, routes: Routes) {
+        let old = std::mem::replace(&mut self.node_mut(id).routes, routes);
+        for peer in self.node(id).connected.iter() {
+            if self.node(id).routes.get(&peer) != old.get(&peer) {
+                self.after(LINK_NOTICE, id, Due::Dial { peer });
+            }
+        }
     }
 
     /// Lets a node state its cluster to another one, as the handshake of a connection does.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::NodeId;
 use tercet_replica::{
-    ClientName, LoggedEntry, MemberError, MemberRequest, ReadError, Replica, RequestId, Submit,
-    SubmitError, Submitted,
+    ClientName, LoggedContent, LoggedEntry, MemberError, MemberRequest, ReadError, Replica,
+    RequestId, Submit, SubmitError, Submitted,
 };
 
 use super::{Due, World};
@@ -87,7 +87,16 @@ impl World {
         let applied = self.replica(at).and_then(Replica::raft).map_or(0, |raft| raft.applied().0);
         let known = self.archive.len();
         let log = self.log(at).into_iter().take_while(|entry| entry.index <= applied);
-        let more: Vec<LoggedEntry> = log.skip(known).collect();
+        let is_whole = |entry: &LoggedEntry| entry.content != LoggedContent::Damaged;
+        // The node may not have noticed yet that an entry is corrupt.
+        let copy_of = |entry: &LoggedEntry| {
+            let mut copies = self.node_ids().into_iter().flat_map(|id| self.log(id));
+            copies
+                .find(|copy| (copy.index, copy.term) == (entry.index, entry.term) && is_whole(copy))
+        };
+        let whole = |entry| if is_whole(&entry) { entry } else { copy_of(&entry).unwrap_or(entry) };
+        let more: Vec<LoggedEntry> = log.skip(known).map(whole).collect();
+
         self.archive.extend(more);
         self.submit(at, RequestId::Trim { before }, Vec::new())
     }

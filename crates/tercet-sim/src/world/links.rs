@@ -131,6 +131,9 @@ impl World {
 
     /// Sets the faults of the messages from one node to another, from this call on.
     pub fn set_link(&mut self, from: NodeId, to: NodeId, link: Link) {
+        if self.network.is_cut(from, to) && !link.cut {
+            self.after(LINK_NOTICE, from, Due::Dial { peer: to });
+        }
         self.network.set_link(from, to, link);
     }
 

@@ -85,6 +85,8 @@ pub(crate) struct Faults {
     forgetful: Option<NodeId>,
     /// The faults that every link has without any episode.
     weather: Link,
+    /// Whether all faults have ended. Links and disks then belong to the trials.
+    is_healed: bool,
 }
 
 fn up_to(random: &mut Random, most: Duration) -> Duration {
@@ -166,6 +168,7 @@ impl Faults {
             wipes: 0,
             forgetful: None,
             weather: options.weather,
+            is_healed: false,
         }
     }
 
@@ -195,7 +198,10 @@ impl Faults {
         let now = world.now();
         if let Some(over) = self.episodes.iter().position(|episode| episode.until <= now) {
             let episode = self.episodes.remove(over);
-            self.apply(world);
+            if !self.is_healed {
+                self.apply(world);
+            }
+
             self.end(episode.state, world, watch, tell);
             return;
         }
@@ -218,6 +224,8 @@ impl Faults {
     /// clock.
     pub(crate) fn heal(&mut self, world: &mut World, watch: &mut Watch) {
         self.next = self.plan.len();
+        self.is_healed = true;
+
         self.weather = Link::default();
         let over = std::mem::take(&mut self.episodes);
         self.apply(world);
