@@ -2,7 +2,7 @@
 //! promised about it still holds.
 
 use bytes::Bytes;
-use tercet_raft::{Event, Incarnation, NodeId};
+use tercet_raft::{Event, Incarnation, NodeId, Profile};
 use tercet_replica::gate::GateChange;
 use tercet_replica::{
     Numbered, ReadError, RequestId, SubmitError, Submitted, lines_from, recover, session_id, survey,
@@ -151,6 +151,48 @@ fn a_corrupt_entry_that_is_trimmed_elsewhere() {
             || happened.what.says("it begins anew")
     });
     assert!(truncated.is_none(), "{truncated:?}");
+}
+
+/// A node has the entry that trims, but not the news of its commit. It then leads with a corrupt entry
+/// that a majority no longer has. This must not look like an entry that was never committed.
+#[test]
+fn a_leader_with_a_corrupt_entry_that_is_trimmed_elsewhere() {
+    for profile in [Profile::Paper, Profile::Modern] {
+        let mut world = formed(WorldConfig { profile, ..WorldConfig::new(3, 8) });
+        let mut records = fill(&mut world, 1, 30);
+        assert!(run_until(&mut world, 5_000, converged));
+        let first = await_leader(&mut world);
+        let late = world.node_ids().into_iter().find(|id| *id != first).unwrap();
+        let durable = |world: &World| world.status(late).unwrap().durable;
+        let before = durable(&world);
+        world.trim(first, 25);
+        assert!(run_until(&mut world, 1_000, |world| durable(world) > before));
+        world.crash(late, CrashSurvival::All);
+        run_until(&mut world, 1_000, |_| false);
+        let segment = "wal/00000001.seg";
+        let bytes = world.disk(late).contents(segment).unwrap();
+        let at = bytes.windows(8).position(|window| window == b"value 10").unwrap();
+        world.disk(late).damage(segment, at, b"X");
+        for id in world.node_ids().into_iter().filter(|id| *id != late) {
+            assert_eq!(world.replica(id).unwrap().first_seq(), 25);
+            world.crash(id, CrashSurvival::All);
+        }
+        for id in world.node_ids() {
+            start(&mut world, id);
+            // Only one node's election timer runs.
+            world.set_clock_rate(id, if id == late { 1000 } else { 0 });
+        }
+        world.take_happened();
+        assert_eq!(await_leader(&mut world), late);
+        run_until(&mut world, 1_000, |_| false);
+        let mut happened = world.take_happened().into_iter();
+        let cut = happened.find(|event| matches!(event.what, What::Core(Event::Truncated { .. })));
+        assert!(cut.is_none(), "{profile:?}: {cut:?}");
+
+        world.node_ids().into_iter().for_each(|id| world.set_clock_rate(id, 1000));
+        records.extend(fill(&mut world, 31, 31));
+        check(&mut world, &records, 25);
+    }
 }
 
 /// The entries that readmitted nodes are trimmed. A node that is wiped later learns of them by the
