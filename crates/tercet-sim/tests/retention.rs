@@ -170,17 +170,27 @@ fn a_quiet_log_is_trimmed() {
     }
 }
 
+/// Returns the fewest records that a limit of size leaves, after this many small keyed requests.
+fn fewest_kept_after(keys: usize) -> u64 {
+    let mut world = with(Retention { bytes: Some(2 << 20), ..Retention::default() });
+    let mut records = Vec::new();
+    fill(&mut world, &mut records, keys, 1);
+    let mut fewest = u64::MAX;
+    for last in keys + 1..keys + 600 {
+        fill(&mut world, &mut records, last, RECORD_BYTES);
+        run_ms(&mut world, 200);
+        let first = first_seq(&world, node(1));
+        if first > 1 {
+            fewest = fewest.min(last as u64 + 1 - first);
+        }
+    }
+    assert!(first_seq(&world, node(1)) > keys as u64 + 400, "the log is trimmed again and again");
+    fewest
+}
+
 /// Each trim stores the keys, which take more than a segment here. It must not cause the next trim.
 #[test]
 fn keys_do_not_push_the_records_out() {
-    let mut world = with(Retention { bytes: Some(2 << 20), ..Retention::default() });
-    let mut records = Vec::new();
-    fill(&mut world, &mut records, 5_000, 1);
-    let mut least = u64::MAX;
-    for last in 5_001..5_600 {
-        fill(&mut world, &mut records, last, RECORD_BYTES);
-        run_ms(&mut world, 200);
-        least = least.min(last as u64 - first_seq(&world, node(1)));
-    }
-    assert!(first_seq(&world, node(1)) > 5_000 && least >= 50, "{least} records were left");
+    let (few_keys, many_keys) = (fewest_kept_after(0), fewest_kept_after(5_000));
+    assert!(many_keys * 2 >= few_keys, "{many_keys} records were left, of {few_keys}");
 }
