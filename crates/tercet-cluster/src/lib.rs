@@ -8,6 +8,7 @@
 mod agent;
 mod hosts;
 mod lab_nodes;
+mod ports;
 mod processes;
 mod real;
 mod token;
@@ -15,6 +16,7 @@ mod token;
 pub use agent::{AgentError, AgentOptions, serve_agent};
 pub use hosts::{Agents, Host, HostProcesses};
 pub use lab_nodes::{ForeignNodes, LabNodes, NodeProcesses};
-pub use processes::{Plan, Processes, StartOptions, end_all, free_ports};
+pub use ports::{free_ports, reserve_port};
+pub use processes::{Plan, Processes, StartOptions, end_all};
 pub use real::{RealBackend, RealOptions, RealSetup, member_request};
 pub use token::lab_token;

@@ -7,17 +7,16 @@ use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::mem::ManuallyDrop;
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
-use tercet_raft::random;
 use tercet_replica::WAS_REMOVED;
+
+use crate::ports::free_ports;
 
 /// The longest time for a node to stop. After it, the node is killed.
 const STOP: Duration = Duration::from_secs(10);
@@ -58,32 +57,6 @@ pub fn end_all() {
             std::thread::sleep(PAUSE);
         }
     }
-}
-
-/// Finds ports that nobody listens on. They lie below those that the system gives to outgoing
-/// connections, so that no connection takes one before its node starts.
-///
-/// # Errors
-/// There are not enough free ports.
-pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    const FIRST: u16 = 12_000;
-    const RANGE: u16 = 18_000;
-    // Programs that run at the same time begin their search at different ports.
-    let start = random::mix(std::process::id().into()) % u64::from(RANGE);
-    let start = u16::try_from(start).expect("below the range");
-    let mut ports = Vec::new();
-    for _ in 0..RANGE {
-        if ports.len() == count {
-            return Ok(ports);
-        }
-        let step = NEXT.fetch_add(1, Ordering::Relaxed) % RANGE;
-        let port = FIRST + (start + step) % RANGE;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            ports.push(port);
-        }
-    }
-    Err(io::Error::other("this machine has no free ports"))
 }
 
 /// The settings with which the nodes of a cluster are started. Nodes are numbered from 1.

@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use rustix::process::Signal;
 use tercet_client::{Access, Client, ClusterUrl, v1};
 use tercet_cluster::{Plan, Processes};
-pub use tercet_cluster::{StartOptions, free_ports};
+pub use tercet_cluster::{StartOptions, free_ports, reserve_port};
 use tercet_replica::{escape_value, lines_from};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;

@@ -3,14 +3,13 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use rustix::process::{Pid, Signal, kill_process};
-use tercet_testkit::cluster::free_ports;
+use tercet_testkit::cluster::{free_ports, reserve_port};
 
 use crate::dirs::memory_dir;
 use crate::lab::text;
@@ -39,7 +38,7 @@ struct Windows {
 impl Windows {
     fn open(dir: &Path) -> anyhow::Result<Self> {
         // A node also needs the port that is higher by 100.
-        let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", port + 100)).is_ok();
+        let is_free = |port: &u16| reserve_port(port + 100).is_ok();
         let ports = free_ports(12)?.into_iter().filter(is_free).take(3);
         let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
         let mut windows =
