@@ -4,8 +4,10 @@
 use std::io;
 
 use crate::support::made::{FRAME_HEADER, HEADER, ID};
-use crate::support::{append, entry, image, segment, small, state, write};
-use tercet_wal::{Batch, Disk, Entry, MemDisk, MemFile, Wal, WalError, WalOptions};
+use crate::support::{
+    Model, append, disk_of, entry, image, open_all, segment, small, state, write,
+};
+use tercet_wal::{Batch, Disk, Entry, MemDisk, MemFile, Wal, WalError, WalOptions, Written};
 
 /// The length of each entry on disk.
 const FRAME: usize = 200;
@@ -278,5 +280,47 @@ fn the_next_segment_is_prepared_at_half_of_one() {
         let next = (segment(2), segment_bytes() as u64);
         let expected = if has_room { vec![next] } else { vec![] };
         assert_eq!(disk.prepared, expected, "has room: {has_room}");
+    }
+}
+
+/// Stages an entry that needs a new segment, and `later` while that is made. Returns the log after
+/// each further write as a power failure would leave it, and whether that write had all that was staged.
+fn stage_while_a_segment_is_made(later: Batch) -> (MemDisk, Vec<(Model, bool)>) {
+    let mut disk = MemDisk::new();
+    let mut wal = Wal::create(&mut disk, small()).unwrap();
+    wal.stage(Batch { entries: vec![entry(1, 1, &vec![1; 200_000])], ..state(1, 0) });
+    let (mut later, mut steps) = (Some(later), Vec::new());
+    while let Some(pending) = wal.begin_write().unwrap() {
+        let is_frame = pending.is_frame();
+        if let Some(batch) = later.take() {
+            wal.stage(batch);
+        }
+        let written = wal.end_write(pending.write(&mut disk).sync()).unwrap();
+        assert_eq!(written == Written::Frame, is_frame);
+        steps.push((open_all(&mut disk_of(&image(&disk)), small()).unwrap().2, is_frame));
+    }
+    (disk, steps)
+}
+
+#[test]
+fn a_new_segment_takes_the_entries_for_which_it_was_made() {
+    let (disk, steps) = stage_while_a_segment_is_made(append(vec![entry(1, 2, &vec![2; 200_000])]));
+    let lasts: Vec<_> = steps.iter().map(|(log, is_frame)| (log.last(), *is_frame)).collect();
+    assert_eq!(lasts, [(0, false), (1, false), (1, false), (2, true)]);
+    let bytes: usize = image(&disk).values().skip(1).map(Vec::len).sum();
+    assert!(bytes < 700_000, "no segment stays empty: {bytes}");
+}
+
+/// A new term or a truncation is never durable without the entries that were staged with it.
+#[test]
+fn a_new_segment_takes_no_part_of_a_batch() {
+    let large = |index| entry(2, index, &vec![2; 200_000]);
+    let of_new_term = Batch { entries: vec![large(2)], ..state(2, 0) };
+    let replacing = Batch { truncate_from: Some(1), ..append(vec![large(1), large(2)]) };
+    for later in [of_new_term, replacing] {
+        let (_, steps) = stage_while_a_segment_is_made(later);
+        let (last, before) = steps.split_last().unwrap();
+        assert_eq!((last.0.last(), last.1), (2, true));
+        assert!(before.iter().all(|(log, _)| *log == Model::default()));
     }
 }

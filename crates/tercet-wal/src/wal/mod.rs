@@ -275,6 +275,9 @@ pub struct Wal<D: Disk> {
     staged_count: usize,
     staged_bytes: usize,
     staged: bool,
+    /// The number of staged entries for which the newest segment was made, while only entries were
+    /// staged since. If the later ones do not fit, these are written alone, or it would stay empty.
+    segment_made_for: Option<usize>,
     /// Whether a write has begun and not ended.
     is_writing: bool,
     /// The first index of the frame that is being written.
@@ -343,6 +346,7 @@ impl<D: Disk> Wal<D> {
             staged_count: 0,
             staged_bytes: 0,
             staged: false,
+            segment_made_for: None,
             is_writing: false,
             unwritten_from: None,
             refused: None,
@@ -410,6 +414,9 @@ impl<D: Disk> Wal<D> {
     /// Panics if the entries do not continue the log, or if the truncated index is not in it.
     pub fn stage(&mut self, batch: Batch) {
         self.staged = true;
+        if batch.hard_state.is_some() || batch.new_head.is_some() || batch.truncate_from.is_some() {
+            self.segment_made_for = None;
+        }
         if let Some(state) = batch.hard_state {
             self.staged_hard_state = Some(state);
         }

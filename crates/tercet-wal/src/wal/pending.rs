@@ -28,6 +28,8 @@ pub(super) struct FrameWrite<F> {
     pub(super) ids: Vec<u8>,
     /// The number and the size of a segment whose file is to be made in the background.
     pub(super) prepare: Option<(u32, u64)>,
+    /// Whether the frame has everything that was staged.
+    pub(super) has_all: bool,
 }
 
 /// A new segment.
@@ -67,7 +69,9 @@ pub(super) enum Job<F> {
 
 #[derive(Debug)]
 pub(super) enum Done<F> {
-    Frame,
+    Frame {
+        has_all: bool,
+    },
     /// A file system that copies on write had no space for the frame. It can be written again.
     FrameRefused(FrameWrite<F>),
     Segment(F, SegmentWrite<F>),
@@ -97,9 +101,9 @@ pub struct PendingSync<F> {
 pub struct CompletedWrite<F>(pub(super) Result<Done<F>, WalError>);
 
 impl<F: DiskFile> PendingWrite<F> {
-    /// Returns whether this write has everything that was staged. Other writes make or delete files.
+    /// Returns whether this write has everything that was staged.
     pub const fn is_frame(&self) -> bool {
-        matches!(self.0, Job::Frame(_))
+        matches!(self.0, Job::Frame(FrameWrite { has_all: true, .. }))
     }
 
     /// Writes to the log's directory.
@@ -143,7 +147,7 @@ impl<F: DiskFile> FrameWrite<F> {
                     disk.prepare(&segment_name(number), bytes);
                 }
                 let unsynced = Some((self.file, self.name));
-                return PendingSync { unsynced, result: Ok(Done::Frame) };
+                return PendingSync { unsynced, result: Ok(Done::Frame { has_all: self.has_all }) };
             }
             Err(error) if is_full(&error) => Ok(Done::FrameRefused(self)),
             Err(error) => Err(io_error("write", &self.name)(error)),

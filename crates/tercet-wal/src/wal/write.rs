@@ -28,7 +28,7 @@ const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 pub enum Written {
     /// Everything is durable that was staged when the write began.
     Frame,
-    /// A file was made or deleted.
+    /// A file was made or deleted, or only a part of what is staged was written.
     Files,
     /// The trim that was requested is done.
     Trim,
@@ -93,10 +93,13 @@ impl<D: Disk> Wal<D> {
             Job::Frame(frame)
         } else if !self.staged {
             return Ok(None);
-        } else if self.staged_head.is_some() || !self.fits_staged() {
-            Job::Segment(self.plan_segment())
+        } else if self.fits_staged() {
+            Job::Frame(self.plan_frame(self.staged_count))
+        } else if let Some(count) = self.segment_made_for {
+            Job::Frame(self.plan_frame(count))
         } else {
-            Job::Frame(self.plan_frame())
+            self.segment_made_for = Some(self.staged_count).filter(|count| *count > 0);
+            Job::Segment(self.plan_segment())
         };
         self.is_writing = true;
         Ok(Some(PendingWrite(job)))
@@ -111,10 +114,10 @@ impl<D: Disk> Wal<D> {
         self.is_writing = false;
         self.poisoned |= completed.0.is_err();
         Ok(match completed.0? {
-            Done::Frame => {
+            Done::Frame { has_all } => {
                 self.unwritten_from = None;
                 self.shrink_tail();
-                Written::Frame
+                if has_all { Written::Frame } else { Written::Files }
             }
             Done::FrameRefused(frame) => {
                 self.refused = Some(frame);
@@ -125,7 +128,7 @@ impl<D: Disk> Wal<D> {
                 Written::Files
             }
             Done::SegmentRefused => {
-                self.is_last_segment = true;
+                (self.is_last_segment, self.segment_made_for) = (true, None);
                 Written::NoSpace
             }
             Done::Head(head, first) => {
@@ -172,10 +175,11 @@ impl<D: Disk> Wal<D> {
         fits || self.free_bytes.saturating_sub(on_disk) >= self.smallest_segment(need)
     }
 
-    /// Takes what is staged out as a frame, and records where its entries will be.
-    fn plan_frame(&mut self) -> FrameWrite<D::File> {
+    /// Takes what is staged out as a frame, up to `count` entries, and records where they will be.
+    fn plan_frame(&mut self, count: usize) -> FrameWrite<D::File> {
         let entries: Vec<_> =
-            self.tail.range(self.tail.len() - self.staged_count..).cloned().collect();
+            self.tail.range(self.tail.len() - self.staged_count..).take(count).cloned().collect();
+        let bytes: usize = entries.iter().map(|entry| entry.frame.len()).sum();
         let first_index = self.kept() + 1;
         self.hard_state = self.staged_hard_state.take().unwrap_or(self.hard_state);
         let header = FrameHeader {
@@ -186,7 +190,7 @@ impl<D: Disk> Wal<D> {
             truncate_from: self.staged_truncate.take(),
             first_index,
             entry_count: u32::try_from(entries.len()).expect("far below 4 billion"),
-            body_bytes: u32::try_from(self.staged_bytes).expect("a batch is far below 4 GiB"),
+            body_bytes: u32::try_from(bytes).expect("a batch is far below 4 GiB"),
         };
         if let Some(from) = header.truncate_from {
             self.cut(from);
@@ -213,11 +217,23 @@ impl<D: Disk> Wal<D> {
         self.last_on_disk = self.contents.next_index() - 1;
         self.unwritten_from = Some(first_index);
         self.next_frame += 1;
-        (self.staged, self.staged_count, self.staged_bytes) = (false, 0, 0);
+        self.staged_count -= count;
+        self.staged_bytes -= bytes;
+        (self.staged, self.segment_made_for) = (self.staged_count > 0, None);
         let prepare = self.plan_next_file();
         let Segment { file, name, ids: ids_offset, .. } = self.newest();
         let (file, name, header) = (Arc::clone(file), name.clone(), header.encode());
-        FrameWrite { file, name, offset, header, entries, ids_offset: *ids_offset, ids, prepare }
+        FrameWrite {
+            file,
+            name,
+            offset,
+            header,
+            entries,
+            ids_offset: *ids_offset,
+            ids,
+            prepare,
+            has_all: !self.staged,
+        }
     }
 
     /// Returns the number and the size of the next segment, when it is time to make its file: the

@@ -122,6 +122,13 @@ fn length(dir: &Path, ending: &str) -> u64 {
     wanted.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
 }
 
+fn oldest_segment_length(wal: &Path) -> u64 {
+    let names = fs::read_dir(wal).into_iter().flatten().flatten();
+    let names = names.map(|file| file.file_name().to_string_lossy().into_owned());
+    let oldest = names.filter(|name| name.contains(".seg")).min();
+    oldest.map_or(0, |name| length(wal, &name))
+}
+
 /// Appends many times what the log may hold. A node that has lived for long takes no more disk and
 /// memory than a new one.
 #[test]
@@ -153,11 +160,15 @@ fn a_long_life_within_limits() {
                 let is_level = |status: &Option<v1::StatusResponse>| {
                     status.as_ref().is_some_and(|status| status.next_seq == last + 1)
                 };
-                let is_small = |dir: &std::path::PathBuf| {
-                    length(&dir.join("wal"), ".seg") <= LIMIT
-                        && length(dir, "values.log") <= 2 * LIMIT
+                let is_small = |(dir, status): (&std::path::PathBuf, &v1::StatusResponse)| {
+                    // The leader trims where its own segments end, and those of a follower differ.
+                    let wal = dir.join("wal");
+                    let is_follower = status.role != "leader";
+                    let excess = if is_follower { oldest_segment_length(&wal) } else { 0 };
+                    length(&wal, ".seg") <= LIMIT + excess && length(dir, "values.log") <= 2 * LIMIT
                 };
-                statuses.iter().all(is_level) && dirs.iter().all(is_small)
+                statuses.iter().all(is_level)
+                    && dirs.iter().zip(statuses.iter().flatten()).all(is_small)
             })?;
             let now = cluster
                 .statuses()
