@@ -28,7 +28,7 @@ const BETWEEN_FLIGHTS = 0.08
 const SETTLE = 0.06
 
 /** Items that nothing else leads to: they wait for no others. */
-const FIRST = new Set(['step', 'link', 'away'])
+const FIRST = new Set(['step', 'link'])
 
 /** Past items that are older than the last one by more than this find their place again, in seconds. */
 const LATE = 0.1

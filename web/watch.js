@@ -51,6 +51,8 @@ export class Watch {
   #shift = 0
   /** What is known of each node, since streams repeat a little when they begin anew. @type {Known[]} */
   #nodes = []
+  /** By node: the time of its last item, on the clock of this page. @type {Map<number, number>} */
+  #latest = new Map()
   /** When this page heard the last item, on its own clock. */
   #heard = 0
   /** The steps so far, with what they printed: a stream begins with all of them. @type {Set<string>} */
@@ -75,8 +77,10 @@ export class Watch {
       const missed = Math.ceil((pageTime() - this.#heard) / 1e6) + 1
       tried = (await this.#read(this.#hosts[next], `?back=${missed}s`)) ? 0 : tried + 1
       if (tried < this.#hosts.length) continue
-      if (tried === this.#hosts.length)
-        this.#listener.receive({ kind: 'silence', at: pageTime(), since: timeOfDay(this.#heard) })
+      if (tried === this.#hosts.length) {
+        const at = Math.max(pageTime(), ...this.#latest.values()) + 1
+        this.#listener.receive({ kind: 'silence', at, since: timeOfDay(this.#heard) })
+      }
       await new Promise(resolve => setTimeout(resolve, PAUSE))
     }
   }
@@ -152,9 +156,23 @@ export class Watch {
     this.#heard = pageTime()
     const shift = this.#shift - ahead
     const times = ['at', 'deadline', 'arrives'].filter(name => typeof item[name] === 'number')
-    this.#listener.receive(
-      asItem({ ...item, ...Object.fromEntries(times.map(name => [name, item[name] + shift])) }),
-    )
+    const shifted = { ...item, ...Object.fromEntries(times.map(name => [name, item[name] + shift])) }
+    if (item.node !== undefined) shifted.at = this.#inOrder(shifted)
+    this.#listener.receive(asItem(shifted))
+  }
+
+  /**
+   * Returns a time for an item that is not before the last one of its node. Each stream estimates the
+   * clocks anew, so the last state of a dead node could otherwise come after its `away`.
+   * @param {{kind: string, node: number, at: number}} item
+   */
+  #inOrder({ kind, node, at }) {
+    const latest = this.#latest.get(node) ?? -Infinity
+    // A node that answers again may still tell what was before its `away`.
+    if (kind === 'away') return Math.max(at, latest + 1)
+    const ordered = at < latest ? latest + 1 : at
+    this.#latest.set(node, ordered)
+    return ordered
   }
 
   /** @param {{at: number, text: string}} item */

@@ -61,6 +61,17 @@ test('an effect on another node is shown a flight behind its cause, and the next
   assert.ok(whenLong(live, 2) < 3.05)
 })
 
+test('a node that dies right after a report stays down', () => {
+  const { live, add } = stage()
+  add(0.5, state(1))
+  live.advance(0.9)
+  add(1, state(1, { commit: 1 }))
+  add(1.01, { kind: 'away', at: 0, node: 1, why: 'connection refused' })
+  live.advance(1.02)
+  live.advance(2)
+  assert.equal(clusterAt(live.play, 2).members[0].up, false)
+})
+
 test('a leader has an entry before it sends it, and followers know last that it is committed', () => {
   const { live, add } = stage()
   const heartbeat = append({ type: 'Heartbeat', commit: 1, entries: undefined })

@@ -63,6 +63,37 @@ test('when a node dies, the page goes on at the next one, hears everything once,
   assert.equal(heard[2].at - heard[1].at, 1000)
 })
 
+test('what a node reports stays in order, although the first answer was slow and its times seem late', async () => {
+  const state = (/** @type {number} */ node, /** @type {number} */ at) => ({ kind: 'state', node, at })
+  const clock = (/** @type {number} */ node) => ({ kind: 'clock', node, boot: 5, ahead: 0 })
+  const second = await node(() => [
+    { ...live, at: 61e6 },
+    { kind: 'away', node: 1, at: 61e6, why: 'connection refused' },
+    clock(2),
+    state(2, 61e6),
+  ])
+  const live = { kind: 'live', at: 0, nodes: 2, hands: [], addresses: { 2: second.host } }
+  const first = await node(() => [live, clock(1), clock(2), state(1, 60e6), state(2, 60e6)])
+  Object.assign(globalThis, { location: { protocol: 'http:', host: first.host } })
+
+  /** @type {Item[]} */
+  const heard = []
+  const watch = new Watch({
+    welcome() {},
+    receive(item) {
+      heard.push(item)
+      if (heard.length === 2) first.end()
+      if (heard.length === 4) second.end()
+      if (heard.length === 5) watch.stop()
+    },
+  })
+  await watch.listen()
+  const [last, older, away, newer, silence] = heard
+  assert.deepEqual([away.kind, silence.kind], ['away', 'silence'])
+  assert.ok(last.at < away.at && last.at < silence.at)
+  assert.ok(older.at < newer.at && newer.at < silence.at)
+})
+
 test('a page without a cluster does not wait for one', async () => {
   const none = createServer((_, response) => response.writeHead(404).end())
   await new Promise(resolve => none.listen(0, '127.0.0.1', () => resolve(undefined)))
