@@ -138,6 +138,8 @@ function election(cluster, asking) {
   const nodes = voters(cluster, counter).length
   const needed = majority(cluster, counter)
   const real = asking.filter(m => m.role === 'candidate')
+  if (real.length === 0 && leaders(cluster).length === 0 && voters(cluster).filter(runs).length < needed)
+    return ['Nobody leads.', whyNobody(cluster)]
   if (real.length === 0)
     return [
       `${subject(asking, 'asks whether it', 'ask whether they')} could win.`,

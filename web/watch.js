@@ -47,6 +47,8 @@ export class Watch {
   #stop = new AbortController()
   /** Where nodes can be asked: the first serves this page. */
   #hosts = [location.host]
+  /** The last address of each node. A node knows only those that it has met. @type {Record<string, string>} */
+  #addresses = {}
   /** What the page's clock shows more than that of the node that relays. */
   #shift = 0
   /** What is known of each node, since streams repeat a little when they begin anew. @type {Known[]} */
@@ -201,7 +203,8 @@ export class Watch {
   #greet(welcome, host) {
     this.#heard = pageTime()
     this.#shift = this.#heard - welcome.at
-    this.#hosts = [...new Set([location.host, ...Object.values(welcome.addresses)])]
+    Object.assign(this.#addresses, welcome.addresses)
+    this.#hosts = [...new Set([location.host, ...Object.values(this.#addresses)])]
     this.#listener.welcome(welcome, host)
   }
 }

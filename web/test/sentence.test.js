@@ -28,6 +28,10 @@ test('an election', () => {
     said(3, state(1), state(2), state(3, { role: 'pre-candidate' })),
     'n3 asks whether it could win. 2 of 3 are needed.',
   )
+  assert.equal(
+    said(3, state(1, { up: false }), state(2, { paused: true }), state(3, { role: 'pre-candidate' })),
+    'Nobody leads. 1 of 3 nodes is up; 2 are needed.',
+  )
 })
 
 test('an old leader does not hide an election in a later term', () => {

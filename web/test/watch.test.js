@@ -94,6 +94,27 @@ test('what a node reports stays in order, although the first answer was slow and
   assert.ok(older.at < newer.at && newer.at < silence.at)
 })
 
+test('the page remembers a node whose address the next one does not know', async () => {
+  const live = { kind: 'live', at: 0, nodes: 3, hands: [], addresses: {} }
+  const third = await node(() => [live])
+  const second = await node(() => [live])
+  const first = await node(() => [{ ...live, addresses: { 2: second.host, 3: third.host } }])
+  Object.assign(globalThis, { location: { protocol: 'http:', host: first.host } })
+  const nodes = [first, second, third]
+  /** @type {string[]} */
+  const hosts = []
+  const watch = new Watch({
+    welcome(_, host) {
+      hosts.push(host)
+      nodes.shift()?.end()
+    },
+    receive: () => watch.stop(),
+  })
+  await watch.listen()
+  for (const { end } of nodes) end()
+  assert.deepEqual(hosts, [first.host, second.host, third.host])
+})
+
 test('a page without a cluster does not wait for one', async () => {
   const none = createServer((_, response) => response.writeHead(404).end())
   await new Promise(resolve => none.listen(0, '127.0.0.1', () => resolve(undefined)))
