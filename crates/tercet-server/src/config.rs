@@ -278,9 +278,10 @@ impl ServerConfig {
         }
         let least = 4 * self.segment_bytes;
         if self.retention.bytes.is_some_and(|bytes| bytes < least) {
+            let smaller = if self.segment_bytes > 1 << 20 { ", or make them smaller" } else { "" };
             let why = format!(
                 "only whole files of the log are deleted, of {} MiB each (storage.segment): allow the log \
-                 four of them, {} MiB, or make them smaller",
+                 four of them, {} MiB{smaller}",
                 self.segment_bytes >> 20,
                 least >> 20
             );

@@ -167,6 +167,10 @@ impl<'a> Cluster<'a> {
                 .iter()
                 .find(|p| p.reachable && !p.silent && p.client_address == *address);
             match (answer, reached) {
+                (Err(why), Some(peer)) if !self.hears(peer.id) => findings.push(format!(
+                    "n{} is connected to n{}, but this client gets no answer at {address} ({why}): its process may be paused or stuck.",
+                    peer.id, self.view.node
+                )),
                 (Err(why), Some(peer)) => findings.push(format!(
                     "n{} runs, and n{} reaches it, but this client gets no answer at {address} ({why}).",
                     peer.id, self.view.node
@@ -196,6 +200,12 @@ impl<'a> Cluster<'a> {
             }
             Some(_) | None => self.without_leader(findings),
         }
+    }
+
+    /// Returns whether the view would notice that this peer is silent. A paused process keeps its
+    /// connections open.
+    fn hears(&self, slot: u32) -> bool {
+        self.view.leader == Some(slot) || (self.leads() && self.voters.contains(&slot))
     }
 
     /// Describes the links that are down, to the peers that are `wanted`. Each error names the
@@ -314,8 +324,13 @@ impl<'a> Cluster<'a> {
         let lost = up.clone().filter(|status| !has_state(status)).count();
         let (voters, quorum) = (self.voters.len(), self.view.quorum as usize);
         let reason = if lost > 0 && able < quorum {
+            let advice = if up.count() < voters {
+                " Start the nodes that are down; do not delete their directories."
+            } else {
+                ""
+            };
             findings.push(format!(
-                "{lost} of {voters} nodes have lost their state and may not vote: the cluster waits for a node that has its log. Start the nodes that are down; do not delete their directories."
+                "{lost} of {voters} nodes have lost their state and may not vote: the cluster waits for a node that has its log.{advice}"
             ));
             let lost_max = voters.saturating_sub(quorum);
             findings.push(if lost > lost_max {

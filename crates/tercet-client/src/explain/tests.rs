@@ -108,6 +108,26 @@ fn two_that_lost_their_memory_wait_for_the_third() {
 }
 
 #[test]
+fn nobody_is_told_to_start_nodes_while_all_run() {
+    let said = explain(&[1, 2, 3].map(|n| up(status(n, "quarantined", None))));
+    assert!(said.findings.iter().any(|f| f.contains("3 of 3 nodes have lost their state")));
+    assert!(!said.findings.iter().any(|f| f.contains("that are down")), "{:?}", said.findings);
+}
+
+#[test]
+fn a_connection_alone_does_not_show_that_a_node_runs() {
+    let first = |role, leader| {
+        let mut view = status(1, role, leader);
+        view.peers[0].client_address = down(2).0;
+        explain(&[up(view), down(2)]).findings.remove(0)
+    };
+    assert!(first("leader", Some(1)).starts_with("n2 runs"));
+    assert!(first("follower", Some(2)).starts_with("n2 runs"));
+    assert!(first("follower", Some(3)).contains("may be paused"));
+    assert!(first("pre-candidate", None).contains("may be paused"));
+}
+
+#[test]
 fn a_recovered_cluster_that_waits_is_not_a_new_one() {
     let mut survivor = status(1, "survivor", None);
     survivor.generation = 2;
