@@ -5,6 +5,7 @@
 #![allow(clippy::print_stdout, reason = "a tool for people")]
 
 mod check;
+mod contract;
 mod dist;
 mod fuzz;
 mod guard;
@@ -105,6 +106,12 @@ enum Task {
     /// Count the instructions of the core, the codec and the log, against what they were; exit code 3
     /// if there is no valgrind to count with
     BenchGuard(guard::Args),
+    /// Check the answers of the HTTP API against its OpenAPI document, with Schemathesis
+    Contract {
+        /// The seed of the requests
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
     /// Build the simulator for WebAssembly, and compare its traces with those of the native build
     Wasm,
     /// Everything that takes longer than a change can wait for, within hours; ends with a table
@@ -139,6 +146,7 @@ fn main() -> ExitCode {
             Ok(guard::Outcome::NotRun) => return ExitCode::from(3),
             Err(error) => Err(error),
         },
+        Task::Contract { seed } => contract::run(seed),
         Task::Wasm => wasm::check(),
         Task::Nightly(args) => nightly::run(&args),
         Task::Dist => dist::run(),

@@ -14,8 +14,8 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use crate::{
-    cargo, comparisons, dist, e2e_command, exists, fuzz, guard, lint, model_command, page, seeded,
-    site, swarm_command, tables_command,
+    cargo, comparisons, contract, dist, e2e_command, exists, fuzz, guard, lint, model_command,
+    page, seeded, site, swarm_command, tables_command,
 };
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
@@ -68,6 +68,8 @@ pub(crate) enum Part {
     Fuzz,
     /// Faults on real processes, at their full counts
     Processes,
+    /// The answers of the HTTP API are as its OpenAPI document says
+    Contract,
     /// The packages of `cargo xtask dist` can be installed, and run a cluster
     Packages,
     /// The site of `cargo xtask site` works in a browser, and none of its links is dead
@@ -85,7 +87,7 @@ impl Part {
         match self {
             Self::SeededBugs => 4,
             Self::Tables | Self::Model | Self::Fuzz => 3,
-            Self::Tests | Self::Packages | Self::Site | Self::Benches => 0,
+            Self::Tests | Self::Contract | Self::Packages | Self::Site | Self::Benches => 0,
             Self::Processes => 5,
             Self::Swarm => 6,
         }
@@ -109,7 +111,7 @@ impl Part {
             Self::Fuzz => fuzz::build(&[]).map(drop),
             Self::Processes => build(e2e_command().arg("--list")),
             Self::Packages => dist::build(),
-            Self::Tests | Self::Site | Self::Benches => Ok(()),
+            Self::Tests | Self::Contract | Self::Site | Self::Benches => Ok(()),
             Self::Swarm => build(swarm_command().arg("--list")),
         }
     }
@@ -122,6 +124,16 @@ impl Part {
             Self::Model => model(ends, out),
             Self::Fuzz => fuzz_targets(ends, out),
             Self::Processes => processes(seed, ends, out),
+            Self::Contract => {
+                out.asked = "every operation with an end".to_owned();
+                if exists("python3") {
+                    contract::run(seed)?;
+                    out.done = out.asked.clone();
+                } else {
+                    out.not_run.push("Schemathesis needs python3".to_owned());
+                }
+                Ok(())
+            }
             Self::Packages => {
                 out.asked = "every package".to_owned();
                 out.not_run = dist::test()?;

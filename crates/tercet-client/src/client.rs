@@ -198,6 +198,10 @@ impl Client {
         options: SubmitOptions,
     ) -> Result<Submitted, ApiError> {
         let SubmitOptions { key, expect_next, wait_all, timeout } = options;
+        // On the wire, an empty key is none.
+        if key.as_deref() == Some("") {
+            return Err(ApiError::new(Reason::Invalid, "the key is empty: give one, or none"));
+        }
         let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
         let mut request = v1::SubmitRequest {
             records: records.into_iter().map(Into::into).collect(),

@@ -10,6 +10,9 @@ use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
 
 use crate::access::tls_provider;
 
+/// The longest PEM file, in bytes. The authorities of a whole system take a twentieth of it.
+const PEM_BYTES_MAX: u64 = 4 << 20;
+
 /// A certificate with its key, and the authorities whose certificates are accepted from others.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Pki {
@@ -78,8 +81,11 @@ impl Pki {
 /// Returns all objects of one kind in a file, and at least one.
 fn read_pem<T: PemObject>(path: &Path, what: &str) -> Result<Vec<T>, String> {
     let shown = path.display();
-    let bytes = std::fs::read(path).map_err(|error| format!("{shown} cannot be read: {error}"))?;
-    let all = T::pem_slice_iter(&bytes).collect::<Result<Vec<T>, _>>().ok();
+    // The text around the objects may be in any encoding.
+    let text = tercet_text::read_file_lossy(path, PEM_BYTES_MAX)?;
+    // Files that were joined have a mark before each of their parts.
+    let text = text.replace(tercet_text::BOM, "");
+    let all = T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>().ok();
     all.filter(|all| !all.is_empty())
         .ok_or_else(|| format!("{shown} has no {what} in the PEM format"))
 }

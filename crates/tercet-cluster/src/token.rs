@@ -12,7 +12,7 @@ use tercet_lab::backend::{Done, WorldError};
 /// # Errors
 /// The file with the user's own secret cannot be read or created.
 pub fn lab_token() -> Done<String> {
-    if let Some(token) = std::env::var("TERCET_LAB_TOKEN").ok().filter(|token| !token.is_empty()) {
+    if let Some(token) = tercet_text::variable("TERCET_LAB_TOKEN").map_err(WorldError)? {
         return Ok(token);
     }
     let state = std::env::var_os("XDG_STATE_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from);
@@ -48,7 +48,7 @@ fn kept_at(path: &Path) -> io::Result<String> {
             return Err(failed.error);
         }
     }
-    Ok(fs::read_to_string(path)?.trim().to_owned())
+    Ok(tercet_text::read_file(path, 4096).map_err(io::Error::other)?.trim().to_owned())
 }
 
 #[cfg(test)]

@@ -782,6 +782,9 @@ pub enum FieldValue {
     Number(Number),
 }
 
+/// The kinds of events that the pattern `warning` stands for.
+pub(crate) const WARNING_KINDS: &[&str] = &["state_lost", "violation", "warning"];
+
 /// The kinds of events that scripts can count and expect, each with its fields. Every kind also has
 /// the fields `node`, where it happened, and `term`, the term of that node.
 pub const EVENT_KINDS: &[(&str, &[&str])] = &[

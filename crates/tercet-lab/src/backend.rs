@@ -189,7 +189,9 @@ impl std::fmt::Display for ViewEntry {
             ViewContent::Damaged => write!(f, "{}:?", self.term),
             ViewContent::Readmit(node) => write!(f, "{}:+{node}", self.term),
             ViewContent::Member(node, change) => write!(f, "{}:{node}.{change}", self.term),
-            ViewContent::Value { value, .. } => write!(f, "{}:{value}", self.term),
+            ViewContent::Value { value, .. } => {
+                write!(f, "{}:{}", self.term, tercet_text::visible(value))
+            }
         }
     }
 }

@@ -260,15 +260,14 @@ impl Scene<'_> {
     pub(crate) fn matches(&self, pattern: &EventPattern, event: &LabEvent) -> bool {
         // A leader reports warnings about its peers. In the pattern, `node` is the node that the
         // warning is about.
-        let warned = (pattern.kind == "warning").then(|| pattern.fields.iter());
-        if let Some(mut fields) = warned {
-            let kind = fields.clone().find(|(name, _)| name == "kind");
-            let is_kind = kind.is_none_or(|(_, value)| self.is_value(value, &event.kind));
-            let node = fields.find(|(name, _)| name == "node");
-            let about = event.field("peer").map_or_else(|| event.node.to_string(), str::to_owned);
-            let is_about = node.is_none_or(|(_, value)| self.is_value(value, &about));
-            let is_warning = matches!(event.kind.as_str(), "state_lost" | "violation" | "warning");
-            return is_warning && is_kind && is_about;
+        if pattern.kind == "warning" {
+            let found = |name: &str| match name {
+                "kind" => event.kind.clone(),
+                "node" => event.field("peer").map_or_else(|| event.node.to_string(), str::to_owned),
+                _ => event.term.to_string(),
+            };
+            return crate::ast::WARNING_KINDS.contains(&event.kind.as_str())
+                && pattern.fields.iter().all(|(name, value)| self.is_value(value, &found(name)));
         }
         let is_kind = event.kind == pattern.kind
             || (pattern.kind == "became_follower" && event.kind == "stepped_down");

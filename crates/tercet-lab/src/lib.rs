@@ -21,7 +21,7 @@ pub mod trace;
 
 pub use in_words::in_words;
 pub use lint::{Warning, lint};
-pub use parse::{ScriptError, mutant_names, parse, parse_step};
+pub use parse::{SCRIPT_BYTES_MAX, ScriptError, mutant_names, parse, parse_step};
 pub use runner::{Failure, Lab, Path, Progress, Report, Runner, paths, run};
 pub use setup::{NodeGiven, given_of, names_of, rules_of};
 pub use sim::{SimBackend, lab_event};

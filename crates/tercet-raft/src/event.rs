@@ -128,6 +128,54 @@ pub enum DropReason {
 }
 
 impl Event {
+    /// All results of [`Self::kind`].
+    pub const KINDS: &[&str] = &[
+        "stepped_down",
+        "became_follower",
+        "became_pre_candidate",
+        "became_candidate",
+        "became_leader",
+        "became_quarantined",
+        "term",
+        "leader_lost",
+        "election_timeout",
+        "pre_vote_asked",
+        "vote_asked",
+        "vote_requested",
+        "pre_vote_granted",
+        "vote_granted",
+        "pre_vote_denied",
+        "vote_denied",
+        "vote_received",
+        "vote_refused",
+        "leader",
+        "append",
+        "truncated",
+        "append_rejected",
+        "append_accepted",
+        "nextindex",
+        "matchindex",
+        "learner_index",
+        "persisted",
+        "commit",
+        "quorum_lost",
+        "disk_stalled",
+        "transfer_begun",
+        "transfer_given_up",
+        "drop",
+        "state_lost",
+        "readmit_appended",
+        "rejoin_asked",
+        "readmitted",
+        "peer_readmitted",
+        "heartbeat_interval",
+        "entry_damaged",
+        "entry_repaired",
+        "never_committed",
+        "repair_given_up",
+        "violation",
+    ];
+
     /// Returns the stable name of the event's kind, for tools.
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -424,6 +472,9 @@ impl DenyReason {
         }
     }
 
+    /// All results of [`Self::name`].
+    pub const NAMES: &[&str] = &["old-term", "old-log", "already-voted", "leader-alive", "rival"];
+
     /// Returns the stable name of the reason, for tools.
     pub const fn name(&self) -> &'static str {
         match self {
@@ -437,6 +488,17 @@ impl DenyReason {
 }
 
 impl DropReason {
+    /// All results of [`Self::name`].
+    pub const NAMES: &[&str] = &[
+        "not-a-member",
+        "old-sender",
+        "not-for-me",
+        "malformed",
+        "quarantined",
+        "other-generation",
+        "term-too-far",
+    ];
+
     /// Returns the stable name of the reason, for tools.
     pub const fn name(&self) -> &'static str {
         match self {
@@ -740,5 +802,23 @@ mod tests {
         ] {
             assert_eq!(event.classic(n(1)), None, "{event:?}");
         }
+    }
+}
+
+#[cfg(test)]
+mod lists {
+    use super::*;
+
+    /// The variants have fields, so they cannot be enumerated. This reads the arms of the functions.
+    #[test]
+    fn every_name_is_listed() {
+        let source = include_str!("event.rs");
+        let names_of = |function: &str| -> Vec<&str> {
+            let bodies = source.split(function).skip(1).filter(|rest| rest.starts_with("(&self)"));
+            let bodies = bodies.map(|rest| rest.split("\n    }\n").next().unwrap());
+            bodies.flat_map(|body| body.split('"').skip(1).step_by(2)).collect()
+        };
+        assert_eq!(names_of("fn kind"), Event::KINDS);
+        assert_eq!(names_of("fn name"), [DenyReason::NAMES, DropReason::NAMES].concat());
     }
 }

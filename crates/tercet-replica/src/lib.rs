@@ -71,4 +71,4 @@ pub use request::{
     ADDRESS_BYTES_MAX, KEY_BYTES_MAX, MemberRequest, Numbered, RequestId, session_id,
 };
 pub use roster::Roster;
-pub use values::{escape_value, lines_from, unescape_value};
+pub use values::{escape_line, escape_value, lines_from, unescape_value};

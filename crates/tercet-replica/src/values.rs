@@ -82,6 +82,14 @@ pub fn escape_value(value: &[u8], out: &mut Vec<u8>) {
     }
 }
 
+/// Does the same as [`escape_value`] for a value that begins its line. It escapes a leading U+FEFF, too,
+/// which a reader would take for a byte order mark.
+pub fn escape_line(value: &[u8], out: &mut Vec<u8>) {
+    let (mark, rest) = value.split_at(if value.starts_with(b"\xef\xbb\xbf") { 3 } else { 0 });
+    escape_bytes(mark, out);
+    escape_value(rest, out);
+}
+
 fn escape_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     for byte in bytes {

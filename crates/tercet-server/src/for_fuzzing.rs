@@ -126,7 +126,9 @@ impl ClientPort {
         });
         let router = {
             let _entered = runtime.enter();
-            api::for_fuzzing(node, Limits::default(), metrics).expect("the schema is whole")
+            // A compressed body may grow up to this limit.
+            let limits = Limits { request_bytes_max: 256 << 10, ..Limits::default() };
+            api::for_fuzzing(node, limits, metrics).expect("the schema is whole")
         };
         Self { runtime, router, _progress: progress }
     }

@@ -43,6 +43,14 @@ pub(crate) enum Report {
     Event(Event),
 }
 
+/// Returns whether a stream of reports can have items of this kind.
+pub(crate) fn is_kind(kind: &str) -> bool {
+    // `none` asks only for the items about the stream.
+    let of_stream = ["none", "live", "clock", "gap", "away", "step", "told"];
+    let of_node = ["state", "message", "notice", "warning", "audit"];
+    [&of_stream, &of_node[..], tercet_raft::Event::KINDS].iter().any(|kinds| kinds.contains(&kind))
+}
+
 impl Report {
     /// Returns the kind that is written in the item.
     pub(crate) fn kind(&self) -> &str {

@@ -319,6 +319,30 @@ impl Metrics {
         out
     }
 
+    /// Returns the metrics in the text format of Prometheus, which the library does not write. It has the
+    /// same samples. A counter is described under the name of its sample, and there are no units.
+    pub(crate) fn encode_for_prometheus(&self) -> String {
+        let text = self.encode();
+        let mut out = String::with_capacity(text.len());
+        let mut help = "";
+        for line in text.lines() {
+            let lines = match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+                ["#", "HELP", _, text] => {
+                    help = text;
+                    continue;
+                }
+                ["#", "TYPE", name, kind] => {
+                    let total = if kind == "counter" { "_total" } else { "" };
+                    &format!("# HELP {name}{total} {help}\n# TYPE {name}{total} {kind}")
+                }
+                ["#", ..] => continue,
+                _ => line,
+            };
+            out.extend([lines, "\n"]);
+        }
+        out
+    }
+
     /// Returns how long the running write to the log has taken so far.
     pub(crate) fn flush_running(&self) -> Duration {
         let began = *self.flush_began.lock().expect("nobody panics while holding it");

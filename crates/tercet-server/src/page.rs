@@ -65,7 +65,11 @@ pub fn page_service(api: axum::Router) -> axum::Router {
     api.fallback(file).layer(axum::middleware::from_fn(crate::api::own_pages_only))
 }
 
-/// Answers a request for a file of the page.
+/// Get the page that shows the cluster
+#[cfg_attr(test, utoipa::path(
+    get, path = "/", operation_id = "getPage",
+    responses((status = 200, description = "The page.", body = String, content_type = "text/html")),
+))]
 pub(crate) async fn file(uri: Uri) -> Response {
     let path = uri.path();
     let hint =

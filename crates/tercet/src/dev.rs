@@ -136,7 +136,7 @@ fn prompt(world: &mut dyn World, voice: Voice, history: &Path) -> anyhow::Result
         CANCELS.store(false, Ordering::SeqCst);
         failed
     } else {
-        Shell::new(world, &mut shell::PipedInput, voice).prompt()
+        Shell::new(world, &mut shell::PipedInput::new(), voice).prompt()
     };
     world.stop();
     Ok(u8::from(failed? && !interactive))

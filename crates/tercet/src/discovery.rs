@@ -54,10 +54,10 @@ pub(crate) fn resolve_address(text: &str) -> Result<String, String> {
     if text.contains(':') {
         return Ok(text.trim().to_owned());
     }
-    let known = match (std::env::var(NODES), cluster_url()?) {
-        (Ok(known), _) => known,
-        (Err(_), Some(url)) => url.addresses.join(","),
-        (Err(_), None) => DEFAULT_NODES.to_owned(),
+    let known = match (tercet_text::variable(NODES)?, cluster_url()?) {
+        (Some(known), _) => known,
+        (None, Some(url)) => url.addresses.join(","),
+        (None, None) => DEFAULT_NODES.to_owned(),
     };
     let address = parse_node(text).ok().and_then(|id| known.split(',').nth(id as usize - 1));
     let address = address.filter(|address| address.contains(':'));
@@ -68,7 +68,7 @@ pub(crate) fn resolve_address(text: &str) -> Result<String, String> {
 
 /// Returns the addresses and the access in `TERCET_URL`, if it is set.
 fn cluster_url() -> Result<Option<ClusterUrl>, String> {
-    let url = std::env::var(URL).ok().filter(|url| !url.is_empty());
+    let url = tercet_text::variable(URL)?;
     url.map(|url| url.parse()).transpose().map_err(|why: String| format!("{URL}: {why}"))
 }
 

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 
 use tercet_client::{ApiError, Outcome};
+use tercet_text::visible_lines;
 
 /// An error with an exit code of its own.
 #[derive(Debug)]
@@ -57,8 +58,17 @@ pub(crate) fn line(text: impl AsRef<[u8]>) -> io::Result<()> {
     out.write_all(b"\n")
 }
 
+/// Prints lines for people, in which a user's value or script may stand.
+pub(crate) fn text(text: impl AsRef<str>) -> io::Result<()> {
+    line(visible_lines(text.as_ref()).as_bytes())
+}
+
 /// Prints a sentence for people on standard error.
 pub(crate) fn note(text: &str) {
+    note_raw(&visible_lines(text));
+}
+
+fn note_raw(text: &str) {
     // If standard error has no reader, this failure cannot be reported either.
     let _ = writeln!(io::stderr().lock(), "{}", wrapped(text, &io::stderr()));
 }
@@ -78,7 +88,7 @@ pub(crate) fn wrapped(text: &str, stream: &(impl IsTerminal + AsFd)) -> String {
 
 pub(crate) fn error(text: &str) {
     let mark = if has_colors(&io::stderr()) { "\x1b[31merror:\x1b[0m" } else { "error:" };
-    note(&format!("{mark} {text}"));
+    note_raw(&format!("{mark} {}", visible_lines(text)));
 }
 
 /// Returns whether to print colors: on a terminal, unless `NO_COLOR` is set.
@@ -97,7 +107,7 @@ pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
 /// `values.log`.
 pub(crate) fn shown(value: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    tercet_replica::escape_value(value, &mut out);
+    tercet_replica::escape_line(value, &mut out);
     out
 }
 

@@ -11,6 +11,11 @@ use strsim::levenshtein;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue, Deserializer, Error};
 
+/// The longest TOML file, in bytes.
+pub(crate) const BYTES_MAX: u64 = 256 << 10;
+/// The most errors that are looked for. The file is read once for each.
+const ERRORS_MAX: usize = 20;
+
 /// Parses a TOML file. An error begins with the number of the line.
 pub(crate) fn parse_toml<T: DeserializeOwned>(content: &str) -> Result<T, String> {
     toml::from_str(content).map_err(|error| {
@@ -39,7 +44,7 @@ impl<'a> Report<'a> {
         let mut report =
             Self { content, offsets: BTreeMap::new(), unknown: Vec::new(), errors: Vec::new() };
         if !unreadable.is_empty() {
-            report.errors = unreadable.iter().map(error_at).collect();
+            report.errors = unreadable.iter().take(ERRORS_MAX).map(error_at).collect();
             // Without its structure, nothing can be said about the rest.
             report.unknown.push(String::new());
             return (T::default(), report);
@@ -50,6 +55,11 @@ impl<'a> Report<'a> {
                 Ok(file) => return (file, report),
                 Err(error) => error,
             };
+            if report.errors.len() == ERRORS_MAX {
+                report.errors.push((Some(content.len()), "there are further errors".to_owned()));
+                report.unknown.push(String::new());
+                return (T::default(), report);
+            }
             report.errors.push(error_at(&error));
             let start = error.span().map_or(0, |span| span.start);
             let Some(setting) = take_out(table.get_mut(), start) else {
@@ -189,7 +199,7 @@ fn sentence(error: &Error) -> String {
 /// Returns the known key that is most similar to the unknown one in an error message of serde.
 fn suggestion(message: &str) -> Option<String> {
     let mut quoted = message.strip_prefix("unknown field ")?.split('`').skip(1).step_by(2);
-    let unknown = quoted.next()?;
+    let unknown = quoted.next().filter(|key| key.len() < 100)?;
     let nearest = quoted.min_by_key(|key| levenshtein(unknown, key))?;
     (levenshtein(unknown, nearest) <= 1 + unknown.len() / 3).then(|| nearest.to_owned())
 }

@@ -131,6 +131,11 @@ fn request_seeds() -> Vec<Vec<u8>> {
     .iter()
     .map(|text| text.as_bytes().to_vec())
     .collect();
+    // One stored block, without compression.
+    let gzip = b"\x1f\x8b\x08\0\0\0\0\0\0\x03\x01\x04\0\xfb\xffpaid\x38\xab\x8e\xfd\x04\0\0\0";
+    seeds.push([&b"POST /v1/records\ncontent-encoding: gzip\n\n"[..], gzip].concat());
+    seeds.push(b"POST /v1/records\ncontent-type: text/plain; charset=latin1\n\n\xfc".to_vec());
+    seeds.push(b"GET /metrics\naccept: application/openmetrics-text;q=0.5, */*;q=0\n\n".to_vec());
     let grpc = |method: &str, extra: &str, body: &[u8]| {
         let head = format!(
             "POST /{method}\ncontent-type: application/grpc\nte: trailers\ngrpc-timeout: \

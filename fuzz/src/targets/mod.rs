@@ -6,6 +6,7 @@ mod entries;
 mod identity;
 mod lab;
 mod peers;
+mod text;
 mod wal;
 
 use crate::Target;
@@ -26,6 +27,7 @@ pub const TARGETS: &[Target] = &[
     identity::FILE,
     directory::IMAGE,
     lab::SCRIPT,
+    text::TEXT,
 ];
 
 /// Returns no words, for targets whose inputs are not text.

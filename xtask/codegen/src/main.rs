@@ -5,6 +5,19 @@
 use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
+/// The messages that the HTTP API sends, too.
+const SENT_AS_JSON: [&str; 8] = [
+    "StatusResponse",
+    "PeerStatus",
+    "Retention",
+    "MembersResponse",
+    "Member",
+    "SubmitResponse",
+    "TailResponse",
+    "ExplainResponse",
+];
+const JSON_TRAITS: &str =
+    "#[derive(serde::Serialize)]\n#[cfg_attr(feature = \"openapi\", derive(utoipa::ToSchema))]";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/tercet-client");
@@ -14,22 +27,19 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile([SCHEMA], [&proto])?;
     std::fs::create_dir_all(&out)?;
     std::fs::write(out.join("tercet.bin"), prost::Message::encode_to_vec(&descriptors))?;
-    tonic_prost_build::configure()
+    let as_json = |builder: tonic_prost_build::Builder, name| {
+        builder.type_attribute(format!(".tercet.v1.{name}"), JSON_TRAITS)
+    };
+    SENT_AS_JSON
+        .into_iter()
+        .fold(tonic_prost_build::configure(), as_json)
         .out_dir(&out)
         .bytes(".tercet.v1")
         .extern_path(".tercet.v1.ReadResponse", "crate::v1::ReadResponse")
-        .type_attribute(".tercet.v1.StatusResponse", "#[derive(serde::Serialize)]")
-        .type_attribute(".tercet.v1.PeerStatus", "#[derive(serde::Serialize)]")
-        .type_attribute(".tercet.v1.Retention", "#[derive(serde::Serialize)]")
-        .type_attribute(".tercet.v1.MembersResponse", "#[derive(serde::Serialize)]")
-        .type_attribute(".tercet.v1.Member", "#[derive(serde::Serialize)]")
-        .type_attribute(".tercet.v1.SubmitResponse", "#[derive(serde::Serialize)]")
         .field_attribute(
             ".tercet.v1.SubmitResponse.key_held_s",
             "#[serde(skip_serializing_if = \"Option::is_none\")]",
         )
-        .type_attribute(".tercet.v1.TailResponse", "#[derive(serde::Serialize)]")
-        .type_attribute(".tercet.v1.ExplainResponse", "#[derive(serde::Serialize)]")
         .compile_fds(descriptors)?;
     // A test of the client compares this, to find stale code without a compiler of schemas.
     let checksum = crc32c::crc32c(&std::fs::read(proto.join(SCHEMA))?);

@@ -28,7 +28,8 @@ pub struct SubmitRequest {
     /// The values, at least one. A value can be any bytes, also none.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub records: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// An id of 1 to 64 bytes that the user chooses. The log remembers it for at least ten minutes.
+    /// An id of 1 to 64 characters that the user chooses. The log remembers it for at least ten
+    /// minutes.
     #[prost(string, tag = "2")]
     pub key: ::prost::alloc::string::String,
     /// The sequence number that the first record must get. Otherwise nothing is appended.
@@ -51,6 +52,7 @@ pub struct SubmitRequest {
     pub timeout_ms: u32,
 }
 #[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubmitResponse {
     /// The sequence number of the first record.
@@ -133,6 +135,7 @@ pub struct TailRequest {
     pub consistency: i32,
 }
 #[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TailResponse {
     /// The first sequence number of the log.
@@ -178,6 +181,7 @@ pub struct TrimResponse {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {}
 #[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {
     /// The slot of the node that answers.
@@ -298,6 +302,7 @@ pub struct StatusResponse {
 }
 /// The limits of the log. The leader deletes what exceeds one of them. Without limits, all is kept.
 #[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Retention {
     /// How long records are kept, in milliseconds.
@@ -311,6 +316,7 @@ pub struct Retention {
     pub records: ::core::option::Option<u64>,
 }
 #[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerStatus {
     /// The peer's slot.
@@ -359,6 +365,7 @@ pub struct RevokeResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {}
 #[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MembersResponse {
     #[prost(message, repeated, tag = "1")]
@@ -374,6 +381,7 @@ pub struct MembersResponse {
     pub origin_id: ::prost::alloc::string::String,
 }
 #[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Member {
     /// The slot.
@@ -475,6 +483,7 @@ pub struct ChangeMemberResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainRequest {}
 #[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainResponse {
     /// The level of the problems: 0 healthy, 2 degraded, 3 no quorum.
@@ -1030,6 +1039,9 @@ pub mod log_client {
         }
         /// Submits a stream of requests. Each is answered as soon as it is done, with the `id` of the
         /// request. A request that fails gets an error as its answer and does not end the stream.
+        /// Requests that are in flight together may be appended in any order: where it matters, put the
+        /// records into one request, or wait for the answer. If the stream ends, the outcome of each
+        /// request without an answer is unknown.
         pub async fn submit_stream(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::SubmitRequest>,
@@ -1192,6 +1204,9 @@ pub mod log_server {
             + 'static;
         /// Submits a stream of requests. Each is answered as soon as it is done, with the `id` of the
         /// request. A request that fails gets an error as its answer and does not end the stream.
+        /// Requests that are in flight together may be appended in any order: where it matters, put the
+        /// records into one request, or wait for the answer. If the stream ends, the outcome of each
+        /// request without an answer is unknown.
         async fn submit_stream(
             &self,
             request: tonic::Request<tonic::Streaming<super::SubmitRequest>>,

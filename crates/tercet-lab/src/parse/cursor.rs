@@ -6,8 +6,14 @@
 
 use std::{rc::Rc, time::Duration};
 
+use tercet_text::parse_duration;
+
 use super::error::{ScriptError, quoted};
 use super::words::nearest;
+
+/// The quotes that word processors make.
+const CURLY_QUOTES: [char; 8] = ['“', '”', '„', '‘', '’', '‚', '«', '»'];
+const USE_STRAIGHT_QUOTES: &str = "begins with a curly quote: write straight ones, \"like this\"";
 
 /// The result of reading.
 pub(super) type Result<T> = std::result::Result<T, ScriptError>;
@@ -177,11 +183,20 @@ impl Cursor {
                 }
             }
         }
-        Ok(Word { text, quoted, column })
+        let word = Word { text, quoted, column };
+        let inside = word.text.strip_prefix(CURLY_QUOTES);
+        if !quoted && inside.is_some_and(|inside| !inside.contains(CURLY_QUOTES)) {
+            return Err(self.about(&word, USE_STRAIGHT_QUOTES));
+        }
+        Ok(word)
     }
 
     /// Reads a string in quotes. `what` describes it in the error message.
     pub(super) fn string(&mut self, what: &str) -> Result<String> {
+        let (column, text) = (self.column(), self.raw());
+        if text.starts_with(CURLY_QUOTES) {
+            return Err(self.about(&Word { text, quoted: false, column }, USE_STRAIGHT_QUOTES));
+        }
         if !self.sees("\"") {
             return Err(self.expected(what));
         }
@@ -208,7 +223,8 @@ impl Cursor {
         let number = self.number(what)?;
         match u32::try_from(number) {
             Ok(count) if count > 0 => Ok(count),
-            Ok(_) | Err(_) => Err(self.error(
+            Err(_) => Err(self.too_large(column, number, u32::MAX.into())),
+            Ok(_) => Err(self.error(
                 column,
                 &number.to_string(),
                 format!("expected {what} of at least 1, found \"{number}\"").into(),
@@ -216,22 +232,44 @@ impl Cursor {
         }
     }
 
-    /// Reads a duration: a whole number with its unit.
+    /// Reads a term. A node must be able to count on from it, and the page to show it exactly.
+    pub(super) fn term(&mut self) -> Result<u64> {
+        const LARGEST: u64 = 1_000_000_000_000_000;
+        let column = self.column();
+        match self.number("a term")? {
+            term @ ..=LARGEST => Ok(term),
+            term => Err(self.too_large(column, term, LARGEST)),
+        }
+    }
+
+    fn too_large(&self, column: usize, number: u64, largest: u64) -> ScriptError {
+        let message = format!("\"{number}\" is too large: at most {largest}");
+        self.error(column, &number.to_string(), message.into())
+    }
+
+    /// Reads a duration, in the grammar that the whole program has.
     pub(super) fn duration(&mut self) -> Result<Duration> {
         const WHAT: &str = "a duration like 300ms, 2s or 1m";
         // A longer duration is a typing error, and would keep a run on real processes busy for
         // ever.
         const LONGEST: Duration = Duration::from_secs(30 * 24 * 3600);
         let column = self.column();
-        let text: String = self.chars[self.at..]
-            .iter()
-            .take_while(|c| c.is_ascii_alphanumeric() || **c == '.')
-            .collect();
+        let mut text = self.duration_part();
         if text.is_empty() {
             return Err(self.expected(WHAT));
         }
-        self.at += text.len();
-        let Some(duration) = read_duration(&text) else {
+        // `7 Days` and `1m 30s` have spaces. No word that can follow a duration goes on with one.
+        for _ in 0..16 {
+            let mut ahead = self.clone();
+            let part = ahead.duration_part();
+            let is_open = |text: &str| parse_duration(&format!("{text}s")).is_ok();
+            let longer = format!("{text} {part}");
+            if part.is_empty() || !(parse_duration(&longer).is_ok() || is_open(&longer)) {
+                break;
+            }
+            (text, *self) = (longer, ahead);
+        }
+        let Ok(duration) = parse_duration(&text) else {
             let message = format!("expected {WHAT}, found {}", quoted(&text));
             return Err(self.error(column, &text, message.into()));
         };
@@ -239,7 +277,20 @@ impl Cursor {
             let message = format!("{} is too long: at most 30 days", quoted(&text));
             return Err(self.error(column, &text, message.into()));
         }
+        if !duration.subsec_nanos().is_multiple_of(1000) {
+            let message = format!("{} is finer than the lab's clock: 1us", quoted(&text));
+            return Err(self.error(column, &text, message.into()));
+        }
         Ok(duration)
+    }
+
+    /// Reads a number, a unit, or both.
+    fn duration_part(&mut self) -> String {
+        self.skip_space();
+        let is_part = |c: &&char| c.is_alphanumeric() || **c == '.';
+        let part: String = self.chars[self.at..].iter().take_while(is_part).collect();
+        self.at += part.chars().count();
+        part
     }
 
     /// Reads one of the names in `table`, and returns its meaning.
@@ -416,11 +467,4 @@ fn is_message_number(chars: &[char], at: usize) -> bool {
     let before: String = chars[..at].iter().collect();
     matches!(before.trim(), "deliver" | "discard")
         && chars.get(at + 1).is_some_and(char::is_ascii_digit)
-}
-
-/// Parses a whole number with one unit. The language has no other durations: fractions and
-/// nanoseconds can be shorter than a tick of the simulator's clock.
-fn read_duration(text: &str) -> Option<Duration> {
-    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
-    matches!(unit, "us" | "ms" | "s" | "m" | "h").then(|| humantime::parse_duration(text).ok())?
 }

@@ -4,6 +4,7 @@
 //! The parser collects errors. It leaves a bad line out and continues with the next one. It skips a
 //! misplaced block as a whole.
 
+use super::SCRIPT_BYTES_MAX;
 use super::cursor::{Cursor, Result, Word};
 use super::error::{ScriptError, quoted};
 use super::facts::Facts;
@@ -18,7 +19,12 @@ const MOST_ERRORS: usize = 20;
 
 /// Parses a script. See [`parse`](super::parse).
 pub(super) fn read(text: &str) -> std::result::Result<Script, Vec<ScriptError>> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    if text.len() > SCRIPT_BYTES_MAX {
+        let line = text.as_bytes()[..SCRIPT_BYTES_MAX].split(|byte| *byte == b'\n').count();
+        let most = tercet_text::show_size(SCRIPT_BYTES_MAX as u64);
+        return Err(vec![error(line, 1, "", format!("a script has at most {most}"))]);
+    }
+    let text = text.strip_prefix(tercet_text::BOM).unwrap_or(text);
     let (lines, golden) = split_golden(text);
     let golden_line = lines.len() + 1;
     let mut document = Document {
@@ -56,7 +62,7 @@ fn split_golden(text: &str) -> (Vec<&str>, Option<String>) {
     for line in text.split_inclusive('\n') {
         read += line.len();
         if line.trim() == "---" {
-            return (lines, Some(text[read..].to_owned()));
+            return (lines, Some(text[read..].replace("\r\n", "\n")));
         }
         lines.push(line);
     }

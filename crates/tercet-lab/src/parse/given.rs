@@ -100,7 +100,7 @@ impl Draft {
             }
             let repeated = match key.text.as_str() {
                 "term" => {
-                    let term = cursor.number("a term")?;
+                    let term = cursor.term()?;
                     draft.term.replace((term, key.clone())).is_some()
                 }
                 "voted" => {
@@ -174,7 +174,7 @@ fn read_log(cursor: &mut Cursor) -> Result<Vec<Placed>> {
 
 fn read_entry(cursor: &mut Cursor) -> Result<Placed> {
     let column = cursor.column();
-    let term = cursor.number("a term")?;
+    let term = cursor.term()?;
     let value = if cursor.take_glued(":") {
         if cursor.at_gap() || cursor.sees(",") {
             return Err(cursor.expected("a value"));

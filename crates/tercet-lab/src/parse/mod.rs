@@ -30,6 +30,9 @@ use facts::Facts;
 use nodes::Statement;
 use statements::Parsed;
 
+/// The longest script, with its golden text, in bytes.
+pub const SCRIPT_BYTES_MAX: usize = 1 << 20;
+
 /// Parses a script.
 ///
 /// # Errors

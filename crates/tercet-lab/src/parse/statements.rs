@@ -19,6 +19,17 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// screen.
 const MOST_CHOICES: usize = 20;
 
+/// How often one line may have `first … of`.
+const MOST_FIRSTS: usize = 16;
+
+/// The answers that can follow an arrow. A redirect needs a node, too.
+const OUTCOMES: &[(&str, Option<Outcome>)] = &[
+    ("ok", Some(Outcome::Ok)),
+    ("redirect", None),
+    ("refused", Some(Outcome::Refused)),
+    ("unknown", Some(Outcome::Unknown)),
+];
+
 /// A parsed line.
 pub(super) enum Parsed {
     /// A whole step.
@@ -238,6 +249,11 @@ impl Statement<'_> {
                 .cursor
                 .about(&word, "looks like an operator: put it in quotes to submit it"));
         }
+        if !word.quoted && is_other_arrow(&word.text, &self.cursor.raw()) {
+            let why =
+                "looks like an arrow: write -> before an answer, or put it in quotes to submit it";
+            return Err(self.cursor.about(&word, why));
+        }
         if !word.quoted && word.text.starts_with("--") {
             let why = "looks like an option of the command line, which has no place here: put it in \
                        quotes to submit it";
@@ -255,12 +271,6 @@ impl Statement<'_> {
 
     /// Reads `-> redirect n2 -> ok`. Only a redirect can be followed by another answer.
     fn outcomes(&mut self, nowait: bool) -> Result<Vec<Outcome>> {
-        const OUTCOMES: &[(&str, Option<Outcome>)] = &[
-            ("ok", Some(Outcome::Ok)),
-            ("redirect", None),
-            ("refused", Some(Outcome::Refused)),
-            ("unknown", Some(Outcome::Unknown)),
-        ];
         let mut outcomes = Vec::new();
         let column = self.cursor.column();
         while self.cursor.take("->") {
@@ -299,6 +309,15 @@ impl Statement<'_> {
 
     /// Reads `300us of submit a`.
     fn first(&mut self) -> Result<StepKind> {
+        // Each level keeps a copy of the line, and takes a part of the stack.
+        let mut ahead = self.cursor.clone();
+        let mut is_nested =
+            || ahead.duration().is_ok() && ahead.take_name("of") && ahead.take_name("first");
+        if (0..MOST_FIRSTS).all(|_| is_nested()) {
+            let message = format!("a line has \"first\" at most {MOST_FIRSTS} times");
+            let column = ahead.column();
+            return Err(ahead.error(column, "first", message.into()));
+        }
         let time = self.cursor.duration()?;
         if !self.cursor.optional("of")? {
             return Err(self.cursor.expected("\"of\" and a step"));
@@ -510,6 +529,21 @@ impl Statement<'_> {
         }
         Ok(StepKind::Ask { question, options, answer: answer.text })
     }
+}
+
+/// Returns whether a word is an arrow from a slide or another language. `next` is the word after it. As a
+/// value, it would turn the expected answer into a value, too, and the check would pass.
+fn is_other_arrow(word: &str, next: &str) -> bool {
+    let is_head = |c| matches!(c, '>' | '\u{2190}'..='\u{21ff}' | '\u{2794}'..='\u{27ff}');
+    let Some((shaft, behind)) = word.trim_end_matches('\u{fe0f}').rsplit_once(is_head) else {
+        return false;
+    };
+    let is_dash = |c| matches!(c, '-' | '=' | '~' | '–' | '—' | '−');
+    let is_alone = behind.is_empty() && shaft.chars().all(is_dash) && word != ">";
+    // `<b>` is markup.
+    let has_shaft = !word.contains('<');
+    let answer = if behind.is_empty() { next } else { behind };
+    is_alone || (has_shaft && OUTCOMES.iter().any(|(name, _)| *name == answer))
 }
 
 /// The options of a client's request.

@@ -63,7 +63,7 @@ impl ReadRequest {
     /// Returns the report of its answer.
     fn progress(&self) -> Progress {
         let text = match self.state {
-            ClientState::Ok => self.values.join(" "),
+            ClientState::Ok => tercet_text::visible(&self.values.join(" ")).into_owned(),
             ClientState::Waiting | ClientState::Refused | ClientState::Unknown => {
                 format!("{} could not confirm the read", self.at)
             }

@@ -121,11 +121,11 @@ fn shapes() {
         ("first 5ms run 1s", "2:11: \"run\" is unknown: expected \"of\""),
         ("first 5ms of fork a, b", "2:14: \"fork\" takes no time"),
         ("run 300", "2:5: expected a duration like 300ms, 2s or 1m, found \"300\""),
-        ("run 1.5s", "2:5: expected a duration like 300ms, 2s or 1m, found \"1.5s\""),
+        ("run 1.5us", "2:5: \"1.5us\" is finer than the lab's clock: 1us"),
         ("run 99999h", "2:5: \"99999h\" is too long: at most 30 days"),
         (
             "run 99999999999999999999s",
-            "2:5: expected a duration like 300ms, 2s or 1m, found \"99999999999999999999s\"",
+            "2:5: \"99999999999999999999s\" is too long: at most 30 days",
         ),
         (
             "delay n1->n2",
@@ -595,4 +595,71 @@ fn pictures() {
     let error = parse_step(&word, 3).expect_err("a refusal");
     assert_eq!(error.to_string(), format!("1:1: \"{}…\" is unknown", "x".repeat(40)));
     assert_eq!((error.found, error.suggestion), (word, None));
+}
+
+fn refusal(steps: &str) -> String {
+    complaints(&format!("{HEAD}{steps}")).remove(0)
+}
+
+#[test]
+fn an_expectation_that_cannot_fail_is_refused() {
+    for (pattern, why) in [
+        ("warning(kind=nonsense)", "\"nonsense\" is unknown: expected state_lost"),
+        ("vote_denied(reason=old_log)", "did you mean \"old-log\"?"),
+        ("drop(why=n2)", "\"n2\" is unknown"),
+        ("vote_granted(to=2)", "\"2\" is no node"),
+        ("became_leader(node=node1)", "\"node1\" is no node"),
+        ("commit(to=n2)", "\"n2\" is no number"),
+        ("became_leader(term=two)", "\"two\" is no number"),
+        ("vote_asked(last=4)", "\"4\" is no index with its term"),
+    ] {
+        let said = refusal(&format!("expect count {pattern} = 0"));
+        assert!(said.starts_with("2:") && said.contains(why), "{said}");
+    }
+    for step in ["a → refused", "a => refused", "a→refused", "a=> ok", "a –> okay", "a > refused"]
+    {
+        assert!(refusal(&format!("submit {step}")).contains("write -> before an answer"), "{step}");
+    }
+    for step in ["submit “two words”", "say “two words”", "submit ‘two words’ -> ok"] {
+        assert!(refusal(step).contains("curly quote"), "{step}");
+    }
+}
+
+#[test]
+fn what_only_resembles_a_mistake_stays_valid() {
+    let kind = |line: &str| parse_step(line, 3).expect(line).kind;
+    for line in [
+        "submit x=>1 a→b <b>ok “a” '→' refused",
+        "submit a > b",
+        "expect count vote_asked(last=4@2) = 0",
+    ] {
+        kind(line);
+    }
+    for (one, other) in [
+        ("expect count warning(kind=amnesia) = 1", "expect count warning(kind=state_lost) = 1"),
+        ("expect count drop(why=muted) = 1", "expect count drop(why=quarantined) = 1"),
+        ("expect count commit(to=03) = 1", "expect count commit(to=3) = 1"),
+        ("run 1.5s", "run 1500ms"),
+        ("run 7 Days", "run 168h"),
+        ("run 1m 30 s", "run 90s"),
+        ("set n1 heartbeat=2 s until=stepdown", "set n1 heartbeat=2s until=stepdown"),
+    ] {
+        assert_eq!(kind(one), kind(other));
+    }
+}
+
+#[test]
+fn a_script_has_limits() {
+    let nested = |depth| "first 1ms of ".repeat(depth) + "settle";
+    assert!(parse_step(&nested(16), 3).is_ok());
+    for (steps, why) in [
+        (nested(17), "at most 16 times"),
+        (nested(10_000), "at most 16 times"),
+        (format!("given all term={}", u64::MAX), "is too large: at most 1000000000000000"),
+        (format!("given all log={}", u64::MAX), "is too large"),
+        ("#".repeat(1 << 20), "a script has at most 1 MiB"),
+    ] {
+        let said = refusal(&steps);
+        assert!(said.starts_with("2:") && said.contains(why), "{said}");
+    }
 }

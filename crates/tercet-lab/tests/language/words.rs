@@ -523,7 +523,7 @@ fn counts_of_events() {
         assert_eq!((events.kind.as_str(), cmp, count), (kind, comparison, number), "{line}");
     }
     let line =
-        "expect count vote_denied(node=n1 to=$L term=$L.term reason=\"no (yet)\") since m = 1";
+        "expect count vote_denied(node=n1 to=$L term=$L.term reason=\"old-log\") since m = 1";
     let StepKind::ExpectCount { events, since, .. } = step(line) else { panic!("a count") };
     assert_eq!(since.as_deref(), Some("m"));
     assert_eq!(
@@ -532,7 +532,7 @@ fn counts_of_events() {
             (text("node"), FieldValue::Node(n(1))),
             (text("to"), FieldValue::Node(var("L"))),
             (text("term"), FieldValue::Number(Number::Term(var("L")))),
-            (text("reason"), FieldValue::Text(text("no (yet)"))),
+            (text("reason"), FieldValue::Text(text("old-log"))),
         ]
     );
 }

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use tercet_raft::LogPos;
 use tercet_wal::Entry;
 
-use crate::dedup::{Checkpoint, DedupTable, LoggedRequest, LookupResult};
+use crate::RequestId;
+use crate::dedup::{Checkpoint, DedupTable, LoggedRequest, LookupResult, RequestRecord};
 use crate::io::Submit;
 
 /// The maximum size of a table that is stored as a checkpoint, in bytes. The driver could not
@@ -51,6 +52,26 @@ impl Requests {
 
     pub(super) fn find(&self, submit: &Submit, log_time_ms: u64) -> LookupResult {
         self.table.find(&submit.client, &submit.request, log_time_ms, self.bytes_max)
+    }
+
+    /// Returns a request with the same records whose key differs only by the quotes around it, which the
+    /// syntax of HTTP's `Idempotency-Key` has and many clients leave out. Keys are stored as they come:
+    /// otherwise a retry at a node of another release would not find its first attempt.
+    pub(super) fn find_by_other_spelling(
+        &self,
+        submit: &Submit,
+        digest: u32,
+    ) -> Option<RequestRecord> {
+        let RequestId::Key(key) = &submit.request else { return None };
+        let bare = key.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let other = bare.map_or_else(|| format!("\"{key}\""), str::to_owned);
+        let other = RequestId::Key(other.into());
+        let LookupResult::Known(record) = self.table.find(&submit.client, &other, 0, 0) else {
+            return None;
+        };
+        let is_same =
+            record.digest == digest && record.record_count as usize == submit.records.len();
+        (is_same || submit.records.is_empty()).then_some(record)
     }
 
     pub(super) fn insert(&mut self, request: LoggedRequest) {

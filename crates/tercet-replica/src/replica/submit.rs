@@ -142,6 +142,9 @@ impl<D: Disk> Log<D> {
         if let LookupResult::Known(record) = lookup {
             return self.consider_again(submit, digest, record);
         }
+        if let Some(record) = self.requests.find_by_other_spelling(submit, digest) {
+            return self.consider_again(submit, digest, record);
+        }
         if !self.requests.is_complete() {
             return SubmitDecision::Answer(Err(SubmitError::Repairing));
         }

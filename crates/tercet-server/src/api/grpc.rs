@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use tercet_client::v1::change_member_request::Change;
 use tercet_client::v1::submit_stream_response::Result as Answer;
-use tercet_client::{ApiError, Reason, explain, to_detail, to_status, v1};
+use tercet_client::{ApiError, Outcome, Reason, explain, from_status, to_detail, to_status, v1};
 use tercet_raft::NodeId;
 use tercet_replica::{ADDRESS_BYTES_MAX, MemberRequest, Numbered, Record, RequestId};
 use tokio::sync::{oneshot, watch};
@@ -17,6 +17,7 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Context;
+use super::http::invalid;
 use super::intake::key;
 use super::tail::{TailBroadcaster, TailPosition};
 use crate::config::is_peer_address;
@@ -35,13 +36,16 @@ type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Returns how long the node may take to answer: the client's timeout, less some time for the
 /// answer to reach the client. If the client gave up first, it would not learn the outcome.
-fn timeout_of<T>(request: &Request<T>) -> Option<Duration> {
-    given_by(request).map(|given| given - (given / 10).min(Duration::from_millis(100)))
+fn timeout_of<T>(request: &Request<T>) -> Result<Option<Duration>, Status> {
+    let Some(text) = request.metadata().get("grpc-timeout") else { return Ok(None) };
+    let given = text.to_str().ok().and_then(duration_of).ok_or_else(|| {
+        status(invalid("the header grpc-timeout is a number with a unit, such as 500m"))
+    })?;
+    Ok(Some(given - (given / 10).min(Duration::from_millis(100))))
 }
 
-/// Returns the timeout that the client gave in the header `grpc-timeout`.
-fn given_by<T>(request: &Request<T>) -> Option<Duration> {
-    let text = request.metadata().get("grpc-timeout")?.to_str().ok()?;
+/// Parses a duration as gRPC writes it.
+fn duration_of(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u64 = number.parse().ok()?;
     Some(match unit {
@@ -53,6 +57,23 @@ fn given_by<T>(request: &Request<T>) -> Option<Duration> {
         "n" => Duration::from_nanos(number),
         _ => return None,
     })
+}
+
+/// Checks the number of an enum. The generated accessors would take an unknown one for the default.
+fn known<E: TryFrom<i32>>(field: &str, number: i32) -> Result<E, ApiError> {
+    E::try_from(number).map_err(|_| invalid(format!("the field {field} has no value {number}")))
+}
+
+/// Gives a reason and an outcome to the status with which the library refuses a message that is too long.
+pub(super) fn explain_refusal(response: axum::response::Response) -> axum::response::Response {
+    let headers = response.headers();
+    if headers.get("grpc-status").is_none_or(|code| code != "11") {
+        return response;
+    }
+    match Status::from_header_map(headers).filter(|refusal| refusal.details().is_empty()) {
+        Some(refusal) => status(from_status(&refusal)).into_http(),
+        None => response,
+    }
 }
 
 /// Returns the name that the client gave its request, if it gave one.
@@ -73,7 +94,7 @@ fn request_of(request: &v1::SubmitRequest) -> Result<Option<RequestId>, ApiError
 fn submit_of(request: v1::SubmitRequest, deadline: Instant) -> Result<Submit, ApiError> {
     Ok(Submit {
         request: request_of(&request)?,
-        wait_all: request.wait() == v1::Wait::All,
+        wait_all: known::<v1::Wait>("wait", request.wait)? == v1::Wait::All,
         records: request.records,
         expect_next: request.expect_next,
         never_forward: request.never_forward,
@@ -110,7 +131,7 @@ impl v1::log_server::Log for LogService {
     ) -> Result<Response<v1::SubmitResponse>, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
         let begun = Instant::now();
-        let deadline = intake.deadline(begun, timeout_of(&request));
+        let deadline = intake.deadline(begun, timeout_of(&request)?);
         let submit = submit_of(request.into_inner(), deadline).map_err(status)?;
         let done = intake.submit(node, submit, begun).await.map_err(status)?;
         Ok(Response::new(response_of(&done)))
@@ -121,7 +142,7 @@ impl v1::log_server::Log for LogService {
         request: Request<v1::OpenSessionRequest>,
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
-        let deadline = intake.deadline(Instant::now(), timeout_of(&request));
+        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
         let session = node.open_session(deadline).await.map_err(status)?;
         let session = Bytes::copy_from_slice(&session.to_be_bytes());
         Ok(Response::new(v1::OpenSessionResponse { session }))
@@ -133,12 +154,14 @@ impl v1::log_server::Log for LogService {
         &self,
         request: Request<Streaming<v1::SubmitRequest>>,
     ) -> Result<Response<Self::SubmitStreamStream>, Status> {
-        let of_stream = timeout_of(&request);
+        let of_stream = timeout_of(&request)?;
         let context = self.context.of(request.extensions());
         let submit = move |request: Result<v1::SubmitRequest, Status>| {
             let context = context.clone();
             async move {
-                let (begun, request) = (Instant::now(), request?);
+                // This ends the stream, while earlier requests may be in flight.
+                let ends = |error| status(from_status(&error).with_outcome(Outcome::Unknown));
+                let (begun, request) = (Instant::now(), request.map_err(ends)?);
                 let own = Duration::from_millis(request.timeout_ms.into());
                 let timeout = Some(own).filter(|own| !own.is_zero()).or(of_stream);
                 let deadline = context.intake.deadline(begun, timeout);
@@ -167,7 +190,7 @@ impl v1::log_server::Log for LogService {
         request: Request<v1::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
-        let deadline = intake.deadline(Instant::now(), timeout_of(&request));
+        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
         let mut reading = Reading::new(request.into_inner(), &self.context.node);
         let page = reading.first(node, deadline).await.map_err(status)?;
         // A read that does not follow the log ends where the log ended when the read began.
@@ -194,7 +217,7 @@ impl v1::log_server::Log for LogService {
         request: Request<Streaming<v1::ReadRequest>>,
     ) -> Result<Response<Self::ReadStreamStream>, Status> {
         let node = self.context.of(request.extensions()).node.pipelined().in_this_generation();
-        let (context, timeout) = (Context { node, ..self.context.clone() }, timeout_of(&request));
+        let (context, timeout) = (Context { node, ..self.context.clone() }, timeout_of(&request)?);
         let read = move |request: Result<v1::ReadRequest, Status>| {
             let context = context.clone();
             async move {
@@ -217,8 +240,9 @@ impl v1::log_server::Log for LogService {
         request: Request<v1::TailRequest>,
     ) -> Result<Response<v1::TailResponse>, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
-        let deadline = intake.deadline(Instant::now(), timeout_of(&request));
-        if request.into_inner().consistency() == v1::Consistency::Linearizable {
+        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
+        let consistency = known("consistency", request.into_inner().consistency).map_err(status)?;
+        if v1::Consistency::Linearizable == consistency {
             node.read_barrier(deadline).await.map_err(status)?;
         }
         node.check_reader().map_err(status)?;
@@ -235,7 +259,7 @@ impl v1::log_server::Log for LogService {
         request: Request<v1::TrimRequest>,
     ) -> Result<Response<v1::TrimResponse>, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
-        let deadline = intake.deadline(Instant::now(), timeout_of(&request));
+        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
         // A request without a field is the number 0 of an early client: it removes nothing.
         let what = request.into_inner().what.unwrap_or(v1::Trim::Before(0));
         let first_seq = node.trim(what, deadline).await.map_err(status)?;
@@ -245,11 +269,14 @@ impl v1::log_server::Log for LogService {
 
 /// Checks a request to change a member.
 pub(super) fn member_request(wanted: v1::ChangeMemberRequest) -> Result<MemberRequest, ApiError> {
-    let invalid = |why: String| ApiError::new(Reason::Invalid, why);
     let v1::ChangeMemberRequest { id, learner: is_learner, even_if_alive, .. } = wanted;
     let node = u8::try_from(id).ok().and_then(NodeId::new);
     let node = node.ok_or_else(|| invalid(format!("slots go from 1 to 63: {id}")))?;
-    if wanted.change() == Change::Remove {
+    let change = wanted.change();
+    if is_learner && change != Change::Add {
+        return Err(invalid("learner goes only with add: a member keeps its kind"));
+    }
+    if change == Change::Remove {
         return Ok(MemberRequest::Remove { node });
     }
     let address: Arc<str> = wanted.peer_address.as_str().into();
@@ -258,7 +285,7 @@ pub(super) fn member_request(wanted: v1::ChangeMemberRequest) -> Result<MemberRe
             "the peer address of n{id} is host:port, such as 10.0.0.4:7201, and not {address:?}"
         )));
     }
-    match wanted.change() {
+    match change {
         Change::Add => Ok(MemberRequest::Add { node, address, is_learner }),
         Change::Replace => Ok(MemberRequest::Replace { node, address, even_if_alive }),
         Change::Move => Ok(MemberRequest::Move { node, address }),
@@ -341,7 +368,8 @@ impl Reading {
     /// `FUTURE` if the read begins after the end of the log and does not follow it, and the errors
     /// of a read.
     async fn first(&self, node: &NodeHandle, deadline: Instant) -> Result<Page, ApiError> {
-        let page = if self.request.consistency() == v1::Consistency::Linearizable {
+        let consistency: v1::Consistency = known("consistency", self.request.consistency)?;
+        let page = if consistency == v1::Consistency::Linearizable {
             node.read_linearizable(self.range(), deadline).await?
         } else {
             node.read_local(self.range()).await?
@@ -508,7 +536,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         request: Request<v1::ChangeMemberRequest>,
     ) -> Result<Response<v1::ChangeMemberResponse>, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
-        let deadline = intake.deadline(Instant::now(), timeout_of(&request));
+        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
         let wanted = member_request(request.into_inner()).map_err(status)?;
         node.change_member(wanted, deadline).await.map_err(status)?;
         Ok(Response::new(v1::ChangeMemberResponse {}))
@@ -519,7 +547,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         request: Request<v1::RevokeRequest>,
     ) -> Result<Response<v1::RevokeResponse>, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
-        let deadline = intake.deadline(Instant::now(), timeout_of(&request));
+        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
         let name = request.into_inner().name.parse();
         let name = name.map_err(|why: String| status(ApiError::new(Reason::Invalid, why)))?;
         node.revoke(name, deadline).await.map_err(status)?;

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use ring::digest::{SHA256, digest};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{RequestId, Submitted};
+use tercet_replica::{KEY_BYTES_MAX, RequestId, Submitted};
 
 use crate::budget::{Budget, Reservation};
 use crate::config::Limits;
@@ -91,7 +93,15 @@ impl Intake {
 /// # Errors
 /// `INVALID` if the key is empty or too long.
 pub(crate) fn key(key: &str) -> Result<RequestId, ApiError> {
-    RequestId::from_key(key).map_err(|why| ApiError::new(Reason::Invalid, why))
+    let length = key.chars().count();
+    if !(1..=KEY_BYTES_MAX).contains(&length) {
+        let why = format!("a key has 1 to {KEY_BYTES_MAX} characters; this one has {length}");
+        return Err(ApiError::new(Reason::Invalid, why));
+    }
+    // An entry has room for as many bytes, so a key of wider characters is stored as its hash.
+    let hash = || BASE64_STANDARD.encode(digest(&SHA256, key.as_bytes()));
+    let stored = if key.len() > KEY_BYTES_MAX { &format!("sha256:{}", hash()) } else { key };
+    RequestId::from_key(stored).map_err(|why| ApiError::new(Reason::Invalid, why))
 }
 
 #[cfg(test)]
@@ -99,6 +109,14 @@ mod tests {
     use tercet_client::Outcome;
 
     use super::*;
+
+    #[test]
+    fn a_key_is_counted_in_characters() {
+        assert_eq!(key("müller-1").ok(), RequestId::from_key("müller-1").ok());
+        let long = |last: char| key(&format!("{}{last}", "ü".repeat(63))).unwrap();
+        assert!(long('a') == long('a') && long('a') != long('b'));
+        assert!(key("").is_err() && key(&"k".repeat(65)).is_err());
+    }
 
     #[test]
     fn limits_hold_to_the_byte() {

@@ -1,104 +1,192 @@
-//! The JSON of the HTTP API: records, events and problems.
-
-use std::io::Write;
+//! The JSON of the HTTP API: records and problems. A record's own JSON is copied, never encoded again.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use serde_json::{Map, Value, json};
-use tercet_client::ApiError;
-
+use serde::Serialize;
+use serde_json::value::RawValue;
+use tercet_client::{ApiError, Reason};
 use tercet_replica::Record;
 
-/// Returns a value as a string if it is UTF-8, otherwise as an object with its bytes in base64.
-fn value_to_json(value: &[u8]) -> Value {
-    match std::str::from_utf8(value) {
-        Ok(text) => Value::from(text),
-        Err(_) => json!({ "base64": BASE64.encode(value) }),
+/// The deepest document that an answer has in the field `json`. A page adds three levels, and jq and
+/// serde_json read 127.
+const DEPTH_MAX: usize = 124;
+
+/// Consecutive records.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct RecordPage<'a> {
+    /// The sequence number after the page, at which the next read goes on.
+    next_seq: u64,
+    records: Vec<RecordJson<'a>>,
+}
+
+/// A record of the log.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Record))]
+struct RecordJson<'a> {
+    /// The sequence number, from 1, without gaps.
+    seq: u64,
+    value: RecordValue<'a>,
+    /// The record once more, if it is a JSON object or list of at most 124 levels. Its numbers have the
+    /// digits that were sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<serde_json::Value>))]
+    json: Option<Box<RawValue>>,
+}
+
+/// The exact bytes of a record: a string if they are UTF-8.
+#[derive(Serialize)]
+#[serde(untagged)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+enum RecordValue<'a> {
+    Text(&'a str),
+    Bytes { base64: String },
+}
+
+impl<'a> RecordJson<'a> {
+    fn of(Record { seq, value }: &'a Record) -> Self {
+        let (value, json) = match std::str::from_utf8(value) {
+            Ok(text) => (RecordValue::Text(text), embedded(text)),
+            Err(_) => (RecordValue::Bytes { base64: BASE64.encode(value) }, None),
+        };
+        Self { seq: *seq, value, json }
     }
 }
 
-/// Copies a JSON document without the spaces and line breaks between its parts.
+/// Returns a JSON object or list without the spaces and line breaks between its parts.
+fn embedded(text: &str) -> Option<Box<RawValue>> {
+    if !text.trim_ascii_start().starts_with(['{', '[']) || check(text.as_bytes()).is_err() {
+        return None;
+    }
+    let mut compact = Vec::with_capacity(text.len());
+    let (mut depth, mut in_string, mut is_escaped) = (0, false, false);
+    for byte in text.bytes() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => in_string = !in_string,
+            _ if in_string => {}
+            b'{' | b'[' if depth == DEPTH_MAX => return None,
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth -= 1,
+            _ if byte.is_ascii_whitespace() => continue,
+            _ => {}
+        }
+        compact.push(byte);
+    }
+    RawValue::from_string(String::from_utf8(compact).ok()?).ok()
+}
+
+/// Checks that a record is a JSON document.
 ///
 /// # Errors
 /// Also refuses JSON that common parsers cannot read, such as `1e999` or a thousand nested lists. A
 /// record with it would make every answer that contains the record unreadable.
-fn compact(document: &[u8], out: impl Write) -> serde_json::Result<()> {
-    let mut from = serde_json::Deserializer::from_slice(document);
-    serde_transcode::transcode(&mut from, &mut serde_json::Serializer::new(out))?;
-    from.end()
-}
-
-/// Checks that a record is a JSON document.
 pub(super) fn check(record: &[u8]) -> Result<(), String> {
-    compact(record, std::io::sink())
-        .map_err(|error| format!("this is not a JSON document: {error}"))
+    let mut from = serde_json::Deserializer::from_slice(record);
+    serde_transcode::transcode(&mut from, &mut serde_json::Serializer::new(std::io::sink()))
+        .and_then(|()| from.end())
+        .map_err(|error| {
+            let why = error.to_string().replace("recursion limit exceeded", "more than 127 levels");
+            format!("this is not a JSON document: {why}")
+        })
 }
 
 /// Splits a body into records: each line is a JSON document. Blank lines are skipped.
-pub(super) fn documents(body: &Bytes) -> Result<Vec<Bytes>, String> {
-    let lines = body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..);
-    let document = |(line, number): (&[u8], u64)| match check(line) {
-        Ok(()) => Ok(body.slice_ref(line)),
-        Err(why) => Err(format!("line {number}: {why}")),
-    };
-    lines.filter(|(line, _)| !line.is_empty()).map(document).collect()
+pub(super) fn documents(body: &Bytes, records_max: usize) -> Result<Vec<Bytes>, ApiError> {
+    let lines = body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1_u64..);
+    let mut records = Vec::new();
+    for (line, number) in lines.filter(|(line, _)| !line.is_empty()) {
+        if records.len() == records_max {
+            let why = format!("line {number}: {records_max} records are allowed in one request");
+            return Err(ApiError::new(Reason::TooLarge, why));
+        }
+        check(line)
+            .map_err(|why| ApiError::new(Reason::Invalid, format!("line {number}: {why}")))?;
+        records.push(body.slice_ref(line));
+    }
+    // A slice keeps the whole body in memory, while the budget counts only the records.
+    if records.iter().map(Bytes::len).sum::<usize>() < body.len() / 2 {
+        records.iter_mut().for_each(|record| *record = Bytes::copy_from_slice(record));
+    }
+    Ok(records)
 }
 
-/// Returns a record as JSON. `value` has the bytes of the record, as text if possible. If they are
-/// a JSON object or list, `json` has that, so that clients need not parse the text.
+fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all keys are text")
+}
+
+/// Returns a record as JSON on one line.
 pub(super) fn record_to_json(record: &Record) -> String {
-    let Record { seq, value } = record;
-    let text = value_to_json(value);
-    let mut json = Vec::new();
-    let may_be_json = matches!(value.trim_ascii_start().first(), Some(b'{' | b'['));
-    if may_be_json && compact(value, &mut json).is_ok() {
-        let json = String::from_utf8_lossy(&json);
-        format!(r#"{{"seq":{seq},"value":{text},"json":{json}}}"#)
-    } else {
-        format!(r#"{{"seq":{seq},"value":{text}}}"#)
-    }
+    to_json(&RecordJson::of(record))
 }
 
 /// Returns a page of records as JSON. `next_seq` is the sequence number after the page.
 pub(super) fn records_to_json(records: &[Record], next_seq: u64) -> String {
-    let records: Vec<String> = records.iter().map(record_to_json).collect();
-    format!(r#"{{"next_seq":{next_seq},"records":[{}]}}"#, records.join(","))
+    to_json(&RecordPage { next_seq, records: records.iter().map(RecordJson::of).collect() })
 }
 
-/// Returns an error as `application/problem+json` (RFC 9457).
-pub(super) fn problem(error: &ApiError, status: u16) -> Value {
-    let mut problem = Map::new();
-    problem.insert("title".to_owned(), error.reason.as_str().into());
-    problem.insert("status".to_owned(), status.into());
-    problem.insert("detail".to_owned(), error.message.clone().into());
-    problem.insert("reason".to_owned(), error.reason.as_str().into());
-    problem.insert("outcome".to_owned(), error.outcome.as_str().into());
-    let optional = [
-        ("retry_after_ms", error.retry_after_ms.map(Value::from)),
-        ("leader", error.leader.clone().map(Value::from)),
-        ("next_seq", error.next_seq.map(Value::from)),
-        ("first_seq", error.first_seq.map(Value::from)),
-    ];
-    for (key, value) in optional {
-        if let Some(value) = value {
-            problem.insert(key.to_owned(), value);
-        }
-    }
-    Value::Object(problem)
+/// An error, as `application/problem+json` (RFC 9457).
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Problem))]
+pub(super) struct ProblemJson<'a> {
+    /// A sentence for people. It may change.
+    detail: &'a str,
+    /// With `TRIMMED`: the first record that is kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_seq: Option<u64>,
+    /// The client address of the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader: Option<&'a str>,
+    /// With `CONFLICT` and `FUTURE`: the number of the next record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_seq: Option<u64>,
+    /// `not_appended` if the request has changed nothing and never will, and otherwise `unknown`.
+    #[cfg_attr(test, schema(pattern = "^(not_appended|unknown)$"))]
+    outcome: &'static str,
+    /// The stable name of the cause, such as `NO_LEADER`. Later versions add names.
+    reason: &'static str,
+    /// When to try again, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_after_ms: Option<u64>,
+    /// The HTTP status.
+    status: u16,
+    /// The same as `reason`.
+    title: &'static str,
+}
+
+/// Returns an error as JSON on one line.
+pub(super) fn problem(error: &ApiError, status: u16) -> String {
+    to_json(&ProblemJson {
+        detail: &error.message,
+        first_seq: error.first_seq,
+        leader: error.leader.as_deref(),
+        next_seq: error.next_seq,
+        outcome: error.outcome.as_str(),
+        reason: error.reason.as_str(),
+        retry_after_ms: error.retry_after_ms,
+        status,
+        title: error.reason.as_str(),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use serde_json::{Value, json};
+
     use super::*;
 
     #[test]
     fn each_line_is_a_document() {
-        let of = |body: &'static str| documents(&Bytes::from_static(body.as_bytes()));
+        let of = |body: &'static str| documents(&Bytes::from_static(body.as_bytes()), 3);
         let records = of("{\"a\": 1}\r\n\n [2,\t3] \n\"x\"").unwrap();
         assert_eq!(records, ["{\"a\": 1}", "[2,\t3]", "\"x\""]);
         assert_eq!(of("\n").unwrap(), Vec::<Bytes>::new());
-        assert!(of("1\n\npaid\n").unwrap_err().starts_with("line 3: this is not a JSON document"));
+        assert!(of("1\n\npaid\n").unwrap_err().message.starts_with("line 3: this is not a JSON"));
+        assert_eq!(of("1\n2\n3\n4\n").unwrap_err().reason, Reason::TooLarge);
     }
 
     #[test]
@@ -130,5 +218,45 @@ mod tests {
         assert_eq!(json(b"{x}"), json!({ "seq": 7, "value": "{x}" }));
         assert_eq!(json(b"[1e999]"), json!({ "seq": 7, "value": "[1e999]" }));
         assert_eq!(json(b"\xff"), json!({ "seq": 7, "value": { "base64": "/w==" } }));
+    }
+
+    fn json_of(document: &str) -> Option<String> {
+        embedded(document).map(|json| json.get().to_owned())
+    }
+
+    #[test]
+    fn numbers_and_strings_keep_their_spelling() {
+        let sent = r#"{"score":0.9522444552911937,"wei":123456789012345678901,"sum":99999999999999999.99}"#;
+        assert_eq!(json_of(sent).unwrap(), sent);
+        let spaced = "[ 1.0, 1E2,\r\n -0, \"a \\\" ] \\\\\", \"\\u00e4\" ]\n";
+        assert_eq!(json_of(spaced).unwrap(), r#"[1.0,1E2,-0,"a \" ] \\","\u00e4"]"#);
+    }
+
+    #[test]
+    fn no_record_makes_its_page_too_deep_to_read() {
+        for depth in DEPTH_MAX..=127 {
+            let document = r#"{"a":"#.repeat(depth) + "1" + &"}".repeat(depth);
+            assert_eq!(check(document.as_bytes()), Ok(()));
+            let page = records_to_json(&[Record { seq: 1, value: document.clone().into() }], 2);
+            let record = &serde_json::from_str::<Value>(&page).unwrap()["records"][0];
+            assert_eq!(record["value"], document);
+            assert_eq!(record.get("json").is_some(), depth == DEPTH_MAX);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn only_the_spaces_of_a_document_go(
+            items in prop::collection::vec((0.0..1e6_f64, r#"[ "\\\[\]{}a\n]{0,6}"#), 0..16),
+        ) {
+            let pretty = serde_json::to_string_pretty(&items).unwrap();
+            prop_assert_eq!(json_of(&pretty).unwrap(), to_json(&items));
+        }
     }
 }

@@ -9,6 +9,7 @@ mod grpc;
 mod http;
 mod intake;
 mod json;
+#[cfg(test)]
 mod openapi;
 mod origin;
 mod pin;
@@ -17,6 +18,7 @@ mod rights;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod xml;
 pub(crate) mod xmlrpc;
 
 use std::convert::Infallible;
@@ -40,6 +42,7 @@ use tercet_replica::ClientName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_reflection::server::Builder as Reflection;
 use tower::Service as _;
 
 use crate::budget::Budget;
@@ -49,8 +52,9 @@ use crate::node::NodeHandle;
 use crate::peer::transport::TLS_HANDSHAKE;
 use crate::security::{Principal, Proof};
 use connection::Connection;
+pub use http::cluster::wanted;
+pub(crate) use http::headers::one as one_header;
 pub(crate) use http::streamed;
-pub use http::wanted;
 pub(crate) use intake::Intake;
 pub(crate) use origin::Origins;
 #[cfg(feature = "page")]
@@ -85,6 +89,15 @@ const NO_TLS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\nThere is no TLS here.\n";
 /// How long requests in flight may take when the node stops.
 const DRAIN: Duration = Duration::from_secs(3);
+
+/// The gRPC services of every node.
+const SERVICES: [&str; 5] = [
+    "tercet.v1.Log",
+    "tercet.v1.Cluster",
+    "grpc.health.v1.Health",
+    "grpc.reflection.v1.ServerReflection",
+    "grpc.reflection.v1alpha.ServerReflection",
+];
 
 /// The state that all request handlers share.
 #[derive(Clone, Debug)]
@@ -314,7 +327,11 @@ fn router(
         .max_decoding_message_size(bytes_max)
         .max_encoding_message_size(usize::MAX);
     let reflection = || {
-        tonic_reflection::server::Builder::configure()
+        // The schema also has services that this node does not offer.
+        let lab = context.node.lab.as_ref().map(|_| "tercet.v1.Lab");
+        let names = SERVICES.into_iter().chain(lab);
+        names
+            .fold(Reflection::configure(), Reflection::with_service_name)
             .register_encoded_file_descriptor_set(v1::FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
@@ -329,6 +346,7 @@ fn router(
         .add_service(reflection().build_v1alpha().map_err(other)?)
         .into_axum_router()
         .fallback(http::file);
+    let grpc = tower::util::MapResponse::new(grpc, grpc::explain_refusal);
     Ok(checked(http::router(context.clone()).fallback_service(grpc), context))
 }
 

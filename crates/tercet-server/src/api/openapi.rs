@@ -1,4 +1,154 @@
-//! The OpenAPI description of the HTTP API. A test in `rights.rs` compares it with what is routed.
+//! Makes `openapi.json` from the handlers and their types. The file is checked in, so that only the tests
+//! build the generator.
 
-/// The answer to `GET /openapi.json`.
-pub(super) const OPENAPI: &str = include_str!("openapi.json");
+use std::collections::BTreeMap;
+
+use axum::http::Method;
+use serde_json::{Value, json};
+use tercet_client::Reason;
+use utoipa::OpenApi;
+
+use super::http::{cluster, records, status_of};
+use super::rights::{Need, need_of};
+use super::{json, xmlrpc};
+
+const ABOUT: &str = "A replicated log. Every error is `application/problem+json`, and says in \
+    `outcome` whether the request may have taken effect. A cluster with a secret takes requests only \
+    with TLS and a token or a certificate; one without a secret needs neither.";
+
+#[derive(OpenApi)]
+#[openapi(
+    paths(
+        records::submit,
+        records::read,
+        records::trim,
+        records::tail,
+        cluster::status,
+        cluster::explain,
+        cluster::members,
+        cluster::change_member,
+        cluster::revoke,
+        cluster::transfer,
+        cluster::watch_all,
+        cluster::live,
+        cluster::ready,
+        cluster::metrics,
+        cluster::openapi,
+        xmlrpc::call,
+        crate::page::file,
+    ),
+    components(schemas(json::ProblemJson))
+)]
+struct Handlers;
+
+/// The errors of the checks that come before every handler, and of a node that is not well.
+const COMMON: [Reason; 9] = [
+    Reason::Invalid,
+    Reason::Unauthenticated,
+    Reason::Forbidden,
+    Reason::WrongCluster,
+    Reason::Overloaded,
+    Reason::Internal,
+    Reason::NoLeader,
+    Reason::LeadershipLost,
+    Reason::Quarantined,
+];
+
+/// Returns the further errors of an operation, and the further statuses of its `INVALID`.
+fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
+    use Reason as R;
+    let of_change = |more: &[R]| [&[R::NotLeader, R::Deadline, R::DiskFull], more].concat();
+    match operation {
+        "appendRecords" => {
+            (of_change(&[R::Conflict, R::KeyReused, R::KeyExpired, R::TooLarge]), &[415])
+        }
+        "readRecords" => (vec![R::NotLeader, R::Deadline, R::Future, R::Trimmed], &[406]),
+        "getTail" | "transferLeadership" => (vec![R::NotLeader, R::Deadline], &[]),
+        "trimRecords" => (of_change(&[R::Future]), &[]),
+        "revokeClient" => (of_change(&[]), &[]),
+        "changeMember" => {
+            let taken = [R::SlotTaken, R::AddressTaken, R::TooMany, R::NotAMember, R::StillAlive];
+            let quorum = [R::LastVoter, R::ChangePending, R::NoQuorumAfter];
+            (of_change(&[&taken[..], &quorum].concat()), &[])
+        }
+        "callXmlRpc" => (vec![R::TooLarge], &[415]),
+        _ => (Vec::new(), &[]),
+    }
+}
+
+/// Adds what a handler does not know of: the errors and the right of its operation.
+fn complete(method: &str, path: &str, operation: &mut Value) {
+    let (own, invalid) = errors_of(operation["operationId"].as_str().unwrap());
+    let mut statuses: BTreeMap<u16, Vec<&str>> = BTreeMap::new();
+    let errors = COMMON.into_iter().chain(own).map(|reason| (status_of(reason).as_u16(), reason));
+    // A foreign web page gets 403.
+    let invalid = [403].iter().chain(invalid).map(|status| (*status, Reason::Invalid));
+    for (status, reason) in errors.chain(invalid) {
+        statuses.entry(status).or_default().push(reason.as_str());
+    }
+    let header = |about: &str, kind: &str| json!({"description": about, "schema": {"type": kind}});
+    let pins = [
+        ("Tercet-Cluster", header("The id of the cluster: 32 hex digits.", "string")),
+        ("Tercet-Generation", header("1, and one more after each recovery.", "integer")),
+    ];
+    // An answer names the log, and a request that repeats this is refused by a node of another one.
+    for (name, mut pin) in pins.into_iter().filter(|_| path.starts_with("/v1/")) {
+        operation["responses"]["200"]["headers"][name] = pin.clone();
+        (pin["name"], pin["in"]) = (name.into(), "header".into());
+        let parameters = operation.as_object_mut().unwrap().entry("parameters");
+        parameters.or_insert(json!([])).as_array_mut().unwrap().push(pin);
+    }
+    for (status, reasons) in statuses {
+        let schema = json!({"$ref": "#/components/schemas/Problem"});
+        let response = &mut operation["responses"][status.to_string()];
+        *response = json!({
+            "description": reasons.join(", "),
+            "content": {"application/problem+json": {"schema": schema}},
+        });
+        if matches!(status, 429 | 503) {
+            response["headers"]["Retry-After"] =
+                header("When to try again, in seconds.", "integer");
+        }
+    }
+    let method = Method::from_bytes(method.to_uppercase().as_bytes()).unwrap();
+    let ways = |rights: &[String]| json!([{"token": rights}, {"password": rights}, {"certificate": rights}, {}]);
+    operation["security"] = match need_of(&method, path).expect("it is routed") {
+        Need::Nothing => json!([]),
+        Need::Name => ways(&[]),
+        Need::Right(right) => ways(&[right.to_string()]),
+    };
+    // The tags would be the names of Rust's modules.
+    operation.as_object_mut().unwrap().remove("tags");
+}
+
+fn document() -> Value {
+    let mut document = serde_json::to_value(Handlers::openapi()).unwrap();
+    document["info"] = json!({"title": "Tercet", "version": "1", "description": ABOUT});
+    document["components"]["securitySchemes"] = json!({
+        "token": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT",
+            "description": "What `tercet token --bearer` prints."},
+        "password": {"type": "http", "scheme": "basic",
+            "description": "The token as the password, with any name."},
+        "certificate": {"type": "mutualTLS", "description": "A certificate of your own PKI."},
+    });
+    let paths = document["paths"].as_object_mut().unwrap();
+    for (path, operations) in paths.iter_mut() {
+        for (method, operation) in operations.as_object_mut().unwrap() {
+            complete(method, path, operation);
+        }
+    }
+    paths["/"]["post"] = paths["/RPC2"]["post"].clone();
+    paths["/"]["post"]["operationId"] = "callXmlRpcAtRoot".into();
+    document
+}
+
+#[test]
+fn the_file_is_fresh() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/api/openapi.json");
+    let text = format!("{:#}\n", document());
+    if std::env::var_os("TERCET_UPDATE").is_some_and(|value| value == "1") {
+        std::fs::write(path, &text).unwrap();
+    }
+    let is_fresh = std::fs::read_to_string(path).unwrap() == text;
+    assert!(is_fresh, "openapi.json is stale: run TERCET_UPDATE=1 cargo test --lib openapi");
+}

@@ -78,7 +78,7 @@ pub(super) async fn check(
     // The star does not stand for `authorization`.
     say(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("*, authorization"));
     say(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
-    say(header::VARY, HeaderValue::from_static("Origin"));
+    response.headers_mut().append(header::VARY, HeaderValue::from_static("Origin"));
     response
 }
 
@@ -186,7 +186,7 @@ fn refuse(headers: &HeaderMap, why: String) -> Response {
     if is_grpc(headers) {
         return to_status(&error).into_http();
     }
-    Problem(error).with_status(StatusCode::FORBIDDEN)
+    Problem::with_status(error, StatusCode::FORBIDDEN).into_response()
 }
 
 #[cfg(test)]

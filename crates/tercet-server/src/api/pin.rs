@@ -6,9 +6,9 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use tercet_client::{ApiError, CLUSTER_HEADER, GENERATION_HEADER, Reason, to_status};
+use tercet_client::{ApiError, CLUSTER_HEADER, GENERATION_HEADER, to_status};
 
-use super::http::{Problem, is_grpc};
+use super::http::{Problem, headers, is_grpc};
 use crate::node::NodeHandle;
 
 /// The generation that a request names. Handlers find it among the request's extensions.
@@ -29,7 +29,7 @@ pub(super) async fn check(
             next.run(request).await
         }
         Err(error) if is_grpc(request.headers()) => to_status(&error).into_http(),
-        Err(error) => Problem(error).into_response(),
+        Err(error) => Problem::from(error).into_response(),
     };
     let condition = node.condition.borrow();
     if let Some(origin) = condition.origin {
@@ -41,17 +41,13 @@ pub(super) async fn check(
 }
 
 /// Checks the headers, and returns the generation in them.
-fn admit(node: &NodeHandle, headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
-    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("").trim());
-    let invalid =
-        |name, what| ApiError::new(Reason::Invalid, format!("the header {name} is {what}"));
-    if let Some(text) = text(CLUSTER_HEADER) {
-        let id = u128::from_str_radix(text, 16);
-        let id = id.map_err(|_| invalid(CLUSTER_HEADER, "the id of a cluster: 32 hex digits"))?;
+fn admit(node: &NodeHandle, request: &HeaderMap) -> Result<Option<u64>, ApiError> {
+    let (what, id) =
+        ("the id of a cluster: 32 hex digits", |text: &str| u128::from_str_radix(text, 16).ok());
+    if let Some(id) = headers::parsed(request, CLUSTER_HEADER, what, id)? {
         node.condition.borrow().check_cluster(id)?;
     }
-    let Some(text) = text(GENERATION_HEADER) else { return Ok(None) };
-    let number = text.parse().map_err(|_| invalid(GENERATION_HEADER, "a number, such as 1"))?;
+    let Some(number) = headers::number(request, GENERATION_HEADER)? else { return Ok(None) };
     node.condition.borrow().check_generation(number)?;
     Ok(Some(number))
 }

@@ -30,7 +30,7 @@ use crate::security::{Principal, Proof, Right, token_of};
 
 /// The requirement of a request on a port with TLS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Need {
+pub(super) enum Need {
     /// Nothing: it reveals only whether the node is well.
     Nothing,
     /// A name. The handler asks for the right, because the path does not say what is called.
@@ -86,7 +86,7 @@ const ROUTES: [(&str, &str, Need); 38] = [
 ];
 
 /// Returns what a request needs, or `None` if it has no handler.
-fn need_of(method: &Method, path: &str) -> Option<Need> {
+pub(super) fn need_of(method: &Method, path: &str) -> Option<Need> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
     let listed = ROUTES.iter().find(|(of, at, _)| *of == method && *at == path);
     let is_file = || method == "GET" && page::find(path).is_some();
@@ -119,7 +119,10 @@ pub(super) async fn check(
     let proof = match arrival.as_ref().map(|arrival| &arrival.proof) {
         None | Some(Proof::Plain) => Proof::Plain,
         Some(_) if need == Need::Nothing => return next.run(request).await,
-        Some(shown) => token_of(request.headers()).map_or_else(|| shown.clone(), Proof::Token),
+        Some(shown) => match token_of(request.headers()) {
+            Ok(token) => token.map_or_else(|| shown.clone(), Proof::Token),
+            Err(why) => Proof::Unreadable(why),
+        },
     };
     let is_grpc = is_grpc(request.headers());
     match admit(&node, need, &request, &proof, arrival.as_ref()) {
@@ -269,15 +272,14 @@ pub(super) fn audit_refusal(node: &NodeHandle, client: &ClientName, what: fmt::A
 /// Answers a request that has no handler.
 fn without_handler(request: &Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
-    let mut response = http::nothing(method, path, request.headers());
     let others = ROUTES.iter().filter(|(_, at, _)| *at == path).map(|(of, ..)| *of);
     let others = others.collect::<Vec<_>>().join(", ");
-    if !others.is_empty() && !is_grpc(request.headers()) {
-        *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
-        let others = HeaderValue::from_str(&others).expect("methods are ASCII");
-        response.headers_mut().insert(header::ALLOW, others);
+    if others.is_empty() || is_grpc(request.headers()) {
+        return http::nothing(method, path, request.headers());
     }
-    response
+    let error = http::invalid(format!("{path} takes {others}, and not {method}"));
+    let problem = Problem::with_status(error, StatusCode::METHOD_NOT_ALLOWED);
+    ([(header::ALLOW, others)], problem).into_response()
 }
 
 /// Refuses a request, in the protocol of the request.
@@ -287,10 +289,10 @@ fn refuse(is_grpc: bool, proof: &Proof, error: ApiError) -> Response {
     }
     if matches!(proof, Proof::Plain) {
         // A browser must not ask for a token that it would send without TLS.
-        return Problem(error).with_status(StatusCode::BAD_REQUEST);
+        return Problem::with_status(error, StatusCode::BAD_REQUEST).into_response();
     }
     let asks_for_token = error.reason == Reason::Unauthenticated;
-    let mut response = Problem(error).into_response();
+    let mut response = Problem::from(error).into_response();
     if asks_for_token {
         // A browser asks its user for the password, which is the token. Chromium does so only if each
         // way has its own header.
@@ -312,7 +314,6 @@ mod tests {
     use tokio::sync::{mpsc, watch};
     use tower::ServiceExt as _;
 
-    use super::super::openapi::OPENAPI;
     use super::*;
     use crate::node::Progress;
     use crate::security::{Guard, Trust};
@@ -389,7 +390,8 @@ mod tests {
     #[test]
     fn every_route_has_its_right() {
         let mut routes = BTreeSet::new();
-        let described: serde_json::Value = serde_json::from_str(OPENAPI).unwrap();
+        let described: serde_json::Value =
+            serde_json::from_str(include_str!("openapi.json")).unwrap();
         for (path, methods) in described["paths"].as_object().unwrap() {
             for method in methods.as_object().unwrap().keys() {
                 routes.insert((method.to_uppercase(), path.clone()));

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use axum::Extension;
 use axum::body::Body;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use dxr::{Fault, FaultResponse, MethodCall, MethodResponse, Value};
@@ -19,9 +19,11 @@ use tercet_client::{ApiError, Outcome, Reason, v1};
 use tercet_replica::Record;
 
 use super::Context;
-use super::http::{Problem, whole_body};
-use super::intake;
+use super::http::Problem;
+use super::http::body::{unsupported, whole_body};
+use super::http::headers::ContentType;
 use super::rights::allow;
+use super::{intake, xml};
 use crate::lab::xmlrpc as lab;
 use crate::node::Submit;
 use crate::security::{Principal, Right};
@@ -140,23 +142,35 @@ static SYSTEM_METHODS: [Method; 3] = [
     },
 ];
 
-/// Answers `POST /RPC2` and `POST /`.
+/// Call a method of XML-RPC
+///
+/// `system.listMethods` names the methods. Each has its own right.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/RPC2", operation_id = "callXmlRpc",
+    request_body(content = String, content_type = "text/xml", description = "A methodCall."),
+    responses((status = 200, body = String, content_type = "text/xml",
+        description = "A methodResponse. A fault has the reason and the outcome.")),
+))]
 pub(super) async fn call(
     context: Context,
     Extension(caller): Extension<Principal>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    if let Some(why) = not_taken(&headers) {
-        let error = ApiError::new(Reason::Invalid, why);
-        return Ok(Problem(error).with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
+    let ContentType { essence, charset } = ContentType::of(&headers)?;
+    if !matches!(essence.as_str(), "text/xml" | "application/xml") {
+        return Err(unsupported(
+            "XML-RPC is spoken here, with the content type text/xml; records go to /v1/records",
+        ));
     }
     let body = whole_body(&context, &headers, body).await?;
-    let called = if body.len() <= LONG {
-        decode(&body)
+    let bytes = body.len();
+    let decode = move || decode(&body, charset.as_deref());
+    let called = if bytes <= LONG {
+        decode()
     } else {
-        let _taken = context.node.budget.take(body.len())?;
-        tokio::task::spawn_blocking(move || decode(&body)).await.unwrap_or_else(|_| {
+        let _taken = context.node.budget.take(bytes)?;
+        tokio::task::spawn_blocking(decode).await.unwrap_or_else(|_| {
             Err(fault_of(
                 &ApiError::new(Reason::Internal, "the request could not be read")
                     .with_outcome(Outcome::NotAppended),
@@ -177,22 +191,6 @@ pub(super) async fn call(
         drop(context.node.budget.take(text.len())?);
     }
     Ok(([(header::CONTENT_TYPE, "text/xml; charset=utf-8")], text).into_response())
-}
-
-/// Returns why a request cannot be XML-RPC, judged by its headers. Returns `None` if it can be.
-fn not_taken(headers: &HeaderMap) -> Option<&'static str> {
-    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    let kind = text(header::CONTENT_TYPE).unwrap_or("").split(';').next().unwrap_or("").trim();
-    if !kind.eq_ignore_ascii_case("text/xml") && !kind.eq_ignore_ascii_case("application/xml") {
-        return Some(
-            "XML-RPC is spoken here, with the content type text/xml; records go to /v1/records",
-        );
-    }
-    if text(header::CONTENT_ENCODING).is_some_and(|coding| !coding.eq_ignore_ascii_case("identity"))
-    {
-        return Some("compressed requests are not taken");
-    }
-    None
 }
 
 /// Returns the methods of a node that offers these of the lab.
@@ -510,45 +508,17 @@ const fn code_of(reason: Reason) -> i32 {
 
 /// Decodes the name and the parameters of a call. This is safe for any input: the parser expands no
 /// entities and accepts at most 128 nested elements.
-fn decode(body: &[u8]) -> Result<(String, Vec<Value>), Fault> {
-    let not_utf8 = || fault_in_call(BAD_ENCODING, "a request is written in UTF-8");
-    let body = std::str::from_utf8(body).map_err(|_| not_utf8())?;
-    if !body.is_ascii() && !is_declared_utf8(body) {
-        return Err(not_utf8());
-    }
+fn decode(body: &[u8], charset: Option<&str>) -> Result<(String, Vec<Value>), Fault> {
+    let text = xml::text_of(body, charset)
+        .map_err(|why| fault_in_call(BAD_ENCODING, &format!("the body cannot be read: {why}")))?;
+    let no_call = |why: &str| {
+        fault_in_call(NOT_A_CALL, &format!("the body is not an XML-RPC methodCall: {why}"))
+    };
     // The library's error contains the whole request, which must not be sent back or logged.
-    let call = if is_call(body) { MethodCall::from_xml(body).ok() } else { None };
-    let call =
-        call.ok_or_else(|| fault_in_call(NOT_A_CALL, "the body is not an XML-RPC methodCall"))?;
+    let call = MethodCall::from_xml(&xml::normalise(&text).map_err(no_call)?).map_err(|_| {
+        no_call("an element is missing or unknown, or a value does not fit its type")
+    })?;
     Ok((call.name.into_owned(), call.params))
-}
-
-/// Returns whether the body is a single `methodCall` element. The library does not check that: it
-/// accepts any root element and ignores what follows it. A document type declaration is not needed,
-/// and is refused, too.
-fn is_call(body: &str) -> bool {
-    let mut rest = body.trim_start_matches('\u{feff}').trim();
-    loop {
-        let end = match rest {
-            _ if rest.starts_with("<?") => "?>",
-            _ if rest.starts_with("<!--") => "-->",
-            _ => break,
-        };
-        let Some((_, behind)) = rest.split_once(end) else { return false };
-        rest = behind.trim_start();
-    }
-    let root = rest.strip_prefix("<methodCall").and_then(|rest| rest.chars().next());
-    root.is_some_and(|c| c == '>' || c.is_whitespace()) && rest.ends_with("</methodCall>")
-}
-
-/// Returns whether the text is UTF-8 according to its XML declaration, or has no declared encoding.
-fn is_declared_utf8(body: &str) -> bool {
-    let declaration = body.strip_prefix("<?xml").and_then(|rest| rest.split_once("?>"));
-    let encoding = declaration.and_then(|(declaration, _)| declaration.split_once("encoding"));
-    encoding.is_none_or(|(_, value)| {
-        let name = value.trim_matches(|c: char| c.is_whitespace() || "='\"".contains(c));
-        name.get(..5).is_some_and(|name| name.eq_ignore_ascii_case("utf-8"))
-    })
 }
 
 fn encode(answer: Result<Value, Fault>) -> String {
@@ -566,6 +536,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn decode(body: &[u8]) -> Result<(String, Vec<Value>), Fault> {
+        super::decode(body, None)
+    }
 
     fn call_with(value: &str) -> String {
         format!(
@@ -616,6 +590,19 @@ mod tests {
                 b"20240229T23:59:59",
             ),
             ("<value><nil/></value>", b"None"),
+            ("<value> </value>", b" "),
+            ("<value>\r\n</value>", b"\n"),
+            ("<value><int>9876543210</int></value>", b"9876543210"),
+            ("<value><i4> +007 </i4></value>", b"7"),
+            ("<value><int>-123456789012345678901</int></value>", b"-123456789012345678901"),
+            (
+                "<value><dateTime.iso8601>20240229T23:59:59+02:00</dateTime.iso8601></value>",
+                b"20240229T23:59:59+02:00",
+            ),
+            (
+                "<value><dateTime.iso8601>2024-02-29T23:59:59.120Z</dateTime.iso8601></value>",
+                b"2024-02-29T23:59:59.120Z",
+            ),
         ] {
             assert_eq!(record(value).as_deref(), Ok(expected), "{value}");
         }
@@ -709,7 +696,10 @@ mod tests {
             "<?xml",
             "<!-- <methodCall></methodCall>",
             &call_with("<value><int>one</int></value>"),
-            &call_with("<value><int>2147483648</int></value>"),
+            &call_with("<value><int>1.5</int></value>"),
+            &call_with(
+                "<value><dateTime.iso8601>20230228T00:00:00 soon</dateTime.iso8601></value>",
+            ),
             &call_with("<value><int></int></value>"),
             &call_with("<value><boolean>2</boolean></value>"),
             &call_with("<value><double>1,5</double></value>"),
@@ -727,10 +717,9 @@ mod tests {
             let fault = decode(body.as_bytes()).unwrap_err();
             let shown = &body[..body.len().min(300)];
             assert_eq!(fault.code(), -32700, "{shown}");
-            assert_eq!(
-                fault.string(),
-                "PARSE_ERROR: the body is not an XML-RPC methodCall (not appended)"
-            );
+            let said = fault.string();
+            assert!(said.starts_with("PARSE_ERROR: the body is not an XML-RPC methodCall: "));
+            assert!(said.ends_with("(not appended)") && !said.contains("secret"), "{said}");
         }
     }
 
@@ -742,42 +731,29 @@ mod tests {
             format!("\u{feff}{call}\r\n "),
             call.replace("<methodCall>", "<!-- <x> --><?pi?>\r\n<methodCall a='b'\t>"),
             call.replace("<?xml version='1.0'?>", " "),
+            format!("{call}<!-- sent by hand -->\n"),
         ] {
             assert!(decode(body.as_bytes()).is_ok(), "{body}");
         }
     }
 
     #[test]
-    fn requests_are_utf8() {
+    fn a_request_is_read_in_its_encoding() {
         let call = |encoding: &str, text: &str| {
             let body = call_with(&format!("<value><string>{text}</string></value>"));
             body.replace("'?>", &format!("' encoding='{encoding}'?>"))
         };
-        for fine in [call("UTF-8", "ä"), call("utf-8", "ä"), call("iso-8859-1", "ascii only")] {
+        for fine in [call("UTF-8", "ä"), call("utf8", "ä"), call("iso-8859-1", "ascii only")] {
             assert!(decode(fine.as_bytes()).is_ok(), "{fine}");
         }
         let latin = call("iso-8859-1", "ä");
-        assert_eq!(decode(latin.as_bytes()).unwrap_err().code(), -32701);
+        assert_eq!(decode(latin.as_bytes()).unwrap_err().code(), -32701, "it is UTF-8");
+        let latin: Vec<u8> = latin.chars().map(|c| u8::try_from(c).unwrap()).collect();
+        let wide = format!("\u{feff}{}", call("utf-16", "ä"));
+        for body in [latin, wide.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            assert_eq!(decode(&body).unwrap().1, [text("ä")]);
+        }
         assert_eq!(decode(b"<methodCall>\xff").unwrap_err().code(), -32701);
-    }
-
-    #[test]
-    fn the_head_is_judged_first() {
-        let judged = |kind: Option<&str>, coding: Option<&str>| {
-            let mut headers = HeaderMap::new();
-            let mut put = |name, value: Option<&str>| {
-                if let Some(value) = value {
-                    headers.insert(name, value.parse().unwrap());
-                }
-            };
-            put(header::CONTENT_TYPE, kind);
-            put(header::CONTENT_ENCODING, coding);
-            not_taken(&headers).is_none()
-        };
-        assert!(judged(Some("text/xml"), None) && judged(Some("Text/XML; charset=utf-8"), None));
-        assert!(judged(Some("application/xml"), Some("identity")));
-        assert!(!judged(None, None) && !judged(Some("application/json"), None));
-        assert!(!judged(Some("text/xml"), Some("gzip")));
     }
 
     /// The codes are stable. The documentation lists each of them with its name.

@@ -127,7 +127,7 @@ impl Driver<'_> {
             TransferError::NotLeader => self.submit_error(SubmitError::NotLeader),
             TransferError::BadTarget => ApiError::new(
                 Reason::Invalid,
-                "that node cannot lead: it is no peer, or quarantined",
+                "no such node can take over: it must be another voter, and not quarantined",
             ),
             TransferError::TimedOut => ApiError::new(
                 Reason::Deadline,

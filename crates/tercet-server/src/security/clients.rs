@@ -29,6 +29,8 @@ pub(crate) enum Proof {
     Plain,
     /// The request came with TLS, but without a token or a certificate.
     Missing,
+    /// The request has a header for a token, which cannot be read for this reason.
+    Unreadable(&'static str),
     Token(String),
     Certificate(Arc<ClientCertificate>),
 }
@@ -129,6 +131,7 @@ impl ClientTrust {
             }
             (Proof::Token(token), _) => self.tokens.check(token),
             (Proof::Certificate(certificate), Some(verifier)) => certificate.owner(verifier),
+            (Proof::Unreadable(why), _) => Err((*why).to_owned()),
             (Proof::Missing, Some(_)) => Err(
                 "this cluster asks for a client certificate (curl --cert and --key, or TERCET_CERT \
                  and TERCET_KEY), or for a token if it has a secret"

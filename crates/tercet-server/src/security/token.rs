@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
@@ -17,6 +17,7 @@ use tercet_client::{Access, ApiError, Reason};
 use tercet_replica::ClientName;
 
 use super::{Secret, since_1970};
+use crate::api::one_header;
 
 /// A right of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -171,17 +172,30 @@ pub(super) const MAKE_ONE: &str =
 
 /// Returns the token of a request. Programs that only know names and passwords, such as browsers, send
 /// it as the password.
-pub(crate) fn token_of(headers: &HeaderMap) -> Option<String> {
-    let (kind, value) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let value = value.trim();
-    if kind.eq_ignore_ascii_case("bearer") {
-        return Some(value.to_owned()).filter(|token| !token.is_empty());
+///
+/// # Errors
+/// Says what is wrong with the header, without quoting it.
+pub(crate) fn token_of(headers: &HeaderMap) -> Result<Option<String>, &'static str> {
+    const FORM: &str = "the header Authorization is \"Bearer TOKEN\", or Basic with the token as \
+                        the password";
+    let text = one_header(headers, "Authorization");
+    let Some(text) = text.map_err(|_| "the header Authorization is there twice")? else {
+        return Ok(None);
+    };
+    if text.eq_ignore_ascii_case("bearer") {
+        return Err("the header Authorization has no token after Bearer: is its variable empty?");
     }
-    if !kind.eq_ignore_ascii_case("basic") {
-        return None;
-    }
-    let pair = String::from_utf8(BASE64_STANDARD.decode(value).ok()?).ok()?;
-    Some(pair.split_once(':')?.1.to_owned())
+    let (kind, value) = text.split_once(' ').ok_or(FORM)?;
+    let token = if kind.eq_ignore_ascii_case("bearer") {
+        value.to_owned()
+    } else if kind.eq_ignore_ascii_case("basic") {
+        let pair = BASE64_STANDARD.decode(value.trim()).map_err(|_| FORM)?;
+        String::from_utf8_lossy(&pair).split_once(':').ok_or(FORM)?.1.to_owned()
+    } else {
+        return Err(FORM);
+    };
+    // The token may come from a file that an editor has saved.
+    Ok(Some(token.trim().trim_start_matches(tercet_text::BOM).to_owned()))
 }
 
 /// HMAC with SHA-256, by the library that also does TLS.
@@ -238,13 +252,13 @@ mod tests {
     use super::*;
 
     fn principal(secret: &Secret, headers: &HeaderMap) -> Result<Principal, String> {
-        let token = token_of(headers).expect("there is a token");
+        let token = token_of(headers).unwrap().expect("there is a token");
         Tokens::new(&[Secret::random(), secret.clone()]).check(&token)
     }
 
     fn with(authorization: &str) -> HeaderMap {
         let value = HeaderValue::from_str(authorization).unwrap();
-        [(header::AUTHORIZATION, value)].into_iter().collect()
+        [(axum::http::header::AUTHORIZATION, value)].into_iter().collect()
     }
 
     #[test]
@@ -279,9 +293,11 @@ mod tests {
         };
         let token = |secret: &Secret| secret.token(&"x".parse().unwrap(), &[Right::Operate], None);
         let own = token(&secret);
-        assert_eq!(token_of(&HeaderMap::new()), None);
-        assert_eq!(token_of(&with("Bearer")), None);
-        assert_eq!(token_of(&with("Digest x")), None);
+        assert_eq!(token_of(&HeaderMap::new()), Ok(None));
+        for unreadable in ["Digest x", "Basic ?", "Basic eA==", &own] {
+            assert!(token_of(&with(unreadable)).unwrap_err().contains("Bearer TOKEN"));
+        }
+        assert_eq!(token_of(&with(&format!("Bearer \u{feff}{own}"))), Ok(Some(own.clone())));
         assert!(refused(&with("Bearer x")).contains("no whole token"));
         assert!(refused(&with(&format!("Bearer {}", token(&Secret::random())))).contains("not of"));
         let [head, claims, signature] = own.split('.').collect::<Vec<_>>()[..] else {

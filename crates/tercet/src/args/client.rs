@@ -1,7 +1,11 @@
 //! The options of the commands that append and read, and `--node`, which names their cluster.
 
-use clap::Args as ClapArgs;
+use std::time::Duration;
 
+use clap::Args as ClapArgs;
+use clap::builder::NonEmptyStringValueParser;
+
+use crate::config::parse_timeout;
 use crate::discovery::{NODES, resolve_address};
 
 /// The addresses of a cluster.
@@ -22,8 +26,8 @@ pub(crate) struct Nodes {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct SubmitArgs {
-    /// Values to append; `-` reads one value from each line of standard input. Options may come
-    /// before or after the values; a value that begins with a hyphen and is not a number must come
+    /// Values to append; `-` reads one value from each line of standard input, as the lines come.
+    /// Options may come before or after the values; a value that begins with a hyphen and is not a number must come
     /// after `--`
     #[arg(required = true, allow_negative_numbers = true)]
     pub(crate) values: Vec<String>,
@@ -32,14 +36,14 @@ pub(crate) struct SubmitArgs {
     pub(crate) wait: String,
     /// Key of the request; a repetition with the same key appends nothing and returns the first
     /// result
-    #[arg(long)]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) key: Option<String>,
     /// Append only if the first value gets this sequence number
     #[arg(long, value_name = "SEQ")]
     pub(crate) expect: Option<u64>,
     /// Time limit, including retries
-    #[arg(long, default_value = "10s", value_name = "TIME")]
-    pub(crate) timeout: String,
+    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = parse_timeout)]
+    pub(crate) timeout: Duration,
     /// The values are escaped as `read --escaped` prints them: \n is a line break, \\ a backslash
     #[arg(long)]
     pub(crate) escaped: bool,

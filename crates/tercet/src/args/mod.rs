@@ -18,6 +18,7 @@ mod tests;
 
 use std::ffi::OsString;
 
+use clap::builder::BoolishValueParser;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
@@ -28,8 +29,8 @@ pub(crate) use lab::{
     DevArgs, DoArgs, LabCommand, LabRunArgs, NodeArgs, PageArgs, Real, ShArgs, SimArgs, SwarmArgs,
 };
 pub(crate) use operator::{
-    ClusterPageArgs, ConfigCommand, InitArgs, MemberAt, MemberCommand, MembersArgs, StatusArgs,
-    TokenArgs, TokenCommand, TransferArgs, TrimArgs,
+    CheckArgs, ClusterPageArgs, ConfigCommand, InitArgs, MemberAt, MemberCommand, MembersArgs,
+    StatusArgs, TokenArgs, TokenCommand, TransferArgs, TrimArgs,
 };
 pub(crate) use serve::ServeArgs;
 
@@ -47,7 +48,7 @@ pub(crate) struct Args {
     #[arg(long, global = true, env = "TERCET_LOG", value_name = "FILTER")]
     pub(crate) log: Option<String>,
     /// Write the log as JSON lines
-    #[arg(long, global = true, env = "TERCET_LOG_JSON")]
+    #[arg(long, global = true, env = "TERCET_LOG_JSON", value_parser = BoolishValueParser::new())]
     pub(crate) log_json: bool,
 }
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
 use tercet_server::{ClientName, Right};
+use tercet_text::parse_duration;
 
 use super::{Nodes, PageArgs, ServeArgs};
-use crate::config::{parse_cluster, parse_node, parse_time};
+use crate::config::{parse_address, parse_cluster, parse_node};
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct InitArgs {
@@ -35,7 +36,7 @@ pub(crate) struct TokenArgs {
     #[arg(long, required = true, value_delimiter = ',', value_name = "RIGHT,…")]
     pub(crate) may: Vec<Right>,
     /// Time after which the token is not valid any more, such as 90days [default: never]
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) valid_for: Option<Duration>,
     /// Print only the token, for the header "Authorization: Bearer TOKEN" and for passwords
     #[arg(long)]
@@ -74,7 +75,7 @@ pub(crate) struct CheckArgs {
     #[arg(long, value_name = "ID=ADDR,…", value_parser = parse_cluster)]
     cluster: Option<BTreeMap<u8, String>>,
     /// As for `serve`: client address that other nodes and clients are given
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", value_parser = parse_address)]
     advertise: Option<String>,
     /// As for `serve`: listen beyond this machine without a secret
     #[arg(long)]
@@ -134,7 +135,7 @@ pub(crate) struct TrimArgs {
     #[arg(long, value_name = "N", conflicts_with = "before")]
     pub(crate) keep: Option<u64>,
     /// Age from which values go, such as 7d; it does not pass while no node runs
-    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["before", "keep"])]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with_all = ["before", "keep"])]
     pub(crate) older_than: Option<Duration>,
     #[command(flatten)]
     pub(crate) nodes: Nodes,

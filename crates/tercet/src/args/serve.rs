@@ -6,9 +6,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
+use clap::builder::BoolishValueParser;
+use tercet_text::{parse_duration, parse_size};
 
 use crate::config::{
-    parse_cluster, parse_cluster_id, parse_listen, parse_range, parse_size, parse_time,
+    parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_range, parse_retention_age,
+    parse_retention_records, parse_retention_size, parse_segment,
 };
 
 #[derive(ClapArgs, Clone, Debug, Default)]
@@ -40,7 +43,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "TERCET_PEER_LISTEN", value_name = "ADDR", value_parser = parse_listen)]
     pub(crate) peer_listen: Option<SocketAddr>,
     /// Client address that other nodes and clients are given [default: the one listened on]
-    #[arg(long, env = "TERCET_ADVERTISE", value_name = "ADDR")]
+    #[arg(long, env = "TERCET_ADVERTISE", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) advertise: Option<String>,
     /// Origins (scheme, host and port) whose web pages may use this node; requests may also address
     /// the node by the host names of these origins
@@ -48,42 +51,42 @@ pub(crate) struct ServeArgs {
     pub(crate) origins: Vec<String>,
     /// Listen beyond this machine without a secret: anyone who can reach the node can read, append,
     /// and pretend to be a node
-    #[arg(long, env = "TERCET_INSECURE")]
+    #[arg(long, env = "TERCET_INSECURE", value_parser = BoolishValueParser::new())]
     pub(crate) insecure: bool,
     /// Interval between the heartbeats of a leader, such as 50ms
-    #[arg(long, env = "TERCET_HEARTBEAT", value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, env = "TERCET_HEARTBEAT", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) heartbeat: Option<Duration>,
     /// Range of the election timeout, such as 150ms..300ms
     #[arg(long, env = "TERCET_ELECTION", value_name = "MIN..MAX", value_parser = parse_range)]
     pub(crate) election: Option<(Duration, Duration)>,
     /// Size of a segment of the log, such as 64MiB
-    #[arg(long, env = "TERCET_SEGMENT", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "TERCET_SEGMENT", value_name = "SIZE", value_parser = parse_segment)]
     pub(crate) segment: Option<u64>,
     /// Disk space to keep free, such as 64MiB
     #[arg(long, env = "TERCET_DISK_RESERVE", value_name = "SIZE", value_parser = parse_size)]
     pub(crate) disk_reserve: Option<u64>,
     /// Age from which the leader deletes records, such as 7d [default: all are kept]
-    #[arg(long, env = "TERCET_RETENTION_AGE", value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, env = "TERCET_RETENTION_AGE", value_name = "TIME", value_parser = parse_retention_age)]
     pub(crate) retention_age: Option<Duration>,
     /// Size of the log above which the leader deletes the oldest records, such as 10GiB
-    #[arg(long, env = "TERCET_RETENTION_SIZE", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, env = "TERCET_RETENTION_SIZE", value_name = "SIZE", value_parser = parse_retention_size)]
     pub(crate) retention_size: Option<u64>,
     /// Number of the latest records that the leader keeps
-    #[arg(long, env = "TERCET_RETENTION_RECORDS", value_name = "N")]
+    #[arg(long, env = "TERCET_RETENTION_RECORDS", value_name = "N", value_parser = parse_retention_records)]
     pub(crate) retention_records: Option<u64>,
     /// How long the driver thread polls for more work before it sleeps; 0us disables polling
     /// [default: 50us]
-    #[arg(long, env = "TERCET_BUSY_POLL", value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, env = "TERCET_BUSY_POLL", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) busy_poll: Option<Duration>,
     /// Print events in the plain sentences of a lab class ("node1 is now the leader.")
-    #[arg(long, env = "TERCET_CLASSIC")]
+    #[arg(long, env = "TERCET_CLASSIC", value_parser = BoolishValueParser::new())]
     pub(crate) classic: bool,
     /// With --classic: print each heartbeat, too
     #[arg(long, requires = "classic")]
     pub(crate) show_heartbeats: bool,
     /// Allow anyone who has the lab's secret to stop this node, cut its links and delete its log;
     /// the secret is TERCET_LAB_TOKEN, or else that of this user
-    #[arg(long, env = "TERCET_LAB")]
+    #[arg(long, env = "TERCET_LAB", value_parser = BoolishValueParser::new())]
     pub(crate) lab: bool,
     /// Lab: variant of Raft, modern or paper (Figure 2 only)
     #[arg(long, requires = "lab", value_parser = ["modern", "paper"], default_value = "modern", hide_short_help = true)]

@@ -1,13 +1,13 @@
 //! The commands of a client: submit, read, tail, transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufRead as _, BufWriter, IsTerminal as _, Write as _};
+use std::io::{BufWriter, IsTerminal as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::ops::Range;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use serde_json::json;
@@ -17,11 +17,7 @@ use tercet_replica::unescape_value;
 use tokio_stream::StreamExt as _;
 
 use crate::args::{Nodes, ReadArgs, SubmitArgs, TailArgs, TransferArgs, TrimArgs};
-use crate::config::parse_time;
 use crate::output::{self, Failure, api_failure, change_failure, shown};
-
-/// The most values, and the most bytes, from standard input in one request.
-const BATCH: (usize, usize) = (1000, 1 << 20);
 
 /// The advice for a client that finds no node.
 pub(crate) const START_A_CLUSTER: &str =
@@ -82,13 +78,11 @@ pub(crate) fn open(nodes: &Nodes) -> anyhow::Result<Client> {
 
 pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
-    let timeout =
-        parse_time(&args.timeout).map_err(|why| Failure::new(2, format!("--timeout: {why}")))?;
     let options = SubmitOptions {
         key: args.key,
         expect_next: args.expect,
         wait_all: args.wait == "all",
-        timeout,
+        timeout: args.timeout,
     };
     if args.values.iter().any(|value| value == "-") {
         if args.values.len() > 1 {
@@ -98,7 +92,7 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
             )
             .into());
         }
-        return submit_lines(&client, options, args.escaped, json).await;
+        return super::submit_lines::run(&client, options, args.escaped, json).await;
     }
     let value = |text: String| value_of(text.into_bytes(), args.escaped);
     let values = args.values.into_iter().map(value).collect::<Result<_, _>>()?;
@@ -106,12 +100,12 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
 }
 
 /// Returns the value that a text stands for.
-fn value_of(text: Vec<u8>, is_escaped: bool) -> anyhow::Result<Bytes> {
+pub(super) fn value_of(text: Vec<u8>, is_escaped: bool) -> anyhow::Result<Bytes> {
     if !is_escaped {
         return Ok(text.into());
     }
     unescape_value(&text).map(Bytes::from).ok_or_else(|| {
-        let text = String::from_utf8_lossy(&text);
+        let text: String = String::from_utf8_lossy(&text).chars().take(80).collect();
         let why =
             format!("\"{text}\": a backslash must begin \\\\, \\n, \\r, \\t or \\xHH (--escaped)");
         Failure::new(2, why).into()
@@ -148,60 +142,6 @@ pub(crate) fn submit_sentence(done: &v1::SubmitResponse) -> String {
         format!("; the key is remembered for {} more minutes at least", seconds / 60)
     });
     format!("ok: {numbers} (on disk on {}{again}{held})", nodes.join(", "))
-}
-
-/// Submits each line of standard input as a value, in requests of up to [`BATCH`].
-async fn submit_lines(
-    client: &Client,
-    options: SubmitOptions,
-    is_escaped: bool,
-    json: bool,
-) -> anyhow::Result<u8> {
-    if options.key.is_some() || options.expect_next.is_some() {
-        return Err(Failure::new(
-            2,
-            "--key and --expect are for one request, not for lines of input",
-        )
-        .into());
-    }
-    let mut input = std::io::stdin().lock();
-    let (mut batch, mut bytes) = (Vec::new(), 0);
-    let (mut count, mut first, mut last) = (0_u64, None, 0);
-    loop {
-        let mut line = Vec::new();
-        let n = input.read_until(b'\n', &mut line).context("standard input")?;
-        if line.last() == Some(&b'\n') {
-            line.pop();
-        }
-        if n > 0 {
-            bytes += line.len();
-            let value = value_of(line, is_escaped);
-            batch.push(value.with_context(|| format!("{count} values are appended"))?);
-        }
-        let is_full = batch.len() >= BATCH.0 || bytes >= BATCH.1;
-        if (n == 0 || is_full) && !batch.is_empty() {
-            let values = std::mem::take(&mut batch);
-            let length = values.len() as u64;
-            let done = client.submit_with(values, options.clone()).await.map_err(|error| {
-                let failure = api_failure(&error);
-                let code = failure.downcast_ref::<Failure>().map_or(1, |failure| failure.code);
-                Failure::new(code, format!("after {count} values: {failure}"))
-            })?;
-            count += length;
-            first.get_or_insert(done.first_seq);
-            last = done.last_seq;
-            bytes = 0;
-        }
-        if n == 0 {
-            break;
-        }
-    }
-    if json {
-        output::line(json!({ "count": count, "first_seq": first, "last_seq": last }).to_string())?;
-    } else {
-        output::line(format!("ok: {count} values, {} to {last}", first.unwrap_or(0)))?;
-    }
-    Ok(0)
 }
 
 pub(crate) async fn read(args: ReadArgs, json: bool) -> anyhow::Result<u8> {

@@ -14,6 +14,7 @@ use tercet_lab::ast::{Requires, Script, World};
 use tercet_lab::backend::WorldError;
 use tercet_lab::diagram::{Format, escape_xml};
 use tercet_lab::{Failure, Progress, Report, SimBackend, library, lint, parse};
+use tercet_text::{parse_duration, read_file};
 
 use super::lab_hosts;
 use super::play::{self, play};
@@ -40,14 +41,14 @@ pub(crate) fn run(command: LabCommand, json: bool) -> anyhow::Result<u8> {
         }
         LabCommand::Play { name, pace } => play_script(&name, pace),
         LabCommand::Show { name, .. } => {
-            line(read(&name)?.1.trim_end())?;
+            output::text(read(&name)?.1.trim_end())?;
             Ok(0)
         }
         LabCommand::Check { scripts } => check(&scripts, json),
         LabCommand::Run(args) => run_scripts(&args, json),
         LabCommand::Agent { listen, dir, silence } => {
-            let silence = crate::config::parse_time(&silence)
-                .map_err(|why| usage(format!("--silence: {why}")))?;
+            let silence =
+                parse_duration(&silence).map_err(|why| usage(format!("--silence: {why}")))?;
             lab_hosts::agent(listen, dir, silence)
         }
     }
@@ -96,8 +97,11 @@ fn read(name: &str) -> anyhow::Result<(String, String)> {
         );
         return Err(usage(format!("there is no scenario \"{name}\", and no such file: {meant}")));
     }
-    let text = fs::read_to_string(path).with_context(|| format!("{name} cannot be read"))?;
-    Ok((name.to_owned(), text))
+    Ok((name.to_owned(), read_script(path)?))
+}
+
+fn read_script(path: &Path) -> anyhow::Result<String> {
+    read_file(path, tercet_lab::SCRIPT_BYTES_MAX as u64).map_err(usage)
 }
 
 pub(super) fn load(name: &str) -> anyhow::Result<NamedScript> {
@@ -147,7 +151,7 @@ fn check(scripts: &[String], json: bool) -> anyhow::Result<u8> {
                     for warning in &warnings {
                         note(&format!("{name}:{warning}"));
                     }
-                    line(format!("{name}: ok"))?;
+                    output::text(format!("{name}: ok"))?;
                 }
             }
             Err(errors) => {
@@ -166,6 +170,9 @@ fn check(scripts: &[String], json: bool) -> anyhow::Result<u8> {
     Ok(u8::from(failed) * 2)
 }
 
+/// The most runs of one command: scripts times seeds.
+const RUNS_MAX: u64 = 10_000_000;
+
 /// A script to run, with its seed.
 struct Job<'a> {
     loaded: &'a NamedScript,
@@ -183,6 +190,10 @@ fn run_scripts(args: &LabRunArgs, json: bool) -> anyhow::Result<u8> {
         return run_real(args, &loaded, json);
     }
     let seeds = args.seeds.as_deref().map(parse_seeds).transpose()?;
+    let count = seeds.as_ref().map_or(0, |seeds| seeds.end() - seeds.start() + 1);
+    if count.saturating_mul(loaded.len() as u64) > RUNS_MAX {
+        return Err(usage(format!("--seeds: one command makes at most {RUNS_MAX} runs")));
+    }
     let simulated = loaded.iter().filter(|loaded| {
         !matches!(&loaded.script.header.requires, Some(requires) if requires.world == World::Real)
     });
@@ -252,7 +263,8 @@ fn run_real(args: &LabRunArgs, loaded: &[NamedScript], json: bool) -> anyhow::Re
     }
     let options = RealOptions {
         scale: args.scale,
-        patience: crate::config::parse_time(&args.patience).map_err(usage)?,
+        patience: parse_duration(&args.patience)
+            .map_err(|why| usage(format!("--patience: {why}")))?,
         ..RealOptions::default()
     };
     let program = std::env::current_exe().context("this program cannot be found again")?;
@@ -377,7 +389,7 @@ pub(super) fn parse_seeds(text: &str) -> anyhow::Result<std::ops::RangeInclusive
         Some((first.parse::<u64>().ok()?, last.trim_start_matches('=').parse::<u64>().ok()?))
     });
     match parsed {
-        Some((first, last)) if first <= last => Ok(first..=last),
+        Some((first, last)) if first <= last && last - first < u64::MAX => Ok(first..=last),
         Some(_) | None => Err(usage(format!("--seeds {text}: it is A..B, such as 1..1000"))),
     }
 }
@@ -423,7 +435,7 @@ fn update_golden(name: &str, report: &Report) -> anyhow::Result<()> {
     if !Path::new(name).is_file() {
         return Err(usage(format!("--update {name}: only a file can be written")));
     }
-    let text = fs::read_to_string(name)?;
+    let text = read_script(Path::new(name))?;
     let steps = text.split("\n---\n").next().unwrap_or(&text).trim_end();
     fs::write(name, format!("{steps}\n---\n{}", report.golden()))
         .with_context(|| format!("{name} cannot be written"))
@@ -540,7 +552,7 @@ fn show(progress: &Progress, words: Wording) {
         Progress::Begin { branch: None, .. } | Progress::End => return,
     };
     // A run continues if its output has no reader.
-    let _ = line(text);
+    let _ = output::text(text);
 }
 
 fn millis(at: Duration) -> String {
@@ -565,7 +577,7 @@ fn tell(job: &Job<'_>, report: &Report, json: bool) -> anyhow::Result<()> {
         return Ok(());
     }
     if report.passed() {
-        line(format!("ok    {name} ({} checks)", report.checked))?;
+        output::text(format!("ok    {name} ({} checks)", report.checked))?;
     }
     for failure in &report.failures {
         tell_failure(job, failure)?;
@@ -576,12 +588,12 @@ fn tell(job: &Job<'_>, report: &Report, json: bool) -> anyhow::Result<()> {
 fn tell_failure(job: &Job<'_>, failure: &Failure) -> anyhow::Result<()> {
     let name = &job.loaded.name;
     let branch = failure.branch.as_ref().map_or(String::new(), |name| format!(", branch {name}"));
-    line(format!("FAILED {name}:{} (seed {}{branch})", failure.line, job.seed))?;
-    line(format!("  expected: {}", failure.step))?;
-    line(format!("  found:    {}", failure.found))?;
+    output::text(format!("FAILED {name}:{} (seed {}{branch})", failure.line, job.seed))?;
+    output::text(format!("  expected: {}", failure.step))?;
+    output::text(format!("  found:    {}", failure.found))?;
     for view in &failure.views {
         let state = if view.up { view.role.to_string() } else { "down".to_owned() };
-        line(format!(
+        output::text(format!(
             "  {} {state} @{} commit={} log = {}",
             view.node,
             view.term,
@@ -589,10 +601,10 @@ fn tell_failure(job: &Job<'_>, failure: &Failure) -> anyhow::Result<()> {
             view.log_text()
         ))?;
     }
-    line("  last events:")?;
+    output::text("  last events:")?;
     for event in &failure.events {
-        line(format!("    {:>9} {} {}", millis(event.at), event.node, event.text))?;
+        output::text(format!("    {:>9} {} {}", millis(event.at), event.node, event.text))?;
     }
-    line(format!("  again: tercet lab run {name} --seeds {0}..{0} --watch", job.seed))?;
+    output::text(format!("  again: tercet lab run {name} --seeds {0}..{0} --watch", job.seed))?;
     Ok(())
 }

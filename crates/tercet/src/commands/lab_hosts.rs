@@ -54,9 +54,7 @@ fn parse_hosts(content: &str) -> Result<Vec<Host>, String> {
 /// its nodes. Fails if the file has too few nodes for one of them.
 pub(crate) fn agents(path: &Path, needed: &[(String, u8)]) -> anyhow::Result<Agents> {
     let usage = |why: String| anyhow::Error::from(Failure::new(2, why));
-    let content = std::fs::read_to_string(path)
-        .with_context(|| format!("{}: cannot be read", path.display()))
-        .map_err(|error| usage(format!("{error:#}")))?;
+    let content = tercet_text::read_file(path, crate::toml_file::BYTES_MAX).map_err(usage)?;
     let hosts = parse_hosts(&content).map_err(|why| usage(format!("{}:{why}", path.display())))?;
     if let Some((name, nodes)) = needed.iter().find(|(_, nodes)| usize::from(*nodes) > hosts.len())
     {

@@ -2,6 +2,7 @@
 
 mod bench;
 mod client;
+mod config_check;
 mod doctor;
 mod init;
 mod inspect;
@@ -17,13 +18,14 @@ mod serve;
 mod sheet;
 mod sim;
 mod status;
+mod submit_lines;
 mod token;
 mod trace;
 
 use clap::CommandFactory as _;
 
 use crate::args::{Args, Command, ConfigCommand};
-use crate::{config, dev, output};
+use crate::{dev, output};
 
 pub(crate) use client::{
     START_A_CLUSTER, check_reachable, committed, open, read_each, submit_sentence, value_to_json,
@@ -68,22 +70,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Sim(sim) => sim::run(&sim, json),
         Command::Bench(bench) => bench::run(&bench, json),
         Command::Doctor { dir } => doctor::run(&dir, json),
-        Command::Config { command: ConfigCommand::Check(args) } => {
-            let (config, warnings) = config::with_warnings(&args.into())?;
-            for warning in warnings {
-                output::note(&format!("warning: {warning}"));
-            }
-            let accepted = config.security.describe();
-            output::line(format!(
-                "ok: node {} of {} in \"{}\", data in {}, clients at {}; it accepts {accepted}",
-                config.node,
-                config.members.len(),
-                config.cluster_name,
-                config.data.display(),
-                config.listen
-            ))?;
-            Ok(0)
-        }
+        Command::Config { command: ConfigCommand::Check(args) } => config_check::run(args, json),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "tercet", &mut script);

@@ -10,9 +10,10 @@ use anyhow::Context as _;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Query, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
+use serde::Deserialize;
 use serde_json::json;
 use tercet_client::{Access, ApiError, Client, v1};
 use tercet_lab::ast::Step;
@@ -27,6 +28,7 @@ use tokio_stream::wrappers::WatchStream;
 
 use super::client::{START_A_CLUSTER, check_reachable};
 use crate::args::{ClusterPageArgs, PageArgs};
+use crate::config::parse_node;
 use crate::output::{Failure, line, note, shown};
 
 /// The usual port of the page.
@@ -252,7 +254,8 @@ async fn watch_nodes(
     State(live): State<Live>,
     Query(params): Query<BTreeMap<String, String>>,
 ) -> Result<Response, Refused> {
-    let wanted = watch::wanted(&params).map_err(|error| refused(&error))?;
+    let wanted =
+        watch::wanted(&params).map_err(|error| (StatusCode::BAD_REQUEST, refused(&error).1))?;
     let mut hands = vec!["submit", "transfer"];
     hands.extend(live.lines.as_ref().map(|_| "lab"));
     let about = json!({
@@ -284,7 +287,22 @@ async fn watch_nodes(
 }
 
 /// Appends the value in the body.
-async fn submit(State(live): State<Live>, value: Bytes) -> Result<Response, Refused> {
+async fn submit(
+    State(live): State<Live>,
+    uri: Uri,
+    headers: HeaderMap,
+    value: Bytes,
+) -> Result<Response, Refused> {
+    // This port is easily taken for a node's.
+    let of_nodes = ["idempotency-key", "expect-next", "content-encoding"];
+    let kind = headers.get(header::CONTENT_TYPE).map_or(&[][..], |kind| kind.as_bytes());
+    let is_json = String::from_utf8_lossy(kind).contains("json");
+    if uri.query().is_some() || is_json || of_nodes.iter().any(|name| headers.contains_key(*name)) {
+        let node = live.addresses().into_values().next().unwrap_or_default();
+        let why =
+            format!("this is the page, which takes only plain values: ask a node, at {node}\n");
+        return Err((StatusCode::BAD_REQUEST, why));
+    }
     let done = live.client().submit([value]).await.map_err(|error| refused(&error))?;
     Ok(axum::Json(json!({"first_seq": done.first_seq})).into_response())
 }
@@ -295,24 +313,38 @@ async fn tail(State(live): State<Live>) -> Result<Response, Refused> {
     Ok(axum::Json(tail).into_response())
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReadParams {
+    from: Option<u64>,
+    limit: Option<u64>,
+}
+
 /// Returns up to 100 values from the record `from` on, one a line.
 async fn read(
     State(live): State<Live>,
-    Query(params): Query<BTreeMap<String, String>>,
+    Query(ReadParams { from, limit }): Query<ReadParams>,
 ) -> Result<Response, Refused> {
-    let from = params.get("from").and_then(|from| from.parse().ok()).unwrap_or(1);
-    let records = live.client().read(from, 100).await.map_err(|error| refused(&error))?;
+    let (from, limit) = (from.unwrap_or(1), limit.unwrap_or(100).clamp(1, 100));
+    let records = live.client().read(from, limit).await.map_err(|error| refused(&error))?;
     let lines = records.iter().flat_map(|record| [shown(&record.value), b"\n".to_vec()].concat());
     let kind = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
     Ok((kind, lines.collect::<Vec<u8>>()).into_response())
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TransferParams {
+    to: Option<String>,
+}
+
 /// Transfers leadership to the node in `to`, or to the one with the most complete log.
 async fn transfer(
     State(live): State<Live>,
-    Query(params): Query<BTreeMap<String, String>>,
+    Query(TransferParams { to }): Query<TransferParams>,
 ) -> Result<Response, Refused> {
-    let slot = params.get("to").and_then(|to| to.trim_start_matches('n').parse().ok());
+    let slot = to.as_deref().map(parse_node).transpose();
+    let slot = slot.map_err(|why| (StatusCode::BAD_REQUEST, format!("to: {why}\n")))?;
     let leader = live.client().transfer(slot).await.map_err(|error| refused(&error))?;
     Ok(axum::Json(json!({"leader": leader})).into_response())
 }

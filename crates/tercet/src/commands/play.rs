@@ -42,12 +42,12 @@ pub(super) struct Viewer {
 impl Audience for Viewer {
     fn say(&mut self, text: &str) {
         // A run continues if its output has no reader.
-        let _ = output::line(text);
+        let _ = output::text(text);
     }
 
     fn ask(&mut self, prompt: &str) -> Option<String> {
         let mut out = io::stdout();
-        let _ = write!(out, "{prompt}").and_then(|()| out.flush());
+        let _ = write!(out, "{}", tercet_text::visible_lines(prompt)).and_then(|()| out.flush());
         let mut given = String::new();
         let read = io::stdin().lock().read_line(&mut given).ok();
         read.filter(|read| *read > 0).map(|_| given)

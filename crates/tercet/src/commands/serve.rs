@@ -184,6 +184,18 @@ async fn stopped(with_stdin: bool) {
 
 /// Starts the log on standard error. People who read it between classic sentences need no times.
 fn start_logging(filter: &str, json: bool, has_times: bool) -> anyhow::Result<LogQueue> {
+    // The library takes any other word for the name of a module, and then logs nothing.
+    let is_known = |word: &&str| {
+        word.parse::<tracing::level_filters::LevelFilter>().is_ok()
+            || word.contains(['=', ':'])
+            || word.starts_with("tercet")
+            || *word == "audit"
+    };
+    if let Some(word) = filter.split(',').find(|word| !is_known(word)) {
+        let why =
+            format!("--log {word}: a level is error, warn, info or debug; or write {word}=debug");
+        return Err(Failure::new(2, why).into());
+    }
     let filter: Targets =
         filter.parse().map_err(|error| Failure::new(2, format!("--log {filter}: {error}")))?;
     let queue = LogQueue::start()?;

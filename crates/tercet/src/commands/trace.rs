@@ -14,7 +14,7 @@ use tercet_lab::trace::{Entry, Item, Recorder, Slot, State, to_text};
 use tercet_lab::{Failure, Progress};
 use tercet_sim::swarm::Outcome;
 
-use crate::output::line;
+use crate::output;
 
 /// The number of lines that are shown without `--whole`, counted from the end.
 const BEFORE: usize = 40;
@@ -139,13 +139,13 @@ pub(super) fn draw(
     format: Format,
 ) -> anyhow::Result<()> {
     let items = trace.0.finish(&[]);
-    Ok(line(diagram_of(title, &items, branch)?.write(format).trim_end())?)
+    Ok(output::text(diagram_of(title, &items, branch)?.write(format).trim_end())?)
 }
 
 /// Prints the diagram of a saved trace.
 pub(super) fn draw_file(path: &Path, branch: Option<&str>, format: Format) -> anyhow::Result<()> {
     let items = read(path)?;
-    Ok(line(diagram_of(title_of(&items), &items, branch)?.write(format).trim_end())?)
+    Ok(output::text(diagram_of(title_of(&items), &items, branch)?.write(format).trim_end())?)
 }
 
 fn title_of(items: &[Item]) -> &str {
@@ -161,28 +161,31 @@ pub(super) fn show(path: &Path, whole: bool) -> anyhow::Result<()> {
     } else {
         String::new()
     };
-    line(format!("{}{seed}", title_of(&items)))?;
+    output::text(format!("{}{seed}", title_of(&items)))?;
     let mut shown = Shown { whole, ..Shown::default() };
     items.iter().for_each(|item| shown.add(item));
     shown.add_failure();
     let lines = shown.lines;
     let skip = if whole { 0 } else { lines.len().saturating_sub(BEFORE) };
     if skip > 0 {
-        line(format!("… {skip} lines before: --whole shows all"))?;
+        output::text(format!("… {skip} lines before: --whole shows all"))?;
     }
     for text in &lines[skip..] {
-        line(text)?;
+        output::text(text)?;
     }
     Ok(())
 }
 
+/// The longest file with a trace, in bytes.
+const TRACE_BYTES_MAX: u64 = 128 << 20;
+
 /// Reads the lines of a trace. There is at least one.
 fn read(path: &Path) -> anyhow::Result<Vec<Item>> {
-    let text =
-        fs::read_to_string(path).with_context(|| format!("{} cannot be read", path.display()))?;
+    let text = tercet_text::read_file(path, TRACE_BYTES_MAX).map_err(anyhow::Error::msg)?;
     let items = text
         .lines()
         .zip(1..)
+        .filter(|(line, _)| !line.trim().is_empty())
         .map(|(line, number)| {
             serde_json::from_str::<Item>(line)
                 .with_context(|| format!("{}:{number}: this is no trace", path.display()))

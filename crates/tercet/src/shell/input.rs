@@ -2,7 +2,7 @@
 //! line.
 
 use std::collections::VecDeque;
-use std::io::{BufRead as _, stdin, stdout};
+use std::io::{BufReader, Stdin, stdin, stdout};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -19,9 +19,10 @@ use rustyline::{
 use tercet_lab::ast::MOST_NODES;
 use tercet_lab::diagram::Format;
 use tercet_lab::{library, mutant_names};
+use tercet_text::Lines;
 
 use super::words::{Kind, WORDS, commands_of};
-use crate::output;
+use crate::output::{self, Failure};
 
 /// The nodes, messages and branches that completion can offer at the moment.
 #[derive(Clone, Debug, Default)]
@@ -80,9 +81,18 @@ pub(crate) trait Input {
 /// The pause between two calls of `meanwhile`.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// The longest line from a pipe, in bytes. It has room for the largest value.
+const LINE_BYTES_MAX: usize = 16 << 20;
+
 /// Standard input that is not a terminal.
 #[derive(Debug)]
-pub(crate) struct PipedInput;
+pub(crate) struct PipedInput(Lines<BufReader<Stdin>>);
+
+impl PipedInput {
+    pub(crate) fn new() -> Self {
+        Self(Lines::new(BufReader::new(stdin()), LINE_BYTES_MAX))
+    }
+}
 
 impl Input for PipedInput {
     fn line(
@@ -91,14 +101,9 @@ impl Input for PipedInput {
         _: &Completions,
         meanwhile: &mut dyn FnMut() -> Vec<String>,
     ) -> anyhow::Result<Entered> {
-        let read = || {
-            let mut line = String::new();
-            stdin().lock().read_line(&mut line).map(|length| (length > 0).then_some(line))
-        };
-        Ok(match wait(read, meanwhile, output::line)?? {
-            Some(line) => Entered::Line(line.trim_end_matches(['\n', '\r']).to_owned()),
-            None => Entered::End,
-        })
+        let read = wait(|| self.0.next_text(), meanwhile, output::line)?;
+        let line = read.map_err(|why| Failure::new(2, format!("standard input: {why}")))?;
+        Ok(line.map_or(Entered::End, Entered::Line))
     }
 }
 

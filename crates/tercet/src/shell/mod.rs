@@ -274,7 +274,7 @@ impl<'a> Shell<'a> {
             ["why", node] => self.why(Some(node))?,
             ["watch"] => self.watch(Duration::from_secs(5))?,
             ["watch", time] => {
-                let time = crate::config::parse_time(time).map_err(|why| Failure::new(2, why))?;
+                let time = tercet_text::parse_duration(time).map_err(|why| Failure::new(2, why))?;
                 self.watch(time)?;
             }
             ["profile", "paper"] => self.profile(Profile::Paper)?,

@@ -88,10 +88,14 @@ impl Voice {
 
     /// Prints or keeps a sentence.
     pub(crate) fn say(&self, text: impl Into<String>) -> anyhow::Result<()> {
+        self.say_raw(tercet_text::visible_lines(&text.into()).into_owned())
+    }
+
+    fn say_raw(&self, text: String) -> anyhow::Result<()> {
         let mut heard = self.0.borrow_mut();
         match heard.mode {
-            Mode::Print => output::line(text.into())?,
-            Mode::Keep => heard.said.sentences.push(text.into()),
+            Mode::Print => output::line(text)?,
+            Mode::Keep => heard.said.sentences.push(text),
             Mode::Silent => {}
         }
         Ok(())
@@ -108,9 +112,9 @@ impl Voice {
         Ok(())
     }
 
-    /// Prints or keeps a result, as JSON or in words.
+    /// Prints or keeps a result, as JSON or in words. The words may have colours.
     pub(crate) fn show(&self, value: Value, text: String) -> anyhow::Result<()> {
-        if self.is_json() { self.data(value) } else { self.say(text) }
+        if self.is_json() { self.data(value) } else { self.say_raw(text) }
     }
 
     /// Adds a report of the runner to the trace. Prints it if it is of interest to a person.

@@ -197,6 +197,17 @@ except grpc.RpcError as error:
     assert error.code() == grpc.StatusCode.ABORTED, error
     details = dict(error.trailing_metadata())
     assert b"CONFLICT" in details["grpc-status-details-bin"], details
+for request, reason in [
+    (message("SubmitRequest")(records=[b"x" * (16 << 20)]), b"TOO_LARGE"),
+    (message("SubmitRequest")(records=[b"x"], wait=7), b"INVALID"),
+]:
+    try:
+        call("Log", "Submit", "SubmitRequest", "SubmitResponse", request)
+        assert False, reason
+    except grpc.RpcError as error:
+        details = dict(error.trailing_metadata())["grpc-status-details-bin"]
+        assert reason in details and b"not_appended" in details, details
+assert not [name for name in database.get_services() if "Lab" in name]
 status = call("Cluster", "Status", "StatusRequest", "StatusResponse", message("StatusRequest")())
 assert status.next_seq >= 103 or status.role != "leader", status
 print("fine", status.version)
@@ -326,13 +337,7 @@ fn the_metrics_are_as_documented() {
         cluster.start_all()?;
         let text = crate::metrics(cluster, cluster.await_leader()?)?;
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-        let exposed: BTreeSet<String> = types
-            .map(|(name, kind)| match kind {
-                "counter" => format!("{name}_total"),
-                "info" => format!("{name}_info"),
-                _ => name.to_owned(),
-            })
-            .collect();
+        let exposed: BTreeSet<String> = types.map(|(name, _)| name.to_owned()).collect();
         let documented: BTreeSet<String> = include_str!("../../../../docs/metrics.md")
             .lines()
             .filter_map(|line| line.strip_prefix("| `")?.split(['`', '{']).next())

@@ -218,3 +218,34 @@ fn the_commands_of_the_documents_run() {
         follow(&name, &document, dir.path()).unwrap_or_else(|error| panic!("{error:#}"));
     }
 }
+
+/// Runs the programs of docs/http.md.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn the_programs_of_the_http_reference_run() {
+    const NAME: &str = "the_programs_of_the_http_reference_run";
+    let python = std::env::var("TERCET_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned());
+    let imports = Command::new(&python).args(["-c", "import requests"]).output();
+    if !has("node") || !imports.is_ok_and(|output| output.status.success()) {
+        return not_run(NAME, "node, or Python's requests, is not installed");
+    }
+    let document = include_str!("../../../../docs/http.md");
+    crate::on_three(NAME, 1, |cluster, _| {
+        cluster.start_all()?;
+        cluster.await_leader()?;
+        for (language, program, flags, printed) in [
+            ("python", python.as_str(), &["-c"][..], "1 {'event': 'paid', 'cents': 1999}\n"),
+            ("js", "node", &["--input-type=module", "-e"], "2 { event: 'sent' }\n"),
+        ] {
+            let (_, rest) = document.split_once(&format!("```{language}\n")).context(language)?;
+            let (code, _) = rest.split_once("```").context(language)?;
+            let code = code.replace("127.0.0.1:7101", &cluster.address(1));
+            // The second run is a retry, which appends nothing.
+            for _ in 0..2 {
+                let output = Command::new(program).args(flags).arg(&code).output()?;
+                ensure!(output.stdout == printed.as_bytes(), "{language}: {output:?}");
+            }
+        }
+        Ok(())
+    });
+}

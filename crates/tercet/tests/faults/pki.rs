@@ -136,7 +136,7 @@ fn a_cluster_uses_its_own_pki() {
             (config("n2", "both"), "its subject needs OU=tercet-node-1"),
             (config("expired", "both"), "renew it"),
             (config("foreign", "both"), "the other nodes would refuse this one"),
-            (config("n1", "missing"), "missing.pem cannot be read"),
+            (config("n1", "missing"), "missing.pem: cannot be read"),
             (config("n1", "both").replace("n1.key", "n2.key"), "cannot be used with the key"),
         ] {
             let file = write_config(

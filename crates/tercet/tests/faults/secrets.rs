@@ -207,7 +207,9 @@ fn clients_need_tls_and_a_token() {
         let all = token(&demo, "read,append")?;
         let port = cluster.address(1).replace("127.0.0.1:", "");
         let curl = |ca: &Path, token: &str, url: &str, more: &[&str]| {
-            let (ca, bearer) = (ca.display().to_string(), format!("Authorization: Bearer {token}"));
+            // curl sends no header without a value.
+            let scheme = if token.is_empty() { "" } else { " Bearer " };
+            let (ca, bearer) = (ca.display().to_string(), format!("Authorization:{scheme}{token}"));
             let url = url.replace("PORT", &port);
             said_by("curl", &[&["-sS", "--cacert", &ca, "-H", &bearer, &url], more].concat())
         };
@@ -220,6 +222,8 @@ fn clients_need_tls_and_a_token() {
             (&ca, &*all, "https://127.0.0.1:PORT/", &["--tls-max", "1.2"], 0, "<title>"),
             (&ca, "", "https://localhost:PORT/livez", &[], 0, "ok"),
             (&ca, "", RECORDS, &[], 0, "asks for a token"),
+            (&ca, " ", RECORDS, &[], 0, "has no token after Bearer"),
+            (&ca, &format!("\u{feff}{all}"), RECORDS, &[], 0, "\"value\":\"paid\""),
             (&ca, "", RECORDS, &["-i"], 0, "www-authenticate: Basic realm=\"tercet\"\r\n"),
             (&ca, &all[1..], RECORDS, &[], 0, "no whole token"),
             (&ca, &token(&other, "operate")?, RECORDS, &[], 0, "not of this cluster's secret"),

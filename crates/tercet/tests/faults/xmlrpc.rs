@@ -174,11 +174,11 @@ for body in [b"", b"secret", call[:-20], call.replace(b"string", b"secret"),
              call.replace(b"methodCall", b"methodResponse")]:
     fault(-32700, "PARSE_ERROR", said(body))
 fault(-32701, "UNSUPPORTED_ENCODING", said(call.replace(b"secret", b"secret\xff")))
-latin = xmlrpc.client.dumps(("ä",), "SubmitValue", encoding="iso-8859-1").encode("iso-8859-1")
+latin = xmlrpc.client.dumps(("ä",), "SubmitValue", encoding="iso-8859-1").encode("utf-8")
 fault(-32701, "UNSUPPORTED_ENCODING", said(latin))
 
 for path in ("/", "/RPC2"):
-    for headers in [{"Content-Type": "application/json"}, {"Content-Encoding": "gzip"}]:
+    for headers in [{"Content-Type": "application/json"}, {"Content-Encoding": "br"}]:
         status, kind, text = post(b"secret", headers, path)
         assert (status, kind) == (415, "application/problem+json"), (status, kind, text)
         assert b'"not_appended"' in text and b"415" in text, text

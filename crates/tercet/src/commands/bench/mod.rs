@@ -14,7 +14,6 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{BenchArgs, BenchTarget, BenchWhat};
 use crate::commands::leader_of;
-use crate::config::{parse_size, parse_time};
 use crate::output::{self, Failure};
 use report::Report;
 
@@ -82,13 +81,15 @@ fn cores() -> usize {
 }
 
 fn time(flag: &str, text: &str) -> anyhow::Result<Duration> {
-    parse_time(text).map_err(|why| usage(format!("{flag}: {why}")))
+    tercet_text::parse_duration(text).map_err(|why| usage(format!("{flag}: {why}")))
 }
 
 fn load_of(args: &BenchArgs) -> anyhow::Result<Load> {
-    let size = parse_size(&args.size).map_err(|why| usage(format!("--size: {why}")))?;
     let size =
-        usize::try_from(size).map_err(|_| usage("--size: that is more than memory holds"))?;
+        tercet_text::parse_size(&args.size).map_err(|why| usage(format!("--size: {why}")))?;
+    let size = usize::try_from(size).ok();
+    let size = size.filter(|size| size.saturating_mul(args.records.max(1)) <= 16 << 20);
+    let size = size.ok_or_else(|| usage("--size: no node takes a request of more than 16MiB"))?;
     let connections = args.connections.unwrap_or_else(|| args.clients.min(8));
     for (flag, number) in [
         ("--clients", args.clients),
@@ -98,6 +99,9 @@ fn load_of(args: &BenchArgs) -> anyhow::Result<Load> {
     ] {
         if number == 0 {
             return Err(usage(format!("{flag}: one at least")));
+        }
+        if number > 1_000_000 {
+            return Err(usage(format!("{flag}: at most 1000000")));
         }
     }
     if connections > args.clients {

@@ -1,253 +1,30 @@
 //! The configuration of a node. Flags override the environment, the environment overrides the file,
 //! and the file overrides the defaults. (The argument parser reads the environment.)
 
+mod file;
+mod paths;
+mod values;
+
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use serde::Deserialize;
-use serde::de::{self, Deserializer};
-use tercet_client::Pki;
 use tercet_raft::Profile;
 use tercet_server::{LabConfig, Retention, Secret, Security, ServerConfig};
-use toml::Spanned;
 
 use crate::args::ServeArgs;
 use crate::output::Failure;
 use crate::own_address::{instead_of, may_resolve_later, members_here};
-use crate::toml_file::Report;
+use crate::toml_file::{self, Report};
+use file::{ClusterSection, File, Member, Ports};
+pub(crate) use values::{
+    parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_node, parse_range,
+    parse_retention_age, parse_retention_records, parse_retention_size, parse_segment,
+    parse_timeout,
+};
 
 /// The address for clients if neither the flags nor the file have one.
 const LISTEN_DEFAULT: ([u8; 4], u16) = ([127, 0, 0, 1], 7100);
-
-/// Longer durations count as this one, of 10,000 years, which an `Instant` and gRPC can hold.
-const FOREVER: Duration = Duration::from_hours(10_000 * 365 * 24);
-
-/// The configuration file. docs/configuration.md describes its keys.
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields)]
-struct File {
-    #[serde(default)]
-    cluster: ClusterSection,
-    #[serde(default)]
-    node: NodeSection,
-    #[serde(default)]
-    timing: TimingSection,
-    #[serde(default)]
-    limits: LimitsSection,
-    #[serde(default)]
-    storage: StorageSection,
-    #[serde(default)]
-    retention: RetentionSection,
-    #[serde(default)]
-    api: ApiSection,
-    #[serde(default)]
-    tls: TlsSection,
-}
-
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields)]
-struct ClusterSection {
-    name: Option<String>,
-    #[serde(default, deserialize_with = "cluster_id")]
-    id: Option<u128>,
-    /// See [`join_pasted`].
-    #[serde(default)]
-    pasted: Pasted,
-    #[serde(default, deserialize_with = "secrets")]
-    secret: Vec<Secret>,
-    #[serde(default)]
-    node: Vec<Member>,
-}
-
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields)]
-struct Pasted {
-    #[serde(default, deserialize_with = "cluster_id")]
-    id: Option<u128>,
-}
-
-#[derive(Deserialize, Debug)]
-#[serde(deny_unknown_fields)]
-struct Member {
-    id: Spanned<u8>,
-    #[serde(deserialize_with = "address")]
-    peer: String,
-    client: Option<String>,
-}
-
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields)]
-struct NodeSection {
-    id: Option<u8>,
-    data: Option<PathBuf>,
-    #[serde(default, deserialize_with = "listen")]
-    listen: Option<SocketAddr>,
-    #[serde(default, deserialize_with = "listen")]
-    peer_listen: Option<SocketAddr>,
-    advertise: Option<String>,
-    insecure: Option<bool>,
-    #[serde(default, deserialize_with = "time")]
-    busy_poll: Option<Duration>,
-}
-
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields)]
-struct TimingSection {
-    #[serde(default, deserialize_with = "time")]
-    heartbeat: Option<Duration>,
-    #[serde(default, deserialize_with = "range")]
-    election: Option<(Duration, Duration)>,
-}
-
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields)]
-struct LimitsSection {
-    #[serde(default, deserialize_with = "size")]
-    value: Option<u64>,
-    #[serde(default, deserialize_with = "size")]
-    request: Option<u64>,
-    #[serde(default, deserialize_with = "size")]
-    inflight: Option<u64>,
-    records: Option<usize>,
-    connections: Option<usize>,
-    #[serde(default, deserialize_with = "size")]
-    keys: Option<u64>,
-    #[serde(default, deserialize_with = "time")]
-    deadline: Option<Duration>,
-}
-
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields)]
-struct StorageSection {
-    #[serde(default, deserialize_with = "size")]
-    segment: Option<u64>,
-    #[serde(default, deserialize_with = "size")]
-    disk_reserve: Option<u64>,
-}
-
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields)]
-struct RetentionSection {
-    #[serde(default, deserialize_with = "time")]
-    age: Option<Duration>,
-    #[serde(default, deserialize_with = "size")]
-    size: Option<u64>,
-    records: Option<u64>,
-}
-
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields)]
-struct ApiSection {
-    #[serde(default)]
-    origins: Vec<String>,
-}
-
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields)]
-struct TlsSection {
-    cert: Option<PathBuf>,
-    key: Option<PathBuf>,
-    ca: Option<PathBuf>,
-    #[serde(default)]
-    ports: Ports,
-    #[serde(default)]
-    accept_plain: bool,
-}
-
-/// The ports that use the certificates of [`TlsSection`].
-#[derive(Deserialize, PartialEq, Debug, Default)]
-#[serde(rename_all = "lowercase")]
-enum Ports {
-    Client,
-    Peer,
-    #[default]
-    Both,
-}
-
-impl TlsSection {
-    /// Returns the paths of the certificate, the key and the authorities. A relative one begins at
-    /// the directory of the configuration file.
-    fn paths(&self, config: Option<&Path>) -> [Option<PathBuf>; 3] {
-        let dir = config.and_then(Path::parent).unwrap_or(Path::new(""));
-        [&self.cert, &self.key, &self.ca].map(|path| Some(dir.join(path.as_ref()?)))
-    }
-
-    fn pki(&self, config: Option<&Path>) -> Result<Option<Pki>, String> {
-        match self.paths(config) {
-            [None, None, None] => Ok(None),
-            // Services often share their keys by a group.
-            [_, Some(key), _] if has_permissions(&key, 0o007) => {
-                Err(format!("all users can read this key: chmod o= {}", key.display()))
-            }
-            [Some(cert), Some(key), ca] => Pki::load(&cert, &key, ca.as_deref()).map(Some),
-            _ => Err("[tls] needs both cert and key, which name PEM files".to_owned()),
-        }
-    }
-}
-
-fn text<'de, D: Deserializer<'de>, T>(
-    from: D,
-    parse: impl FnOnce(&str) -> Result<T, String>,
-) -> Result<Option<T>, D::Error> {
-    let text = String::deserialize(from)?;
-    parse(&text).map(Some).map_err(de::Error::custom)
-}
-
-fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
-    text(from, parse_time)
-}
-
-fn range<'de, D: Deserializer<'de>>(from: D) -> Result<Option<(Duration, Duration)>, D::Error> {
-    text(from, parse_range)
-}
-
-fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    text(from, parse_size)
-}
-
-fn cluster_id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u128>, D::Error> {
-    text(from, parse_cluster_id)
-}
-
-fn secrets<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Secret>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(
-        untagged,
-        expecting = "the secret is a text, or a list of two: the new and the old one"
-    )]
-    enum Texts {
-        One(String),
-        Several(Vec<String>),
-    }
-    let texts = match Texts::deserialize(from)? {
-        Texts::One(text) => vec![text],
-        Texts::Several(texts) => texts,
-    };
-    texts.iter().map(|text| text.parse().map_err(de::Error::custom)).collect()
-}
-
-fn listen<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::Error> {
-    text(from, parse_listen)
-}
-
-fn address<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    let text = String::deserialize(from)?;
-    check_address(&text).map_err(de::Error::custom)?;
-    Ok(text)
-}
-
-/// Parses an address to listen on. A host name stands for its first IPv4 address, or else for its
-/// first address.
-pub(crate) fn parse_listen(text: &str) -> Result<SocketAddr, String> {
-    let bad = |why: &str| format!("\"{text}\" is not an address such as 127.0.0.1:7101: {why}");
-    let found = text.to_socket_addrs().map_err(|error| bad(&error.to_string()))?;
-    let addresses: Vec<SocketAddr> = found.collect();
-    let first = addresses.iter().find(|address| address.is_ipv4()).or(addresses.first());
-    first.copied().ok_or_else(|| bad("the name has no address"))
-}
 
 /// Finds the member whose address belongs to this machine.
 ///
@@ -266,85 +43,6 @@ fn member_here(members: &BTreeMap<u8, String>) -> Result<u8, String> {
     Err(format!("which node is this? {found}Say --id 1, or id = 1 under [node] in the file"))
 }
 
-/// Parses the name of a node: `n2`, or its number alone.
-pub(crate) fn parse_node(name: &str) -> Result<u32, String> {
-    let number = name.strip_prefix('n').unwrap_or(name).parse().ok();
-    number.filter(|id| (1..=63).contains(id)).ok_or_else(|| "a node is n1 to n63".to_owned())
-}
-
-/// Parses the id of a cluster.
-pub(crate) fn parse_cluster_id(text: &str) -> Result<u128, String> {
-    let is_id = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    u128::from_str_radix(text, 16).ok().filter(|_| is_id).ok_or_else(|| {
-        format!("\"{text}\" is not the id of a cluster: `tercet members --toml` prints its 32 hex digits")
-    })
-}
-
-/// Parses a duration such as `500ms`.
-pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
-    let bad = || format!("\"{text}\" is not a duration such as \"500ms\" or \"10s\"");
-    // The terms of `1h 30m` are added here, because humantime panics on a sum of 2^64 seconds.
-    let follows_a_unit = |at: &usize| text[..*at].trim_end().ends_with(char::is_alphabetic);
-    let digits = text.match_indices(|c: char| c.is_ascii_digit()).map(|(at, _)| at);
-    let (mut sum, mut start) = (Duration::ZERO, 0);
-    for end in digits.filter(follows_a_unit).chain([text.len()]) {
-        let term = humantime::parse_duration(text[start..end].trim()).map_err(|_| bad())?;
-        (sum, start) = (sum.saturating_add(term), end);
-    }
-    Ok(sum.min(FOREVER))
-}
-
-/// Parses a range of durations such as `150ms..300ms`.
-pub(crate) fn parse_range(text: &str) -> Result<(Duration, Duration), String> {
-    let bad = || format!("\"{text}\" is not a range such as \"150ms..300ms\"");
-    let (min, max) = text.split_once("..").ok_or_else(bad)?;
-    Ok((parse_time(min).map_err(|_| bad())?, parse_time(max).map_err(|_| bad())?))
-}
-
-/// Parses a size such as `64MiB`, and returns the number of bytes.
-pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    let bad = || format!("\"{text}\" is not a size such as \"64MiB\" or \"4096\"");
-    let trimmed = text.trim();
-    let split = trimmed.find(|c: char| !c.is_ascii_digit()).unwrap_or(trimmed.len());
-    let (number, unit) = trimmed.split_at(split);
-    let number: u64 = number.parse().map_err(|_| bad())?;
-    let factor: u64 = match unit.trim() {
-        "" | "B" => 1,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        "kB" | "KB" => 1000,
-        "MB" => 1_000_000,
-        "GB" => 1_000_000_000,
-        _ => return Err(bad()),
-    };
-    number.checked_mul(factor).ok_or_else(bad)
-}
-
-/// Parses a list of members such as `1=host:port,2=host:port`.
-pub(crate) fn parse_cluster(text: &str) -> Result<BTreeMap<u8, String>, String> {
-    let mut members = BTreeMap::new();
-    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        let (id, address) = part
-            .split_once('=')
-            .ok_or_else(|| format!("\"{part}\" is not ID=HOST:PORT, such as 1=127.0.0.1:7201"))?;
-        let id: u8 = id.trim().parse().map_err(|_| format!("\"{id}\" is not a node's number"))?;
-        check_address(address.trim())?;
-        if members.insert(id, address.trim().to_owned()).is_some() {
-            return Err(format!("node {id} is named twice"));
-        }
-    }
-    Ok(members)
-}
-
-fn check_address(address: &str) -> Result<(), String> {
-    let port = address.rsplit_once(':').map(|(host, port)| (host.is_empty(), port.parse::<u16>()));
-    match port {
-        Some((false, Ok(port))) if port > 0 => Ok(()),
-        _ => Err(format!("\"{address}\" is not an address such as 10.0.0.4:7201")),
-    }
-}
-
 fn lab_config(args: &ServeArgs) -> Result<LabConfig, String> {
     Ok(LabConfig {
         profile: if args.lab_profile == "paper" { Profile::Paper } else { Profile::Modern },
@@ -357,8 +55,8 @@ fn lab_config(args: &ServeArgs) -> Result<LabConfig, String> {
 
 /// Reads the text of a configuration file.
 fn text_of(path: &Path) -> Result<String, Failure> {
-    let content = std::fs::read_to_string(path).map(join_pasted);
-    content.map_err(|error| Failure::new(2, format!("{}: cannot be read: {error}", path.display())))
+    let content = tercet_text::read_file(path, toml_file::BYTES_MAX).map(join_pasted);
+    content.map_err(|why| Failure::new(2, why))
 }
 
 /// Renames a second `[cluster]` that begins with the id. The output of `members --toml` does, and it is
@@ -444,8 +142,9 @@ pub(crate) fn contents(path: &Path) -> Vec<Vec<u8>> {
     let content = text_of(path).unwrap_or_default();
     let named = parse(&content, None).0.tls.paths(Some(path)).into_iter().flatten();
     named
-        .map(|path| std::fs::read(path).unwrap_or_default())
-        .chain([content.into_bytes()])
+        .map(|path| tercet_text::read_file_lossy(&path, 4 << 20).unwrap_or_default())
+        .chain([content])
+        .map(String::into_bytes)
         .collect()
 }
 
@@ -501,6 +200,17 @@ fn combine(
     });
     let next_to = |path: &PathBuf| path.with_extension("data").join(format!("n{id}"));
     let data = report.pick("node.data", args.data.clone(), file.node.data);
+    let written_in = args.config.as_deref().filter(|_| args.data.is_none());
+    let data = data.map(|path| match paths::data_dir(&path, written_in) {
+        Ok((dir, warning)) => {
+            warnings.extend(warning);
+            dir
+        }
+        Err(why) => {
+            report.add(&["node.data"], why);
+            path
+        }
+    });
     let data = data.or_else(|| args.config.as_ref().map(next_to));
     let data = data.unwrap_or_else(|| {
         let why = "where is the data? Say --data DIR, or data = \"DIR\" under [node] in the file";
@@ -564,7 +274,7 @@ fn combine(
         (config.timing.election_min, config.timing.election_max) = range;
     }
     if let Some(segment) = args.segment.or(file.storage.segment) {
-        config.segment_bytes = segment.clamp(1 << 20, 2 << 30);
+        config.segment_bytes = segment;
     }
     if let Some(reserve) = args.disk_reserve.or(file.storage.disk_reserve) {
         config.disk_reserve_bytes = reserve;
@@ -583,8 +293,8 @@ fn combine(
     limits.request_bytes_max = file.limits.request.map_or(limits.request_bytes_max, to_usize);
     limits.inflight_bytes_max = file.limits.inflight.map_or(limits.inflight_bytes_max, to_usize);
     limits.key_memory_bytes = file.limits.keys.map_or(limits.key_memory_bytes, to_usize);
-    limits.request_records_max = file.limits.records.unwrap_or(limits.request_records_max);
-    limits.connections_max = file.limits.connections.unwrap_or(limits.connections_max);
+    limits.request_records_max = file.limits.records.map_or(limits.request_records_max, to_usize);
+    limits.connections_max = file.limits.connections.map_or(limits.connections_max, to_usize);
     limits.deadline_default = file.limits.deadline.unwrap_or(limits.deadline_default);
     config
 }
@@ -592,6 +302,7 @@ fn combine(
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
+    use std::time::Duration;
 
     use super::*;
 
@@ -790,30 +501,72 @@ size = "10GiB"
     }
 
     #[test]
-    fn the_terms_of_a_duration_are_added() {
-        for text in ["90min", "1h30m", " 1 h 30 min ", "1.5h", "0s 5400000000µs"] {
-            assert_eq!(parse_time(text), Ok(Duration::from_mins(90)), "{text}");
-        }
-        for text in ["", "h", "90", "1h 30"] {
-            assert!(parse_time(text).unwrap_err().contains("is not a duration"), "{text}");
-        }
-    }
-
-    #[test]
-    fn an_endless_duration_overflows_nothing() {
-        for text in ["18446744073709551615s", "18446744073709551615s1000ms"] {
-            assert!(std::time::Instant::now().checked_add(parse_time(text).unwrap()).is_some());
-        }
-    }
-
-    #[test]
-    fn sizes_and_lists() {
-        assert_eq!(parse_size("64MiB"), Ok(64 << 20));
-        assert_eq!(parse_size("4096"), Ok(4096));
-        assert!(parse_size("64 bananas").is_err() && parse_size("").is_err());
+    fn lists_of_members() {
         assert!(parse_cluster("1=a:1,1=b:2").unwrap_err().contains("twice"));
         assert!(parse_cluster("1=a").unwrap_err().contains("not an address"));
         assert!(parse_cluster("a:1").unwrap_err().contains("ID=HOST:PORT"));
+    }
+
+    #[test]
+    fn sizes_and_durations_have_their_common_spellings() {
+        let with = |old, new| with_file(&FILE.replace(old, new), ServeArgs::default()).unwrap();
+        for (size, bytes) in [
+            ("\"1TB\"", 1_000_000_000_000),
+            ("\"1.5Gi\"", 3 << 29),
+            ("1_000_000_000", 1_000_000_000),
+        ] {
+            assert_eq!(with("\"10GiB\"", size).retention.bytes, Some(bytes), "{size}");
+        }
+        assert_eq!(with("7d", "7 Days").retention.age, Some(Duration::from_hours(7 * 24)));
+        assert_eq!(with("\"20us\"", "0").busy_poll, Duration::ZERO);
+    }
+
+    #[test]
+    fn a_value_that_would_be_misread_is_refused_with_its_line() {
+        let client = "client = \"127.0.0.1:7101\"";
+        let value = "value = \"64KiB\"";
+        for (old, new, why) in [
+            ("\"7d\"", "\"0\"", "27: 0 would delete all records: leave this out to keep"),
+            ("age = \"7d\"", "records = 0", "27: 0 would delete all records"),
+            (
+                "\"7d\"",
+                "7",
+                "27: \"7\" is not a duration such as 500ms, 10s or 7d: it needs a unit",
+            ),
+            (client, "client = \"127.0.0.1:99999\"", "7: \"127.0.0.1:99999\" is not an address"),
+            (client, "client = \"127.0.0.1\"", "7: \"127.0.0.1\" is not an address"),
+            (client, "client = \"http://a:7101\"", "7: \"http://a:7101\" is not an address"),
+            ("busy_poll = \"20us\"", "advertise = \"junk\"", "18: \"junk\" is not an address"),
+            ("\"/tmp/n1\"", "\"\"", "16: the path of the data is empty"),
+            (value, "records = 0", "23: 0 would allow nothing"),
+            (value, "connections = 0", "23: 0 would allow nothing"),
+            (value, "deadline = \"0s\"", "23: 0 would allow nothing"),
+            (value, "inflight = 0", "23: 0 would allow nothing"),
+            (value, "[storage]\nsegment = \"64\"", "24: a segment has 1MiB to 2GiB"),
+            (value, "[storage]\nsegment = \"10GiB\"", "24: a segment has 1MiB to 2GiB"),
+        ] {
+            let errors = errors(&FILE.replace(old, new));
+            assert!(errors.len() == 1 && errors[0].starts_with(why), "{new}: {errors:?}");
+        }
+    }
+
+    #[test]
+    fn a_file_from_windows_is_the_same_file() {
+        let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
+        let text = format!("\u{feff}{FILE}[cluster]\nid = \"{:032x}\"\n", 7).replace('\n', "\r\n");
+        let wide = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.into_bytes(), wide] {
+            std::fs::write(&file, bytes).unwrap();
+            let args = ServeArgs { config: Some(file.path().to_owned()), ..ServeArgs::default() };
+            assert_eq!(server_config(&args).unwrap().cluster_id, Some(7));
+        }
+    }
+
+    #[test]
+    fn only_the_first_errors_are_looked_for() {
+        let unknown: String = (0..5000).map(|number| format!("key{number} = 1\n")).collect();
+        let errors = errors(&format!("{FILE}{unknown}"));
+        assert!(errors.len() == 21 && errors[20].contains("further errors"), "{errors:?}");
     }
 
     #[test]

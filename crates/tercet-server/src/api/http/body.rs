@@ -1,0 +1,198 @@
+//! The body of a request: read within the limits, decompressed, and split into records.
+
+use std::borrow::Cow;
+use std::error::Error;
+use std::io::Read;
+
+use axum::body::Body;
+use axum::http::{HeaderMap, StatusCode};
+use bytes::Bytes;
+use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
+use futures_util::StreamExt as _;
+use hyper::body::Body as _;
+use tercet_client::{ApiError, Reason, from_status};
+use tercet_text::NotText;
+
+use super::headers::{ContentType, codings};
+use super::{Problem, invalid, quoted};
+use crate::api::{Context, json};
+
+/// Refuses a body of a kind that this node does not read.
+pub(in crate::api) fn unsupported(why: impl Into<String>) -> Problem {
+    Problem::with_status(invalid(why), StatusCode::UNSUPPORTED_MEDIA_TYPE)
+}
+
+/// Reads the body of a request that carries values, and decompresses it.
+///
+/// # Errors
+/// `TOO_LARGE` if the body is too long, `OVERLOADED` if the budget has no room for it, and `INVALID` if
+/// it is broken.
+pub(in crate::api) async fn whole_body(
+    context: &Context,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Bytes, Problem> {
+    let coding = Coding::of(headers)?;
+    let bytes_max = context.intake.message_bytes_max();
+    // Refuse the request without reading its body if the announced length is too long or there is
+    // no room.
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    if announced > bytes_max {
+        return Err(too_large("the body", bytes_max).into());
+    }
+    drop(context.node.budget.take(announced)?);
+    let mut body = body.into_data_stream();
+    // The pieces stay apart: most bodies have only one, which is then not copied.
+    let (mut pieces, mut bytes) = (Vec::new(), 0);
+    while let Some(piece) = body.next().await {
+        let piece = piece.map_err(|error| failure(&error))?;
+        bytes += piece.len();
+        if bytes > bytes_max {
+            return Err(too_large("the body", bytes_max).into());
+        }
+        pieces.push(piece);
+    }
+    let body = if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() };
+    Ok(coding.decompress(body, bytes_max)?)
+}
+
+fn too_large(what: &str, bytes_max: usize) -> ApiError {
+    let why =
+        format!("{what} is larger than {bytes_max} bytes: send less, or raise limits.request");
+    ApiError::new(Reason::TooLarge, why)
+}
+
+/// Returns the error for which a body did not arrive.
+fn failure(error: &(dyn Error + 'static)) -> ApiError {
+    match (error.downcast_ref(), error.source()) {
+        (Some(status), _) => from_status(status),
+        (None, Some(cause)) => failure(cause),
+        (None, None) => invalid(format!("the body did not arrive whole: {error}")),
+    }
+}
+
+/// The compression of a body.
+#[derive(Clone, Copy)]
+enum Coding {
+    None,
+    Gzip,
+    Deflate,
+}
+
+impl Coding {
+    fn of(headers: &HeaderMap) -> Result<Self, Problem> {
+        match codings(headers).join(", ").as_str() {
+            "" => Ok(Self::None),
+            "gzip" | "x-gzip" => Ok(Self::Gzip),
+            "deflate" => Ok(Self::Deflate),
+            other => Err(unsupported(format!(
+                "the Content-Encoding {} is unknown; known are gzip and deflate",
+                quoted(other)
+            ))),
+        }
+    }
+
+    /// Nothing is awaited between this and the reservation of the records, so each thread has at most one
+    /// result that the budget does not know.
+    fn decompress(self, body: Bytes, bytes_max: usize) -> Result<Bytes, ApiError> {
+        let mut rest = &body[..];
+        let decoder: Box<dyn Read> = match self {
+            Self::None => return Ok(body),
+            Self::Gzip => Box::new(MultiGzDecoder::new(&mut rest)),
+            Self::Deflate => Box::new(ZlibDecoder::new(&mut rest)),
+        };
+        let broken = |why: &dyn std::fmt::Display| {
+            invalid(format!("the body is not compressed as its Content-Encoding says: {why}"))
+        };
+        let mut plain = Vec::new();
+        let read = decoder.take(bytes_max as u64 + 1).read_to_end(&mut plain);
+        if read.map_err(|error| broken(&error))? > bytes_max {
+            return Err(too_large("the decompressed body", bytes_max));
+        }
+        if !rest.is_empty() {
+            return Err(broken(&"bytes follow its end"));
+        }
+        Ok(plain.into_boxed_slice().into())
+    }
+}
+
+/// What a body of records is.
+#[derive(Debug)]
+pub(super) struct Format {
+    kind: Kind,
+    charset: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Bytes,
+    Text,
+    Json,
+    JsonLines,
+}
+
+impl Format {
+    pub(super) fn of(headers: &HeaderMap) -> Result<Self, Problem> {
+        let ContentType { essence, charset } = ContentType::of(headers)?;
+        let kind = match essence.as_str() {
+            // curl calls everything a form.
+            "" | "application/octet-stream" | "application/x-www-form-urlencoded" => Kind::Bytes,
+            "text/plain" => Kind::Text,
+            "application/x-ndjson"
+            | "application/ndjson"
+            | "application/jsonl"
+            | "application/x-jsonlines" => Kind::JsonLines,
+            json if json == "application/json" || json.ends_with("+json") => Kind::Json,
+            other => {
+                return Err(unsupported(format!(
+                    "the content type {other} is unknown; known are application/json, \
+                     application/x-ndjson (one record per line), text/plain and \
+                     application/octet-stream"
+                )));
+            }
+        };
+        Ok(Self { kind, charset })
+    }
+
+    /// Returns the records in a body. Takes it by value, so that nothing else of it stays in memory
+    /// while the records are in flight.
+    pub(super) fn records(&self, body: Bytes, records_max: usize) -> Result<Vec<Bytes>, Problem> {
+        if body.is_empty() {
+            let example = r#"curl -H 'content-type: application/json' -d '{"event":"paid"}'"#;
+            let why = format!("the body is empty: send the record in it, as in {example}");
+            return Err(invalid(why).into());
+        }
+        // Some libraries call all text Latin-1. Bytes that are UTF-8 all the same stay as they are.
+        let is_utf8 = || !body.contains(&0) && std::str::from_utf8(&body).is_ok();
+        let charset = self.charset.as_deref().filter(|name| !is_ascii_or_utf8(name));
+        let charset = charset.filter(|name| is_utf16(name) || !is_utf8());
+        Ok(match self.kind {
+            Kind::Text if charset.is_some() => vec![as_utf8(&body, charset)?],
+            Kind::Bytes | Kind::Text => vec![body],
+            Kind::Json => {
+                let document = as_utf8(&body, charset)?;
+                json::check(&document).map_err(invalid)?;
+                vec![document]
+            }
+            Kind::JsonLines => json::documents(&as_utf8(&body, charset)?, records_max)?,
+        })
+    }
+}
+
+fn is_ascii_or_utf8(charset: &str) -> bool {
+    ["utf-8", "utf8", "us-ascii"].iter().any(|name| name.eq_ignore_ascii_case(charset))
+}
+
+fn is_utf16(charset: &str) -> bool {
+    charset.get(..6).is_some_and(|name| name.eq_ignore_ascii_case("utf-16"))
+}
+
+/// Returns text in UTF-8, without a byte order mark.
+fn as_utf8(body: &Bytes, charset: Option<&str>) -> Result<Bytes, Problem> {
+    match tercet_text::decode_as(body, charset) {
+        Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text.as_bytes())),
+        Ok(Cow::Owned(text)) => Ok(text.into_bytes().into_boxed_slice().into()),
+        Err(why @ NotText::UnknownCharset) => Err(unsupported(format!("the body: {why}"))),
+        Err(why) => Err(invalid(format!("the body cannot be read: {why}")).into()),
+    }
+}

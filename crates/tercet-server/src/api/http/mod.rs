@@ -1,0 +1,106 @@
+//! The HTTP API: its routes, and the answer to a request that has none.
+//!
+//! `params`, `headers` and `body` turn a whole request into types before a handler acts on it. What
+//! they cannot read is an error, never a default. `records` and `cluster` have the handlers.
+
+pub(super) mod body;
+pub(super) mod cluster;
+pub(super) mod headers;
+mod params;
+mod problem;
+pub(super) mod records;
+#[cfg(test)]
+mod tests;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{get, post};
+use tercet_client::{ApiError, Reason, to_status};
+
+use super::{Context, xmlrpc};
+use crate::page;
+pub(super) use problem::{Problem, status_of};
+
+pub(super) fn router(context: Context) -> Router {
+    Router::new()
+        .route("/", get(page::file).post(xmlrpc::call))
+        .route("/RPC2", post(xmlrpc::call))
+        .route("/openapi.json", get(cluster::openapi))
+        .route("/v1/records", get(records::read).post(records::submit).delete(records::trim))
+        .route("/v1/tail", get(records::tail))
+        .route("/v1/members", get(cluster::members).post(cluster::change_member))
+        .route("/v1/transfer", post(cluster::transfer))
+        .route("/v1/revoke", post(cluster::revoke))
+        .route("/v1/watch", get(cluster::watch_all))
+        .route_layer(axum::middleware::map_response(problem::locate))
+        .with_state(context.clone())
+        .merge(router_for_operators(context))
+}
+
+/// Returns the routes that operators need when something is wrong.
+pub(super) fn router_for_operators(context: Context) -> Router {
+    Router::new()
+        .route("/livez", get(cluster::live))
+        .route("/readyz", get(cluster::ready))
+        .route("/metrics", get(cluster::metrics))
+        .route("/v1/status", get(cluster::status))
+        .route("/v1/explain", get(cluster::explain))
+        .with_state(context)
+}
+
+/// Returns whether a request uses gRPC or gRPC-Web.
+pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE).map_or(&[][..], |value| value.as_bytes());
+    kind.starts_with(b"application/grpc")
+}
+
+/// Refuses a request on a connection beyond the limit that is not for operators.
+pub(super) async fn full(headers: HeaderMap) -> Response {
+    let why = "too many clients are connected (limits.connections): try again later";
+    let mut error = ApiError::new(Reason::Overloaded, why);
+    error.retry_after_ms = Some(1000);
+    if is_grpc(&headers) {
+        to_status(&error).into_http()
+    } else {
+        Problem::from(error).into_response()
+    }
+}
+
+/// Answers a request for a file of the page.
+pub(super) async fn file(method: Method, uri: Uri, headers: HeaderMap) -> Response {
+    let reads = matches!(method, Method::GET | Method::HEAD) && !is_grpc(&headers);
+    let found = page::find(uri.path()).filter(|_| reads);
+    found.unwrap_or_else(|| nothing(&method, uri.path(), &headers))
+}
+
+/// Answers a request that has no handler, in the protocol of the request.
+pub(super) fn nothing(method: &Method, path: &str, headers: &HeaderMap) -> Response {
+    if is_grpc(headers) {
+        return tonic::Status::unimplemented(format!("{path} is unknown")).into_http();
+    }
+    let why = format!("there is no {method} {path}: see /openapi.json");
+    Problem::with_status(invalid(why), StatusCode::NOT_FOUND).into_response()
+}
+
+/// Returns an answer that goes on for as long as its body does.
+pub(crate) fn streamed(content_type: &'static str, body: Body) -> Response {
+    // By default, nginx would hold the bytes back until its buffer is full.
+    let headers = [
+        ("content-type", content_type),
+        ("cache-control", "no-cache"),
+        ("x-accel-buffering", "no"),
+    ];
+    (headers, body).into_response()
+}
+
+pub(super) fn invalid(why: impl Into<String>) -> ApiError {
+    ApiError::new(Reason::Invalid, why)
+}
+
+/// Returns a part of a request for an error message: in quotes, short, and on one line.
+fn quoted(text: &str) -> String {
+    let end = text.char_indices().nth(80).map_or(text.len(), |(end, _)| end);
+    format!("\"{}{}\"", tercet_text::visible(&text[..end]), if end < text.len() { "…" } else { "" })
+}

@@ -1,0 +1,118 @@
+//! The parameters in the URL of a request, as a struct. One that is unknown, repeated or unreadable is
+//! an error, because a typing error must not look like success.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use axum::body::to_bytes;
+use axum::extract::{FromRequest, FromRequestParts, Query, Request};
+use axum::http::request::Parts;
+use serde::de::value::{Error, MapDeserializer};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use tercet_client::ApiError;
+use tercet_text::parse_duration;
+
+use super::{Problem, invalid, quoted};
+
+/// Extracts the parameters. `T` must deny unknown fields.
+pub(in crate::api) struct Params<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Params<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let Query(pairs) =
+            Query::try_from_uri(&request.uri).map_err(|error| invalid(error.body_text()))?;
+        Ok(Self(parse(pairs)?))
+    }
+}
+
+/// The parameters of a request that takes none.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::api) struct NoParams {}
+
+/// Refuses a body, because it would hold parameters that were meant for the URL.
+pub(in crate::api) struct NoBody;
+
+impl<S: Sync> FromRequest<S> for NoBody {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        // Some libraries send an empty document where there is none.
+        match to_bytes(request.into_body(), 64).await.as_deref().map(<[u8]>::trim_ascii) {
+            Ok(b"" | b"{}" | b"null") => Ok(Self),
+            _ => Err(invalid("this request takes no body: put its parameters into the URL").into()),
+        }
+    }
+}
+
+pub(super) fn parse<T: DeserializeOwned>(mut pairs: Vec<(String, String)>) -> Result<T, ApiError> {
+    // jQuery adds this one to get past caches.
+    pairs.retain(|(name, _)| name != "_");
+    let mut names = BTreeSet::new();
+    if let Some((name, _)) = pairs.iter().find(|(name, _)| !names.insert(name)) {
+        return Err(invalid(format!("the parameter {} is there twice", quoted(name))));
+    }
+    let pairs = MapDeserializer::<_, Error>::new(pairs.into_iter());
+    serde_path_to_error::deserialize(pairs).map_err(|error| {
+        let why = error.inner().to_string().replacen("unknown field", "unknown parameter", 1);
+        let why = why.replacen("there are no fields", "this request takes none", 1);
+        let why = why.replacen("missing field", "missing parameter", 1).replace('`', "\"");
+        let is_named = why.starts_with("unknown parameter") || why.starts_with("missing parameter");
+        let why = if is_named { why } else { format!("the parameter {}: {why}", error.path()) };
+        invalid(tercet_text::visible(&why))
+    })
+}
+
+fn with<'de, D: Deserializer<'de>, T>(
+    from: D,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Option<T>, D::Error> {
+    parse(&String::deserialize(from)?).map(Some).map_err(D::Error::custom)
+}
+
+pub(super) fn text<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    String::deserialize(from).map(Some)
+}
+
+pub(super) fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    with(from, |text| text.parse().map_err(|_| format!("{} is not a number", quoted(text))))
+}
+
+/// Reads a flag as JavaScript, Python and PHP write it.
+pub(super) fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    let text = String::deserialize(from)?;
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "1" => Ok(true),
+        "false" | "0" => Ok(false),
+        _ => Err(D::Error::custom(format!("{} is not true or false", quoted(&text)))),
+    }
+}
+
+/// Reads a node such as `n4` or `4`.
+pub(super) fn slot<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u8>, D::Error> {
+    with(from, |text| {
+        let slot = text.strip_prefix('n').unwrap_or(text).parse();
+        slot.map_err(|_| format!("{} is no node, such as n2", quoted(text)))
+    })
+}
+
+/// Reads a duration that must have a unit, because records are deleted by it.
+pub(super) fn age<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    with(from, parse_duration)
+}
+
+/// Reads how long to wait. A number without a unit means seconds.
+pub(super) fn wait<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    with(from, |text| text.parse().map(Duration::from_secs).or_else(|_| parse_duration(text)))
+}
+
+/// Reads a timeout as [`wait`] does. Many programs take 0 for no limit, so it is not guessed at.
+pub(super) fn timeout<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    match wait(from)? {
+        Some(Duration::ZERO) => Err(D::Error::custom("nothing is done in no time: leave it out")),
+        timeout => Ok(timeout),
+    }
+}

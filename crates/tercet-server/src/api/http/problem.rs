@@ -1,0 +1,99 @@
+//! Errors as HTTP answers.
+
+use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use tercet_client::{ApiError, Reason};
+
+use crate::api::json;
+
+/// An error as an HTTP response.
+#[derive(Debug)]
+pub(in crate::api) struct Problem {
+    error: ApiError,
+    status: StatusCode,
+}
+
+impl From<ApiError> for Problem {
+    fn from(error: ApiError) -> Self {
+        let mut status = status_of(error.reason);
+        // A redirect needs an address.
+        if status == StatusCode::TEMPORARY_REDIRECT && error.leader.is_none() {
+            status = StatusCode::SERVICE_UNAVAILABLE;
+        }
+        Self { error, status }
+    }
+}
+
+pub(in crate::api) const fn status_of(reason: Reason) -> StatusCode {
+    match reason {
+        Reason::Conflict => StatusCode::PRECONDITION_FAILED,
+        Reason::NoLeader | Reason::LeadershipLost | Reason::Quarantined => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
+        Reason::NotLeader => StatusCode::TEMPORARY_REDIRECT,
+        Reason::Deadline => StatusCode::GATEWAY_TIMEOUT,
+        Reason::Overloaded => StatusCode::TOO_MANY_REQUESTS,
+        Reason::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
+        Reason::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
+        Reason::NotAMember => StatusCode::NOT_FOUND,
+        Reason::KeyExpired
+        | Reason::WrongCluster
+        | Reason::SlotTaken
+        | Reason::AddressTaken
+        | Reason::TooMany
+        | Reason::StillAlive
+        | Reason::LastVoter
+        | Reason::ChangePending
+        | Reason::NoQuorumAfter => StatusCode::CONFLICT,
+        Reason::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+        Reason::Future => StatusCode::RANGE_NOT_SATISFIABLE,
+        Reason::Trimmed => StatusCode::GONE,
+        Reason::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Reason::Forbidden => StatusCode::FORBIDDEN,
+        Reason::Invalid => StatusCode::BAD_REQUEST,
+        Reason::Internal | _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+impl Problem {
+    /// Returns the problem with this status instead of the usual one for its reason.
+    pub(in crate::api) const fn with_status(error: ApiError, status: StatusCode) -> Self {
+        Self { error, status }
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let Self { error, status } = self;
+        let body = json::problem(&error, status.as_u16());
+        let mut response = (status, body).into_response();
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        let passes = matches!(status.as_u16(), 429 | 503);
+        if let Some(ms) = error.retry_after_ms.or(passes.then_some(1000)) {
+            headers.insert(header::RETRY_AFTER, HeaderValue::from(ms.div_ceil(1000)));
+        }
+        if status == StatusCode::TEMPORARY_REDIRECT
+            && let Some(leader) = error.leader
+        {
+            response.extensions_mut().insert(RedirectTo(leader));
+        }
+        response
+    }
+}
+
+/// The client address of the node to which an answer redirects.
+#[derive(Clone)]
+struct RedirectTo(String);
+
+/// Adds the `Location` of a redirect: the same path and query, at the other node.
+pub(super) async fn locate(uri: Uri, mut response: Response) -> Response {
+    if let Some(RedirectTo(address)) = response.extensions_mut().remove()
+        && let Some(target) = uri.path_and_query()
+        // Without a scheme, the client keeps to http or https.
+        && let Ok(location) = HeaderValue::from_str(&format!("//{address}{target}"))
+    {
+        response.headers_mut().insert(header::LOCATION, location);
+    }
+    response
+}

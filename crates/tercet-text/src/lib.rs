@@ -1,0 +1,26 @@
+//! Reads what people write, in the same way for every file, body, flag and script.
+//!
+//! Each function returns what its input means, or an error that names the cause. None takes an
+//! unreadable input for an absent one. This crate knows nothing of logs or nodes.
+
+mod encoding;
+mod lines;
+mod units;
+mod visible;
+
+pub use encoding::{
+    BOM, NotText, decode, decode_as, has_bom, read_file, read_file_lossy, variable,
+};
+pub use lines::{LineError, Lines};
+pub use units::{parse_duration, parse_size, show_duration, show_size};
+pub use visible::{visible, visible_lines};
+
+/// The configuration of the property tests: quick, and the same in every run.
+#[cfg(test)]
+fn seeded() -> proptest::test_runner::Config {
+    proptest::test_runner::Config {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..Default::default()
+    }
+}

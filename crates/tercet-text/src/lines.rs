@@ -1,0 +1,180 @@
+//! Reads a stream line by line, in bounded memory.
+
+use std::io::{self, BufRead, Read as _};
+
+use crate::encoding::{BOM, NotText, wide};
+use crate::show_size;
+
+/// The lines of a stream. After an error of the stream itself, such as a timeout, the next call goes
+/// on with the same line.
+#[derive(Debug)]
+pub struct Lines<R> {
+    input: R,
+    bytes_max: usize,
+    /// The part of the next line that has arrived.
+    line: Vec<u8>,
+    /// The number of lines that were returned.
+    count: usize,
+    /// Whether the last of them ended with a line feed, and not with the stream.
+    has_line_feed: bool,
+}
+
+/// The reason why there is no next line.
+#[derive(Debug, thiserror::Error)]
+pub enum LineError {
+    /// The stream failed, or timed out.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// A line exceeds the limit.
+    #[error("line {line} is longer than {}: are the line breaks missing?", show_size(*bytes_max as u64))]
+    TooLong {
+        /// Its number, from 1.
+        line: usize,
+        /// The limit.
+        bytes_max: usize,
+    },
+    /// The stream is not in UTF-8.
+    #[error(transparent)]
+    NotText(#[from] NotText),
+    /// The line with this number has a carriage return that no line feed follows.
+    #[error("line {0} has a carriage return in it: end each line with a line feed")]
+    CarriageReturn(usize),
+}
+
+impl<R: BufRead> Lines<R> {
+    /// Reads lines of at most `bytes_max` bytes.
+    pub const fn new(input: R, bytes_max: usize) -> Self {
+        Self { input, bytes_max, line: Vec::new(), count: 0, has_line_feed: false }
+    }
+
+    /// Returns the stream.
+    pub const fn input(&mut self) -> &mut R {
+        &mut self.input
+    }
+
+    /// Returns the number of the last line that was returned, from 1.
+    pub const fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Returns the bytes up to the next line feed, or `None` at the end.
+    ///
+    /// # Errors
+    /// The line is too long, or the stream is text in UTF-16, whose lines do not end at one byte.
+    pub fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, LineError> {
+        let room = (self.bytes_max + 1).saturating_sub(self.line.len());
+        self.input.by_ref().take(room as u64).read_until(b'\n', &mut self.line)?;
+        let mut line = std::mem::take(&mut self.line);
+        if line.is_empty() {
+            return Ok(None);
+        }
+        self.count += 1;
+        // Without a mark, the zero bytes may be data.
+        if let Some(name) = wide(&line).filter(|_| self.count == 1 && line[0] >= 0xfe) {
+            return Err(NotText::Wide(name).into());
+        }
+        self.has_line_feed = line.pop_if(|last| *last == b'\n').is_some();
+        if !self.has_line_feed && line.len() > self.bytes_max {
+            return Err(LineError::TooLong { line: self.count, bytes_max: self.bytes_max });
+        }
+        Ok(Some(line))
+    }
+
+    /// Returns the next line as text, without its line end and without the stream's byte order mark.
+    ///
+    /// # Errors
+    /// Those of [`Self::next_bytes`], and that the line is not UTF-8.
+    pub fn next_text(&mut self) -> Result<Option<String>, LineError> {
+        let Some(mut line) = self.next_bytes()? else { return Ok(None) };
+        if self.count == 1 {
+            let is_marked = line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff");
+            if let Some(name) = wide(&line).or(is_marked.then_some("UTF-16")) {
+                return Err(NotText::Wide(name).into());
+            }
+            if line == BOM.as_bytes() && !self.has_line_feed {
+                // An editor has saved an empty file.
+                return Ok(None);
+            }
+            if line.starts_with(BOM.as_bytes()) {
+                line.drain(..BOM.len());
+            }
+        }
+        while line.pop_if(|last| *last == b'\r').is_some() {}
+        if line.contains(&b'\r') {
+            return Err(LineError::CarriageReturn(self.count));
+        }
+        Ok(Some(String::from_utf8(line).map_err(|_| NotText::NotUtf8(self.count))?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::BufReader;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn texts(bytes: &[u8]) -> Result<Vec<String>, String> {
+        let mut lines = Lines::new(bytes, 16);
+        let all = std::iter::from_fn(|| lines.next_text().transpose());
+        all.collect::<Result<_, _>>().map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn text_from_windows_is_clean_or_refused_by_name() {
+        for saved in ["paid\nsent", "paid\r\nsent\r\n", "\u{feff}paid\nsent\n", "paid\r\r\nsent\r"]
+        {
+            assert_eq!(texts(saved.as_bytes()).unwrap(), ["paid", "sent"], "{saved:?}");
+        }
+        assert_eq!(texts(BOM.as_bytes()).unwrap(), [""; 0]);
+        assert_eq!(texts("\u{feff}\n".as_bytes()).unwrap(), [""]);
+        for (saved, why) in [
+            (&b"\xff\xfep\0a\0\r\0\n\0"[..], "UTF-16"),
+            (b"\xfe\xff\x04\x2f\0\n", "UTF-16"),
+            (b"p\0a\0\n\0", "UTF-16 without"),
+            (b"a\nm\xfcller\n", "line 2 is not UTF-8"),
+            (b"paid\rsent\r", "line 1 has a carriage return"),
+            (b"a\n\n12345678901234567\n", "line 3 is longer than 16 B"),
+        ] {
+            assert!(texts(saved).unwrap_err().contains(why), "{saved:?}");
+        }
+    }
+
+    #[test]
+    fn an_endless_line_is_refused() {
+        let mut lines = Lines::new(BufReader::new(io::repeat(b'x')), 1 << 20);
+        assert!(matches!(lines.next_bytes(), Err(LineError::TooLong { line: 1, .. })));
+    }
+
+    /// A stream that times out before each byte.
+    struct Slow<'a>(&'a [u8], bool);
+
+    impl io::Read for Slow<'_> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            self.1 = !self.1;
+            if self.1 { Err(io::ErrorKind::TimedOut.into()) } else { self.0.read(&mut buffer[..1]) }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(crate::seeded())]
+
+        #[test]
+        fn bytes_stay_exact_through_timeouts(
+            sent in prop::collection::vec(prop::collection::vec(11..=255_u8, 0..=8), 0..6),
+        ) {
+            let stream: Vec<u8> = sent.iter().flat_map(|line| [line, &b"\n"[..]].concat()).collect();
+            let mut lines = Lines::new(BufReader::new(Slow(&stream, false)), 8);
+            let mut read = Vec::new();
+            loop {
+                match lines.next_bytes() {
+                    Ok(Some(line)) => read.push(line),
+                    Ok(None) => break,
+                    Err(error) => prop_assert!(matches!(error, LineError::Io(_)), "{error}"),
+                }
+            }
+            prop_assert_eq!(read, sent);
+        }
+    }
+}

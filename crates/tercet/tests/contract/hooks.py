@@ -1,0 +1,17 @@
+"""Keeps the requests of Schemathesis on this machine, short, and away from the voters."""
+
+import schemathesis
+
+
+@schemathesis.hook
+def before_call(context, case, kwargs):
+    query = case.query if isinstance(case.query, dict) else {}
+    # The nodes would connect to any address that they are given.
+    if ":" in str(query.get("peer", "")):
+        query["peer"] = "127.0.0.1:9"
+    if case.method.upper() == "POST" and case.path == "/v1/members":
+        for change in ("add", "replace", "move", "remove"):
+            if change in query and str(query[change]).strip("[]'\"n+0") in ("1", "2", "3"):
+                query[change] = "n4"
+    if case.method.upper() == "GET" and any(c.isdigit() for c in str(query.get("wait", ""))):
+        query["wait"] = "1ms"

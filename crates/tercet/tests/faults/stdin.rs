@@ -1,0 +1,86 @@
+//! Tests of `tercet submit -`, whose input is a stream.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::foreign::expect_of;
+use crate::{TERCET, on_three};
+
+#[test]
+fn lines_are_submitted_while_the_pipe_stays_open() {
+    on_three("lines_are_submitted_while_the_pipe_stays_open", 1, |cluster, _| {
+        cluster.start_all()?;
+        cluster.await_leader()?;
+        let mut child = Command::new(TERCET)
+            .args(["submit", "-", "--node", &cluster.addresses().join(",")])
+            .stdin(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()?;
+        let mut pipe = child.stdin.take().context("a pipe")?;
+        // A line that is not whole must neither hold back the others, nor be appended.
+        for (written, next_seq) in [("one\ntw", 2), ("o\nthr", 3)] {
+            pipe.write_all(written.as_bytes())?;
+            cluster.await_statuses("the line is appended", |statuses| {
+                statuses.iter().flatten().any(|status| status.next_seq == next_seq)
+            })?;
+        }
+        kill_process(Pid::from_child(&child), Signal::TERM)?;
+        let output = child.wait_with_output()?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.code() == Some(143), "{output:?}");
+        ensure!(
+            said.contains("2 lines were acknowledged (records 1 to 2): go on with line 3"),
+            "{said}"
+        );
+        let records = cluster.run(cluster.client().read(1, 10))?;
+        ensure!(records.iter().map(|record| &record.value).eq(["one", "two"]), "{records:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_backup_from_windows_has_the_same_values() {
+    on_three("a_backup_from_windows_has_the_same_values", 1, |cluster, _| {
+        let restore =
+            |bytes: &str| format!("printf '{bytes}' | tercet submit --escaped -; tercet tail -n 2");
+        let raw = |bytes: &str| format!("printf '{bytes}' | tercet submit -");
+        expect_of(
+            cluster,
+            &[
+                (&restore(r"paid\r\nsent\r\n"), "1 to 2\npaid\nsent\n"),
+                (&restore(r"\357\273\277paid\nsent\n"), "3 to 4\npaid\nsent\n"),
+                (&restore(r"\377\376p\0\r\0\n\0s\0\r\0\n\0"), "UTF-16: save it as UTF-8\n0 lines"),
+                (&restore(r"a\nm\374ller\n"), "line 2 is not UTF-8"),
+                (&raw(r"\377\376p\0\r\0\n\0"), "UTF-16"),
+                (&raw(r"\357\273\277paid\r\n"), "warning: line 1 ends with a carriage return"),
+                // A value that begins with the mark keeps it.
+                ("tercet read --escaped --from 6 | tercet submit --escaped -", "7 to 7"),
+                ("tercet read --escaped --from 7", "\\xef\\xbb\\xbfpaid\\r\n"),
+            ],
+        )
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_line_beyond_the_limit_is_named() {
+    on_three("a_line_beyond_the_limit_is_named", 1, |cluster, _| {
+        expect_of(
+            cluster,
+            &[
+                (
+                    "{ seq 3; head -c 1048577 /dev/zero; echo; seq 2; } >a; tercet submit - <a",
+                    "line 4: a value of 1048577 bytes",
+                ),
+                ("tercet read; echo end", "1\n2\n3\nend"),
+                (
+                    "ulimit -v 1000000; { echo a; cat /dev/zero; } | tercet submit -",
+                    "line 2 is longer than 16 MiB",
+                ),
+            ],
+        )
+    });
+}

@@ -1,0 +1,46 @@
+//! The text of users: encodings, lines, durations and sizes.
+
+use tercet_text::{Lines, decode, parse_duration, parse_size, show_duration, visible};
+
+use super::{KIB, MIB};
+use crate::Target;
+
+pub(super) const TEXT: Target = Target {
+    name: "user_text",
+    about: "a user's text: decoded or refused; its lines lose no byte; a duration reads back",
+    run,
+    seeds,
+    words,
+    bytes_max: 4 * KIB,
+    memory_max: MIB,
+};
+
+fn run(input: &[u8]) {
+    let mut lines = Lines::new(input, input.len());
+    let all: Result<Vec<_>, _> = std::iter::from_fn(|| lines.next_bytes().transpose()).collect();
+    if let Ok(all) = all {
+        assert_eq!(all.join(&b'\n'), input.strip_suffix(b"\n").unwrap_or(input));
+    }
+    let mut lines = Lines::new(input, 64);
+    while let Ok(Some(line)) = lines.next_text() {
+        assert!(line.len() <= 64 && !line.contains(['\r', '\n']));
+    }
+    let Ok(text) = decode(input) else { return };
+    assert!(!visible(&text).contains(char::is_control));
+    if let Ok(duration) = parse_duration(&text) {
+        assert_eq!(parse_duration(&show_duration(duration)), Ok(duration));
+    }
+    if let Ok(bytes) = parse_size(&text) {
+        assert_eq!(parse_size(&bytes.to_string()), Ok(bytes));
+    }
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let seeds: [&[u8]; 5] =
+        [b"1h 30 Min", b"1.5GiB", b"\xef\xbb\xbfa\r\nb\r\n", b"\xff\xfe7\0d\0", b"\x1b[31m\xfc\n"];
+    seeds.map(<[u8]>::to_vec).to_vec()
+}
+
+fn words() -> Vec<String> {
+    "ns us ms min days M years KiB TB Ei 18446744073709551615".split(' ').map(Into::into).collect()
+}

@@ -1,0 +1,18 @@
+//! `cargo xtask contract`: Schemathesis sends three nodes requests that it derives from their OpenAPI
+//! document, and checks each answer against that document.
+
+use std::process::Command;
+
+use crate::{cargo, dist, step};
+
+const TEST: &str = "crates/tercet/tests/contract";
+
+pub(crate) fn run(seed: u64) -> anyhow::Result<()> {
+    step("the program", &mut cargo(&["build", "--release", "--locked", "--quiet"]))?;
+    let programs = dist::environment("target/contract-tools")?;
+    let requirements = format!("{TEST}/requirements.txt");
+    step("Schemathesis", dist::pip(&programs).args(["--requirement", &requirements]))?;
+    let mut check = Command::new(programs.join("python"));
+    check.args([&format!("{TEST}/run.py"), "target/release/tercet", &seed.to_string()]);
+    step("the contract of HTTP", check.env("PYTHONDONTWRITEBYTECODE", "1"))
+}
