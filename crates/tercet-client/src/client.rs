@@ -198,7 +198,7 @@ impl Client {
         options: SubmitOptions,
     ) -> Result<Submitted, ApiError> {
         let SubmitOptions { key, expect_next, wait_all, timeout } = options;
-        // On the wire, an empty key is none.
+        // On the wire, an empty key means that the request has no key.
         if key.as_deref() == Some("") {
             return Err(ApiError::new(Reason::Invalid, "the key is empty: give one, or none"));
         }

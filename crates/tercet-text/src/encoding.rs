@@ -25,6 +25,9 @@ pub enum NotText {
     /// The bytes are not valid in the encoding that they claim to have.
     #[error("it says that it is written in {0}, and is not: send UTF-8")]
     Malformed(&'static str),
+    /// The bytes are valid UTF-8, and mean something else in the encoding that they claim to have.
+    #[error("it reads as UTF-8, but declares another encoding: send and declare UTF-8")]
+    Ambiguous,
     /// No encoding has the declared name.
     #[error("its character set is unknown: send UTF-8")]
     UnknownCharset,

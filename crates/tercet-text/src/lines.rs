@@ -10,6 +10,12 @@ use crate::show_size;
 #[derive(Debug)]
 pub struct Lines<R> {
     input: R,
+    splitter: Splitter,
+}
+
+/// The part that is not generic, and is therefore optimised with this crate.
+#[derive(Debug)]
+struct Splitter {
     bytes_max: usize,
     /// The part of the next line that has arrived.
     line: Vec<u8>,
@@ -17,6 +23,7 @@ pub struct Lines<R> {
     count: usize,
     /// Whether the last of them ended with a line feed, and not with the stream.
     has_line_feed: bool,
+    had_bom: bool,
 }
 
 /// The reason why there is no next line.
@@ -44,7 +51,14 @@ pub enum LineError {
 impl<R: BufRead> Lines<R> {
     /// Reads lines of at most `bytes_max` bytes.
     pub const fn new(input: R, bytes_max: usize) -> Self {
-        Self { input, bytes_max, line: Vec::new(), count: 0, has_line_feed: false }
+        let splitter = Splitter {
+            bytes_max,
+            line: Vec::new(),
+            count: 0,
+            has_line_feed: false,
+            had_bom: false,
+        };
+        Self { input, splitter }
     }
 
     /// Returns the stream.
@@ -54,7 +68,12 @@ impl<R: BufRead> Lines<R> {
 
     /// Returns the number of the last line that was returned, from 1.
     pub const fn count(&self) -> usize {
-        self.count
+        self.splitter.count
+    }
+
+    /// Returns whether [`Self::next_text`] has taken a byte order mark out.
+    pub const fn had_bom(&self) -> bool {
+        self.splitter.had_bom
     }
 
     /// Returns the bytes up to the next line feed, or `None` at the end.
@@ -62,8 +81,22 @@ impl<R: BufRead> Lines<R> {
     /// # Errors
     /// The line is too long, or the stream is text in UTF-16, whose lines do not end at one byte.
     pub fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, LineError> {
+        self.splitter.next_bytes(&mut self.input)
+    }
+
+    /// Returns the next line as text, without its line end and without the stream's byte order mark.
+    ///
+    /// # Errors
+    /// It fails as [`Self::next_bytes`] does, and if the line is not UTF-8.
+    pub fn next_text(&mut self) -> Result<Option<String>, LineError> {
+        self.splitter.next_text(&mut self.input)
+    }
+}
+
+impl Splitter {
+    fn next_bytes(&mut self, input: &mut dyn BufRead) -> Result<Option<Vec<u8>>, LineError> {
         let room = (self.bytes_max + 1).saturating_sub(self.line.len());
-        self.input.by_ref().take(room as u64).read_until(b'\n', &mut self.line)?;
+        input.take(room as u64).read_until(b'\n', &mut self.line)?;
         let mut line = std::mem::take(&mut self.line);
         if line.is_empty() {
             return Ok(None);
@@ -80,15 +113,12 @@ impl<R: BufRead> Lines<R> {
         Ok(Some(line))
     }
 
-    /// Returns the next line as text, without its line end and without the stream's byte order mark.
-    ///
-    /// # Errors
-    /// Those of [`Self::next_bytes`], and that the line is not UTF-8.
-    pub fn next_text(&mut self) -> Result<Option<String>, LineError> {
-        let Some(mut line) = self.next_bytes()? else { return Ok(None) };
+    fn next_text(&mut self, input: &mut dyn BufRead) -> Result<Option<String>, LineError> {
+        let Some(mut line) = self.next_bytes(input)? else { return Ok(None) };
         if self.count == 1 {
             let is_marked = line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff");
-            if let Some(name) = wide(&line).or(is_marked.then_some("UTF-16")) {
+            let is_wide = is_marked || line.contains(&0);
+            if let Some(name) = wide(&line).or(is_wide.then_some("UTF-16")) {
                 return Err(NotText::Wide(name).into());
             }
             if line == BOM.as_bytes() && !self.has_line_feed {
@@ -97,6 +127,7 @@ impl<R: BufRead> Lines<R> {
             }
             if line.starts_with(BOM.as_bytes()) {
                 line.drain(..BOM.len());
+                self.had_bom = true;
             }
         }
         while line.pop_if(|last| *last == b'\r').is_some() {}
@@ -133,6 +164,7 @@ mod tests {
             (&b"\xff\xfep\0a\0\r\0\n\0"[..], "UTF-16"),
             (b"\xfe\xff\x04\x2f\0\n", "UTF-16"),
             (b"p\0a\0\n\0", "UTF-16 without"),
+            (b"a\0\n\0", "UTF-16"),
             (b"a\nm\xfcller\n", "line 2 is not UTF-8"),
             (b"paid\rsent\r", "line 1 has a carriage return"),
             (b"a\n\n12345678901234567\n", "line 3 is longer than 16 B"),

@@ -21,10 +21,10 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     if trimmed != "0" && !trimmed.is_empty() && trimmed.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("{}: it needs a unit", bad()));
     }
-    // In `1H 30M` the writer means minutes.
-    let mut units = trimmed.split(|c: char| !c.is_alphabetic());
-    if units.clone().any(|unit| unit == "M")
-        && units.any(|unit| unit != "M" && unit.contains(char::is_uppercase))
+    // In `1h 30M` the writer means minutes. Only years come before months.
+    let mut units = trimmed.split(|c: char| !c.is_alphabetic()).filter(|unit| !unit.is_empty());
+    if units.find(|unit| !unit.starts_with(['y', 'Y'])).is_some_and(|first| first != "M")
+        && units.any(|unit| unit == "M")
     {
         return Err(format!("{}: write min for minutes, or months", bad()));
     }
@@ -111,7 +111,8 @@ mod tests {
     fn a_duration_is_not_guessed() {
         assert!(parse_duration("90").unwrap_err().ends_with("it needs a unit"));
         let huge = "99999999999999999999 bananas";
-        for text in ["", "h", "1h 30", "1 5s", "0 5s", "1,5h", "-1s", "1.5ns", "1H30M", "0!", huge]
+        for text in
+            ["", "h", "1h 30", "1 5s", "0 5s", "1,5h", "-1s", "1.5ns", "1H30M", "1h30M", "0!", huge]
         {
             assert!(parse_duration(text).unwrap_err().contains("is not a duration"), "{text}");
         }

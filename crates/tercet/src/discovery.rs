@@ -7,7 +7,7 @@ use tercet_client::{Access, ClusterUrl, Pki};
 use tercet_server::Right;
 
 use crate::args::Nodes;
-use crate::config::{parse_node, secrets_of};
+use crate::config::{parse_address, parse_node, secrets_of};
 use crate::output::Failure;
 
 /// The variable with the client addresses of the nodes.
@@ -52,7 +52,10 @@ impl Nodes {
 /// Resolves the address of a node: `host:port`, or the name of a node whose address is known.
 pub(crate) fn resolve_address(text: &str) -> Result<String, String> {
     if text.contains(':') {
-        return Ok(text.trim().to_owned());
+        return parse_address(text.trim());
+    }
+    if text.trim().is_empty() {
+        return Err("an address is missing: is there a comma too many?".to_owned());
     }
     let known = match (tercet_text::variable(NODES)?, cluster_url()?) {
         (Some(known), _) => known,

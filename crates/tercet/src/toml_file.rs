@@ -44,7 +44,7 @@ impl<'a> Report<'a> {
         let mut report =
             Self { content, offsets: BTreeMap::new(), unknown: Vec::new(), errors: Vec::new() };
         if !unreadable.is_empty() {
-            report.errors = unreadable.iter().take(ERRORS_MAX).map(error_at).collect();
+            report.errors = unreadable.iter().map(error_at).collect();
             // Without its structure, nothing can be said about the rest.
             report.unknown.push(String::new());
             return (T::default(), report);
@@ -55,8 +55,7 @@ impl<'a> Report<'a> {
                 Ok(file) => return (file, report),
                 Err(error) => error,
             };
-            if report.errors.len() == ERRORS_MAX {
-                report.errors.push((Some(content.len()), "there are further errors".to_owned()));
+            if report.errors.len() > ERRORS_MAX {
                 report.unknown.push(String::new());
                 return (T::default(), report);
             }
@@ -102,7 +101,9 @@ impl<'a> Report<'a> {
     /// Adds an error about the part of a setting at this offset.
     pub(crate) fn add_at(&mut self, offset: usize, setting: &str, why: String) {
         self.errors.push((Some(offset), why));
-        self.unknown.push(setting.to_owned());
+        if !self.is_unknown(setting) {
+            self.unknown.push(setting.to_owned());
+        }
     }
 
     /// Adds that a setting is missing, with the line of its table.
@@ -114,7 +115,8 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn is_unknown(&self, setting: &str) -> bool {
+    /// Returns whether a setting is missing or wrong.
+    pub(crate) fn is_unknown(&self, setting: &str) -> bool {
         let is_in = |table: &String| {
             let rest = setting.strip_prefix(table.as_str());
             rest.is_some_and(|rest| table.is_empty() || rest.is_empty() || rest.starts_with('.'))
@@ -131,7 +133,10 @@ impl<'a> Report<'a> {
             None if path.is_empty() => why.clone(),
             None => format!("{path} {why}"),
         };
-        let lines: Vec<String> = self.errors.iter().map(line).collect();
+        let mut lines: Vec<String> = self.errors.iter().take(ERRORS_MAX).map(line).collect();
+        if self.errors.len() > ERRORS_MAX {
+            lines.push(format!("{path} there are further errors").trim_start().to_owned());
+        }
         if lines.is_empty() { Ok(()) } else { Err(lines.join("\n")) }
     }
 }

@@ -2,6 +2,9 @@
 
 use std::fmt::Write;
 
+/// How many characters are shown on each side of an error.
+const AROUND: usize = 150;
+
 /// An error that makes a script, or a line of it, impossible to run.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{line}:{column}: {}", self.sentence())]
@@ -39,13 +42,16 @@ impl ScriptError {
         let mut out = format!("{file}:{self}");
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let Some(source) = text.lines().nth(self.line.saturating_sub(1)) else { return out };
+        // A very long line is cut to the part around the error.
+        let skipped = self.column.saturating_sub(AROUND + 1);
+        let source: String = source.chars().skip(skipped).take(2 * AROUND).collect();
         let shown: String = source.chars().map(harmless).collect();
         let number = format!("{:>4}", self.line);
         // A tab stays a tab, so that the caret is below its character for every tab width.
         let indent: String = source
             .chars()
             .chain(std::iter::repeat(' '))
-            .take(self.column.saturating_sub(1))
+            .take(self.column.saturating_sub(1 + skipped))
             .map(|c| if c == '\t' { '\t' } else { ' ' })
             .collect();
         write!(out, "\n{number} | {shown}\n{:1$} | {indent}^", "", number.len())

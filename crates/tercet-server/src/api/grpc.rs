@@ -17,7 +17,7 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Context;
-use super::http::invalid;
+use super::http::{headers, invalid};
 use super::intake::key;
 use super::tail::{TailBroadcaster, TailPosition};
 use crate::config::is_peer_address;
@@ -132,7 +132,14 @@ impl v1::log_server::Log for LogService {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
         let begun = Instant::now();
         let deadline = intake.deadline(begun, timeout_of(&request)?);
-        let submit = submit_of(request.into_inner(), deadline).map_err(status)?;
+        let (metadata, _, mut request) = request.into_parts();
+        let metadata = metadata.into_headers();
+        headers::absent(&metadata, "Expect-Next").map_err(status)?;
+        if request.key.is_empty() && request.in_session.is_none() {
+            let key = headers::one(&metadata, "Idempotency-Key").map_err(status)?;
+            request.key = key.unwrap_or_default().into_owned();
+        }
+        let submit = submit_of(request, deadline).map_err(status)?;
         let done = intake.submit(node, submit, begun).await.map_err(status)?;
         Ok(Response::new(response_of(&done)))
     }
@@ -155,6 +162,9 @@ impl v1::log_server::Log for LogService {
         request: Request<Streaming<v1::SubmitRequest>>,
     ) -> Result<Response<Self::SubmitStreamStream>, Status> {
         let of_stream = timeout_of(&request)?;
+        for name in ["Idempotency-Key", "Expect-Next"] {
+            headers::absent(request.metadata().as_ref(), name).map_err(status)?;
+        }
         let context = self.context.of(request.extensions());
         let submit = move |request: Result<v1::SubmitRequest, Status>| {
             let context = context.clone();

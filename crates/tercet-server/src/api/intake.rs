@@ -93,6 +93,9 @@ impl Intake {
 /// # Errors
 /// `INVALID` if the key is empty or too long.
 pub(crate) fn key(key: &str) -> Result<RequestId, ApiError> {
+    // The quotes of HTTP's syntax do not count, though they are stored if there is room for them.
+    let bare = key.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let key = bare.filter(|bare| bare.is_empty() || key.len() > KEY_BYTES_MAX).unwrap_or(key);
     let length = key.chars().count();
     if !(1..=KEY_BYTES_MAX).contains(&length) {
         let why = format!("a key has 1 to {KEY_BYTES_MAX} characters; this one has {length}");
@@ -115,7 +118,8 @@ mod tests {
         assert_eq!(key("müller-1").ok(), RequestId::from_key("müller-1").ok());
         let long = |last: char| key(&format!("{}{last}", "ü".repeat(63))).unwrap();
         assert!(long('a') == long('a') && long('a') != long('b'));
-        assert!(key("").is_err() && key(&"k".repeat(65)).is_err());
+        assert_eq!(key(&format!("\"{:64}\"", 1)).unwrap(), key(&format!("{:64}", 1)).unwrap());
+        assert!(key("").is_err() && key("\"\"").is_err() && key(&"k".repeat(65)).is_err());
     }
 
     #[test]

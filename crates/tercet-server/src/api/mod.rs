@@ -90,14 +90,8 @@ const NO_TLS: &[u8] =
 /// How long requests in flight may take when the node stops.
 const DRAIN: Duration = Duration::from_secs(3);
 
-/// The gRPC services of every node.
-const SERVICES: [&str; 5] = [
-    "tercet.v1.Log",
-    "tercet.v1.Cluster",
-    "grpc.health.v1.Health",
-    "grpc.reflection.v1.ServerReflection",
-    "grpc.reflection.v1alpha.ServerReflection",
-];
+/// The gRPC services of every node, besides reflection.
+const SERVICES: [&str; 3] = ["tercet.v1.Log", "tercet.v1.Cluster", "grpc.health.v1.Health"];
 
 /// The state that all request handlers share.
 #[derive(Clone, Debug)]
@@ -326,12 +320,17 @@ fn router(
     let log = v1::log_server::LogServer::new(log)
         .max_decoding_message_size(bytes_max)
         .max_encoding_message_size(usize::MAX);
-    let reflection = || {
+    #[cfg(feature = "lab")]
+    let lab = context.node.lab.as_ref().map(|_| "tercet.v1.Lab");
+    #[cfg(not(feature = "lab"))]
+    let lab = None;
+    let reflection = |version: &str| {
         // The schema also has services that this node does not offer.
-        let lab = context.node.lab.as_ref().map(|_| "tercet.v1.Lab");
-        let names = SERVICES.into_iter().chain(lab);
-        names
+        SERVICES
+            .into_iter()
+            .chain(lab)
             .fold(Reflection::configure(), Reflection::with_service_name)
+            .with_service_name(format!("grpc.reflection.{version}.ServerReflection"))
             .register_encoded_file_descriptor_set(v1::FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
@@ -342,8 +341,8 @@ fn router(
     let grpc = routes
         .add_service(cluster(context))
         .add_service(health)
-        .add_service(reflection().build_v1().map_err(other)?)
-        .add_service(reflection().build_v1alpha().map_err(other)?)
+        .add_service(reflection("v1").build_v1().map_err(other)?)
+        .add_service(reflection("v1alpha").build_v1alpha().map_err(other)?)
         .into_axum_router()
         .fallback(http::file);
     let grpc = tower::util::MapResponse::new(grpc, grpc::explain_refusal);

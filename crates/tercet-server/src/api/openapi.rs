@@ -110,6 +110,7 @@ fn complete(method: &str, path: &str, operation: &mut Value) {
                 header("When to try again, in seconds.", "integer");
         }
     }
+    operation["responses"]["431"] = json!({"description": "The URL and the headers are too long."});
     let method = Method::from_bytes(method.to_uppercase().as_bytes()).unwrap();
     let ways = |rights: &[String]| json!([{"token": rights}, {"password": rights}, {"certificate": rights}, {}]);
     operation["security"] = match need_of(&method, path).expect("it is routed") {

@@ -239,8 +239,9 @@ mod tests {
     async fn ask(address: &str, first_line: &str, headers: &str) -> String {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let headers = headers.replace("; ", "\r\n");
+        let body = if first_line.starts_with("GET") { " " } else { "1" };
         let request = format!(
-            "{first_line} HTTP/1.1\r\n{headers}\r\nconnection: close\r\ncontent-length: 1\r\n\r\n1"
+            "{first_line} HTTP/1.1\r\n{headers}\r\nconnection: close\r\ncontent-length: 1\r\n\r\n{body}"
         );
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = Vec::new();

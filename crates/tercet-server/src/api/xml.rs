@@ -25,7 +25,7 @@ pub(super) fn text_of<'a>(body: &'a [u8], charset: Option<&str>) -> Result<Cow<'
         Ok(_) if body.is_ascii() && !body.contains(&0) => decode_as(body, None),
         Ok(text) if !body.contains(&0) && !has_bom(body) => {
             let decoded = decode_as(body, declared.as_deref())?;
-            if decoded == text { Ok(decoded) } else { Err(NotText::Malformed("another encoding")) }
+            if decoded == text { Ok(decoded) } else { Err(NotText::Ambiguous) }
         }
         _ => decode_as(body, declared.as_deref().or(charset)),
     }

@@ -21,7 +21,7 @@ use tercet_replica::Record;
 use super::Context;
 use super::http::Problem;
 use super::http::body::{unsupported, whole_body};
-use super::http::headers::ContentType;
+use super::http::headers::{self, ContentType};
 use super::rights::allow;
 use super::{intake, xml};
 use crate::lab::xmlrpc as lab;
@@ -164,6 +164,8 @@ pub(super) async fn call(
         ));
     }
     let body = whole_body(&context, &headers, body).await?;
+    headers::absent(&headers, "Expect-Next")?;
+    let key = headers::one(&headers, "Idempotency-Key")?;
     let bytes = body.len();
     let decode = move || decode(&body, charset.as_deref());
     let called = if bytes <= LONG {
@@ -178,8 +180,12 @@ pub(super) async fn call(
         })
     };
     let answer = match called {
-        Ok((name, params)) => match called_method(&context, &caller, &headers, &name) {
-            Ok(method) => (method.call)(context.clone(), params).await,
+        Ok((name, mut params)) => match called_method(&context, &caller, &headers, &name) {
+            Ok(method) => {
+                let lacks_key = name == "SubmitValue" && params.len() == 1;
+                params.extend(key.filter(|_| lacks_key).map(|key| Value::String(key.into_owned())));
+                (method.call)(context.clone(), params).await
+            }
             Err(fault) => Err(fault),
         },
         Err(fault) => Err(fault),

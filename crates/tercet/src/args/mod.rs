@@ -19,7 +19,7 @@ mod tests;
 use std::ffi::OsString;
 
 use clap::builder::BoolishValueParser;
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 pub(crate) use bench::{BenchArgs, BenchTarget, BenchWhat};
@@ -56,8 +56,33 @@ impl Args {
     /// Parses the words of a command line. The first word is the program's name.
     pub(crate) fn read(words: &[OsString]) -> Result<Self, clap::Error> {
         let matches = help::grouped(Self::command()).try_get_matches_from(words);
-        Self::from_arg_matches(&matches.map_err(|error| with_whole_word(error, words))?)
+        let explained = |error| with_variable(with_whole_word(error, words), words);
+        let mut args = Self::from_arg_matches(&matches.map_err(explained)?)?;
+        // An empty filter would turn the log off.
+        args.log.take_if(|filter| filter.trim().is_empty());
+        Ok(args)
     }
+}
+
+/// Names the variable from which a wrong value came. The parser names only the flag.
+fn with_variable(mut error: clap::Error, words: &[OsString]) -> clap::Error {
+    let is_source = |(name, value): &(OsString, OsString)| {
+        let wrong = match error.get(ContextKind::InvalidValue) {
+            Some(ContextValue::String(wrong)) => {
+                value.to_string_lossy().split(',').chain(value.to_str()).any(|part| part == wrong)
+                    && !words.iter().any(|word| {
+                        word.to_string_lossy().ends_with(wrong.as_str()) && !wrong.is_empty()
+                    })
+            }
+            _ => error.kind() == ErrorKind::InvalidUtf8 && value.to_str().is_none(),
+        };
+        wrong && name.as_encoded_bytes().starts_with(b"TERCET_")
+    };
+    if let Some((name, _)) = std::env::vars_os().find(is_source) {
+        let tip = format!("the variable {} has this value", name.display()).into();
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
+    }
+    error
 }
 
 /// Puts the whole word into the parser's error. The parser reads `-5 apples` as the option `-5`,

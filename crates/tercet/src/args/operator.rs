@@ -10,7 +10,7 @@ use tercet_server::{ClientName, Right};
 use tercet_text::parse_duration;
 
 use super::{Nodes, PageArgs, ServeArgs};
-use crate::config::{parse_address, parse_cluster, parse_node};
+use crate::config::{parse_address, parse_cluster, parse_node, parse_timeout};
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct InitArgs {
@@ -36,7 +36,7 @@ pub(crate) struct TokenArgs {
     #[arg(long, required = true, value_delimiter = ',', value_name = "RIGHT,…")]
     pub(crate) may: Vec<Right>,
     /// Time after which the token is not valid any more, such as 90days [default: never]
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
     pub(crate) valid_for: Option<Duration>,
     /// Print only the token, for the header "Authorization: Bearer TOKEN" and for passwords
     #[arg(long)]

@@ -55,7 +55,7 @@ pub(crate) fn run(command: LabCommand, json: bool) -> anyhow::Result<u8> {
 }
 
 fn is_trace(name: &str) -> bool {
-    Path::new(name).extension().is_some_and(|extension| extension == "trace")
+    Path::new(name).extension().is_some_and(|extension| extension.eq_ignore_ascii_case("trace"))
 }
 
 fn play_script(name: &str, pace: Option<f64>) -> anyhow::Result<u8> {

@@ -192,8 +192,9 @@ fn start_logging(filter: &str, json: bool, has_times: bool) -> anyhow::Result<Lo
             || *word == "audit"
     };
     if let Some(word) = filter.split(',').find(|word| !is_known(word)) {
-        let why =
-            format!("--log {word}: a level is error, warn, info or debug; or write {word}=debug");
+        let why = format!(
+            "--log {word}: a level is error, warn, info or debug; a filter is like tercet_server=debug"
+        );
         return Err(Failure::new(2, why).into());
     }
     let filter: Targets =

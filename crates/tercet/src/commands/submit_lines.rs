@@ -52,7 +52,11 @@ pub(super) async fn run(
         }
         (_, None) => "0 lines were acknowledged".to_owned(),
     };
-    let next = if code == 4 { "read the log before you go on" } else { "go on" };
+    let next = match code {
+        1 | 2 => "when the cause is gone, go on",
+        4 => "read the log before you go on",
+        _ => "go on",
+    };
     Err(Failure::new(code, format!("{message}\n{so_far}: {next} with line {}", count + 1)).into())
 }
 
@@ -86,7 +90,7 @@ impl Sender<'_> {
                 stopped = stop() => return Err(stopped),
                 read = read => read.expect("the thread answers"),
             };
-            let (from, to) = (self.count + 1, self.count + values.len());
+            let lines = self.next_lines(values.len());
             let mut sent = std::pin::pin!(self.send(&values));
             let stopped = tokio::select! {
                 sent = &mut sent => match (sent?, end) {
@@ -96,17 +100,21 @@ impl Sender<'_> {
                 stopped = stop() => stopped,
             };
             // Only the answer makes the count exact.
-            output::note(&format!(
-                "waiting for the answer to lines {from} to {to}; a second signal ends"
-            ));
+            output::note(&format!("waiting for the answer to {lines}; a second signal ends"));
             return tokio::select! {
                 sent = sent => sent.and(Err(stopped)),
                 again = stop() => {
-                    let why = format!("{}: the lines up to {to} may have been appended", again.message);
+                    let why = format!("{}: {lines} may have been appended", again.message);
                     Err(Failure::new(4, why))
                 }
             };
         }
+    }
+
+    /// Names so many lines after the acknowledged ones.
+    fn next_lines(&self, count: usize) -> String {
+        let (from, to) = (self.count + 1, self.count + count);
+        if to <= from { format!("line {from}") } else { format!("lines {from} to {to}") }
     }
 
     /// Submits values in order. A request that is too large for the node is halved, until the line that
@@ -129,10 +137,7 @@ impl Sender<'_> {
                     most = now.len() / 2;
                 }
                 Err(error) => {
-                    let lines = match (self.count + 1, self.count + now.len()) {
-                        (from, to) if from == to => format!("line {from}"),
-                        (from, to) => format!("lines {from} to {to}"),
-                    };
+                    let lines = self.next_lines(now.len());
                     let code =
                         api_failure(&error).downcast().map_or(1, |Failure { code, .. }| code);
                     return Err(Failure::new(code, format!("{lines}: {error}")));
@@ -181,7 +186,9 @@ impl Input {
                     return (values, Some(Err(Failure::new(2, format!("standard input: {why}")))));
                 }
             }
-            self.lines.input().get_mut().deadline.get_or_insert_with(|| Instant::now() + LINGER);
+            if values.len() == 1 {
+                self.lines.input().get_mut().deadline = Some(Instant::now() + LINGER);
+            }
         }
         (values, None)
     }
@@ -202,10 +209,13 @@ impl Input {
         if line.starts_with(BOM.as_bytes()) {
             self.warn("begins with a byte order mark, which stays in the value");
         }
-        if self.lines.count() == 1
-            && (line.contains(&0) || tercet_text::has_bom(&line))
-            && !line.starts_with(BOM.as_bytes())
-        {
+        if self.lines.count() == 1 && self.lines.had_bom() {
+            // 7b2ceea did not escape the mark at the beginning of a value.
+            self.warn("began with a byte order mark, which was taken out. As a part of the value it is written \\xef\\xbb\\xbf");
+        }
+        let is_wide =
+            || line.contains(&0) || matches!(line[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+        if self.lines.count() == 1 && is_wide() {
             self.warn("may be text in UTF-16, and is appended as bytes. If so, save it as UTF-8");
         }
         Ok(Some(line))

@@ -42,7 +42,7 @@ pub(super) struct ClusterSection {
     pub(super) name: Option<String>,
     #[serde(default, deserialize_with = "cluster_id")]
     pub(super) id: Option<u128>,
-    /// See [`join_pasted`].
+    /// See [`super::join_pasted`].
     #[serde(default)]
     pub(super) pasted: Pasted,
     #[serde(default, deserialize_with = "secrets")]
@@ -242,6 +242,11 @@ fn secrets<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Secret>, D::Error> 
     }
     let texts = match Texts::deserialize(from)? {
         Texts::One(text) => vec![text],
+        Texts::Several(texts) if texts.is_empty() => {
+            return Err(de::Error::custom(
+                "the list of secrets is empty: give one, or leave it out",
+            ));
+        }
         Texts::Several(texts) => texts,
     };
     texts.iter().map(|text| text.parse().map_err(de::Error::custom)).collect()

@@ -165,6 +165,9 @@ fn combine(
         report.add(&["tls.cert", "tls.key", "tls.ca"], why);
         None
     });
+    if tls.ports != Ports::Both && tls.cert.is_none() {
+        warnings.push("tls.ports has no effect without tls.cert".to_owned());
+    }
     let security = Security {
         secrets: file.cluster.secret,
         client_pki: pki.clone().filter(|_| tls.ports != Ports::Peer),
@@ -188,6 +191,8 @@ fn combine(
     }
     let members = report.pick("cluster.node", args.cluster.clone(), Some(members));
     let members = members.unwrap_or_default();
+    // This node's own entry may be one that could not be read.
+    let is_incomplete = report.is_unknown("cluster.node");
     if members.is_empty() {
         let why = "which nodes are there? Say --cluster 1=host1:7201,2=host2:7201,3=host3:7201, or \
                    list them under [[cluster.node]] in the file";
@@ -195,7 +200,9 @@ fn combine(
     }
     let id = report.pick("node.id", args.id, file.node.id);
     let id = id.map_or_else(|| member_here(&members), Ok).unwrap_or_else(|why| {
-        report.missing("node.id", &why);
+        if !is_incomplete {
+            report.missing("node.id", &why);
+        }
         1
     });
     let next_to = |path: &PathBuf| path.with_extension("data").join(format!("n{id}"));
@@ -248,6 +255,11 @@ fn combine(
 
     let mut config = ServerConfig::new(id, members, data, listen);
     if let Some(name) = report.pick("cluster.name", args.cluster_name.clone(), file.cluster.name) {
+        // A directory belongs to the name as it is, so it cannot be cleaned here.
+        if name.contains(char::is_control) || name.trim() != name {
+            warnings
+                .push(format!("the cluster's name {name:?} has a space or a control character"));
+        }
         config.cluster_name = name;
     }
     config.advertise =
@@ -489,6 +501,9 @@ size = "10GiB"
         let twice = errors(&FILE.replace("id = 3", "id = 2"));
         assert!(twice[0].starts_with("12: node 2 is listed twice"), "{twice:?}");
         assert!(errors("[node\n")[0].starts_with("1: "));
+        let own =
+            errors("[[cluster.node]]\nid = 1\npeer = \"127.0.0.1:1\"\nclient = \"a:99999\"\n");
+        assert!(own.len() == 1 && own[0].starts_with("4: "), "{own:?}");
         let far = errors("[node]\nxyzzyplugh = 1\n");
         assert!(!far.concat().contains("Did you mean"), "{far:?}");
     }
@@ -538,6 +553,7 @@ size = "10GiB"
             (client, "client = \"http://a:7101\"", "7: \"http://a:7101\" is not an address"),
             ("busy_poll = \"20us\"", "advertise = \"junk\"", "18: \"junk\" is not an address"),
             ("\"/tmp/n1\"", "\"\"", "16: the path of the data is empty"),
+            ("name = \"demo\"", "secret = []", "3: the list of secrets is empty"),
             (value, "records = 0", "23: 0 would allow nothing"),
             (value, "connections = 0", "23: 0 would allow nothing"),
             (value, "deadline = \"0s\"", "23: 0 would allow nothing"),
@@ -567,6 +583,8 @@ size = "10GiB"
         let unknown: String = (0..5000).map(|number| format!("key{number} = 1\n")).collect();
         let errors = errors(&format!("{FILE}{unknown}"));
         assert!(errors.len() == 21 && errors[20].contains("further errors"), "{errors:?}");
+        let again = "[[cluster.node]]\nid = 1\npeer = \"127.0.0.1:1\"\n".repeat(5000);
+        assert_eq!(self::errors(&again).len(), 21);
     }
 
     #[test]

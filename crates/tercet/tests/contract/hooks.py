@@ -1,6 +1,10 @@
 """Keeps the requests of Schemathesis on this machine, short, and away from the voters."""
 
+import itertools
+
 import schemathesis
+
+CALLS = itertools.count()
 
 
 @schemathesis.hook
@@ -15,3 +19,7 @@ def before_call(context, case, kwargs):
                 query[change] = "n4"
     if case.method.upper() == "GET" and any(c.isdigit() for c in str(query.get("wait", ""))):
         query["wait"] = "1ms"
+    # A random cluster or generation is refused before any handler sees the request.
+    if next(CALLS) % 10 and case.headers:
+        for name in ("Tercet-Cluster", "Tercet-Generation"):
+            case.headers.pop(name, None)

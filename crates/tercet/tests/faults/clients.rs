@@ -207,7 +207,7 @@ for request, reason in [
     except grpc.RpcError as error:
         details = dict(error.trailing_metadata())["grpc-status-details-bin"]
         assert reason in details and b"not_appended" in details, details
-assert not [name for name in database.get_services() if "Lab" in name]
+assert not [name for name in services if "Lab" in pool.FindServiceByName(name).name]
 status = call("Cluster", "Status", "StatusRequest", "StatusResponse", message("StatusRequest")())
 assert status.next_seq >= 103 or status.role != "leader", status
 print("fine", status.version)

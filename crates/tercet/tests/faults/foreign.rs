@@ -105,6 +105,15 @@ fn http_requests_mean_what_they_say() {
                     "curl -sS -X POST \"$N/v1/members?add=4&peer=127.0.0.1:1&learner=True\"",
                     r#""id":4,"state":"learner""#,
                 ),
+                ("curl -sS -X GET -d from=3 $R", "takes no body"),
+                (
+                    &format!(
+                        "echo '{call}' | R=$N/RPC2 post text/xml -H 'Idempotency-Key: müller-1'"
+                    ),
+                    "KEY_REUSED",
+                ),
+                ("curl -sS -X DELETE -H 'Expect-Next: 1' \"$R?keep=1\"", "cannot obey"),
+                ("tercet read --node $N", "without a scheme"),
                 ("curl -sS -X PUT $R", r#""status":405"#),
                 ("curl -sSI $N/app.js", "200 OK"),
                 ("curl -sS $N/v1/tail", r#"{"first_seq":1,"next_seq":9,"#),
@@ -197,6 +206,7 @@ fn a_relative_path_of_the_data_begins_at_the_file() -> anyhow::Result<()> {
             ("cd old; tercet config check ../a.toml", "warning: the data stays in"),
             ("tercet config check a.toml", "older than 6 minutes, or exceed 1 TB"),
             ("tercet config check a.toml --json", r#""age_ms":360000,"bytes":1000000000000"#),
+            ("TERCET_RETENTION_AGE=7x tercet serve", "the variable TERCET_RETENTION_AGE"),
             ("TERCET_DATA=x tercet config check a.toml", "TERCET_DATA is set"),
             (
                 "echo 'records = 0' >>a.toml; tercet config check a.toml --json",

@@ -116,7 +116,7 @@ impl Coding {
     }
 }
 
-/// What a body of records is.
+/// The form in which a body has its records.
 #[derive(Debug)]
 pub(super) struct Format {
     kind: Kind,

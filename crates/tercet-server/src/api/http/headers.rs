@@ -48,6 +48,12 @@ pub(in crate::api) fn number(headers: &HeaderMap, name: &str) -> Result<Option<u
     parsed(headers, name, "a number", |text| text.parse().ok())
 }
 
+/// Refuses a header that only `POST /v1/records` obeys. Its sender would count on it.
+pub(in crate::api) fn absent(headers: &HeaderMap, name: &str) -> Result<(), ApiError> {
+    let why = || invalid(format!("this request cannot obey the header {name}: leave it out"));
+    if headers.contains_key(name) { Err(why()) } else { Ok(()) }
+}
+
 /// Returns the items of a header that is a list, and may therefore be repeated.
 fn list(headers: &HeaderMap, name: &str) -> String {
     let values = headers.get_all(name).iter();
@@ -76,6 +82,9 @@ impl ContentType {
                 return Some(Self::default());
             }
             let kind = MediaType::parse(text).ok()?;
+            if kind.params().filter(|(name, _)| *name == CHARSET).count() > 1 {
+                return None;
+            }
             let charset = kind.get_param(CHARSET).map(|name| name.unquoted_str().into_owned());
             Some(Self { essence: kind.essence().to_string().to_ascii_lowercase(), charset })
         };

@@ -1,6 +1,6 @@
 //! The HTTP API: its routes, and the answer to a request that has none.
 //!
-//! `params`, `headers` and `body` turn a whole request into types before a handler acts on it. What
+//! `params`, `headers` and `body` turn a whole request into types before a handler acts on it. A part that
 //! they cannot read is an error, never a default. `records` and `cluster` have the handlers.
 
 pub(super) mod body;

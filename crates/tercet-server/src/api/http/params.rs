@@ -40,7 +40,7 @@ impl<S: Sync> FromRequest<S> for NoBody {
     type Rejection = Problem;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        // Some libraries send an empty document where there is none.
+        // Some libraries send an empty document in place of no body.
         match to_bytes(request.into_body(), 64).await.as_deref().map(<[u8]>::trim_ascii) {
             Ok(b"" | b"{}" | b"null") => Ok(Self),
             _ => Err(invalid("this request takes no body: put its parameters into the URL").into()),
@@ -106,10 +106,13 @@ pub(super) fn age<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>
 
 /// Reads how long to wait. A number without a unit means seconds.
 pub(super) fn wait<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
-    with(from, |text| text.parse().map(Duration::from_secs).or_else(|_| parse_duration(text)))
+    with(from, |text| {
+        let is_bare = text.parse::<f64>().is_ok_and(f64::is_finite);
+        parse_duration(&if is_bare { format!("{text}s") } else { text.to_owned() })
+    })
 }
 
-/// Reads a timeout as [`wait`] does. Many programs take 0 for no limit, so it is not guessed at.
+/// Reads a timeout as [`wait`] does. It refuses 0, which many programs take for no limit.
 pub(super) fn timeout<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
     match wait(from)? {
         Some(Duration::ZERO) => Err(D::Error::custom("nothing is done in no time: leave it out")),

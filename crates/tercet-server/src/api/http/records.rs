@@ -151,6 +151,7 @@ pub(in crate::api) async fn read(
     mut context: Context,
     Params(params): Params<ReadParams>,
     headers: HeaderMap,
+    _: NoBody,
 ) -> Result<Response, Problem> {
     let offers = ["application/json", "text/plain", events::CONTENT_TYPE];
     let Some(kind) = headers::negotiate(&headers, &offers)? else {
@@ -268,8 +269,10 @@ pub(in crate::api) struct Trimmed {
 pub(in crate::api) async fn trim(
     context: Context,
     Params(params): Params<TrimParams>,
+    headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Trimmed>, Problem> {
+    headers::absent(&headers, "Expect-Next")?;
     let age_ms = params.older_than.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
     let what = match (params.before, params.keep, age_ms) {
         (Some(before), None, None) => v1::Trim::Before(before),

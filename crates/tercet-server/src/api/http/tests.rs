@@ -78,7 +78,7 @@ fn the_content_type_says_what_a_body_is() {
         (b"\xef\xbb\xbf[1]\r\n", "application/json;", &[b"[1]\r\n"]),
         (b"\xff\xfe[\x001\0]\0", "application/json", &[b"[1]"]),
         (b"[1]\n[2]\n", "Application/X-NDJSON", &[b"[1]", b"[2]"]),
-        (b"\xef\xbb\xbf[1]\r\n[2]\r\n", "application/jsonl", &[b"[1]", b"[2]"]),
+        (b"\xef\xbb\xbf[1]\r\n\xef\xbb\xbf[2]\r\n", "application/jsonl", &[b"[1]", b"[2]"]),
         (b"m\xfcller", "text/plain; charset=\"ISO-8859-1\"", &["müller".as_bytes()]),
         ("müller".as_bytes(), "text/plain; charset=ISO-8859-1", &["müller".as_bytes()]),
         (b"a\0b\0", "text/plain; charset=utf-16le", &[b"ab"]),
@@ -93,6 +93,7 @@ fn the_content_type_says_what_a_body_is() {
         (b"paid", "application/json", 400),
         (b"\"\xfc\"", "application/json", 400),
         (b"[1]", "json", 400),
+        (b"\xe9a", "text/plain; charset=latin1; charset=utf-16", 400),
         (b"a=1", "multipart/form-data", 415),
         (b"\xfc", "text/plain; charset=klingon", 415),
     ] {
@@ -108,7 +109,7 @@ fn refusal<T: serde::de::DeserializeOwned>(query: &str) -> Option<String> {
 
 #[test]
 fn a_parameter_is_read_or_named() {
-    assert_eq!(refusal::<ReadParams>("from=1&wait=5&consistency=local&_=17"), None);
+    assert_eq!(refusal::<ReadParams>("from=1&wait=0.5&consistency=local&_=17"), None);
     assert_eq!(refusal::<TrimParams>("older-than=7 Days&timeout=1.5s"), None);
     assert_eq!(refusal::<MemberParams>("move=n4&learner=True&alive=0"), None);
     for (refusal, why) in [
