@@ -31,7 +31,7 @@ use nodes::Statement;
 use statements::Parsed;
 
 /// The longest script, with its golden text, in bytes.
-pub const SCRIPT_BYTES_MAX: usize = 1 << 20;
+pub const SCRIPT_BYTES_MAX: usize = 8 << 20;
 
 /// Parses a script.
 ///

@@ -657,7 +657,7 @@ fn a_script_has_limits() {
         (nested(10_000), "at most 16 times"),
         (format!("given all term={}", u64::MAX), "is too large: at most 1000000000000000"),
         (format!("given all log={}", u64::MAX), "is too large"),
-        ("#".repeat(1 << 20), "a script has at most 1 MiB"),
+        ("#".repeat(8 << 20), "a script has at most 8 MiB"),
     ] {
         let said = refusal(&steps);
         assert!(said.starts_with("2:") && said.contains(why), "{said}");
