@@ -44,7 +44,7 @@ impl<'a> Report<'a> {
         let mut report =
             Self { content, offsets: BTreeMap::new(), unknown: Vec::new(), errors: Vec::new() };
         if !unreadable.is_empty() {
-            report.errors = unreadable.iter().map(error_at).collect();
+            report.errors = unreadable.iter().take(ERRORS_MAX + 1).map(error_at).collect();
             // Without its structure, nothing can be said about the rest.
             report.unknown.push(String::new());
             return (T::default(), report);
