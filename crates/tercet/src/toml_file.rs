@@ -115,6 +115,11 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// Returns whether the file has a setting.
+    pub(crate) fn has(&self, setting: &str) -> bool {
+        self.offsets.contains_key(setting)
+    }
+
     /// Returns whether a setting is missing or wrong.
     pub(crate) fn is_unknown(&self, setting: &str) -> bool {
         let is_in = |table: &String| {

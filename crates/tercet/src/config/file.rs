@@ -242,11 +242,6 @@ fn secrets<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Secret>, D::Error> 
     }
     let texts = match Texts::deserialize(from)? {
         Texts::One(text) => vec![text],
-        Texts::Several(texts) if texts.is_empty() => {
-            return Err(de::Error::custom(
-                "the list of secrets is empty: give one, or leave it out",
-            ));
-        }
         Texts::Several(texts) => texts,
     };
     texts.iter().map(|text| text.parse().map_err(de::Error::custom)).collect()

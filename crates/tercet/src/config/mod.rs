@@ -165,6 +165,9 @@ fn combine(
         report.add(&["tls.cert", "tls.key", "tls.ca"], why);
         None
     });
+    if file.cluster.secret.is_empty() && report.has("cluster.secret") {
+        warnings.push("cluster.secret is an empty list, so this node has no secret".to_owned());
+    }
     if tls.ports != Ports::Both && tls.cert.is_none() {
         warnings.push("tls.ports has no effect without tls.cert".to_owned());
     }
@@ -553,7 +556,6 @@ size = "10GiB"
             (client, "client = \"http://a:7101\"", "7: \"http://a:7101\" is not an address"),
             ("busy_poll = \"20us\"", "advertise = \"junk\"", "18: \"junk\" is not an address"),
             ("\"/tmp/n1\"", "\"\"", "16: the path of the data is empty"),
-            ("name = \"demo\"", "secret = []", "3: the list of secrets is empty"),
             (value, "records = 0", "23: 0 would allow nothing"),
             (value, "connections = 0", "23: 0 would allow nothing"),
             (value, "deadline = \"0s\"", "23: 0 would allow nothing"),

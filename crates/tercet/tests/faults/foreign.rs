@@ -207,6 +207,10 @@ fn a_relative_path_of_the_data_begins_at_the_file() -> anyhow::Result<()> {
             ("tercet config check a.toml", "older than 6 minutes, or exceed 1 TB"),
             ("tercet config check a.toml --json", r#""age_ms":360000,"bytes":1000000000000"#),
             ("TERCET_RETENTION_AGE=7x tercet serve", "the variable TERCET_RETENTION_AGE"),
+            (
+                "{ echo 'cluster.secret = []'; cat a.toml; } >b.toml; tercet config check b.toml",
+                "warning: cluster.secret is an empty list",
+            ),
             ("TERCET_DATA=x tercet config check a.toml", "TERCET_DATA is set"),
             (
                 "echo 'records = 0' >>a.toml; tercet config check a.toml --json",
