@@ -143,3 +143,25 @@ const OF_VERSION_1: &str = "has X.509 version 1, and needs version 3: give it an
 fn is_of_version_1(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if other.to_string() == "UnsupportedCertVersion")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pem_file_reads_the_same_however_it_was_saved() {
+        let pem = "-----BEGIN CERTIFICATE-----\r\nAQID\r\n-----END CERTIFICATE-----\r\n";
+        let marked = format!("\u{feff}{pem}");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (bytes, count) in [
+            (marked.clone().into_bytes(), 1),
+            (marked.repeat(2).into_bytes(), 2),
+            (marked.encode_utf16().flat_map(u16::to_le_bytes).collect(), 1),
+            ([b"subject=M\xfcller\n", pem.as_bytes()].concat(), 1),
+        ] {
+            std::fs::write(&file, bytes).unwrap();
+            let read: Vec<CertificateDer<'_>> = read_pem(file.path(), "certificate").unwrap();
+            assert_eq!(read, vec![CertificateDer::from(vec![1, 2, 3]); count]);
+        }
+    }
+}
