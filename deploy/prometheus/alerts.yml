@@ -1,0 +1,123 @@
+# One job is one cluster. docs/monitoring.md explains each alert, and alerts.test.yml tests it.
+groups:
+  - name: tercet
+    rules:
+      # A node that is cut off has level 3, too, while the leader of the others appends.
+      - alert: TercetCannotAppend
+        expr: >-
+          max by (job) (tercet_health_level) == 3
+          unless on (job) (tercet_leader == 1 and tercet_health_level < 3)
+        for: 10s
+        labels: { severity: critical }
+        annotations:
+          summary: "No record can be appended to {{ $labels.job }}."
+          description: "Run `tercet explain`."
+
+      - alert: TercetAllNodesDown
+        expr: max by (job) (up{job=~"tercet.*"}) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} can be scraped."
+          description: "Check the nodes, and the token and the certificate of Prometheus."
+
+      # Without targets, all other alerts are silent.
+      - alert: TercetNotScraped
+        expr: absent(up{job=~"tercet.*"})
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Prometheus knows no node of Tercet."
+          description: "Give the job a name that begins with `tercet`."
+
+      - alert: TercetNodeDown
+        expr: up{job=~"tercet.*"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+          description: "Read its output, and start it again."
+
+      - alert: TercetDegraded
+        expr: max by (job) (tercet_health_level) >= 2
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} is degraded."
+          description: "Run `tercet explain`."
+
+      # A rolling restart takes up to one term for each node.
+      - alert: TercetFrequentElections
+        expr: changes(max by (job) (tercet_term)[15m:10s]) > 7
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} elects leaders again and again."
+          description: "Check the disks, the links and `timing.election`."
+
+      - alert: TercetQuarantined
+        expr: tercet_quarantined == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has lost its state, and is not readmitted."
+          description: "Run `tercet explain`."
+
+      - alert: TercetDiskStalled
+        expr: tercet_sync_running_seconds > 1
+        for: 10s
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is stalled."
+          description: "Check the disk."
+
+      - alert: TercetDiskCostLeadership
+        expr: increase(tercet_disk_stalls_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A stalled disk cost {{ $labels.instance }} its leadership."
+          description: "Check the disk."
+
+      - alert: TercetDiskSlow
+        expr: tercet_disk_slow == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has become slow."
+          description: "Check the disk, and what else uses it."
+
+      - alert: TercetDiskFull
+        expr: tercet_disk_full == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full."
+          description: "Run `tercet trim`, or make space."
+
+      - alert: TercetEntriesDamaged
+        expr: tercet_damaged_entries > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} finds no whole copy of a damaged entry."
+          description: "Start the nodes that are down, and delete no directory."
+
+      - alert: TercetEntriesRepaired
+        expr: increase(tercet_repaired_entries_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} corrupts data."
+          description: "The entries are repaired. Check the disk."
+
+      - alert: TercetRecordsMayBeLost
+        expr: tercet_unknown_values_files > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has found records that its log lacks."
+          description: "Run `tercet explain`, and keep the files in `lost/`."
+
+      - alert: TercetKeysNearLimit
+        expr: tercet_keys_bytes / tercet_keys_max_bytes > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} will soon refuse new keys."
+          description: "Raise `limits.keys` on all nodes."
