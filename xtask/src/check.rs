@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::{cargo, e2e_command, page, program, skipped, step, target, wasm};
+use crate::{cargo, deploy, e2e_command, page, program, skipped, step, target, wasm};
 
 /// The end-to-end tests that keep the disk busy. Beside them, the syncs of other tests would stall and
 /// cause elections that no scenario expects.
@@ -22,7 +22,8 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
         step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))?;
         let ignored = |test| cargo(&["test", "--test", test, "--locked", "--", "--ignored"]);
         step("long searches", &mut ignored("tests"))?;
-        faults(|| ignored("faults"))
+        faults(|| ignored("faults"))?;
+        deploy::run(&deploy::Args::default())
     })
 }
 

@@ -6,6 +6,7 @@
 
 mod check;
 mod contract;
+mod deploy;
 mod dist;
 mod fuzz;
 mod guard;
@@ -112,6 +113,8 @@ enum Task {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
+    /// Check the files in `deploy/`, and run their commands in network namespaces
+    Deploy(deploy::Args),
     /// Build the simulator for WebAssembly, and compare its traces with those of the native build
     Wasm,
     /// Everything that takes longer than a change can wait for, within hours; ends with a table
@@ -147,6 +150,7 @@ fn main() -> ExitCode {
             Err(error) => Err(error),
         },
         Task::Contract { seed } => contract::run(seed),
+        Task::Deploy(args) => deploy::run(&args),
         Task::Wasm => wasm::check(),
         Task::Nightly(args) => nightly::run(&args),
         Task::Dist => dist::run(),

@@ -14,8 +14,8 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use crate::{
-    cargo, comparisons, contract, dist, e2e_command, exists, fuzz, guard, lint, model_command,
-    page, seeded, site, swarm_command, tables_command,
+    cargo, comparisons, contract, deploy, dist, e2e_command, exists, fuzz, guard, lint,
+    model_command, page, seeded, site, swarm_command, tables_command,
 };
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
@@ -70,6 +70,8 @@ pub(crate) enum Part {
     Processes,
     /// The answers of the HTTP API are as its OpenAPI document says
     Contract,
+    /// The files of deploy/ work with systemd, a control plane of Kubernetes, and Prometheus
+    Deploy,
     /// The packages of `cargo xtask dist` can be installed, and run a cluster
     Packages,
     /// The site of `cargo xtask site` works in a browser, and none of its links is dead
@@ -88,6 +90,7 @@ impl Part {
             Self::SeededBugs => 4,
             Self::Tables | Self::Model | Self::Fuzz => 3,
             Self::Tests | Self::Contract | Self::Packages | Self::Site | Self::Benches => 0,
+            Self::Deploy => 0,
             Self::Processes => 5,
             Self::Swarm => 6,
         }
@@ -110,6 +113,7 @@ impl Part {
             Self::Fuzz if !exists("c++") => Ok(()),
             Self::Fuzz => fuzz::build(&[]).map(drop),
             Self::Processes => build(e2e_command().arg("--list")),
+            Self::Deploy => crate::program().map(drop),
             Self::Packages => dist::build(),
             Self::Tests | Self::Contract | Self::Site | Self::Benches => Ok(()),
             Self::Swarm => build(swarm_command().arg("--list")),
@@ -132,6 +136,12 @@ impl Part {
                 } else {
                     out.not_run.push("Schemathesis needs python3".to_owned());
                 }
+                Ok(())
+            }
+            Self::Deploy => {
+                out.asked = "the files of deploy/".to_owned();
+                out.not_run = deploy::night()?;
+                out.done = "those that run here".to_owned();
                 Ok(())
             }
             Self::Packages => {

@@ -1,0 +1,228 @@
+"""Runs the pods of the manifest. The test does the work of the kubelet and of the name server."""
+
+import os
+import re
+import shutil
+import signal
+
+from machines import Machine, OnMachines, as_user, image
+from support import PATIENCE, Check, documented, manifest, output_of, until
+
+NAMESPACE = "tercet"
+
+
+class Pod(Machine):
+    """A pod of the StatefulSet, with all that the manifest says about its process."""
+
+    def __init__(self, test, ordinal, number):
+        super().__init__(test, f"{test.set['metadata']['name']}-{ordinal}", number)
+        self.dns = f"{self.name}.{test.set['spec']['serviceName']}.{NAMESPACE}.svc.cluster.local"
+        (self.container,) = test.pod["containers"]
+        fields = {
+            "metadata.namespace": NAMESPACE,
+            "metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal),
+        }
+        env = {}
+
+        def expanded(text):
+            return re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], text)
+
+        for each in self.container["env"]:
+            field = each.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath")
+            env[each["name"]] = fields[field] if field else expanded(each["value"])
+        volumes = {"config": test.secret, "data": test.claim(ordinal)}
+        mounts = [
+            (volumes[each["name"]], each["mountPath"], "ro" if each.get("readOnly") else "rw")
+            for each in self.container["volumeMounts"]
+        ]
+        who = test.pod["securityContext"]
+        user = as_user(who["runAsUser"], who["runAsGroup"], [test.group] if test.group else [])
+        command = [*user, *image()[2], *map(expanded, self.container["args"])]
+        read_only = self.container["securityContext"]["readOnlyRootFilesystem"]
+        self.user, self.options = user, {"mounts": mounts, "env": env, "read_only": read_only}
+        self.start(command, **self.options)
+
+    def probe(self, kind):
+        request = self.container[f"{kind}Probe"]["httpGet"]
+        ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
+        return self.get(request["path"], ports[request["port"]], request["scheme"])
+
+    def passes(self, kind):
+        until(f"{self.name} passes its {kind} probe", lambda: self.probe(kind) == 200)
+
+
+class Scheduled(OnMachines):
+    """Does the work of Kubernetes for the StatefulSet."""
+
+    def setUp(self):
+        super().setUp()
+        self.set = manifest()["StatefulSet/tercet"]
+        self.pod = self.set["spec"]["template"]["spec"]
+        first = self.set["spec"]["ordinals"]["start"]
+        self.ordinals = range(first, first + self.set["spec"]["replicas"])
+        self.secret, self.versions, self.values = self.dir / "secret", 0, []
+        self.shell(documented("tercet init tercet tercet-{1,2,3}.tercet."))
+
+    @property
+    def group(self):
+        return self.pod["securityContext"].get("fsGroup", 0)
+
+    def apply_secret(self):
+        """Writes the volume as a kubelet does: a new directory, and then a link to it."""
+        self.versions += 1
+        version = self.secret / f"..{self.versions}"
+        version.mkdir(parents=True)
+        file = shutil.copy(self.dir / "tercet.toml", version)
+        os.chown(file, 0, self.group)
+        (volume,) = self.pod["volumes"]
+        os.chmod(file, volume["secret"].get("defaultMode", 0o644) | (0o440 if self.group else 0))
+        (self.secret / "..next").symlink_to(version.name)
+        (self.secret / "..next").rename(self.secret / "..data")
+        if self.versions == 1:
+            (self.secret / "tercet.toml").symlink_to("..data/tercet.toml")
+
+    def edit_secret(self, pattern, replacement):
+        file = self.dir / "tercet.toml"
+        file.write_text(re.sub(pattern, replacement, file.read_text(), count=1))
+        self.apply_secret()
+
+    def claim(self, ordinal):
+        """Returns the volume of a pod, after a kubelet has given it to fsGroup."""
+        volume = self.dir / f"data-{ordinal}"
+        is_new = not volume.exists()
+        (volume / "lost+found").mkdir(mode=0o700, parents=True, exist_ok=True)
+        always = self.pod["securityContext"].get("fsGroupChangePolicy") != "OnRootMismatch"
+        for path in [volume, *volume.rglob("*")] if self.group and (is_new or always) else []:
+            os.chown(path, -1, self.group)
+            path.chmod(path.stat().st_mode | (0o2770 if path.is_dir() else 0o660))
+        return volume
+
+    def publish(self, *pods):
+        self.names.update({pod.dns: pod.address for pod in pods})
+
+    def submit(self, value):
+        self.tercet("submit", value)
+        self.values.append(value)
+
+    def add_the_id(self):
+        line = re.search(r'id = "\w+"', self.tercet("members", "--toml"))[0]
+        self.edit_secret(r"\[cluster\]", f"[cluster]\n{line}")
+
+
+class Pods(Scheduled):
+    def test_a_cluster_lives_through_late_names_and_new_addresses(self):
+        self.apply_secret()
+        pods = {ordinal: Pod(self, ordinal, ordinal) for ordinal in self.ordinals}
+        self.form(pods)
+        self.roll_with_the_id(pods)
+        self.exchange_addresses(pods)
+        self.lose_a_machine(pods)
+        self.add_a_secret(pods)
+        self.await_health()
+        for pod in pods.values():
+            records = self.tercet("read", "--node", f"{pod.dns}:7101")
+            self.assertEqual(records.splitlines(), self.values)
+            self.assertNotIn("other users may write", pod.said())
+
+    def form(self, pods):
+        # No name resolves yet. A node is alive, and none is ready: the manifest must not wait.
+        for pod in pods.values():
+            pod.passes("startup")
+            self.assertEqual((pod.probe("liveness"), pod.probe("readiness")), (200, 503))
+            self.assertEqual(pod.privileges(), (65532, 0))
+        self.publish(*pods.values())
+        for pod in pods.values():
+            pod.passes("readiness")
+        self.submit("formed")
+        service = f"tercet-client.{NAMESPACE}.svc.cluster.local"
+        self.names.update(dict.fromkeys([service, "tercet-client", "other"], pods[1].address))
+        for name in (service, "tercet-client"):
+            self.assertIn("formed", output_of(self.curl(f"https://{name}:7101/v1/records")))
+        self.assertIn("certificate", self.curl("https://other:7101/v1/records").stderr)
+
+    def roll_with_the_id(self, pods):
+        self.add_the_id()
+        pause = self.pod["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"]
+        grace = self.pod["terminationGracePeriodSeconds"] - pause
+        for ordinal in reversed(self.ordinals):
+            self.assertEqual(pods[ordinal].stop(signal.SIGTERM, grace), 0)
+            pods[ordinal].unplug()
+            self.submit(f"without {ordinal}")
+            pods[ordinal] = Pod(self, ordinal, 10 + ordinal)
+            # Its name still leads to the old address.
+            pods[ordinal].passes("startup")
+            self.publish(pods[ordinal])
+            pods[ordinal].passes("readiness")
+
+    def exchange_addresses(self, pods):
+        for pod in pods.values():
+            pod.stop(signal.SIGKILL)
+            pod.unplug()
+        # Each name now leads to another member.
+        pods.update({ordinal: Pod(self, ordinal, 11 + ordinal % 3) for ordinal in self.ordinals})
+        for pod in pods.values():
+            pod.passes("startup")
+        self.publish(*pods.values())
+        for pod in pods.values():
+            pod.passes("readiness")
+        self.submit("exchanged")
+
+    def lose_a_machine(self, pods):
+        # Its peers get no end of their connections.
+        pods[2].unplug()
+        pods[2].stop(signal.SIGKILL)
+        shutil.rmtree(self.claim(2))
+        pods[2] = Pod(self, 2, 22)
+        pods[2].passes("startup")
+        self.publish(pods[2])
+        pods[2].passes("readiness")
+        self.submit("rejoined")
+
+    def add_a_secret(self, pods):
+        self.edit_secret(r'secret = (".*")', rf'secret = ["{self.shell("tercet secret")}", \1]')
+        for pod in pods.values():
+            url = f"https://{pod.dns}:7101/metrics"
+            until("a new token is accepted", lambda url=url: self.curl(url).returncode == 0)
+
+    def refusal(self):
+        self.apply_secret()
+        pod = Pod(self, 1, 1)
+        return pod.process.wait(PATIENCE), pod.said()
+
+    def test_the_default_mode_of_a_secret_would_fail(self):
+        del self.pod["volumes"][0]["secret"]["defaultMode"]
+        self.assertRegex(str(self.refusal()), r"^\(2, .*other users can read this secret")
+
+    def test_a_pod_without_fs_group_would_fail(self):
+        del self.pod["securityContext"]["fsGroup"]
+        self.assertRegex(str(self.refusal()), r"^\(2, .*Permission denied")
+
+    def test_data_beside_the_volume_would_fail(self):
+        self.pod["containers"][0]["volumeMounts"][1]["mountPath"] = "/data"
+        self.assertRegex(str(self.refusal()), r"^\(11, .*Read-only file system")
+
+    def test_a_probe_without_tls_would_fail(self):
+        self.apply_secret()
+        pod = Pod(self, 1, 1)
+        pod.passes("startup")
+        pod.container["livenessProbe"]["httpGet"]["scheme"] = "HTTP"
+        self.assertEqual(pod.probe("liveness"), 400)
+
+
+class Manifest(Check):
+    def test_nothing_waits_for_a_first_ready_pod(self):
+        objects = manifest()
+        spec = objects["StatefulSet/tercet"]["spec"]
+        self.assertEqual(spec["podManagementPolicy"], "Parallel")
+        self.assertTrue(
+            objects[f"Service/{spec['serviceName']}"]["spec"]["publishNotReadyAddresses"]
+        )
+
+    def test_each_selector_finds_the_pods(self):
+        objects = manifest()
+        template = objects["StatefulSet/tercet"]["spec"]["template"]
+        (apart,) = template["spec"]["affinity"]["podAntiAffinity"].values()
+        rules = [*apart, *template["spec"]["topologySpreadConstraints"]]
+        selectors = [each["spec"]["selector"] for each in objects.values()]
+        for selector in selectors + [rule["labelSelector"] for rule in rules]:
+            self.assertEqual(selector.get("matchLabels", selector), template["metadata"]["labels"])
