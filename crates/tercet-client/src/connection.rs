@@ -22,12 +22,12 @@ use crate::v1::log_client::LogClient;
 use crate::v1::submit_stream_response::Result as Answer;
 
 /// The number of bytes of one answer that may arrive before they are read.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// The number of bytes of all answers of a connection that may arrive before they are read.
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// The maximum length of an HTTP/2 frame that the client accepts. With the default of 16 KiB, a
 /// long answer would cost a system call and a wake-up for each frame.
-const FRAME_BYTES: u32 = 256 << 10;
+pub(crate) const FRAME_BYTES: u32 = 256 << 10;
 /// The maximum length of a submit on the shared stream. A longer one is sent as a separate call. It
 /// would delay the submits after it, and a node that finds it too long would end the whole stream.
 const STREAMED_BYTES_MAX: usize = 256 << 10;

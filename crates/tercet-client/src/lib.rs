@@ -11,6 +11,7 @@
 
 mod access;
 mod client;
+mod compat;
 mod connection;
 mod error;
 pub mod explain;
@@ -25,6 +26,11 @@ mod submitter;
 
 pub use access::{Access, Channel, ClusterUrl, any_node, fingerprint, tls_provider};
 pub use client::{Client, SubmitOptions, Submitted};
+#[allow(deprecated, reason = "they are deprecated for their users")]
+pub use compat::{
+    CONNECTION_WINDOW_BYTES, FRAME_BYTES, Gather, STREAM_WINDOW_BYTES, new_request_id,
+    request_id_at,
+};
 pub use connection::connect_lazy;
 pub use error::{ApiError, Outcome, Reason};
 pub use pin::{CLUSTER_HEADER, GENERATION_HEADER};
