@@ -16,14 +16,12 @@ use crate::lab::LabConfig;
 use crate::peer::frame::FRAME_BYTES_MAX;
 use crate::security::{Security, Trust};
 
-/// The configuration of a node.
+/// The configuration of a node. [`ServerOptions`] has further settings.
+// Programs may name all fields in a literal, so a new setting belongs into `ServerOptions`.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
     /// The name of the cluster. Nodes of clusters with different names refuse each other.
     pub cluster_name: String,
-    /// The id of the cluster, as `tercet members --toml` prints it. With it, a node with an empty
-    /// directory joins that cluster and never forms one, and a directory of another cluster is refused.
-    pub cluster_id: Option<u128>,
     /// The slot of this node, from 1 to 63.
     pub node: u8,
     /// The peer addresses (`host:port`) of the members, including this node, by slot. The nodes of a
@@ -70,6 +68,19 @@ pub struct ServerConfig {
     pub classic: Option<ClassicOutput>,
     /// The seed of the random election timeouts; by default derived from the node's incarnation.
     pub seed: Option<u64>,
+}
+
+/// Further settings of a node, for [`Node::start_with`](crate::Node::start_with) and
+/// [`run_with`](crate::run_with). Begin with the default, and set its fields.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ServerOptions {
+    /// The id of the cluster, as `tercet members --toml` prints it. With it, a node with an empty
+    /// directory joins that cluster and never forms one, and a directory of another cluster is refused.
+    pub cluster_id: Option<u128>,
+    /// Whether a body of `application/json` is a list of records or one value, as in the release
+    /// 71271f5. Otherwise the document is the record.
+    pub unpack_json: bool,
 }
 
 /// The output of a node in the wording of a Raft lab class.
@@ -161,7 +172,6 @@ impl ServerConfig {
     ) -> Self {
         Self {
             cluster_name: "tercet".to_owned(),
-            cluster_id: None,
             node,
             members: members.into_iter().map(|(slot, address)| (slot, address.into())).collect(),
             data: data.into(),

@@ -3,8 +3,8 @@
 use tercet_client::{Access, Client};
 use tokio::sync::oneshot;
 
-use crate::config::ServerConfig;
-use crate::run::{Listening, ServeError, run};
+use crate::config::{ServerConfig, ServerOptions};
+use crate::run::{Listening, ServeError, run_with};
 use crate::security::Right;
 
 /// A node that runs in this process, on threads of its own.
@@ -27,6 +27,17 @@ impl Node {
     /// # Errors
     /// Fails if the configuration is wrong, a port is taken, or the data directory cannot be used.
     pub async fn start(config: ServerConfig) -> Result<Self, ServeError> {
+        Self::start_with(config, ServerOptions::default()).await
+    }
+
+    /// Does the same as [`Self::start`], with further settings.
+    ///
+    /// # Errors
+    /// Those of [`Self::start`].
+    pub async fn start_with(
+        config: ServerConfig,
+        options: ServerOptions,
+    ) -> Result<Self, ServeError> {
         let (ready, is_ready) = oneshot::channel();
         let (stop, stopped) = oneshot::channel::<()>();
         let (end, ended) = oneshot::channel();
@@ -37,8 +48,9 @@ impl Node {
             let shutdown = async {
                 let _ = stopped.await;
             };
+            let on_ready = |listening| drop(ready.send(listening));
             // The caller may have stopped waiting.
-            let _ = end.send(run(config, shutdown, |listening| drop(ready.send(listening))));
+            let _ = end.send(run_with(config, options, shutdown, on_ready));
         };
         let thread = std::thread::Builder::new().name("tercet-driver".to_owned()).spawn(serve);
         thread.map_err(|error| ServeError::Internal(error.to_string()))?;

@@ -123,6 +123,11 @@ impl History {
         self.boot + micros(self.started.elapsed())
     }
 
+    /// Returns the place before the next report.
+    pub(crate) fn end(&self) -> Place {
+        Place::Before(self.lock().next)
+    }
+
     /// Waits for reports from a place on. Returns them, oldest first, and moves the place behind
     /// them. The first report at a new place is the whole state of the node.
     pub(crate) async fn read(&self, place: &mut Place) -> Vec<Report> {

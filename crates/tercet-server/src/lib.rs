@@ -53,13 +53,15 @@ mod timing;
 pub mod watch;
 mod worker;
 
-pub use config::{ClassicOutput, Limits, ServerConfig, Timing};
+#[allow(deprecated, reason = "it is deprecated for its users")]
+pub use api::compat::request_id_of_key;
+pub use config::{ClassicOutput, Limits, ServerConfig, ServerOptions, Timing};
 pub use embedded::Node;
 #[cfg(feature = "lab")]
 pub use lab::{LabConfig, broken_rules};
 pub use node::NodeHandle;
 #[cfg(feature = "page")]
 pub use page::page_service;
-pub use run::{Listening, ServeError, random_u128, run};
+pub use run::{Listening, ServeError, random_u128, run, run_with};
 pub use security::{Right, Secret, Security};
 pub use tercet_replica::{ClientName, Retention};

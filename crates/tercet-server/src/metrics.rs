@@ -19,6 +19,8 @@ use crate::budget::Budget;
 
 /// How many of the latest syncs are kept to compute the 99th percentile.
 const SYNCS_KEPT: usize = 1024;
+/// The usual memory for a remembered key, in bytes.
+const KEY_BYTES: usize = 200;
 
 /// The stages of a submit. Each begins where the previous one ends. The leader writes its own disk
 /// while it waits for the followers.
@@ -216,7 +218,7 @@ impl Default for Metrics {
     }
 }
 
-/// Gauges of the memory that grows with a node's work, and of its limits, in bytes.
+/// Gauges of the memory that grows with a node's work, and of its limits: in bytes, or in requests.
 #[derive(Debug, Default)]
 struct Memory {
     tail: Gauge<u64, AtomicU64>,
@@ -227,6 +229,8 @@ struct Memory {
     keys: Gauge<u64, AtomicU64>,
     keys_max: Gauge<u64, AtomicU64>,
     unfinished: Gauge<u64, AtomicU64>,
+    requests: Gauge<u64, AtomicU64>,
+    requests_max: Gauge<u64, AtomicU64>,
 }
 
 impl Memory {
@@ -251,6 +255,16 @@ impl Memory {
         ] {
             registry.register_with_unit(name, help, Unit::Bytes, gauge.clone());
         }
+        registry.register(
+            "requests_known",
+            "Requests that are remembered to recognise repetitions",
+            self.requests.clone(),
+        );
+        registry.register(
+            "requests_known_max",
+            "The remembered requests, and about as many keys as there is still room for",
+            self.requests_max.clone(),
+        );
     }
 }
 
@@ -446,6 +460,14 @@ impl Metrics {
         self.memory.unfinished.set(unfinished as u64);
     }
 
+    /// Notes how many requests are remembered. Their limit is one of bytes, so the maximum is an
+    /// estimate, which the count reaches when the table is full.
+    pub(crate) fn note_requests(&self, count: usize, used: MemoryUse) {
+        let room = used.request_bytes_max.saturating_sub(used.request_bytes) / KEY_BYTES;
+        self.memory.requests.set(count as u64);
+        self.memory.requests_max.set((count + room) as u64);
+    }
+
     /// Counts the events that no other metric covers.
     pub(crate) fn note_event(&self, event: &Event) {
         if matches!(event, Event::DiskStalled { .. }) {
@@ -482,6 +504,19 @@ mod tests {
         let text = metrics.encode();
         assert!(text.contains("tercet_sync_seconds_count 2000"), "{text}");
     }
+
+    #[test]
+    fn the_known_requests_reach_their_maximum_when_the_table_is_full() {
+        let metrics = Metrics::default();
+        for (request_bytes, most) in [(1000, 12), (2000, 7), (2500, 7)] {
+            let used = MemoryUse { request_bytes, request_bytes_max: 2000, ..MemoryUse::default() };
+            metrics.note_requests(7, used);
+            let text = metrics.encode();
+            assert!(text.contains("\ntercet_requests_known 7\n"), "{text}");
+            assert!(text.contains(&format!("\ntercet_requests_known_max {most}\n")), "{text}");
+        }
+    }
+
     #[test]
     fn alarms_show_and_go_away() {
         use tercet_raft::{Index, LogPos, Term};

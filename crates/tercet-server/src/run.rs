@@ -17,7 +17,7 @@ use tokio::task::LocalSet;
 
 use crate::api::{self, Intake};
 use crate::condition::Condition;
-use crate::config::ServerConfig;
+use crate::config::{ServerConfig, ServerOptions};
 use crate::driver::{self, DriverChannels, DriverError, Ended};
 use crate::history::{History, Reporter};
 use crate::lab;
@@ -112,12 +112,26 @@ pub fn run(
     shutdown: impl Future<Output = ()> + Send + 'static,
     on_ready: impl FnOnce(Listening) + Send + 'static,
 ) -> Result<(), ServeError> {
-    run_boxed(config, Box::pin(shutdown), Box::new(on_ready))
+    run_with(config, ServerOptions::default(), shutdown, on_ready)
+}
+
+/// Does the same as [`run`], with further settings.
+///
+/// # Errors
+/// Those of [`run`].
+pub fn run_with(
+    config: ServerConfig,
+    options: ServerOptions,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+    on_ready: impl FnOnce(Listening) + Send + 'static,
+) -> Result<(), ServeError> {
+    run_boxed(config, options, Box::pin(shutdown), Box::new(on_ready))
 }
 
 /// Is not generic, so that the node is compiled once, here, and not in every crate that calls it.
 fn run_boxed(
     config: ServerConfig,
+    options: ServerOptions,
     shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
     on_ready: Box<dyn FnOnce(Listening) + Send>,
 ) -> Result<(), ServeError> {
@@ -166,7 +180,9 @@ fn run_boxed(
     let history = Arc::new(History::new(started));
     let metrics = Arc::new(Metrics::default());
     let budget = metrics.budget(config.limits.inflight_bytes_max);
-    let intake = Arc::new(Intake::new(config.limits, Arc::clone(&metrics)));
+    let mut intake = Intake::new(config.limits, Arc::clone(&metrics));
+    intake.unpacks_json = options.unpack_json;
+    let intake = Arc::new(intake);
     let (stop_tx, stop) = watch::channel(false);
     let guard = Guard::new(Trust::new(&config).map_err(ServeError::Config)?);
     api_runtime.spawn(guard.clone().follow_changes(config.clone()));
@@ -199,6 +215,7 @@ fn run_boxed(
         started,
         reporter: Reporter::new(NodeId::new(config.node).expect("the config was checked"), history),
         lab: lab::Hooks::new(&config),
+        options,
     };
 
     api_runtime.spawn(async move {

@@ -119,7 +119,7 @@ pub(crate) fn client_behind(headers: &MetadataMap) -> Result<Option<ClientName>,
 
 /// Returns how many events and messages are missing between these and the `last` one before them, if
 /// there was one.
-fn missed(reports: &[Report], last: &mut Option<u64>) -> u64 {
+pub(crate) fn missed(reports: &[Report], last: &mut Option<u64>) -> u64 {
     let mut numbers = reports.iter().filter_map(Report::seq);
     let Some(first) = numbers.next() else { return 0 };
     let before = last.replace(numbers.next_back().unwrap_or(first));

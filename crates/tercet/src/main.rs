@@ -2,6 +2,7 @@
 
 mod args;
 mod commands;
+mod compat;
 mod config;
 mod dev;
 mod discovery;

@@ -18,9 +18,9 @@ use crate::node::{Page, Range};
 /// The content type of the stream.
 pub(super) const CONTENT_TYPE: &str = "text/event-stream";
 /// The longest time without data on the stream.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// A comment, which shows that the connection is alive.
-const COMMENT: &str = ":\n\n";
+pub(super) const COMMENT: &str = ":\n\n";
 
 /// Begins a stream at `from`, or at the first record that is kept. Only an error that a reconnection
 /// would not cure is a status: a browser gives up on any other status than 200.

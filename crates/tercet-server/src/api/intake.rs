@@ -21,12 +21,14 @@ const REQUEST_BYTES: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Intake {
     pub(crate) limits: Limits,
+    /// See [`crate::ServerOptions::unpack_json`].
+    pub(crate) unpacks_json: bool,
     metrics: Arc<Metrics>,
 }
 
 impl Intake {
     pub(crate) const fn new(limits: Limits, metrics: Arc<Metrics>) -> Self {
-        Self { limits, metrics }
+        Self { limits, unpacks_json: false, metrics }
     }
 
     /// Returns the size of the largest message in any protocol, including the framing of its

@@ -3,6 +3,7 @@
 //! Requests are checked against the limits here, before they use memory.
 //! [`NodeHandle`](crate::NodeHandle) carries them out.
 
+pub(crate) mod compat;
 mod connection;
 mod events;
 mod grpc;
@@ -317,6 +318,7 @@ fn router(
     // A message that is too long for the decoder ends the whole stream of submits. Messages of a
     // usual length are therefore always decoded, and only a submit that exceeds its limits fails.
     let bytes_max = context.intake.message_bytes_max().max(MESSAGE_BYTES_MIN);
+    let submit = compat::submit_route(log.clone(), bytes_max);
     let log = v1::log_server::LogServer::new(log)
         .max_decoding_message_size(bytes_max)
         .max_encoding_message_size(usize::MAX);
@@ -344,6 +346,7 @@ fn router(
         .add_service(reflection("v1").build_v1().map_err(other)?)
         .add_service(reflection("v1alpha").build_v1alpha().map_err(other)?)
         .into_axum_router()
+        .route("/tercet.v1.Log/Submit", submit)
         .fallback(http::file);
     let grpc = tower::util::MapResponse::new(grpc, grpc::explain_refusal);
     Ok(checked(http::router(context.clone()).fallback_service(grpc), context))

@@ -10,7 +10,7 @@ use utoipa::OpenApi;
 
 use super::http::{cluster, records, status_of};
 use super::rights::{Need, need_of};
-use super::{json, xmlrpc};
+use super::{compat, json, xmlrpc};
 
 const ABOUT: &str = "A replicated log. Every error is `application/problem+json`, and says in \
     `outcome` whether the request may have taken effect. A cluster with a secret takes requests only \
@@ -30,6 +30,7 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         cluster::revoke,
         cluster::transfer,
         cluster::watch_all,
+        compat::events,
         cluster::live,
         cluster::ready,
         cluster::metrics,

@@ -43,7 +43,7 @@ const APPEND: Need = Need::Right(Right::Append);
 const OPERATE: Need = Need::Right(Right::Operate);
 
 /// All requests that have a handler, by method and path. The files of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 38] = [
+const ROUTES: [(&str, &str, Need); 39] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -63,6 +63,7 @@ const ROUTES: [(&str, &str, Need); 38] = [
     ("POST", "/v1/transfer", OPERATE),
     ("POST", "/v1/revoke", OPERATE),
     ("GET", "/v1/watch", READ),
+    ("GET", "/v1/events", READ),
     ("POST", "/tercet.v1.Log/Submit", APPEND),
     ("POST", "/tercet.v1.Log/SubmitStream", APPEND),
     ("POST", "/tercet.v1.Log/OpenSession", APPEND),

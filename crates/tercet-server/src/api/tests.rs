@@ -1,5 +1,5 @@
-//! Tests of the client port with clients that begin a request and do not finish it. They use real
-//! sockets. Only the driver is replaced by a stand-in.
+//! Tests of the client port, mostly with clients that begin a request and do not finish it. They use
+//! real sockets. Only the driver is replaced by a stand-in.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use tercet_client::v1::cluster_client::ClusterClient;
 use tercet_client::v1::log_client::LogClient;
 use tercet_client::{Reason, connect_lazy, from_status, v1};
 use tercet_raft::NodeId;
-use tercet_replica::{Record, Submitted};
+use tercet_replica::{Record, RequestId, Submitted};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -26,6 +26,7 @@ use tower::{Service as _, ServiceExt as _};
 
 use super::Intake;
 use crate::config::Limits;
+use crate::history::{History, Reporter};
 use crate::node::{Answered, Command, NodeHandle, Page, Progress, Submit};
 
 const MIB: usize = 1 << 20;
@@ -42,6 +43,7 @@ struct Port {
     address: SocketAddr,
     /// The submits that are not answered yet.
     submits: mpsc::UnboundedReceiver<Command>,
+    history: Arc<History>,
     _progress: watch::Sender<Progress>,
 }
 
@@ -62,8 +64,9 @@ impl Port {
         });
         let (stop, places) = (std::future::pending(), limits.connections_max);
         let intake = Arc::new(Intake::new(limits, Arc::clone(node.metrics())));
+        let history = Arc::clone(&node.history);
         tokio::spawn(super::serve(listener, node, intake, places, stop));
-        Self { address, submits, _progress: progress }
+        Self { address, submits, history, _progress: progress }
     }
 
     /// Opens a connection with a small receive buffer, so that the system takes little data by
@@ -298,4 +301,66 @@ async fn what_is_committed_is_not_in_flight() {
     drop(submit);
     let inflight = port.inflight().await;
     assert!(inflight < MIB / 2, "{inflight}");
+}
+
+/// `SubmitRequest` of 71271f5.
+#[derive(Clone, PartialEq, prost::Message)]
+struct SubmitWithId {
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    records: Vec<Vec<u8>>,
+    #[prost(bytes = "vec", tag = "2")]
+    request_id: Vec<u8>,
+    #[prost(uint64, optional, tag = "3")]
+    expect_next: Option<u64>,
+}
+
+#[tokio::test]
+async fn a_binary_request_id_is_a_key() {
+    let mut port = Port::open(Limits::default()).await;
+    let endpoint = Endpoint::from_shared(format!("http://{}", port.address)).expect("an address");
+    let submit = |id: &[u8]| {
+        let request =
+            SubmitWithId { records: vec![vec![7]], request_id: id.into(), expect_next: Some(3) };
+        let mut client = tonic::client::Grpc::new(connect_lazy(&endpoint));
+        tokio::spawn(async move {
+            client.ready().await.expect("connected");
+            let path = "/tercet.v1.Log/Submit".parse().expect("a path");
+            let codec = tonic_prost::ProstCodec::<_, v1::SubmitResponse>::default();
+            client.unary(tonic::Request::new(request), path, codec).await
+        })
+    };
+    let id = 0x0190_1234_5678_7abc_8def_0123_4567_89ab_u128.to_be_bytes();
+    for (id, key) in
+        [(&id, "0190123456787abc8def0123456789ab"), (b"order-4711-paid!", "order-4711-paid!")]
+    {
+        let _call = submit(id);
+        let (submit, _reply) = port.next_submit().await;
+        assert_eq!(submit.request, RequestId::from_key(key).ok());
+        assert_eq!((&submit.records[0][..], submit.expect_next), (&[7][..], Some(3)));
+    }
+    let refused = from_status(&submit(&id[..15]).await.expect("no panic").unwrap_err());
+    assert!(refused.reason == Reason::Invalid && refused.message.contains("15 bytes"), "{refused}");
+}
+
+#[tokio::test]
+async fn events_begin_with_the_request() {
+    let port = Port::open(Limits::default()).await;
+    let mut reporter = Reporter::new(NodeId::new(1).expect("a slot"), Arc::clone(&port.history));
+    reporter.notice(2, "notice", "before".to_owned());
+    let mut stream = port.begin("GET /v1/events HTTP/1.0\r\nhost: localhost\r\n\r\n").await;
+    let mut answer = head_of(&mut stream).await;
+    reporter.notice(3, "state_lost", "after".to_owned());
+    while !answer.ends_with("}\n\n") {
+        let more = head_of(&mut stream).await;
+        assert!(!more.is_empty(), "{answer}");
+        answer += &more;
+    }
+    let (head, data) = answer.split_once("id: 2\ndata: ").expect("an event");
+    assert!(head.contains("text/event-stream") && !head.contains("before"), "{head}");
+    let event: serde_json::Value = serde_json::from_str(data).expect("JSON");
+    let at_us = event["at_us"].as_u64().filter(|at| u128::from(*at) < 10 * PATIENCE.as_micros());
+    let expected = serde_json::json!({
+        "node": 1, "seq": 2, "at_us": at_us, "term": 3, "kind": "amnesia", "text": "after",
+    });
+    assert_eq!(event, expected);
 }

@@ -43,6 +43,8 @@ impl Driver<'_> {
             is_stalled.then(|| "the disk of this node takes no writes".to_owned())
         };
         self.desk.metrics.note_health(said.level, unready.is_none());
+        let remembered = self.replica.status().remembered_requests;
+        self.desk.metrics.note_requests(remembered, self.replica.memory());
         let finding = said.findings.into_iter().next().filter(|_| said.level != NO_QUORUM);
         let text = finding.unwrap_or(said.summary);
         self.desk

@@ -48,7 +48,7 @@ use crate::api::Intake;
 use crate::budget::{Budget, Reservation};
 use crate::busy_poll::BusyPoll;
 use crate::condition::Condition;
-use crate::config::ServerConfig;
+use crate::config::{ServerConfig, ServerOptions};
 use crate::history::Reporter;
 use crate::lab;
 use crate::metrics::Metrics;
@@ -96,6 +96,7 @@ pub(crate) struct DriverChannels {
     /// Writes down what happens, for those who watch the node.
     pub(crate) reporter: Reporter,
     pub(crate) lab: lab::Hooks,
+    pub(crate) options: ServerOptions,
 }
 
 /// The reason for which the driver ended without an error.
@@ -202,7 +203,9 @@ pub(crate) async fn run(
         );
     }
     let now = clock(desk.started);
-    let replica = Replica::open(disk.clone(), replica_config(config), lost, random, now)
+    let mut of_replica = replica_config(config);
+    of_replica.cluster_id = desk.options.cluster_id;
+    let replica = Replica::open(disk.clone(), of_replica, lost, random, now)
         .map_err(|source| DriverError::Open { data: data(), source })?;
     if let Some(revoked) = replica.revoked() {
         desk.guard.note_revoked(revoked);
@@ -219,7 +222,7 @@ pub(crate) async fn run(
             .collect(),
         incarnation: replica.identity().incarnation,
         introduction: RefCell::new(replica.introduction()),
-        has_cluster_id: config.cluster_id.is_some(),
+        has_cluster_id: desk.options.cluster_id.is_some(),
         client_address: config.client_address(),
         guard: desk.guard.clone(),
     });
@@ -278,7 +281,6 @@ fn replica_config(config: &ServerConfig) -> ReplicaConfig {
     replica.election_timeout_min = config.timing.election_min;
     replica.election_timeout_max = config.timing.election_max;
     replica.seed = config.seed;
-    replica.cluster_id = config.cluster_id;
     replica.listens = if config.has_local_peers() { LISTENS.0 } else { LISTENS.1 };
     replica.request_bytes_max = config.limits.key_memory_bytes;
     #[cfg(feature = "lab")]

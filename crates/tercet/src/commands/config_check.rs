@@ -9,7 +9,7 @@ use crate::args::{CheckArgs, ServeArgs};
 use crate::{config, output};
 
 pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
-    let (config, mut warnings) = match config::with_warnings(&args.into()) {
+    let (config, _, mut warnings) = match config::with_warnings(&args.into()) {
         Err(errors) if json => {
             let errors = errors.to_string();
             let errors: Vec<&str> = errors.lines().collect();

@@ -30,7 +30,7 @@ pub(crate) fn run(
     json: bool,
 ) -> anyhow::Result<u8> {
     await_own_name(args);
-    let (mut config, warnings) = config::with_warnings(args)?;
+    let (mut config, options, warnings) = config::with_warnings(args)?;
     // The classic sentences say the same as the log at the level of info.
     let level = log.unwrap_or(if args.classic { "warn" } else { "info" });
     let log_queue = start_logging(level, log_json, !args.classic)?;
@@ -69,7 +69,7 @@ pub(crate) fn run(
         config.classic = Some(ClassicOutput { lines, heartbeats: args.show_heartbeats });
         printer = Some(print_lines(classic, json));
     }
-    let ended = tercet_server::run(config, stopped(with_stdin), on_ready);
+    let ended = tercet_server::run_with(config, options, stopped(with_stdin), on_ready);
     if let Some(printer) = printer {
         // Waits for the last lines. A reader that has stalled must not keep the process from
         // ending.

@@ -14,7 +14,7 @@ use tercet_lab::trace::{Entry, Item, Recorder, Slot, State, to_text};
 use tercet_lab::{Failure, Progress};
 use tercet_sim::swarm::Outcome;
 
-use crate::output;
+use crate::{compat, output};
 
 /// The number of lines that are shown without `--whole`, counted from the end.
 const BEFORE: usize = 40;
@@ -182,6 +182,10 @@ const TRACE_BYTES_MAX: u64 = 128 << 20;
 /// Reads the lines of a trace. There is at least one.
 fn read(path: &Path) -> anyhow::Result<Vec<Item>> {
     let text = tercet_text::read_file(path, TRACE_BYTES_MAX).map_err(anyhow::Error::msg)?;
+    if compat::is_early_trace(&text) {
+        return compat::early_trace(&text)
+            .map_err(|why| anyhow::anyhow!("{}:{why}", path.display()));
+    }
     let items = text
         .lines()
         .zip(1..)

@@ -80,6 +80,8 @@ pub(super) struct NodeSection {
     #[serde(default, deserialize_with = "optional_address")]
     pub(super) advertise: Option<String>,
     pub(super) insecure: Option<bool>,
+    /// See [`crate::compat::API_THREADS`].
+    pub(super) api_threads: Option<usize>,
     #[serde(default, deserialize_with = "time")]
     pub(super) busy_poll: Option<Duration>,
 }
@@ -137,6 +139,8 @@ pub(super) struct RetentionSection {
 pub(super) struct ApiSection {
     #[serde(default)]
     pub(super) origins: Vec<String>,
+    #[serde(default)]
+    pub(super) unpack_json: bool,
 }
 
 #[derive(Deserialize, Debug, Default)]

@@ -10,9 +10,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use tercet_raft::Profile;
-use tercet_server::{LabConfig, Retention, Secret, Security, ServerConfig};
+use tercet_server::{LabConfig, Retention, Secret, Security, ServerConfig, ServerOptions};
 
 use crate::args::ServeArgs;
+use crate::compat;
 use crate::output::Failure;
 use crate::own_address::{instead_of, may_resolve_later, members_here};
 use crate::toml_file::{self, Report};
@@ -88,7 +89,7 @@ fn parse<'a>(content: &'a str, path: Option<&Path>) -> (File, Report<'a>) {
 /// # Errors
 /// Names everything that is wrong, each with its line in the file.
 pub(crate) fn server_config(args: &ServeArgs) -> anyhow::Result<ServerConfig> {
-    with_warnings(args).map(|(config, _)| config)
+    with_warnings(args).map(|(config, ..)| config)
 }
 
 /// Returns whether the node's number is not given, and no member's name stands for this machine yet.
@@ -103,18 +104,22 @@ pub(crate) fn awaits_name(args: &ServeArgs) -> bool {
         && members_here(&members).is_empty()
 }
 
-/// Does the same as [`server_config`], and also returns what the operator may not expect.
-pub(crate) fn with_warnings(args: &ServeArgs) -> anyhow::Result<(ServerConfig, Vec<String>)> {
+/// Does the same as [`server_config`], and also returns the further settings and what the operator may
+/// not expect.
+pub(crate) fn with_warnings(
+    args: &ServeArgs,
+) -> anyhow::Result<(ServerConfig, ServerOptions, Vec<String>)> {
     let path = args.config.as_deref();
     let content = path.map_or(Ok(String::new()), text_of)?;
     let (file, mut report) = parse(&content, path);
     let mut warnings = Vec::new();
+    let options = options(args, &file, &mut report);
     let config = combine(args, file, &mut report, &mut warnings);
     for mistake in config.check() {
         report.add(mistake.settings, mistake.why);
     }
     report.finish(path).map_err(|why| Failure::new(2, why))?;
-    Ok((config, warnings))
+    Ok((config, options, warnings))
 }
 
 /// Returns the secrets of a cluster and the client addresses of its nodes, from its configuration file.
@@ -153,6 +158,21 @@ fn has_permissions(path: &Path, bits: u32) -> bool {
     std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.mode() & bits != 0)
 }
 
+/// Returns the settings that [`ServerConfig`] has no fields for.
+fn options(args: &ServeArgs, file: &File, report: &mut Report<'_>) -> ServerOptions {
+    let (id, pasted) = (file.cluster.id, file.cluster.pasted.id);
+    if id.zip(pasted).is_some_and(|(id, pasted)| id != pasted) {
+        report.add(
+            &["cluster.id"],
+            "the file has two different ids of a cluster: take one out".to_owned(),
+        );
+    }
+    let mut options = ServerOptions::default();
+    options.cluster_id = args.cluster_id.or(id).or(pasted);
+    options.unpack_json = args.unpack_json || file.api.unpack_json;
+    options
+}
+
 /// Puts the flags, the file and the defaults together. Adds to the report what is missing.
 fn combine(
     args: &ServeArgs,
@@ -170,6 +190,9 @@ fn combine(
     }
     if tls.ports != Ports::Both && tls.cert.is_none() {
         warnings.push("tls.ports has no effect without tls.cert".to_owned());
+    }
+    if args.api_threads.or(file.node.api_threads).is_some() {
+        warnings.push(compat::API_THREADS.to_owned());
     }
     let security = Security {
         secrets: file.cluster.secret,
@@ -268,14 +291,6 @@ fn combine(
     config.advertise =
         report.pick("node.advertise", args.advertise.clone(), file.node.advertise).or(advertised);
     config.peer_listen = peer_listen;
-    let (id, pasted) = (file.cluster.id, file.cluster.pasted.id);
-    if id.zip(pasted).is_some_and(|(id, pasted)| id != pasted) {
-        report.add(
-            &["cluster.id"],
-            "the file has two different ids of a cluster: take one out".to_owned(),
-        );
-    }
-    config.cluster_id = args.cluster_id.or(id).or(pasted);
     config.insecure = insecure;
     config.security = security;
     config.origins = origins;
@@ -352,16 +367,44 @@ size = "10GiB"
 "#;
 
     fn with_file(content: &str, args: ServeArgs) -> anyhow::Result<ServerConfig> {
+        all_of(content, args).map(|(config, ..)| config)
+    }
+
+    fn all_of(
+        content: &str,
+        args: ServeArgs,
+    ) -> anyhow::Result<(ServerConfig, ServerOptions, Vec<String>)> {
         let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
         std::fs::write(file.path(), content).unwrap();
-        server_config(&ServeArgs { config: Some(file.path().to_owned()), ..args })
+        with_warnings(&ServeArgs { config: Some(file.path().to_owned()), ..args })
+    }
+
+    #[test]
+    fn api_threads_are_ignored_with_a_warning() {
+        let warnings = |text: &str, api_threads| {
+            all_of(text, ServeArgs { api_threads, ..ServeArgs::default() }).unwrap().2
+        };
+        assert!(warnings(FILE, None).is_empty());
+        assert_eq!(warnings(FILE, Some(4)), [compat::API_THREADS]);
+        let file = FILE.replace("[node]\n", "[node]\napi_threads = 0\n");
+        assert_eq!(warnings(&file, None), [compat::API_THREADS]);
+    }
+
+    #[test]
+    fn json_is_unpacked_only_on_request() {
+        let unpacks = |text: &str, unpack_json| {
+            all_of(text, ServeArgs { unpack_json, ..ServeArgs::default() }).unwrap().1.unpack_json
+        };
+        assert!(!unpacks(FILE, false) && unpacks(FILE, true));
+        assert!(unpacks(&FILE.replace("[api]\n", "[api]\nunpack_json = true\n"), false));
     }
 
     #[test]
     fn the_id_may_stand_in_the_table_or_be_appended_with_the_members() {
         let line = |id: u8| format!("[cluster]\nid = \"{id:032x}\"\n");
-        let id_of =
-            |text: &str| with_file(text, ServeArgs::default()).map(|config| config.cluster_id);
+        let id_of = |text: &str| {
+            all_of(text, ServeArgs::default()).map(|(_, options, _)| options.cluster_id)
+        };
         let inside = FILE.replace("[cluster]\n", &line(7));
         for text in
             [inside.clone(), format!("{FILE}\n{}", line(7)), format!("{inside}\n{}", line(7))]
@@ -576,7 +619,7 @@ size = "10GiB"
         for bytes in [text.into_bytes(), wide] {
             std::fs::write(&file, bytes).unwrap();
             let args = ServeArgs { config: Some(file.path().to_owned()), ..ServeArgs::default() };
-            assert_eq!(server_config(&args).unwrap().cluster_id, Some(7));
+            assert_eq!(with_warnings(&args).unwrap().1.cluster_id, Some(7));
         }
     }
 

@@ -61,8 +61,9 @@ def main(tercet, seed):
                 f"--checks={','.join(CHECKS)}",
                 f"--seed={seed}",
                 "--max-examples=200",
-                # Its answer has no end.
+                # Their answers have no end.
                 "--exclude-operation-id=watchCluster",
+                "--exclude-operation-id=followEvents",
             ],
             cwd=place,
             env={

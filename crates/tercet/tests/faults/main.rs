@@ -16,6 +16,7 @@ mod addresses;
 mod bench;
 mod classic;
 mod clients;
+mod compat;
 mod dev;
 mod diagnosis;
 mod dirs;

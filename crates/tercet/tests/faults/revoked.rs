@@ -27,7 +27,7 @@ fn a_node_that_cannot_know_serves_no_data() {
                 "curl -sSNk -H 'Authorization: Bearer {token}' 'https://{address}{path}'"
             ))
         };
-        for path in ["/v1/watch", "/v1/records?consistency=local"] {
+        for path in ["/v1/watch", "/v1/events", "/v1/records?consistency=local"] {
             soon(|| get(&cluster.address(4), path)?.expect("cannot know who is revoked"))?;
         }
 

@@ -15,7 +15,7 @@ use tercet_text::NotText;
 
 use super::headers::{ContentType, codings};
 use super::{Problem, invalid, quoted};
-use crate::api::{Context, json};
+use crate::api::{Context, compat, json};
 
 /// Refuses a body of a kind that this node does not read.
 pub(in crate::api) fn unsupported(why: impl Into<String>) -> Problem {
@@ -121,27 +121,39 @@ impl Coding {
 pub(super) struct Format {
     kind: Kind,
     charset: Option<String>,
+    /// Whether each line of text is a record.
+    has_lines: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Bytes,
+    /// Bytes or text: the client does not say.
+    Untyped,
     Text,
     Json,
+    /// A list of records, or one value.
+    PackedJson,
     JsonLines,
 }
 
 impl Format {
-    pub(super) fn of(headers: &HeaderMap) -> Result<Self, Problem> {
+    pub(super) fn of(
+        headers: &HeaderMap,
+        has_lines: bool,
+        unpacks_json: bool,
+    ) -> Result<Self, Problem> {
         let ContentType { essence, charset } = ContentType::of(headers)?;
         let kind = match essence.as_str() {
             // curl calls everything a form.
-            "" | "application/octet-stream" | "application/x-www-form-urlencoded" => Kind::Bytes,
+            "" | "application/x-www-form-urlencoded" => Kind::Untyped,
+            "application/octet-stream" => Kind::Bytes,
             "text/plain" => Kind::Text,
             "application/x-ndjson"
             | "application/ndjson"
             | "application/jsonl"
             | "application/x-jsonlines" => Kind::JsonLines,
+            "application/json" if unpacks_json => Kind::PackedJson,
             json if json == "application/json" || json.ends_with("+json") => Kind::Json,
             other => {
                 return Err(unsupported(format!(
@@ -151,24 +163,36 @@ impl Format {
                 )));
             }
         };
-        Ok(Self { kind, charset })
+        if has_lines && !matches!(kind, Kind::Untyped | Kind::Text) {
+            let why =
+                format!("the parameter lines splits text/plain, and not {essence}: leave it out");
+            return Err(invalid(why).into());
+        }
+        Ok(Self { kind, charset, has_lines })
     }
 
     /// Returns the records in a body. Takes it by value, so that nothing else of it stays in memory
     /// while the records are in flight.
     pub(super) fn records(&self, body: Bytes, records_max: usize) -> Result<Vec<Bytes>, Problem> {
-        if body.is_empty() {
+        // With other types, an empty body is mostly a mistake.
+        if body.is_empty() && !matches!(self.kind, Kind::Bytes) {
             let example = r#"curl -H 'content-type: application/json' -d '{"event":"paid"}'"#;
-            let why = format!("the body is empty: send the record in it, as in {example}");
+            let why = format!(
+                "the body is empty: send the record in it, as in {example}, or an empty record as \
+                 application/octet-stream"
+            );
             return Err(invalid(why).into());
         }
         // Some libraries call all text Latin-1. Bytes that are UTF-8 all the same stay as they are.
         let is_utf8 = || !body.contains(&0) && std::str::from_utf8(&body).is_ok();
         let charset = self.charset.as_deref().filter(|name| !is_ascii_or_utf8(name));
         let charset = charset.filter(|name| is_utf16(name) || !is_utf8());
+        let split =
+            |text| if self.has_lines { compat::lines(&text, records_max) } else { Ok(vec![text]) };
         Ok(match self.kind {
-            Kind::Text if charset.is_some() => vec![as_utf8(&body, charset)?],
-            Kind::Bytes | Kind::Text => vec![body],
+            Kind::Text if charset.is_some() => split(as_utf8(&body, charset)?)?,
+            Kind::Bytes | Kind::Untyped | Kind::Text => split(body)?,
+            Kind::PackedJson => compat::unpack(&as_utf8(&body, charset)?, records_max)?,
             Kind::Json => {
                 let document = as_utf8(&body, charset)?;
                 json::check(&document).map_err(invalid)?;

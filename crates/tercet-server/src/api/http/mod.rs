@@ -6,7 +6,7 @@
 pub(super) mod body;
 pub(super) mod cluster;
 pub(super) mod headers;
-mod params;
+pub(super) mod params;
 mod problem;
 pub(super) mod records;
 #[cfg(test)]
@@ -19,7 +19,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use tercet_client::{ApiError, Reason, to_status};
 
-use super::{Context, xmlrpc};
+use super::{Context, compat, xmlrpc};
 use crate::page;
 pub(super) use problem::{Problem, status_of};
 
@@ -34,6 +34,7 @@ pub(super) fn router(context: Context) -> Router {
         .route("/v1/transfer", post(cluster::transfer))
         .route("/v1/revoke", post(cluster::revoke))
         .route("/v1/watch", get(cluster::watch_all))
+        .route("/v1/events", get(compat::events))
         .route_layer(axum::middleware::map_response(problem::locate))
         .with_state(context.clone())
         .merge(router_for_operators(context))

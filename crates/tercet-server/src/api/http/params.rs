@@ -83,11 +83,20 @@ pub(super) fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, 
 
 /// Reads a flag as JavaScript, Python and PHP write it.
 pub(super) fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    parse_flag(&String::deserialize(from)?).map_err(D::Error::custom)
+}
+
+/// Reads a flag that is also true without a value.
+pub(super) fn bare_flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
     let text = String::deserialize(from)?;
+    if text.is_empty() { Ok(true) } else { parse_flag(&text).map_err(D::Error::custom) }
+}
+
+fn parse_flag(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
-        _ => Err(D::Error::custom(format!("{} is not true or false", quoted(&text)))),
+        _ => Err(format!("{} is not true or false", quoted(text))),
     }
 }
 

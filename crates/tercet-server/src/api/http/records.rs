@@ -38,6 +38,10 @@ pub(in crate::api) struct SubmitParams {
     #[serde(default, deserialize_with = "params::timeout")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
     timeout: Option<Duration>,
+    /// Each line of `text/plain` is a record.
+    #[serde(default, deserialize_with = "params::bare_flag")]
+    #[cfg_attr(test, param(required = false))]
+    lines: bool,
 }
 
 #[derive(Deserialize, Default, PartialEq)]
@@ -53,7 +57,7 @@ enum Wait {
 ///
 /// The body is one record, or as `application/x-ndjson` one in each line. All are appended, or none.
 /// Success means that a majority of the nodes has them on disk. The body may be compressed with gzip
-/// or deflate.
+/// or deflate. A node with `api.unpack_json` takes `application/json` for a list of records.
 #[cfg_attr(test, utoipa::path(
     post, path = "/v1/records", operation_id = "appendRecords",
     params(
@@ -86,8 +90,9 @@ pub(in crate::api) async fn submit(
     };
     let is_never = |text: &str| text.eq_ignore_ascii_case("never").then_some(());
     let begun = Instant::now();
+    let format = Format::of(&headers, params.lines, intake.unpacks_json)?;
     let submit = Submit {
-        records: Format::of(&headers)?.records(body, intake.limits.request_records_max)?,
+        records: format.records(body, intake.limits.request_records_max)?,
         request: headers::one(&headers, "Idempotency-Key")?.as_deref().map(name).transpose()?,
         expect_next: headers::number(&headers, "Expect-Next")?,
         wait_all: params.wait == Wait::All,

@@ -67,7 +67,7 @@ fn accept_means_what_http_says() {
 #[test]
 fn the_content_type_says_what_a_body_is() {
     let of = |body: &'static [u8], kind: &str| {
-        let format = Format::of(&with(&[("content-type", kind.as_bytes())]));
+        let format = Format::of(&with(&[("content-type", kind.as_bytes())]), false, false);
         let records = format.and_then(|format| format.records(Bytes::from_static(body), 10));
         records.map_err(|problem| problem.into_response().status().as_u16())
     };
@@ -85,11 +85,13 @@ fn the_content_type_says_what_a_body_is() {
         (b"\xef\xbb\xbfa\r\n\xff", "text/plain; charset=utf-8", &[b"\xef\xbb\xbfa\r\n\xff"]),
         (b"\xfc", "application/octet-stream; charset=latin1", &[b"\xfc"]),
         (b"\xff\xfea\0", "", &[b"\xff\xfea\0"]),
+        (b"", "application/octet-stream", &[b""]),
     ] {
         assert_eq!(of(body, kind).unwrap(), records, "{kind}");
     }
     for (body, kind, status) in [
         (&b""[..], "text/plain", 400),
+        (b"", "", 400),
         (b"paid", "application/json", 400),
         (b"\"\xfc\"", "application/json", 400),
         (b"[1]", "json", 400),
@@ -101,6 +103,24 @@ fn the_content_type_says_what_a_body_is() {
     }
 }
 
+#[test]
+fn lines_and_unpacking_apply_only_to_their_types() {
+    let count = |kind: &str, has_lines, unpacks_json| {
+        let format =
+            Format::of(&with(&[("content-type", kind.as_bytes())]), has_lines, unpacks_json);
+        let records = format.and_then(|format| format.records("[1,\n2,3]".into(), 10));
+        records.map(|records| records.len()).ok()
+    };
+    for text in ["", "text/plain", "application/x-www-form-urlencoded"] {
+        assert_eq!((count(text, true, false), count(text, false, true)), (Some(2), Some(1)));
+    }
+    assert_eq!(count("application/octet-stream", true, false), None);
+    assert_eq!(count("application/json", true, false), None);
+    assert_eq!(count("application/json", false, false), Some(1));
+    assert_eq!(count("application/json", false, true), Some(3));
+    assert_eq!(count("application/cloudevents+json", false, true), Some(1));
+}
+
 fn refusal<T: serde::de::DeserializeOwned>(query: &str) -> Option<String> {
     let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap());
     let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -110,6 +130,7 @@ fn refusal<T: serde::de::DeserializeOwned>(query: &str) -> Option<String> {
 #[test]
 fn a_parameter_is_read_or_named() {
     assert_eq!(refusal::<ReadParams>("from=1&wait=0.5&consistency=local&_=17"), None);
+    assert_eq!(refusal::<SubmitParams>("lines="), None);
     assert_eq!(refusal::<TrimParams>("older-than=7 Days&timeout=1.5s"), None);
     assert_eq!(refusal::<MemberParams>("move=n4&learner=True&alive=0"), None);
     for (refusal, why) in [

@@ -1,0 +1,321 @@
+//! What only programs written for the release 71271f5 need: bodies with several records, binary request
+//! ids, and `/v1/events`. Each is translated into what the rest of the API has.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
+use axum::routing::{MethodRouter, post};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::{Buf, BufMut, Bytes};
+use futures_util::{StreamExt as _, stream};
+use prost::encoding::{self, DecodeContext, WireType};
+use prost::{DecodeError, Message};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use serde_json::value::RawValue;
+use tercet_client::v1::log_server::Log as _;
+use tercet_client::{ApiError, Reason, to_status, v1};
+use tercet_replica::report::Event;
+use tonic_prost::ProstCodec;
+
+use super::events::{COMMENT, CONTENT_TYPE, SILENCE_MAX};
+use super::grpc::LogService;
+use super::http::params::{NoParams, Params};
+use super::http::{Problem, invalid, streamed};
+use super::{Context, json};
+use crate::history::{History, Place, Report};
+use crate::node::NodeHandle;
+use crate::watch::missed;
+
+/// Splits text into one record for each line. The end of the last line may be missing.
+pub(super) fn lines(text: &Bytes, records_max: usize) -> Result<Vec<Bytes>, ApiError> {
+    let lines = text.strip_suffix(b"\n").unwrap_or(text).split(|byte| *byte == b'\n');
+    check_count(lines.clone().count(), records_max)?;
+    Ok(lines.map(|line| text.slice_ref(line.strip_suffix(b"\r").unwrap_or(line))).collect())
+}
+
+/// Returns the records of `{"records":[…]}`, of a list, or of one value.
+pub(super) fn unpack(body: &[u8], records_max: usize) -> Result<Vec<Bytes>, ApiError> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Wrapped<'a> {
+        #[serde(borrow)]
+        records: &'a RawValue,
+    }
+    json::check(body).map_err(invalid)?;
+    let body = body.trim_ascii();
+    let list = match body.first() {
+        Some(b'[') => body,
+        _ => match serde_json::from_slice::<Wrapped<'_>>(body) {
+            Ok(wrapped) => wrapped.records.get().as_bytes(),
+            Err(_) => return Ok(vec![record_of(body)?]),
+        },
+    };
+    let no_list = |_| invalid("\"records\" is a list, such as [\"a\",\"b\"]");
+    // A list of these takes no memory, however long it is.
+    check_count(
+        serde_json::from_slice::<Vec<IgnoredAny>>(list).map_err(no_list)?.len(),
+        records_max,
+    )?;
+    let values: Vec<&RawValue> = serde_json::from_slice(list).map_err(no_list)?;
+    values.iter().map(|value| record_of(value.get().as_bytes())).collect()
+}
+
+fn record_of(value: &[u8]) -> Result<Bytes, ApiError> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Binary {
+        base64: String,
+    }
+    let record = match value.first() {
+        Some(b'"') => serde_json::from_slice::<String>(value).map(Bytes::from),
+        Some(b't' | b'f') => Ok(Bytes::copy_from_slice(value)),
+        Some(b'{') => match serde_json::from_slice(value) {
+            Ok(Binary { base64 }) => {
+                let broken = |error| invalid(format!("the base64 of a record is broken: {error}"));
+                Ok(BASE64_STANDARD.decode(base64).map_err(broken)?.into())
+            }
+            Err(error) => Err(error),
+        },
+        _ => serde_json::from_slice::<serde_json::Number>(value).map(|it| it.to_string().into()),
+    };
+    record.map_err(|_| {
+        invalid(
+            "this node has api.unpack_json, so a record is a string, a number, a boolean or \
+             {\"base64\":…}: send other documents as application/x-ndjson",
+        )
+    })
+}
+
+fn check_count(count: usize, records_max: usize) -> Result<(), ApiError> {
+    if count > records_max {
+        let why = format!("{count} records in one request; {records_max} are allowed");
+        return Err(ApiError::new(Reason::TooLarge, why));
+    }
+    Ok(())
+}
+
+/// Returns the id that the release 71271f5 made of a key: 32 hex digits or a UUID as they are, and any
+/// other text as a hash in the form of a UUID of version 8.
+///
+/// # Errors
+/// `INVALID` if the key is empty, or has more than 64 characters.
+#[deprecated(note = "`SubmitOptions::key` takes the text itself")]
+pub fn request_id_of_key(key: &str) -> Result<u128, ApiError> {
+    let hex: String = key.chars().filter(|c| *c != '-').collect();
+    let is_uuid = key.len() == 36 && [8, 13, 18, 23].iter().all(|at| key.as_bytes()[*at] == b'-');
+    if (key.len() == 32 || is_uuid)
+        && hex.len() == 32
+        && let Ok(id) = u128::from_str_radix(&hex, 16)
+    {
+        return Ok(id);
+    }
+    if key.is_empty() || key.chars().count() > 64 {
+        return Err(invalid("a key has 1 to 64 characters"));
+    }
+    // This is FNV-1a with 128 bits.
+    let hash = key.bytes().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d_u128, |hash, byte| {
+        (hash ^ u128::from(byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013b)
+    });
+    Ok(hash & !(0xf << 76) & !(0b11 << 62) | (8 << 76) | (0b10 << 62))
+}
+
+/// Returns the route of `Log.Submit`, which takes a binary id in place of a key.
+///
+/// `SubmitStream` refuses such an id: its caller would append records, and not understand the answers.
+pub(super) fn submit_route(log: LogService, bytes_max: usize) -> MethodRouter {
+    let log = Arc::new(log);
+    let submit = tower::service_fn(move |request: tonic::Request<SubmitRequest>| {
+        let log = Arc::clone(&log);
+        async move {
+            let (metadata, extensions, SubmitRequest { mut rest, key }) = request.into_parts();
+            rest.key = key_of(key).map_err(|error| to_status(&error))?;
+            log.submit(tonic::Request::from_parts(metadata, extensions, rest)).await
+        }
+    });
+    post(move |request: Request| async move {
+        let grpc = tonic::server::Grpc::new(ProstCodec::default());
+        grpc.max_decoding_message_size(bytes_max).unary(submit, request).await
+    })
+}
+
+/// Returns the key for field 2 of a submit. Text stays as it is, also with 16 bytes.
+fn key_of(field: Vec<u8>) -> Result<String, ApiError> {
+    String::from_utf8(field).or_else(|error| match error.as_bytes().try_into() {
+        Ok(id) => Ok(format!("{:032x}", u128::from_be_bytes(id))),
+        Err(_) => Err(invalid(format!(
+            "a key is text in UTF-8, or an id of 16 bytes; these {} bytes are neither",
+            error.as_bytes().len()
+        ))),
+    })
+}
+
+/// A submit whose key may have any bytes. The generated message refuses all but UTF-8.
+#[derive(Debug, Default)]
+struct SubmitRequest {
+    key: Vec<u8>,
+    rest: v1::SubmitRequest,
+}
+
+/// The number of the field `key`.
+const KEY: u32 = 2;
+
+impl Message for SubmitRequest {
+    fn encode_raw(&self, buf: &mut impl BufMut) {
+        self.rest.encode_raw(buf);
+        encoding::bytes::encode(KEY, &self.key, buf);
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        buf: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        match tag {
+            KEY => encoding::bytes::merge(wire_type, &mut self.key, buf, context),
+            _ => self.rest.merge_field(tag, wire_type, buf, context),
+        }
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.rest.encoded_len() + encoding::bytes::encoded_len(KEY, &self.key)
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+/// Follow what happens on this node
+///
+/// `/v1/watch` has more: all nodes, their states and messages, and the past.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/events", operation_id = "followEvents",
+    responses((status = 200, description = "Server-sent events from now on, without an end.",
+        body = String, content_type = "text/event-stream")),
+))]
+pub(super) async fn events(context: Context, _: Params<NoParams>) -> Result<Response, Problem> {
+    let node = context.node;
+    node.check_revocations()?;
+    let follower =
+        Follower { place: node.history.end(), history: Arc::clone(&node.history), last: None };
+    let events = stream::unfold(follower, async |mut follower| {
+        let events = tokio::time::timeout(SILENCE_MAX, follower.next()).await;
+        Some((events.unwrap_or_else(|_| COMMENT.to_owned()), follower))
+    });
+    let events = events.take_until(node.until(NodeHandle::check_revocations));
+    // The comment lets a proxy pass the headers on.
+    let events = stream::iter([COMMENT.to_owned()]).chain(events);
+    Ok(streamed(CONTENT_TYPE, Body::from_stream(events.map(Ok::<_, Infallible>))))
+}
+
+/// A reader of a node's events.
+struct Follower {
+    history: Arc<History>,
+    place: Place,
+    /// The number of the last event or message that was read.
+    last: Option<u64>,
+}
+
+impl Follower {
+    /// Waits for events, and returns them as text.
+    async fn next(&mut self) -> String {
+        let mut text = String::new();
+        while text.is_empty() {
+            let reports = self.history.read(&mut self.place).await;
+            if let count @ 1.. = missed(&reports, &mut self.last) {
+                text += &format!("event: gap\ndata: {count}\n\n");
+            }
+            text.extend(reports.iter().filter_map(|report| self.event_of(report)));
+        }
+        text
+    }
+
+    fn event_of(&self, report: &Report) -> Option<String> {
+        let Report::Event(Event { seq: Some(seq), at, node, term, kind, text, .. }) = report else {
+            return None;
+        };
+        // This is the only kind that has another name in this stream.
+        let kind = if kind == "state_lost" { "amnesia" } else { kind };
+        let at_us = at.saturating_sub(self.history.boot);
+        let data = json!({
+            "node": node, "seq": seq, "at_us": at_us, "term": term, "kind": kind, "text": text,
+        });
+        Some(format!("id: {seq}\ndata: {data}\n\n"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use tercet_raft::NodeId;
+
+    use super::*;
+    use crate::history::Reporter;
+
+    #[test]
+    fn lines_become_records() {
+        let records = |text: &'static str| lines(&text.into(), 3);
+        assert_eq!(records("a\nb\n").unwrap(), ["a", "b"]);
+        assert_eq!(records("a\r\n\n b").unwrap(), ["a", "", " b"]);
+        assert_eq!(records("\n").unwrap(), [""]);
+        assert_eq!(records("\n\n\n\n").unwrap_err().reason, Reason::TooLarge);
+    }
+
+    #[test]
+    fn json_is_unpacked() {
+        let records = |body: &str| unpack(body.as_bytes(), 4);
+        let all = records(r#" {"records": ["a", 1e2, true, {"base64": "/wA="}]}"#).unwrap();
+        assert_eq!(all, [&b"a"[..], b"100.0", b"true", b"\xff\0"]);
+        assert_eq!(records(r#"[ "a" , "" ]"#).unwrap(), ["a", ""]);
+        assert_eq!(records(r#""a\nb""#).unwrap(), ["a\nb"]);
+        assert_eq!(records("-44\n").unwrap(), ["-44"]);
+        assert_eq!(records(r#"{"base64":"YQ=="}"#).unwrap(), ["a"]);
+        assert_eq!(records("[1,2,3,4,5]").unwrap_err().reason, Reason::TooLarge);
+        for (bad, why) in [
+            ("{", "not a JSON document"),
+            (r#"{"records": 1}"#, "is a list"),
+            (r#"{"records": [], "x": 1}"#, "api.unpack_json"),
+            ("[null]", "api.unpack_json"),
+            ("[[1]]", "api.unpack_json"),
+            (r#"{"event": "paid"}"#, "api.unpack_json"),
+            (r#"[{"base64": "?"}]"#, "base64 of a record is broken"),
+        ] {
+            let error = records(bad).unwrap_err();
+            assert!(
+                error.reason == Reason::Invalid && error.message.contains(why),
+                "{bad}: {error}"
+            );
+        }
+    }
+
+    #[test]
+    #[allow(deprecated, reason = "it is under test")]
+    fn a_key_has_the_id_that_it_had() {
+        let id = Ok(0x0190_1234_5678_7abc_8def_0123_4567_89ab);
+        assert_eq!(request_id_of_key("01901234-5678-7abc-8def-0123456789ab"), id);
+        assert_eq!(request_id_of_key("0190123456787ABC8DEF0123456789AB"), id);
+        assert_eq!(request_id_of_key("order 4711"), Ok(0x8739_292b_c334_838d_a402_454d_66c8_4d22));
+        assert!(request_id_of_key("").is_err() && request_id_of_key(&"x".repeat(65)).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_slow_reader_of_events_learns_of_its_gap() {
+        let history = Arc::new(History::new(Instant::now()));
+        let mut reporter = Reporter::new(NodeId::new(1).unwrap(), Arc::clone(&history));
+        let mut report =
+            |count| (0..count).for_each(|_| reporter.notice(1, "notice", String::new()));
+        let mut follower = Follower { place: history.end(), history, last: None };
+        report(1);
+        assert!(follower.next().await.starts_with("id: 1\n"));
+        report(20_005);
+        assert!(follower.next().await.starts_with("event: gap\ndata: 5\n\nid: 7\n"));
+    }
+}
