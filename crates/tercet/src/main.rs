@@ -8,6 +8,8 @@ mod dev;
 mod discovery;
 mod output;
 mod own_address;
+#[cfg(test)]
+mod released;
 mod shell;
 mod toml_file;
 
