@@ -15,6 +15,7 @@ mod mutants;
 mod nightly;
 mod page;
 mod seeded;
+mod semver;
 mod site;
 mod skipped;
 mod wasm;
@@ -115,6 +116,8 @@ enum Task {
     },
     /// Check the files in `deploy/`, and run their commands in network namespaces
     Deploy(deploy::Args),
+    /// Check that programs written for the last release of tercet-client and tercet-server still compile
+    Semver,
     /// Build the simulator for WebAssembly, and compare its traces with those of the native build
     Wasm,
     /// Everything that takes longer than a change can wait for, within hours; ends with a table
@@ -151,6 +154,7 @@ fn main() -> ExitCode {
         },
         Task::Contract { seed } => contract::run(seed),
         Task::Deploy(args) => deploy::run(&args),
+        Task::Semver => semver::run(),
         Task::Wasm => wasm::check(),
         Task::Nightly(args) => nightly::run(&args),
         Task::Dist => dist::run(),

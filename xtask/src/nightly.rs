@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cargo, comparisons, contract, deploy, dist, e2e_command, exists, fuzz, guard, lint,
-    model_command, page, seeded, site, swarm_command, tables_command,
+    model_command, page, seeded, semver, site, swarm_command, tables_command,
 };
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
@@ -72,6 +72,8 @@ pub(crate) enum Part {
     Contract,
     /// The files of deploy/ work with systemd, a control plane of Kubernetes, and Prometheus
     Deploy,
+    /// The two public crates have all that their last release had
+    Semver,
     /// The packages of `cargo xtask dist` can be installed, and run a cluster
     Packages,
     /// The site of `cargo xtask site` works in a browser, and none of its links is dead
@@ -89,8 +91,13 @@ impl Part {
         match self {
             Self::SeededBugs => 4,
             Self::Tables | Self::Model | Self::Fuzz => 3,
-            Self::Tests | Self::Contract | Self::Packages | Self::Site | Self::Benches => 0,
-            Self::Deploy => 0,
+            Self::Tests
+            | Self::Contract
+            | Self::Deploy
+            | Self::Semver
+            | Self::Packages
+            | Self::Site
+            | Self::Benches => 0,
             Self::Processes => 5,
             Self::Swarm => 6,
         }
@@ -115,7 +122,7 @@ impl Part {
             Self::Processes => build(e2e_command().arg("--list")),
             Self::Deploy => crate::program().map(drop),
             Self::Packages => dist::build(),
-            Self::Tests | Self::Contract | Self::Site | Self::Benches => Ok(()),
+            Self::Tests | Self::Contract | Self::Semver | Self::Site | Self::Benches => Ok(()),
             Self::Swarm => build(swarm_command().arg("--list")),
         }
     }
@@ -142,6 +149,17 @@ impl Part {
                 out.asked = "the files of deploy/".to_owned();
                 out.not_run = deploy::night()?;
                 out.done = "those that run here".to_owned();
+                Ok(())
+            }
+            Self::Semver => {
+                out.asked = "tercet-client and tercet-server".to_owned();
+                match semver::obstacle() {
+                    Some(why) => out.not_run.push(why),
+                    None => {
+                        semver::run()?;
+                        out.done = out.asked.clone();
+                    }
+                }
                 Ok(())
             }
             Self::Packages => {
