@@ -117,6 +117,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
         "POST /v1/records?wait=quorum&timeout=2m\ncontent-type: \
          application/octet-stream\nidempotency-key: 01901234-5678-7abc-8def-0123456789ab\n\n\u{1}",
         "POST /v1/records\nexpect-next: 5\ncontent-length: 99999999999\n\nx",
+        "POST /v1/records?lines\n\na\r\n\nb",
         "GET /v1/tail\n\n",
         "GET /v1/status\n\n",
         "GET /v1/explain\n\n",

@@ -296,6 +296,19 @@ mod tests {
         }
     }
 
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_unpacked_and_any_damage_is_survived(texts: Vec<String>, at: usize, byte: u8) {
+            let mut body = json!({"records": texts}).to_string().into_bytes();
+            assert_eq!(unpack(&body, usize::MAX).unwrap(), texts);
+            let at = at % body.len();
+            body[at] = byte;
+            if let Err(error) = unpack(&body, usize::MAX) {
+                assert_eq!(error.reason, Reason::Invalid);
+            }
+        }
+    }
+
     #[test]
     #[allow(deprecated, reason = "it is under test")]
     fn a_key_has_the_id_that_it_had() {
