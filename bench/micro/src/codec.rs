@@ -50,7 +50,13 @@ fn message(message: Message, entries: Vec<tercet_wal::Entry>) -> PeerMessage {
         term: Term(1),
         message,
     };
-    PeerMessage::Raft { cluster_id: 7 << 100, is_full: false, envelope, entries }
+    PeerMessage::Raft {
+        cluster_id: 7 << 100,
+        is_full: false,
+        versions: tercet_replica::Versions::FIRST,
+        envelope,
+        entries,
+    }
 }
 
 fn append() -> PeerMessage {

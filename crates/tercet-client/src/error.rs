@@ -62,11 +62,13 @@ pub enum Reason {
     Forbidden,
     /// An internal error of the node.
     Internal,
+    /// The version of the cluster cannot be raised, because a member is down or runs an older program.
+    UpgradeBlocked,
 }
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::Conflict,
         Self::NoLeader,
         Self::NotLeader,
@@ -93,6 +95,7 @@ impl Reason {
         Self::Unauthenticated,
         Self::Forbidden,
         Self::Internal,
+        Self::UpgradeBlocked,
     ];
 
     /// Returns the name of the reason in messages.
@@ -124,6 +127,7 @@ impl Reason {
             Self::Unauthenticated => "UNAUTHENTICATED",
             Self::Forbidden => "FORBIDDEN",
             Self::Internal => "INTERNAL",
+            Self::UpgradeBlocked => "UPGRADE_BLOCKED",
         }
     }
 
@@ -159,6 +163,7 @@ impl Reason {
             | Self::LastVoter
             | Self::ChangePending
             | Self::NoQuorumAfter
+            | Self::UpgradeBlocked
             | Self::Unauthenticated
             | Self::Forbidden => Outcome::NotAppended,
         }

@@ -15,6 +15,7 @@ mod compat;
 mod connection;
 mod error;
 pub mod explain;
+mod operate;
 mod pin;
 mod pki;
 mod read_response;
@@ -33,6 +34,7 @@ pub use compat::{
 };
 pub use connection::connect_lazy;
 pub use error::{ApiError, Outcome, Reason};
+pub use operate::Entries;
 pub use pin::{CLUSTER_HEADER, GENERATION_HEADER};
 pub use pki::{Pki, host_name, tls_advice, tls_error};
 pub use replicated::{Apply, Replicated};

@@ -49,6 +49,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::StillAlive
         | Reason::LastVoter
         | Reason::NoQuorumAfter
+        | Reason::UpgradeBlocked
         | Reason::TooMany => Code::FailedPrecondition,
         Reason::SlotTaken | Reason::AddressTaken => Code::AlreadyExists,
         Reason::NotAMember => Code::NotFound,

@@ -62,6 +62,8 @@ pub struct ReplicaConfig {
     pub retention: Retention,
     /// The options of the write-ahead log.
     pub wal: WalOptions,
+    /// The newest version of a cluster that this node speaks. Tests lower it to play an older program.
+    pub version_max: u32,
 }
 
 /// The limits of a log. A leader trims what exceeds one of them. Without limits, all is kept.
@@ -103,6 +105,7 @@ impl ReplicaConfig {
             slow_disk_hand_over: true,
             retention: Retention::default(),
             wal: WalOptions::default(),
+            version_max: crate::VERSION_MAX,
         }
     }
 }

@@ -7,6 +7,7 @@ use tercet_raft::{
 use tercet_wal::{Entry, EntryHeader};
 
 use crate::client::revoked_by;
+use crate::error::Unsupported;
 use crate::log_head::{LogHead, head_message};
 use crate::record::{Records, RecordsError, check_records, records_of};
 use crate::request::RequestId;
@@ -88,7 +89,23 @@ impl MemberChange {
     }
 }
 
-/// Returns the kind of an entry. An unknown kind counts as a no-op.
+/// Returns whether this program knows a kind of entries.
+pub(crate) const fn is_known(kind: u8) -> bool {
+    matches!(kind, KIND_NOOP..=KIND_REVOKE)
+}
+
+/// Checks that this program knows what an entry means.
+///
+/// # Errors
+/// Returns [`Unsupported`] for another kind, a flag, or a change of the members that cannot be read.
+pub fn check_known(entry: &Entry) -> Result<(), Unsupported> {
+    let EntryHeader { index, kind, flags, .. } = entry.header;
+    let is_known = flags == 0 && (kind == KIND_NOOP || kind_of(entry) != EntryKind::Noop);
+    if is_known { Ok(()) } else { Err(Unsupported::Entry { index, kind }) }
+}
+
+/// Returns the kind of an entry. A node handles no entry that fails [`check_known`], so the no-op that
+/// stands for it here never reaches the core.
 pub(crate) fn kind_of(entry: &Entry) -> EntryKind {
     match (entry.header.kind, entry.body()) {
         (KIND_READMIT, [slot, rest @ ..]) => {
@@ -200,7 +217,7 @@ pub(crate) fn metas_match(envelope: &Envelope, entries: &[Entry]) -> bool {
     }
 }
 
-fn can_be_applied(entry: &Entry) -> bool {
+pub(crate) fn can_be_applied(entry: &Entry) -> bool {
     if entry.header.kind == KIND_TRIM {
         return LogHead::of(entry).is_some();
     }

@@ -17,6 +17,7 @@ use bytes::{Buf as _, BufMut as _};
 use tercet_wal::{Disk, DiskFile, Entry, EntryHeader};
 
 use crate::client::ClientName;
+use crate::compat;
 use crate::content::KIND_RECORDS;
 use crate::record::request_of;
 use crate::request::{Numbered, RequestId, session_id};
@@ -122,12 +123,25 @@ impl DedupTable {
         if is_full && found == LookupResult::New { LookupResult::Full } else { found }
     }
 
+    /// Looks up a key among the requests that were migrated from release 71271f5.
+    pub(crate) fn find_migrated(&self, key: &str) -> Option<RequestRecord> {
+        let migrated = self.clients.get(&compat::CLIENT)?;
+        // A binary id that happens to be UTF-8 arrives as a key.
+        let binary = key.as_bytes().try_into().ok().map(u128::from_be_bytes);
+        let mut ids = std::iter::once(compat::request_id_of_key(key)).chain(binary);
+        ids.find_map(|id| migrated.keys.get(&compat::key_of(id)).copied())
+    }
+
     /// Adds a request whose entry is in the log.
     pub(crate) fn insert(&mut self, request: LoggedRequest) {
         let LoggedRequest { client, id, record } = request;
+        let is_migrated = client == *compat::CLIENT;
         let own = self.clients.entry(client).or_default();
         self.bytes -= own.bytes();
         own.insert(&id, record);
+        if is_migrated && own.keys.len() > compat::KEYS_MAX {
+            own.forget_oldest_key();
+        }
         self.bytes += own.bytes();
         if record.time_ms >= self.sweep_at_ms {
             self.sweep_at_ms = record.time_ms + SWEEP_MS;
@@ -285,9 +299,13 @@ impl ClientRequests {
 
     /// Forgets the keys that are too old at this log time.
     fn forget_keys(&mut self, now_ms: u64) {
-        while let Some((_, key)) =
-            self.keys_by_age.pop_front_if(|(time, _)| *time + KEPT_MS < now_ms)
-        {
+        while self.keys_by_age.front().is_some_and(|(time, _)| *time + KEPT_MS < now_ms) {
+            self.forget_oldest_key();
+        }
+    }
+
+    fn forget_oldest_key(&mut self) {
+        if let Some((_, key)) = self.keys_by_age.pop_front() {
             self.keys.remove(&key);
             self.key_text_bytes -= key.len();
         }
@@ -715,6 +733,27 @@ mod tests {
                 Checkpoint::decode(&damaged).is_none()
                     && Checkpoint::decode(&bytes[..at]).is_none()
             );
+        }
+    }
+
+    #[test]
+    fn migrated_keys_are_bounded_and_found_by_their_old_names() {
+        let mut table = DedupTable::default();
+        let count = compat::KEYS_MAX as u64 + 1;
+        for index in 1..=count {
+            let id = RequestId::Key(compat::key_of(index.into()));
+            let record = RequestRecord { index, ..RequestRecord::default() };
+            table.insert(LoggedRequest { client: compat::CLIENT.clone(), id, record });
+        }
+        assert_eq!(table.len(), compat::KEYS_MAX);
+        let binary = "\0".repeat(15) + "A";
+        for (key, index) in [
+            ("00000000000000000000000000000001", None),
+            ("00000000000000000000000000000002", Some(2)),
+            ("00000000-0000-0000-0000-00000000000A", Some(10)),
+            (&binary, Some(65)),
+        ] {
+            assert_eq!(table.find_migrated(key).map(|record| record.index), index, "{key:?}");
         }
     }
 }

@@ -3,6 +3,7 @@
 use tercet_wal::WalError;
 
 use crate::identity::IdentityError;
+use crate::migrate::MigrationError;
 
 /// An error after which a replica must stop. It acknowledges nothing after this error. The variants
 /// say what the driver does next.
@@ -23,6 +24,35 @@ pub enum Fatal {
     /// and the node then serves nothing.
     #[error("{0}")]
     Fenced(String),
+    /// The node needs a newer program. The driver stops the node.
+    #[error(transparent)]
+    Unsupported(Unsupported),
+}
+
+/// Something that only a newer program understands. To skip it could undo a revocation or lose records,
+/// so the node stops, and keeps its log.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+pub enum Unsupported {
+    /// The version of the cluster.
+    #[error(
+        "the cluster has version {found}, which this program does not speak: start a newer program. \
+         The directory is intact"
+    )]
+    Version {
+        /// That version.
+        found: u32,
+    },
+    /// An entry.
+    #[error(
+        "this program does not understand entry {index} (kind {kind}), and applies nothing from there \
+         on: start a newer program. The directory is intact"
+    )]
+    Entry {
+        /// The index of the entry.
+        index: u64,
+        /// The kind in its header.
+        kind: u8,
+    },
 }
 
 /// Returns the sentence for a node that was removed.
@@ -80,6 +110,15 @@ pub enum OpenError {
     /// The identity file cannot be read or written, or has another format.
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    /// The directory needs a newer program.
+    #[error(transparent)]
+    Unsupported(#[from] Unsupported),
+    /// The directory is of release 71271f5, and cannot be migrated.
+    #[error(transparent)]
+    Migration(#[from] MigrationError),
+    /// A restore into the directory did not end.
+    #[error("a restore into this directory was interrupted: run `tercet restore` again")]
+    HalfRestored,
     /// The log cannot be opened. If a log is missing or corrupt, only a survivor (`tercet recover`)
     /// returns this error. Any other node has then lost its state, and rejoins.
     #[error(transparent)]
@@ -113,5 +152,8 @@ pub(crate) fn fatal(error: WalError) -> Fatal {
 }
 
 pub(crate) fn open_failed(error: OpenError) -> Fatal {
+    if let OpenError::Unsupported(what) = error {
+        return Fatal::Unsupported(what);
+    }
     Fatal::Disk(error.to_string())
 }

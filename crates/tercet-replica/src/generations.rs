@@ -144,9 +144,12 @@ impl OtherGenerations {
     /// Returns a sentence for people about the survivor that is asking, if there is one.
     pub(crate) fn recovery(&self) -> Option<String> {
         let Asked { by, generation, consent, .. } = self.asked.as_ref()?;
+        let how = match generation.digest() {
+            Some(_) => "restored from a backup",
+            None => "recovered with a loss (`tercet recover`)",
+        };
         Some(format!(
-            "{by} was recovered with a loss (`tercet recover`), and waits to begin generation {} of \
-             the cluster from its log: {}",
+            "{by} was {how}, and waits to begin generation {} of the cluster from its log: {}",
             generation.number,
             consent.of("this node", *by)
         ))

@@ -15,6 +15,7 @@ use crate::health::SlowDisk;
 use crate::identity::Identity;
 use crate::record::RecordsError;
 use crate::request::RequestId;
+use crate::version::Versions;
 
 /// A message between two replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,6 +35,8 @@ pub enum PeerMessage {
         cluster_id: u128,
         /// Whether the sender's disk is full.
         is_full: bool,
+        /// The versions of the sender's cluster and program.
+        versions: Versions,
         /// The message.
         envelope: Envelope,
         /// The entries of an `Append`, one for each of its metas, or the entry of a `FetchReply`.
@@ -208,6 +211,9 @@ pub enum ReadError {
     /// The body of an entry does not match its header.
     #[error(transparent)]
     Records(#[from] RecordsError),
+    /// Only a newer program understands an entry.
+    #[error(transparent)]
+    Unsupported(#[from] crate::Unsupported),
 }
 
 /// An action or a report for the driver.

@@ -21,6 +21,7 @@
 //! The cargo feature `lab`, which is on by default, adds the modules `gate` and `prepare`.
 
 mod client;
+mod compat;
 mod config;
 mod content;
 mod dedup;
@@ -35,24 +36,30 @@ mod lab;
 mod log_clock;
 mod log_head;
 mod message_kind;
+mod migrate;
 mod record;
 mod recover;
 mod replica;
 pub mod report;
 mod request;
+mod restore;
 mod roster;
 #[cfg(test)]
 mod search;
 mod text;
 mod values;
+mod version;
 
 pub use client::{ClientName, Revoked};
+pub use compat::{migrated_entry, request_id_of_key};
 pub use config::{ReplicaConfig, Retention};
-pub use content::{LoggedContent, LoggedEntry, MemberChange, meta_of};
-pub use error::{Fatal, OpenError, WAS_REMOVED};
+pub use content::{LoggedContent, LoggedEntry, MemberChange, check_known, meta_of};
+pub use error::{Fatal, OpenError, Unsupported, WAS_REMOVED};
 pub use forming::{Consent, FormMessage, Standing, UnconfirmedGenesis};
 pub use health::SlowDisk;
-pub use identity::{Generation, Identity, IdentityError, IdentityState, Recovery, RecoveryPlan};
+pub use identity::{
+    Generation, Identity, IdentityError, IdentityState, Migration, Recovery, RecoveryPlan,
+};
 pub use io::{
     Alarms, Effect, LabInput, Level, Member, MemberError, MemoryUse, Notice, NoticeKind,
     PeerMessage, ReadError, Record, ReplicaStatus, Submit, SubmitError, Submitted,
@@ -61,14 +68,19 @@ pub use io::{
 pub use lab::{gate, prepare};
 pub use log_head::head_message;
 pub use message_kind::MessageKind;
-pub use record::{Records, RecordsError, records_body, records_of};
+pub use migrate::MigrationError;
+pub use record::{Records, RecordsError, records_body, records_of, time_of_day_ms};
 pub use recover::{RecoverError, Survey, recover, recover_without, survey};
 pub use replica::{
-    CompletedJob, CompletedRead, FoundRecords, Introduction, PendingJob, PendingRead,
-    PendingRecords, Reading, Replica, Route, Routes, UNKNOWN_VALUES_ADVICE,
+    CommittedEntries, CompletedJob, CompletedRead, FoundRecords, Introduction, PendingJob,
+    PendingRead, PendingRecords, Reading, Replica, Route, Routes, UNKNOWN_VALUES_ADVICE,
 };
 pub use request::{
     ADDRESS_BYTES_MAX, KEY_BYTES_MAX, MemberRequest, Numbered, RequestId, session_id,
 };
+pub use restore::{
+    LogEnd, RESTORED_FILE, RestoreError, RestoreState, Restored, Restoring, revoked_in,
+};
 pub use roster::Roster;
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
+pub use version::{Upgrade, UpgradeError, VERSION_MAX, VERSION_MIN, Versions};

@@ -145,6 +145,12 @@ pub(crate) fn values_of(entry: &Entry) -> Result<impl Iterator<Item = &[u8]>, Re
     }))
 }
 
+/// Returns the leader's time of day in an entry with records, in milliseconds since 1970.
+pub fn time_of_day_ms(entry: &Entry) -> Option<u64> {
+    let time = entry.body().first_chunk().filter(|_| entry.header.record_count > 0)?;
+    Some(u64::from_le_bytes(*time))
+}
+
 /// Decodes the body of an entry with records.
 ///
 /// # Errors

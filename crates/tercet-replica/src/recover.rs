@@ -9,7 +9,9 @@ use tercet_raft::{Incarnation, LogPos, NodeSet, SlotState};
 use tercet_wal::{Disk, Entry, HardState, Wal, WalError, WalOptions};
 
 use crate::content::{KIND_MEMBER, KIND_READMIT};
-use crate::identity::{Generation, Identity, IdentityError, IdentityState, Recovery, RecoveryPlan};
+use crate::identity::{
+    Generation, Identity, IdentityError, IdentityState, Migration, Recovery, RecoveryPlan,
+};
 use crate::io::Member;
 use crate::log_head::trimmed_head;
 use crate::roster::Roster;
@@ -54,6 +56,12 @@ pub enum RecoverError {
         /// The generation that the earlier recovery begins.
         number: u64,
     },
+    /// The directory is of release 71271f5.
+    #[error(
+        "this directory is of release 71271f5: start its node once, which migrates it and needs no other \
+         node. Then stop it, and recover"
+    )]
+    NotMigrated,
     /// The log cannot be read.
     #[error("the log here is not whole ({0}): recover from another directory")]
     Log(WalError),
@@ -71,6 +79,9 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
         .map_err(no_identity)?
         .ok_or_else(|| RecoverError::NoIdentity("the file is missing".to_owned()))?
         .0;
+    if identity.migration != Migration::Done {
+        return Err(RecoverError::NotMigrated);
+    }
     match identity.state {
         IdentityState::Survivor => {
             return Err(RecoverError::Already { number: identity.generation.number });
@@ -179,7 +190,7 @@ pub fn recover_without<D: Disk>(
     identity.generation = Generation {
         number: before.number.max(1) + 1,
         origin: before.origin.or(identity.cluster_id),
-        recovery: Some(Recovery { survivor: identity.node, floor: last }),
+        recovery: Some(Recovery { survivor: identity.node, floor: last, digest: None }),
     };
     identity.cluster_id = None;
     identity.members.clear();
@@ -200,8 +211,8 @@ fn leave_out<D: Disk>(disk: &mut D, without: NodeSet) -> Result<Identity, Recove
 fn no_identity(error: IdentityError) -> RecoverError {
     match error {
         IdentityError::Io(error) => RecoverError::Io(error),
-        error @ (IdentityError::OtherFormat { .. } | IdentityError::Damaged) => {
-            RecoverError::NoIdentity(error.to_string())
-        }
+        error @ (IdentityError::OtherFormat { .. }
+        | IdentityError::Newer { .. }
+        | IdentityError::Damaged) => RecoverError::NoIdentity(error.to_string()),
     }
 }

@@ -17,7 +17,7 @@ use tercet_raft::{HardState, Incarnation, LogPos, NodeId, NodeSet, Term, Time};
 
 use crate::forming::{Consent, FormMessage, FormStep, Forming, ROUND, Standing};
 use crate::generations::{CoreView, OtherGenerations};
-use crate::identity::{Generation, Identity, IdentityState, Recovery, RecoveryPlan};
+use crate::identity::{Generation, Identity, IdentityState, Recovery};
 
 const NODES: usize = 3;
 const CLUSTER: u128 = 100;
@@ -112,15 +112,11 @@ impl Node {
     fn voter(at: usize, log: &[u64]) -> Self {
         let incarnation = |at: usize| Incarnation(at as u128 + 1);
         let identity = Identity {
-            node: slot(at),
-            incarnation: incarnation(at),
-            cluster_name: String::new(),
             cluster_id: Some(CLUSTER),
             generation: Generation::first(CLUSTER),
             state: IdentityState::Voter,
-            has_remains: false,
-            plan: RecoveryPlan::default(),
             members: (0..NODES).map(|at| (slot(at), incarnation(at))).collect(),
+            ..Identity::new(slot(at), incarnation(at), String::new())
         };
         let hard_state = HardState { term: Term(log.last().copied().unwrap_or(0)), vote: None };
         let phase = Phase::Running(OtherGenerations::default());
@@ -186,7 +182,7 @@ impl State {
     fn recover(&mut self, at: usize) {
         let incarnation = Incarnation(self.draw(at));
         let node = Rc::make_mut(&mut self.nodes[at]);
-        let recovery = Recovery { survivor: slot(at), floor: node.last() };
+        let recovery = Recovery { survivor: slot(at), floor: node.last(), digest: None };
         node.identity.generation.number += 1;
         node.identity.generation.recovery = Some(recovery);
         node.identity.cluster_id = None;

@@ -218,6 +218,9 @@ pub(crate) fn answer(command: Command) {
         Command::Members { reply } => drop(reply.send(v1::MembersResponse::default())),
         Command::Look { reply, .. } => drop(reply.send(Ok(v1::LookResponse::default()))),
         Command::Interfere { reply, .. } => drop(reply.send(Ok(()))),
+        Command::Entries { reply, .. } => drop(reply.send(Err(crate::node::stopping()))),
+        Command::Upgrade { reply } => drop(reply.send(Err(crate::node::stopping()))),
+        Command::Suspect { .. } => {}
         Command::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
     }
 }
@@ -259,6 +262,7 @@ fn local(node: u8) -> Local {
             ..Default::default()
         }),
         has_cluster_id: false,
+        version: tercet_replica::VERSION_MIN.into(),
         client_address: format!("h{node}:8"),
         guard: crate::security::Guard::default(),
     }

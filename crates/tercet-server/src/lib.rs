@@ -50,6 +50,7 @@ mod security;
 mod submit;
 mod syncer;
 mod timing;
+mod upgrade;
 pub mod watch;
 mod worker;
 

@@ -97,6 +97,8 @@ pub struct Metrics {
     unknown_values: Gauge<u64, AtomicU64>,
     health: Gauge<i64, AtomicI64>,
     ready: Gauge<i64, AtomicI64>,
+    cluster_version: Gauge<i64, AtomicI64>,
+    cluster_version_max: Gauge<i64, AtomicI64>,
     memory: Memory,
     latest_syncs: Mutex<Ring>,
     /// When the running write was begun. The driver may be blocked by its disk, so the time is
@@ -145,6 +147,8 @@ impl Default for Metrics {
             unknown_values: Gauge::default(),
             health: Gauge::default(),
             ready: Gauge::default(),
+            cluster_version: Gauge::default(),
+            cluster_version_max: Gauge::default(),
             memory: Memory::default(),
             latest_syncs: Mutex::new(Ring::default()),
             flush_began: Mutex::new(None),
@@ -282,6 +286,16 @@ impl Metrics {
         );
         registry.register("ready", "1 while /readyz answers with 200", self.ready.clone());
         registry.register(
+            "cluster_version",
+            "The version of the cluster",
+            self.cluster_version.clone(),
+        );
+        registry.register(
+            "cluster_version_max",
+            "The newest version of a cluster that this program speaks",
+            self.cluster_version_max.clone(),
+        );
+        registry.register(
             "disk_slow",
             "1 while a sync takes ten times what is usual",
             self.slow_disk.clone(),
@@ -361,6 +375,11 @@ impl Metrics {
     pub(crate) fn flush_running(&self) -> Duration {
         let began = *self.flush_began.lock().expect("nobody panics while holding it");
         began.map_or(Duration::ZERO, |began| began.elapsed())
+    }
+
+    pub(crate) fn note_versions(&self, versions: tercet_replica::Versions) {
+        self.cluster_version.set(versions.cluster.into());
+        self.cluster_version_max.set(versions.program.into());
     }
 
     pub(crate) fn note_health(&self, level: u32, is_ready: bool) {

@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tercet_client::v1;
 use tercet_client::{ApiError, Outcome, Reason, Sessions};
-use tercet_replica::{ClientName, MemberRequest, Record, RequestId, Submitted};
+use tercet_replica::{ClientName, MemberRequest, Record, RequestId, Submitted, Upgrade};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::api::Origins;
+use crate::api::admin::EntriesPage;
 use crate::budget::{self, Budget, Reservation};
 use crate::condition::Condition;
 use crate::history::History;
@@ -153,6 +154,12 @@ pub(crate) enum Command {
     Read { range: Range, linearizable: bool, reply: ReadReply },
     /// Find the first applied record that is not older than this, in the log's own time.
     FirstSince { age: Duration, reply: oneshot::Sender<Result<u64, ApiError>> },
+    /// Find applied entries from this index on.
+    Entries { from: u64, reply: oneshot::Sender<Result<EntriesPage, ApiError>> },
+    /// Repair an entry that a read has found corrupt. There is no answer.
+    Suspect { index: u64 },
+    /// Raise the version of the cluster, if this node leads.
+    Upgrade { reply: oneshot::Sender<Result<Upgrade, ApiError>> },
     /// Describe the node and its peers.
     Status { reply: oneshot::Sender<v1::StatusResponse> },
     /// Describe the members.

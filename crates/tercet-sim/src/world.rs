@@ -15,7 +15,8 @@ use tercet_raft::{Event, Incarnation, NodeId, NodeSet, Random, Status, Time};
 use tercet_replica::gate::Gate;
 use tercet_replica::{
     Effect, Fatal, Identity, LabInput, LoggedContent, LoggedEntry, Notice, PeerMessage, PendingJob,
-    PendingRead, Replica, ReplicaConfig, RequestId, Routes, Submit, escape_value, lines_from,
+    PendingRead, Replica, ReplicaConfig, RequestId, Routes, Submit, Upgrade, UpgradeError,
+    VERSION_MAX, escape_value, lines_from,
 };
 use tercet_wal::{CrashSurvival, MemDisk, MemFile, PendingSync};
 
@@ -114,6 +115,8 @@ struct Node {
     connected: NodeSet,
     /// Why the node's state is lost. The next start then opens the replica without its state.
     lost: Option<String>,
+    /// The newest version of a cluster that its program speaks.
+    version_max: u32,
     /// The part of the unsynced data that survives when a disk fault stops the node.
     dies_with: CrashSurvival,
 }
@@ -248,6 +251,7 @@ impl World {
             clock_ms: 0,
             connected: NodeSet::EMPTY,
             lost: None,
+            version_max: VERSION_MAX,
             dies_with: CrashSurvival::All,
         };
         let nodes = config.node_ids().iter().map(node).collect();
@@ -439,6 +443,7 @@ impl World {
         config.addresses = addresses;
         config.cluster_id = self.node(id).cluster_id;
         config.listens = LISTENS;
+        config.version_max = self.node(id).version_max;
         config.profile = self.config.profile;
         config.rules = self.config.rules;
         config.election_timer_frozen = self.config.timers_frozen;
@@ -449,6 +454,26 @@ impl World {
         config.retention = self.config.retention;
         config.wal = self.config.wal();
         config
+    }
+
+    /// Gives a node a program that speaks the versions up to this one, from its next start on.
+    pub fn set_program(&mut self, id: NodeId, version_max: u32) {
+        self.node_mut(id).version_max = version_max;
+    }
+
+    /// Asks a running node to raise the version of the cluster.
+    ///
+    /// # Errors
+    /// Returns the node's refusal.
+    ///
+    /// # Panics
+    /// If the node is not running, or its disk fails.
+    pub fn upgrade(&mut self, id: NodeId) -> Result<Upgrade, UpgradeError> {
+        let now = self.local(id);
+        let replica = self.node_mut(id).replica.as_mut().expect("the node runs");
+        let answer = replica.upgrade(now).expect("the disk is well");
+        self.settle_node(id);
+        answer
     }
 
     /// Changes the configuration of all nodes that start after this call.
@@ -734,7 +759,7 @@ impl World {
         match fatal {
             Fatal::StateLost(why) => self.node_mut(id).lost = Some(why.clone()),
             Fatal::Fenced(_) => {}
-            Fatal::Disk(_) | Fatal::Removed(_) => return,
+            Fatal::Disk(_) | Fatal::Removed(_) | Fatal::Unsupported(_) => return,
         }
         if let Err(error) = self.start(id) {
             self.note(id, What::Stopped(Fatal::Disk(error)));

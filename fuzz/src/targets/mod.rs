@@ -1,5 +1,6 @@
 //! The targets, with one file for each kind of reader.
 
+mod backup;
 mod clients;
 mod directory;
 mod entries;
@@ -26,6 +27,7 @@ pub const TARGETS: &[Target] = &[
     entries::ENTRY,
     identity::FILE,
     directory::IMAGE,
+    backup::FILE,
     lab::SCRIPT,
     text::TEXT,
 ];

@@ -11,7 +11,7 @@ use tercet_raft::{
 use tercet_replica::prepare::{PreparedEntry, identities, prepare};
 use tercet_replica::{
     ClientName, Consent, Fatal, FormMessage, Generation, PeerMessage, Replica, ReplicaConfig,
-    Standing, UnconfirmedGenesis, records_body,
+    Standing, UnconfirmedGenesis, VERSION_MAX, Versions, records_body,
 };
 use tercet_server::for_fuzzing::{
     PEER_INCARNATION, Said, accept, dial, peer_forwards, peer_frame, peer_hello, peer_hello_reply,
@@ -124,7 +124,8 @@ fn raft(term: u64, message: Message, entries: Vec<Entry>) -> PeerMessage {
         term: Term(term),
         message,
     };
-    PeerMessage::Raft { cluster_id: 9, is_full: false, envelope, entries }
+    let versions = Versions { cluster: VERSION_MAX, program: VERSION_MAX };
+    PeerMessage::Raft { cluster_id: 9, is_full: false, versions, envelope, entries }
 }
 
 fn append(term: u64, prev: LogPos, commit: u64, entries: Vec<Entry>) -> PeerMessage {
@@ -214,7 +215,7 @@ fn every_message() -> Vec<PeerMessage> {
             members: members.clone(),
             left_out: NodeSet::EMPTY,
         },
-        FormMessage::GenesisAck { cluster_id: 9 },
+        FormMessage::GenesisAck { cluster_id: 9, version_max: VERSION_MAX },
         FormMessage::Start { cluster_id: 9 },
         FormMessage::Out { incarnation: Incarnation(1), is_removed: false },
         FormMessage::Out { incarnation: Incarnation(1), is_removed: true },
@@ -255,6 +256,8 @@ fn messages(input: &[u8]) {
                 // The replica heard that the cluster was recovered without it. It stops, in order
                 // to join the new generation.
                 Err(Fatal::StateLost(_) | Fatal::Removed(_) | Fatal::Fenced(_)) => return,
+                // It has asked for a newer program.
+                Err(Fatal::Unsupported(_)) => return,
                 Err(Fatal::Disk(why)) => panic!("the disk is well, but: {why}"),
             }
         }

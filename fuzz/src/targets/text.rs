@@ -1,6 +1,8 @@
 //! The text of users: encodings, lines, durations and sizes.
 
-use tercet_text::{Lines, decode, parse_duration, parse_size, show_duration, visible};
+use tercet_text::{
+    Lines, decode, parse_duration, parse_size, parse_time, show_duration, show_time, visible,
+};
 
 use super::{KIB, MIB};
 use crate::Target;
@@ -30,14 +32,23 @@ fn run(input: &[u8]) {
     if let Ok(duration) = parse_duration(&text) {
         assert_eq!(parse_duration(&show_duration(duration)), Ok(duration));
     }
+    if let Ok(ms) = parse_time(&text) {
+        assert!(parse_time(&show_time(ms)).is_ok_and(|again| again <= ms));
+    }
     if let Ok(bytes) = parse_size(&text) {
         assert_eq!(parse_size(&bytes.to_string()), Ok(bytes));
     }
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let seeds: [&[u8]; 5] =
-        [b"1h 30 Min", b"1.5GiB", b"\xef\xbb\xbfa\r\nb\r\n", b"\xff\xfe7\0d\0", b"\x1b[31m\xfc\n"];
+    let seeds: [&[u8]; 6] = [
+        b"2026-12-24 19:00:00.5+01:00",
+        b"1h 30 Min",
+        b"1.5GiB",
+        b"\xef\xbb\xbfa\r\nb\r\n",
+        b"\xff\xfe7\0d\0",
+        b"\x1b[31m\xfc\n",
+    ];
     seeds.map(<[u8]>::to_vec).to_vec()
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 8] = [
+const SENT_AS_JSON: [&str; 9] = [
     "StatusResponse",
     "PeerStatus",
     "Retention",
@@ -15,6 +15,7 @@ const SENT_AS_JSON: [&str; 8] = [
     "SubmitResponse",
     "TailResponse",
     "ExplainResponse",
+    "UpgradeResponse",
 ];
 const JSON_TRAITS: &str =
     "#[derive(serde::Serialize)]\n#[cfg_attr(feature = \"openapi\", derive(utoipa::ToSchema))]";

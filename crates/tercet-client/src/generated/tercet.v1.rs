@@ -29,7 +29,8 @@ pub struct SubmitRequest {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub records: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// An id of 1 to 64 characters that the user chooses. The log remembers it for at least ten
-    /// minutes.
+    /// minutes. `Submit` also takes 16 bytes that are not UTF-8, the `request_id` of release 71271f5, as
+    /// the key of their 32 lower-case hex digits.
     #[prost(string, tag = "2")]
     pub key: ::prost::alloc::string::String,
     /// The sequence number that the first record must get. Otherwise nothing is appended.
@@ -179,6 +180,65 @@ pub struct TrimResponse {
     pub first_seq: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadEntriesRequest {
+    /// The index of the first entry, from 1.
+    #[prost(uint64, tag = "1")]
+    pub from_index: u64,
+    /// If set, the stream does not end with the log, but goes on after a pause of so many milliseconds.
+    #[prost(uint64, optional, tag = "2")]
+    pub follow_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadEntriesResponse {
+    /// The log that the entries belong to.
+    #[prost(message, optional, tag = "1")]
+    pub history: ::core::option::Option<History>,
+    /// If the next wanted entry is trimmed: the entry that trimmed it. `entries` begin with the log then.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub head: ::prost::bytes::Bytes,
+    /// Consecutive entries, each with its header and checksum (docs/wal-format.md).
+    #[prost(bytes = "bytes", tag = "3")]
+    pub entries: ::prost::bytes::Bytes,
+    /// The index of the last committed entry when the stream began, or went on after its pause.
+    #[prost(uint64, tag = "4")]
+    pub end_index: u64,
+    /// Whether this message reaches `end_index`.
+    #[prost(bool, tag = "5")]
+    pub caught_up: bool,
+}
+/// One generation of a cluster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct History {
+    /// The cluster's name.
+    #[prost(string, tag = "1")]
+    pub cluster_name: ::prost::alloc::string::String,
+    /// The id of the cluster's first generation, 32 hex digits.
+    #[prost(string, tag = "2")]
+    pub origin_id: ::prost::alloc::string::String,
+    /// The id of this generation, 32 hex digits.
+    #[prost(string, tag = "3")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// The number of this generation.
+    #[prost(uint64, tag = "4")]
+    pub generation: u64,
+    /// The version of the cluster.
+    #[prost(uint32, tag = "5")]
+    pub cluster_version: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpgradeRequest {}
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpgradeResponse {
+    /// The version of the cluster.
+    #[prost(uint32, tag = "1")]
+    pub cluster_version: u32,
+    /// Whether this request has raised it.
+    #[prost(bool, tag = "2")]
+    pub raised: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {}
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -252,8 +312,8 @@ pub struct StatusResponse {
     /// The time since the process started, in milliseconds.
     #[prost(uint64, tag = "22")]
     pub uptime_ms: u64,
-    /// The generation of the cluster: 1, and one more for each recovery with a loss that an operator
-    /// accepted. 0 before the cluster is formed.
+    /// The generation of the cluster: 1, and one more for each restore, and for each recovery with a
+    /// loss that an operator accepted. 0 before the cluster is formed.
     #[prost(uint64, tag = "23")]
     pub generation: u64,
     /// The number of members in a majority.
@@ -299,6 +359,12 @@ pub struct StatusResponse {
     /// Whether the disk has no space even for a vote.
     #[prost(bool, tag = "37")]
     pub unwritable: bool,
+    /// The version of the cluster, which decides what its nodes write. Release 7b2ceea says 0, and means 1.
+    #[prost(uint32, tag = "38")]
+    pub cluster_version: u32,
+    /// The newest version of a cluster that this node's program speaks. Release 7b2ceea says 0, and means 1.
+    #[prost(uint32, tag = "39")]
+    pub cluster_version_max: u32,
 }
 /// The limits of the log. The leader deletes what exceeds one of them. Without limits, all is kept.
 #[derive(serde::Serialize)]
@@ -2423,6 +2489,388 @@ pub mod cluster_server {
     }
 }
 /// Generated client implementations.
+pub mod admin_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Backups and upgrades. Each call needs the right to operate.
+    #[derive(Debug, Clone)]
+    pub struct AdminClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl AdminClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> AdminClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> AdminClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            AdminClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Reads the committed entries as they are on disk, for a backup.
+        pub async fn read_entries(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadEntriesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ReadEntriesResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Admin/ReadEntries",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Admin", "ReadEntries"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Raises the version of the cluster to the newest one that the leader's program speaks. It needs
+        /// every member, and older programs are refused afterwards. A follower answers NOT_LEADER.
+        pub async fn upgrade(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UpgradeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpgradeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tercet.v1.Admin/Upgrade");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Admin", "Upgrade"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod admin_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with AdminServer.
+    #[async_trait]
+    pub trait Admin: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the ReadEntries method.
+        type ReadEntriesStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ReadEntriesResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Reads the committed entries as they are on disk, for a backup.
+        async fn read_entries(
+            &self,
+            request: tonic::Request<super::ReadEntriesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::ReadEntriesStream>,
+            tonic::Status,
+        >;
+        /// Raises the version of the cluster to the newest one that the leader's program speaks. It needs
+        /// every member, and older programs are refused afterwards. A follower answers NOT_LEADER.
+        async fn upgrade(
+            &self,
+            request: tonic::Request<super::UpgradeRequest>,
+        ) -> std::result::Result<tonic::Response<super::UpgradeResponse>, tonic::Status>;
+    }
+    /// Backups and upgrades. Each call needs the right to operate.
+    #[derive(Debug)]
+    pub struct AdminServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> AdminServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for AdminServer<T>
+    where
+        T: Admin,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tercet.v1.Admin/ReadEntries" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadEntriesSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::ServerStreamingService<super::ReadEntriesRequest>
+                    for ReadEntriesSvc<T> {
+                        type Response = super::ReadEntriesResponse;
+                        type ResponseStream = T::ReadEntriesStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadEntriesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::read_entries(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadEntriesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Admin/Upgrade" => {
+                    #[allow(non_camel_case_types)]
+                    struct UpgradeSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::UpgradeRequest>
+                    for UpgradeSvc<T> {
+                        type Response = super::UpgradeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UpgradeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::upgrade(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UpgradeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for AdminServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tercet.v1.Admin";
+    impl<T> tonic::server::NamedService for AdminServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
 pub mod lab_client {
     #![allow(
         unused_variables,
@@ -2803,6 +3251,8 @@ pub mod lab_agent_client {
     /// An agent of the lab. `tercet lab agent` runs nodes on its machine for scenarios that are started
     /// on another one. It has one run at a time. Every call must have the agent's token in the metadata
     /// `lab-token`. The agent ends a run if the caller is silent for 60 s.
+    ///
+    /// This service and its messages are internal: both sides must run the same release.
     #[derive(Debug, Clone)]
     pub struct LabAgentClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3027,6 +3477,8 @@ pub mod lab_agent_server {
     /// An agent of the lab. `tercet lab agent` runs nodes on its machine for scenarios that are started
     /// on another one. It has one run at a time. Every call must have the agent's token in the metadata
     /// `lab-token`. The agent ends a run if the caller is silent for 60 s.
+    ///
+    /// This service and its messages are internal: both sides must run the same release.
     #[derive(Debug)]
     pub struct LabAgentServer<T> {
         inner: Arc<T>,

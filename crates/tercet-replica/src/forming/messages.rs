@@ -132,6 +132,8 @@ pub enum FormMessage {
     GenesisAck {
         /// The id in the genesis.
         cluster_id: u128,
+        /// The newest version of a cluster that the sender speaks.
+        version_max: u32,
     },
     /// Reports that all nodes have stored the genesis. The receiver becomes a voter.
     Start {

@@ -47,6 +47,7 @@ use tercet_raft::{Incarnation, NodeId, NodeSet, Time, quorum};
 pub(crate) use self::messages::lives_in;
 pub use self::messages::{Consent, FormMessage, Standing, UnconfirmedGenesis};
 use crate::identity::{Generation, Identity, IdentityState, RecoveryPlan};
+use crate::version::VERSION_MAX;
 
 /// An action that [`Forming`] requests from the replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -96,11 +97,15 @@ pub(crate) struct Forming {
     /// The number of the current round, which ends at `round_ends`.
     round: u64,
     round_ends: Time,
-    /// The peers that have stored the genesis in `identity`.
-    acked: NodeSet,
+    /// The peers that have stored the genesis in `identity`, each with the newest version that it speaks.
+    acked: BTreeMap<NodeId, u32>,
+    /// The newest version that this node speaks.
+    pub(crate) version_max: u32,
     ask_at: Time,
     /// The peers about which a warning was given already.
     contradicting: NodeSet,
+    /// The peers that want to begin with another log, by their last question.
+    rivals: NodeSet,
     /// Whether a new cluster may have an even number of nodes, or more than 7.
     pub(crate) forms_any_size: bool,
 }
@@ -131,9 +136,11 @@ impl Forming {
             answers: BTreeMap::new(),
             round: u64::try_from(cluster_id >> 64).expect("half of the bits"),
             round_ends: now,
-            acked: NodeSet::EMPTY,
+            acked: BTreeMap::new(),
+            version_max: VERSION_MAX,
             ask_at: now,
             contradicting: NodeSet::EMPTY,
+            rivals: NodeSet::EMPTY,
             forms_any_size: true,
         }
     }
@@ -313,13 +320,14 @@ impl Forming {
         }
         match message {
             FormMessage::Ask { round, begins } => {
+                self.rivals.remove(from);
                 if let Some(generation) = begins {
                     self.on_survivor(from, generation, &mut steps);
                 }
                 // The answer "fresh" lets the sender form a cluster.
                 let helps =
                     begins.map_or(self.may_form(), |begins| self.may_belong_to(from, &begins));
-                if helps && !self.is_survivor() {
+                if helps && !self.is_survivor() && !self.rivals.contains(from) {
                     let standing = Standing::Fresh { genesis: self.unstarted() };
                     steps.push(FormStep::Send(from, FormMessage::Answer { round, standing }));
                 }
@@ -351,15 +359,16 @@ impl Forming {
                         self.identity.members = members;
                         steps.push(FormStep::Store(self.identity.clone()));
                     }
-                    steps.push(FormStep::Send(from, FormMessage::GenesisAck { cluster_id }));
+                    let ack = FormMessage::GenesisAck { cluster_id, version_max: self.version_max };
+                    steps.push(FormStep::Send(from, ack));
                 }
             }
-            FormMessage::GenesisAck { cluster_id } => {
+            FormMessage::GenesisAck { cluster_id, version_max } => {
                 let mine = self.is_maker()
                     && self.identity.cluster_id == Some(cluster_id)
                     && self.identity.members.get(&from) == Some(&incarnation);
                 if mine {
-                    self.acked.insert(from);
+                    self.acked.insert(from, version_max);
                     self.maybe_start(&mut steps);
                 }
             }
@@ -384,6 +393,21 @@ impl Forming {
         }
     }
 
+    /// Returns the sentence about a survivor whose log is not the one with which this node would begin.
+    fn rivalry(&self, other: NodeId) -> String {
+        let me = self.identity.node;
+        if self.identity.restored.is_some() {
+            return format!(
+                "{other} and {me} were restored or recovered with different logs, and only one can go \
+                 on: stop the node whose log you do not want, empty its directory, and start it again"
+            );
+        }
+        format!(
+            "two directories were recovered: that of {other} and that of {me}. Only one log can go on: \
+             stop the node whose log you do not want, move its directory away, and start it again"
+        )
+    }
+
     /// Handles a question from a survivor, whose log begins this generation.
     fn on_survivor(&mut self, from: NodeId, generation: Generation, steps: &mut Vec<FormStep>) {
         let own = self.identity.generation;
@@ -391,26 +415,30 @@ impl Forming {
         if !self.may_belong_to(from, &generation) {
             return;
         }
-        if self.is_survivor() {
-            let (number, me) = (generation.number, self.identity.node);
-            let text = format!(
-                "two directories were recovered: that of {from} (generation {number}) and that of \
-                 {me} (generation {}). Only one log can go on: stop the node whose log you do not \
-                 want, move its directory away, and start it again",
-                own.number
-            );
-            self.warn(from, text, steps);
+        // Of the directories with the same restored log, the lowest slot makes the genesis.
+        let is_twin =
+            self.identity.restored.is_some() && self.identity.restored == generation.digest();
+        let is_undecided = self.is_survivor() && is_twin && self.identity.cluster_id.is_none();
+        if is_undecided && from > self.identity.node {
+            return;
+        }
+        if self.identity.restored.is_some() && !is_twin || self.is_survivor() && !is_undecided {
+            self.rivals.insert(from);
+            self.warn(from, self.rivalry(from), steps);
             return;
         }
         let is_quarantined = self.identity.state == IdentityState::Quarantined;
-        if generation.number > own.number || is_quarantined && generation.number == own.number {
-            // This node has no log. It waits for the genesis of this generation, or for a majority
+        if generation.number > own.number
+            || is_quarantined && generation.number == own.number
+            || is_undecided
+        {
+            // This node has no log of its own. It waits for the genesis of this generation, or for a majority
             // that has a leader in an earlier one.
             self.identity.state = IdentityState::Fresh;
             self.identity.cluster_id = None;
             self.identity.members.clear();
             self.identity.generation = Generation { recovery: None, ..generation };
-            self.acked = NodeSet::EMPTY;
+            self.acked.clear();
             steps.push(FormStep::Store(self.identity.clone()));
         }
     }
@@ -521,11 +549,14 @@ impl Forming {
         if let Some(why) = wrong_size.or_else(|| self.lacks_members()) {
             return Some(why);
         }
-        let number = self.identity.generation.number;
+        if let Some(rival) = self.rivals.iter().next() {
+            return Some(self.rivalry(rival));
+        }
+        let (number, is_restored) =
+            (self.identity.generation.number, self.identity.restored.is_some());
         if !self.is_survivor() && number > 1 {
-            return Some(format!(
-                "this node has no log, and waits for generation {number} to begin"
-            ));
+            let state = if is_restored { "was restored" } else { "has no log" };
+            return Some(format!("this node {state}, and waits for generation {number} to begin"));
         }
         if let Some(id) = self.joins.filter(|_| !self.is_survivor()) {
             return Some(format!(
@@ -551,10 +582,11 @@ impl Forming {
         };
         self.is_survivor().then(|| {
             let said: Vec<String> = self.peers.iter().map(say).collect();
+            let how =
+                if is_restored { "restored from a backup" } else { "recovered with a loss (`tercet recover`)" };
             format!(
-                "this directory was recovered with a loss (`tercet recover`), and waits for all nodes \
-                 to begin generation {} of the cluster: {}",
-                self.identity.generation.number,
+                "this directory was {how}, and waits for all nodes to begin generation {number} of the \
+                 cluster: {}",
                 said.join("; ")
             )
         })
@@ -583,7 +615,7 @@ impl Forming {
             }
             self.next_cluster_id = self.next_cluster_id.wrapping_add(1);
             self.identity.members = members;
-            self.acked = NodeSet::EMPTY;
+            self.acked.clear();
             steps.push(FormStep::Store(self.identity.clone()));
             self.offer_genesis(steps);
         }
@@ -601,7 +633,7 @@ impl Forming {
         }
         let RecoveryPlan { learners, without, .. } = self.identity.plan;
         let left_out = learners.iter().chain(without.iter()).collect();
-        for peer in self.voters().filter(|peer| !self.acked.contains(*peer)) {
+        for peer in self.voters().filter(|peer| !self.acked.contains_key(peer)) {
             let Identity { generation, members, .. } = self.identity.clone();
             let genesis = FormMessage::Genesis { cluster_id, generation, members, left_out };
             steps.push(FormStep::Send(peer, genesis));
@@ -617,6 +649,10 @@ impl Forming {
         let starts =
             self.voters().map(|peer| FormStep::Send(peer, FormMessage::Start { cluster_id }));
         let starts: Vec<FormStep> = starts.collect();
+        // A later generation keeps its version, so that a recovery or a restore forbids no rollback.
+        if !self.is_survivor() {
+            self.identity.version = self.acked.values().copied().fold(self.version_max, u32::min);
+        }
         self.identity.state = IdentityState::Voter;
         self.identity.plan = RecoveryPlan::default();
         steps.push(FormStep::Store(self.identity.clone()));
@@ -682,17 +718,7 @@ mod tests {
                     left_out: NodeSet::EMPTY,
                 },
             ] {
-                let identity = Identity {
-                    node: node(2),
-                    incarnation: Incarnation(2),
-                    cluster_name: "demo".to_owned(),
-                    cluster_id: None,
-                    generation,
-                    state: IdentityState::Fresh,
-                    members: BTreeMap::new(),
-                    has_remains: false,
-                    plan: RecoveryPlan::default(),
-                };
+                let identity = Identity::new(node(2), Incarnation(2), "demo".to_owned());
                 let mut forming = Forming::new(identity, vec![node(1), node(3)], 5, Time(0));
                 let steps = forming.on_message(node(1), Incarnation(1), message.clone());
                 let fits = fits || matches!(message, FormMessage::Answer { .. });

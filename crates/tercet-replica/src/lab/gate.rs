@@ -330,7 +330,13 @@ mod tests {
             term: Term(term),
             message: Message::Rejoin,
         };
-        PeerMessage::Raft { cluster_id: 7, is_full: false, envelope, entries: Vec::new() }
+        PeerMessage::Raft {
+            cluster_id: 7,
+            is_full: false,
+            versions: crate::Versions::FIRST,
+            envelope,
+            entries: Vec::new(),
+        }
     }
 
     fn terms(passed: &[ReleasedMessage]) -> Vec<u64> {

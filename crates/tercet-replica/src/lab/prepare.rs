@@ -10,7 +10,7 @@ use tercet_wal::{Batch, Disk, DiskFile, Entry, EntryHeader, HardState, Wal, WalE
 
 use crate::client::ClientName;
 use crate::content::{KIND_NOOP, KIND_RECORDS};
-use crate::identity::{Generation, Identity, IdentityError, IdentityState, RecoveryPlan};
+use crate::identity::{Generation, Identity, IdentityError, IdentityState};
 use crate::record::records_body;
 use crate::request::RequestId;
 
@@ -215,15 +215,12 @@ pub fn identities(cluster_name: &str, nodes: &[NodeId], seed: u64) -> Vec<Identi
     nodes
         .iter()
         .map(|node| Identity {
-            node: *node,
-            incarnation: incarnation(*node),
-            cluster_name: cluster_name.to_owned(),
             cluster_id: Some(cluster_id),
             generation: Generation::first(cluster_id),
             state: IdentityState::Voter,
-            has_remains: false,
-            plan: RecoveryPlan::default(),
             members: nodes.iter().map(|node| (*node, incarnation(*node))).collect(),
+            version: crate::VERSION_MAX,
+            ..Identity::new(*node, incarnation(*node), cluster_name.to_owned())
         })
         .collect()
 }

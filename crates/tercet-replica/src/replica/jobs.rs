@@ -96,6 +96,7 @@ impl<D: Disk> Replica<D> {
                         self.begin_repair(now, index)
                     }
                     Err(ValuesFailure::Log(error)) => Err(fatal(error)),
+                    Err(ValuesFailure::Unsupported(what)) => Err(Fatal::Unsupported(what)),
                     Err(ValuesFailure::Records(error)) => Err(Fatal::StateLost(error.to_string())),
                 }
             }

@@ -24,6 +24,7 @@ mod send;
 mod space;
 mod submit;
 mod trim;
+mod upgrade;
 mod values;
 mod waiters;
 
@@ -41,7 +42,7 @@ use self::encoder::Encoder;
 pub use self::jobs::{CompletedJob, PendingJob};
 pub(crate) use self::members::PeerAddresses;
 use self::open::LOST_DIR;
-pub use self::read::{FoundRecords, PendingRecords, Reading};
+pub use self::read::{CommittedEntries, FoundRecords, PendingRecords, Reading};
 use self::repair::Repairs;
 use self::requests::Requests;
 use self::retention::RetentionTimer;
@@ -55,7 +56,7 @@ use self::values::ValuesWriter;
 use self::waiters::Waiters;
 use crate::client::{Revocations, Revoked};
 use crate::config::ReplicaConfig;
-use crate::content::{LoggedContent, LoggedEntry, logged_entry, metas_match};
+use crate::content::{LoggedContent, LoggedEntry, check_known, logged_entry, metas_match};
 use crate::error::{Fatal, fatal};
 use crate::forming::{FormMessage, Forming};
 use crate::generations::OtherGenerations;
@@ -65,6 +66,7 @@ use crate::io::{
     Alarms, Effect, LabInput, Member, MemoryUse, PeerMessage, ReadError, ReplicaStatus, Submit,
 };
 use crate::log_clock::LogClock;
+use crate::version::{PeerVersions, Versions};
 
 /// The time between two checks whether files were deleted, replaced or shortened.
 const FILES_INTERVAL: Duration = Duration::from_millis(50);
@@ -98,6 +100,9 @@ struct Log<D: Disk> {
     cluster_id: u128,
     /// The knowledge of this node about other generations.
     others: OtherGenerations,
+    /// What this node says in each message.
+    versions: Versions,
+    peer_versions: PeerVersions,
     raft: Raft,
     addresses: PeerAddresses,
     wal: Wal<D>,
@@ -347,6 +352,12 @@ impl<D: Disk> Replica<D> {
         if let Some(disk) = self.disk_to_follow(from, &message) {
             self.routing.note_caller(from, disk, home);
         }
+        if let PeerMessage::Raft { cluster_id, versions, .. } = message
+            && self.log().is_some_and(|log| log.cluster_id == cluster_id)
+            && !self.on_versions(now, from, versions)?
+        {
+            return Ok(());
+        }
         match (message, &mut self.phase) {
             (PeerMessage::Form { incarnation, message }, Phase::Forming(forming)) => {
                 if !forming.is_of_this_cluster(&message) {
@@ -401,6 +412,7 @@ impl<D: Disk> Replica<D> {
                     log.warn_of_stranger(now, (from, home), &mut self.effects);
                     return Ok(());
                 }
+                entries.iter().try_for_each(check_known).map_err(Fatal::Unsupported)?;
                 if !metas_match(&envelope, &entries) {
                     let text =
                         format!("dropped a message of {from}: its entries are not what it says");
@@ -438,6 +450,7 @@ impl<D: Disk> Replica<D> {
             Phase::Forming(_) => Ok(()),
             Phase::Running(log) => {
                 log.peer_reads.cancel(peer);
+                log.peer_versions.forget(peer);
                 log.space.note_peer(peer, false);
                 self.step(now, Input::LinkLost { peer }, Incoming::default())
             }

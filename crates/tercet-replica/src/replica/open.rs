@@ -1,6 +1,6 @@
 //! Opening a node's directory, forming the cluster, and starting Raft.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use tercet_raft::{Config, Incarnation, Index, LogPos, NodeId, NodeSet, Profile, Raft, Time};
 use tercet_wal::{Disk, DiskFile, Entry, Recovered, Room, Wal, WalError};
@@ -19,17 +19,22 @@ use super::waiters::Waiters;
 use super::{FILES_INTERVAL, Log, Phase, Replica};
 use crate::client::Revocations;
 use crate::config::ReplicaConfig;
-use crate::content::{KIND_MEMBER, KIND_READMIT, KIND_REVOKE, KIND_TRIM, kind_of};
+use crate::content::{
+    KIND_MEMBER, KIND_READMIT, KIND_REVOKE, KIND_TRIM, check_known, is_known, kind_of,
+};
 use crate::dedup::{Checkpoint, KEPT_MS, LoggedRequest};
-use crate::error::{OpenError, io};
+use crate::error::{OpenError, Unsupported, io};
 use crate::forming::{FormStep, Forming};
 use crate::generations::OtherGenerations;
 use crate::health::DiskHealth;
-use crate::identity::{Generation, Identity, IdentityError, IdentityState, RecoveryPlan};
+use crate::identity::{Generation, Identity, IdentityError, IdentityState, Migration, Recovery};
 use crate::io::{Effect, Level, NoticeKind, PeerMessage};
 use crate::log_clock::LogClock;
 use crate::log_head::{LogHead, trimmed_head};
+use crate::migrate;
+use crate::restore::{RESTORED_FILE, RestoreState};
 use crate::values::FILE;
+use crate::version::PeerVersions;
 
 /// The size of the entries that are read at a time, in bytes.
 const READ_BYTES: u64 = 4 << 20;
@@ -55,6 +60,7 @@ impl<D: Disk> Replica<D> {
         now: Time,
     ) -> Result<Self, OpenError> {
         let mut effects = VecDeque::new();
+        adopt_restored(&mut disk, &config, random)?;
         let has_log = !disk.list("wal").map_err(io("list wal"))?.is_empty();
         let (found, mut lost) = match Identity::load(&mut disk) {
             Ok(found) => (found, lost),
@@ -71,8 +77,12 @@ impl<D: Disk> Replica<D> {
             Err(error) => return Err(error.into()),
         };
         let (mut identity, mut identity_count) = match found {
-            Some((identity, count)) => {
+            Some((mut identity, mut count)) => {
                 check_identity(&identity, &config)?;
+                if identity.migration != Migration::Done {
+                    migrate::run(&mut disk, &config.wal, &mut identity, &mut count)?;
+                    effects.push_back(Effect::info("the directory of release 71271f5 is migrated"));
+                }
                 if identity.state == IdentityState::Removed {
                     return Err(OpenError::Removed { node: identity.node.slot() });
                 }
@@ -82,23 +92,13 @@ impl<D: Disk> Replica<D> {
                 if has_log {
                     lost.get_or_insert_with(|| "there is a log, but no identity".to_owned());
                 }
-                let identity = Identity {
-                    node: config.node,
-                    incarnation: Incarnation(random()),
-                    cluster_name: config.cluster_name.clone(),
-                    cluster_id: None,
-                    generation: Generation::default(),
-                    // A node with the remains of a log was a member once. Without a log, the node
-                    // cannot know that, and asks all peers.
-                    state: if lost.is_some() {
-                        IdentityState::Quarantined
-                    } else {
-                        IdentityState::Fresh
-                    },
-                    has_remains: false,
-                    plan: RecoveryPlan::default(),
-                    members: BTreeMap::new(),
-                };
+                let name = config.cluster_name.clone();
+                let mut identity = Identity::new(config.node, Incarnation(random()), name);
+                // A node with the remains of a log was a member once. Without a log, the node cannot
+                // know that, and asks all peers.
+                if lost.is_some() {
+                    identity.state = IdentityState::Quarantined;
+                }
                 (identity, 0)
             }
         };
@@ -135,6 +135,7 @@ impl<D: Disk> Replica<D> {
             identity.incarnation = Incarnation(random());
             identity.state = IdentityState::Quarantined;
             identity.has_remains = true;
+            identity.restored = None;
         }
         // Store the quarantine durably before the old files are moved.
         if lost.is_some() || identity_count == 0 {
@@ -164,6 +165,7 @@ impl<D: Disk> Replica<D> {
             let peers = replica.peers();
             let mut forming = Forming::new(replica.identity.clone(), peers, random(), now);
             forming.forms_any_size = replica.config.forms_any_size;
+            forming.version_max = replica.config.version_max;
             forming.joins = replica.config.cluster_id;
             let (listens, is_new) =
                 (replica.config.listens, replica.identity.generation.number == 0);
@@ -208,12 +210,15 @@ impl<D: Disk> Replica<D> {
                     let message = PeerMessage::Form { incarnation, message };
                     self.effects.push_back(Effect::Send { to, message });
                 }
-                FormStep::Store(identity) => {
+                FormStep::Store(mut identity) => {
                     let keeps_log = self.identity.state == IdentityState::Survivor;
                     if identity.state == IdentityState::Voter && !keeps_log {
                         // Create the log before the identity says that the node is a voter. A voter
                         // without a log counts as a node that lost its state.
-                        wal = Some(self.fresh_log()?);
+                        wal = Some(self.first_log(&identity)?);
+                    }
+                    if matches!(identity.state, IdentityState::Voter | IdentityState::Quarantined) {
+                        identity.restored = None;
                     }
                     self.identity_count += 1;
                     identity.store(&mut self.disk, self.identity_count)?;
@@ -247,6 +252,19 @@ impl<D: Disk> Replica<D> {
         Ok(())
     }
 
+    /// Returns the log with which a founder begins: its restored one if the generation begins with the
+    /// same, and otherwise an empty one.
+    fn first_log(&mut self, identity: &Identity) -> Result<(Wal<D>, Recovered), OpenError> {
+        let Identity { restored, generation, .. } = identity;
+        if restored.is_some() && *restored == generation.digest() {
+            match Wal::open(&mut self.disk, self.config.wal.clone()) {
+                Err(error) if is_memory_lost(&error) => {}
+                opened => return Ok(opened?),
+            }
+        }
+        self.fresh_log()
+    }
+
     /// Creates an empty log. The files of an old log are moved to `lost/`.
     pub(super) fn fresh_log(&mut self) -> Result<(Wal<D>, Recovered), OpenError> {
         set_aside(&mut self.disk).map_err(io("set the remains of an old log aside"))?;
@@ -274,6 +292,8 @@ impl<D: Disk> Replica<D> {
         let mut log = Log {
             cluster_id: self.identity.cluster_id.expect("Raft runs in a cluster that is known"),
             others: OtherGenerations::default(),
+            versions: self.versions(),
+            peer_versions: PeerVersions::default(),
             raft: Raft::new(self.raft_config(), tercet_raft::Recovered::default(), now),
             addresses: PeerAddresses::new(
                 self.config.addresses.clone(),
@@ -375,6 +395,9 @@ impl<D: Disk> Log<D> {
         let mut changes = FoundChanges::default();
         let last = self.wal.last_index();
         let mut trimmed = None;
+        if let Some((index, kind)) = marks.iter().copied().find(|(_, kind)| !is_known(*kind)) {
+            return Err(Unsupported::Entry { index, kind }.into());
+        }
         if let Some(head) = head {
             self.log_clock.note(head.time_ms, now);
             self.addresses.trim(head.to().index.0, &head.addresses);
@@ -476,14 +499,16 @@ impl<D: Disk> Log<D> {
 
     /// Reads entries from `first` on. If that entry is corrupt, records this in the log and returns
     /// none.
-    fn read_around(&mut self, first: u64, last: u64) -> Result<Vec<Entry>, WalError> {
-        match self.wal.read(first, last, READ_BYTES) {
+    fn read_around(&mut self, first: u64, last: u64) -> Result<Vec<Entry>, OpenError> {
+        let entries = match self.wal.read(first, last, READ_BYTES) {
             Err(WalError::Faulty { index, .. }) => {
                 self.wal.note_faulty(index)?;
-                Ok(Vec::new())
+                Vec::new()
             }
-            read => read,
-        }
+            read => read?,
+        };
+        entries.iter().try_for_each(check_known)?;
+        Ok(entries)
     }
 }
 
@@ -495,7 +520,40 @@ const fn changes_members(kind: u8) -> bool {
     matches!(kind, KIND_READMIT | KIND_MEMBER)
 }
 
+/// Makes a directory that was restored the survivor of its generation, in the configured slot.
+fn adopt_restored<D: Disk>(
+    disk: &mut D,
+    config: &ReplicaConfig,
+    random: &mut dyn FnMut() -> u128,
+) -> Result<(), OpenError> {
+    let restored = match RestoreState::load(disk).map_err(io("read the file restored"))? {
+        RestoreState::Absent => return Ok(()),
+        RestoreState::Interrupted => return Err(OpenError::HalfRestored),
+        RestoreState::Complete(restored) => restored,
+    };
+    let (floor, digest) = (restored.floor, Some(restored.digest));
+    let identity = Identity {
+        generation: Generation {
+            number: restored.generation,
+            origin: Some(restored.origin),
+            recovery: Some(Recovery { survivor: config.node, floor, digest }),
+        },
+        state: IdentityState::Survivor,
+        restored: digest,
+        version: restored.version,
+        ..Identity::new(config.node, Incarnation(random()), config.cluster_name.clone())
+    };
+    check_identity(&identity, config)?;
+    // If a crash has left an identity, no peer has heard of it.
+    identity.store(disk, 1)?;
+    let removed = disk.sync_dir("").and_then(|()| disk.remove(RESTORED_FILE));
+    removed.and_then(|()| disk.sync_dir("")).map_err(io("remove the file restored"))
+}
+
 fn check_identity(identity: &Identity, config: &ReplicaConfig) -> Result<(), OpenError> {
+    if identity.version > config.version_max {
+        return Err(Unsupported::Version { found: identity.version }.into());
+    }
     if identity.cluster_name != config.cluster_name {
         return Err(OpenError::OtherCluster {
             found: identity.cluster_name.clone(),

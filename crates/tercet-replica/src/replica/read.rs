@@ -3,8 +3,9 @@
 use tercet_wal::{Disk, DiskFile, Entry, EntryRange, StoredEntries};
 
 use super::{Log, Replica};
+use crate::content::check_known;
 use crate::io::{ReadError, Record};
-use crate::record::{RecordsError, values_of};
+use crate::record::values_of;
 
 /// The size of the entries that are read from the log at a time, in bytes.
 const READ_BYTES: u64 = 1 << 20;
@@ -43,7 +44,8 @@ impl Reading {
 
     /// Adds the wanted records of these entries. The next record must be in the first entry that
     /// has records.
-    fn take(&mut self, entries: &[Entry]) -> Result<(), RecordsError> {
+    fn take(&mut self, entries: &[Entry]) -> Result<(), ReadError> {
+        entries.iter().try_for_each(check_known)?;
         for entry in entries.iter().filter(|entry| entry.header.record_count > 0) {
             let next_seq = self.next_seq();
             for (seq, value) in (entry.header.first_seq..).zip(values_of(entry)?) {
@@ -91,13 +93,52 @@ impl<F: DiskFile> PendingRecords<F> {
     pub fn read(self) -> Reading {
         let Self { mut reading, range } = self;
         let entries = range.read().map_err(ReadError::from);
-        let taken = entries.and_then(|entries| Ok(reading.take(&entries)?));
+        let taken = entries.and_then(|entries| reading.take(&entries));
         reading.failed = taken.err();
         reading
     }
 }
 
+/// A part of the applied log, for a backup.
+#[derive(Debug)]
+pub struct CommittedEntries<F> {
+    /// The entry that has trimmed the first wanted one, if that is gone. `entries` begin with the log then.
+    pub head: Option<Entry>,
+    /// The next entries, which any thread can read. There are none at the end of the log.
+    pub entries: StoredEntries<F>,
+    /// The last applied index.
+    pub applied: u64,
+}
+
 impl<D: Disk> Replica<D> {
+    /// Returns applied entries from the index `from` on, or `None` until the cluster is formed.
+    ///
+    /// # Errors
+    /// Returns an error if the log cannot be read, or the first entry is corrupt.
+    pub fn committed_entries(
+        &self,
+        from: u64,
+    ) -> Result<Option<CommittedEntries<D::File>>, ReadError> {
+        let Some(log) = self.log() else { return Ok(None) };
+        let (first, applied) = (log.wal.first_index().max(from), log.applied);
+        let head = log.wal.head().filter(|_| from.max(1) < first);
+        let head =
+            head.map(|head| Entry::parse(head.content.clone()).expect("checked when stored"));
+        let entries = if first <= applied {
+            log.wal.find(first, applied, READ_BYTES)?
+        } else {
+            StoredEntries::InMemory(Vec::new())
+        };
+        Ok(Some(CommittedEntries { head, entries, applied }))
+    }
+
+    /// Records that a read on another thread has found an entry corrupt, so that it is repaired.
+    pub fn suspect(&self, index: u64) {
+        if let Some(log) = self.log().filter(|log| index <= log.applied) {
+            log.repairs.suspect(index);
+        }
+    }
+
     /// Returns committed records from `from_seq` on: at most `limit` records, with values of about
     /// `bytes_max` bytes (see [`Reading::new`]). The list is empty if there are none yet. Reads
     /// from the disk on the calling thread if necessary.

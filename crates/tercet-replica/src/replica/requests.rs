@@ -51,7 +51,13 @@ impl Requests {
     }
 
     pub(super) fn find(&self, submit: &Submit, log_time_ms: u64) -> LookupResult {
-        self.table.find(&submit.client, &submit.request, log_time_ms, self.bytes_max)
+        let found = self.table.find(&submit.client, &submit.request, log_time_ms, self.bytes_max);
+        match (found, &submit.request) {
+            (LookupResult::New | LookupResult::Full, RequestId::Key(key)) => {
+                self.table.find_migrated(key).map_or(found, LookupResult::Known)
+            }
+            _ => found,
+        }
     }
 
     /// Returns a request with the same records whose key differs only by the quotes around it, which the

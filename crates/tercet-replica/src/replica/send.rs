@@ -104,6 +104,7 @@ impl<D: Disk> Log<D> {
         PeerMessage::Raft {
             cluster_id: self.cluster_id,
             is_full: self.space.is_full(),
+            versions: self.versions,
             envelope,
             entries,
         }

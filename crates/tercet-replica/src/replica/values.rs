@@ -6,7 +6,8 @@ use std::io;
 use tercet_wal::{Disk, DiskFile, StoredEntries, Wal, WalError};
 
 use super::{LOST_DIR, Replica};
-use crate::error::{OpenError, io};
+use crate::content::check_known;
+use crate::error::{OpenError, Unsupported, io};
 use crate::io::{Effect, Level, NoticeKind};
 use crate::record::RecordsError;
 use crate::values::{AppendError, FILE, ValuesFile};
@@ -254,6 +255,7 @@ pub(super) enum ValuesFailure {
     File(io::Error),
     Log(WalError),
     Records(RecordsError),
+    Unsupported(Unsupported),
 }
 
 /// A slice of `values.log`. It owns the file, so that any thread can run it.
@@ -300,6 +302,7 @@ impl<F: DiskFile> ValuesJob<F> {
             let (count, _) = part.size();
             let entries = part.read().map_err(ValuesFailure::Log)?;
             for entry in &entries {
+                check_known(entry).map_err(ValuesFailure::Unsupported)?;
                 self.file.append(entry).map_err(|error| match error {
                     AppendError::Records(error) => ValuesFailure::Records(error),
                     AppendError::File(error) => ValuesFailure::File(error),

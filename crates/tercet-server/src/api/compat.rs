@@ -106,22 +106,10 @@ fn check_count(count: usize, records_max: usize) -> Result<(), ApiError> {
 /// `INVALID` if the key is empty, or has more than 64 characters.
 #[deprecated(note = "`SubmitOptions::key` takes the text itself")]
 pub fn request_id_of_key(key: &str) -> Result<u128, ApiError> {
-    let hex: String = key.chars().filter(|c| *c != '-').collect();
-    let is_uuid = key.len() == 36 && [8, 13, 18, 23].iter().all(|at| key.as_bytes()[*at] == b'-');
-    if (key.len() == 32 || is_uuid)
-        && hex.len() == 32
-        && let Ok(id) = u128::from_str_radix(&hex, 16)
-    {
-        return Ok(id);
-    }
     if key.is_empty() || key.chars().count() > 64 {
         return Err(invalid("a key has 1 to 64 characters"));
     }
-    // This is FNV-1a with 128 bits.
-    let hash = key.bytes().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d_u128, |hash, byte| {
-        (hash ^ u128::from(byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013b)
-    });
-    Ok(hash & !(0xf << 76) & !(0b11 << 62) | (8 << 76) | (0b10 << 62))
+    Ok(tercet_replica::request_id_of_key(key))
 }
 
 /// Returns the route of `Log.Submit`, which takes a binary id in place of a key.

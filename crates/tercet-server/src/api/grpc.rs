@@ -32,11 +32,11 @@ const READ_BYTES: u64 = 512 << 10;
 /// The most records in one message of a read.
 const READ_RECORDS: u64 = 10_000;
 
-type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(super) type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Returns how long the node may take to answer: the client's timeout, less some time for the
 /// answer to reach the client. If the client gave up first, it would not learn the outcome.
-fn timeout_of<T>(request: &Request<T>) -> Result<Option<Duration>, Status> {
+pub(super) fn timeout_of<T>(request: &Request<T>) -> Result<Option<Duration>, Status> {
     let Some(text) = request.metadata().get("grpc-timeout") else { return Ok(None) };
     let given = text.to_str().ok().and_then(duration_of).ok_or_else(|| {
         status(invalid("the header grpc-timeout is a number with a unit, such as 500m"))
@@ -103,7 +103,7 @@ fn submit_of(request: v1::SubmitRequest, deadline: Instant) -> Result<Submit, Ap
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "as map_err wants it")]
-fn status(error: ApiError) -> Status {
+pub(super) fn status(error: ApiError) -> Status {
     to_status(&error)
 }
 

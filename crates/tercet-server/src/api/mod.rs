@@ -3,6 +3,7 @@
 //! Requests are checked against the limits here, before they use memory.
 //! [`NodeHandle`](crate::NodeHandle) carries them out.
 
+pub(crate) mod admin;
 pub(crate) mod compat;
 mod connection;
 mod events;
@@ -37,6 +38,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use prometheus_client::metrics::gauge::Gauge;
+use tercet_client::v1::admin_server::AdminServer;
 use tercet_client::v1::cluster_server::ClusterServer;
 use tercet_client::{tls_advice, tls_error, v1};
 use tercet_replica::ClientName;
@@ -92,7 +94,8 @@ const NO_TLS: &[u8] =
 const DRAIN: Duration = Duration::from_secs(3);
 
 /// The gRPC services of every node, besides reflection.
-const SERVICES: [&str; 3] = ["tercet.v1.Log", "tercet.v1.Cluster", "grpc.health.v1.Health"];
+const SERVICES: [&str; 4] =
+    ["tercet.v1.Log", "tercet.v1.Cluster", "tercet.v1.Admin", "grpc.health.v1.Health"];
 
 /// The state that all request handlers share.
 #[derive(Clone, Debug)]
@@ -342,6 +345,10 @@ fn router(
     let routes = crate::lab::grpc::add_service(routes, context);
     let grpc = routes
         .add_service(cluster(context))
+        .add_service(
+            AdminServer::new(admin::AdminService(context.clone()))
+                .max_decoding_message_size(64 << 10),
+        )
         .add_service(health)
         .add_service(reflection("v1").build_v1().map_err(other)?)
         .add_service(reflection("v1alpha").build_v1alpha().map_err(other)?)

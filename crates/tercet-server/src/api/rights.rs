@@ -43,7 +43,7 @@ const APPEND: Need = Need::Right(Right::Append);
 const OPERATE: Need = Need::Right(Right::Operate);
 
 /// All requests that have a handler, by method and path. The files of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 39] = [
+const ROUTES: [(&str, &str, Need); 41] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -78,6 +78,8 @@ const ROUTES: [(&str, &str, Need); 39] = [
     ("POST", "/tercet.v1.Cluster/ChangeMember", OPERATE),
     ("POST", "/tercet.v1.Cluster/TransferLeadership", OPERATE),
     ("POST", "/tercet.v1.Cluster/Revoke", OPERATE),
+    ("POST", "/tercet.v1.Admin/ReadEntries", OPERATE),
+    ("POST", "/tercet.v1.Admin/Upgrade", OPERATE),
     ("POST", "/tercet.v1.Lab/Look", READ),
     ("POST", "/tercet.v1.Lab/Interfere", OPERATE),
     ("POST", "/grpc.health.v1.Health/Check", Need::Nothing),

@@ -122,6 +122,9 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         | Command::FirstSince { .. }
         | Command::Look { .. }
         | Command::Interfere { .. }
+        | Command::Entries { .. }
+        | Command::Suspect { .. }
+        | Command::Upgrade { .. }
         | Command::Transfer { .. } => panic!("nobody asks for {command:?}"),
     }
 }

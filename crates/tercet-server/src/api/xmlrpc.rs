@@ -508,6 +508,7 @@ const fn code_of(reason: Reason) -> i32 {
         Reason::LastVoter => 24,
         Reason::ChangePending => 25,
         Reason::NoQuorumAfter => 26,
+        Reason::UpgradeBlocked => 27,
         Reason::Internal | _ => 16,
     }
 }

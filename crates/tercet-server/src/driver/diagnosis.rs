@@ -45,6 +45,7 @@ impl Driver<'_> {
         self.desk.metrics.note_health(said.level, unready.is_none());
         let remembered = self.replica.status().remembered_requests;
         self.desk.metrics.note_requests(remembered, self.replica.memory());
+        self.desk.metrics.note_versions(self.replica.versions());
         let finding = said.findings.into_iter().next().filter(|_| said.level != NO_QUORUM);
         let text = finding.unwrap_or(said.summary);
         self.desk

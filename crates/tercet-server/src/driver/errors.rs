@@ -200,11 +200,13 @@ MemberError::NoQuorumAfter { missing } => {
 }
 
 /// Returns the answer to a client whose read failed.
-pub(super) fn read_error(error: ReadError) -> ApiError {
+pub(crate) fn read_error(error: ReadError) -> ApiError {
     let (reason, first_seq) = match error {
         ReadError::Damaged { .. } => (Reason::Overloaded, None),
         ReadError::Trimmed { first_seq } => (Reason::Trimmed, Some(first_seq)),
-        ReadError::Wal(_) | ReadError::Records(_) => (Reason::Internal, None),
+        ReadError::Wal(_) | ReadError::Records(_) | ReadError::Unsupported(_) => {
+            (Reason::Internal, None)
+        }
     };
     let mut answer = ApiError::new(reason, error.to_string());
     answer.first_seq = first_seq;

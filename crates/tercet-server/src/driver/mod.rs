@@ -19,9 +19,10 @@ mod notes;
 mod peers;
 mod reads;
 mod transfers;
+mod upgrade;
 mod view;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -32,14 +33,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tercet_client::ApiError;
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
-    ClientName, CompletedJob, CompletedRead, Effect, Fatal, Notice, OpenError, PendingJob,
-    PendingRead, PendingRecords, Reading, Replica, ReplicaConfig,
+    ClientName, CompletedJob, CompletedRead, Effect, Fatal, Identity, Migration, Notice, OpenError,
+    PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig,
 };
 use tercet_wal::{FileDisk, WalOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::errors::read_error;
+pub(crate) use self::errors::read_error;
 use self::peers::{Forwarded, PeerLink};
 use self::reads::{BarrierWaiter, read_records};
 use self::transfers::TransferWaiter;
@@ -202,6 +203,12 @@ pub(crate) async fn run(
             data()
         );
     }
+    if Identity::load_from(&config.data).is_ok_and(|found| found.migration != Migration::Done) {
+        tracing::info!(
+            "{}: migrating this directory of release 71271f5: its log is written anew",
+            data()
+        );
+    }
     let now = clock(desk.started);
     let mut of_replica = replica_config(config);
     of_replica.cluster_id = desk.options.cluster_id;
@@ -223,6 +230,7 @@ pub(crate) async fn run(
         incarnation: replica.identity().incarnation,
         introduction: RefCell::new(replica.introduction()),
         has_cluster_id: desk.options.cluster_id.is_some(),
+        version: Cell::new(replica.versions().cluster),
         client_address: config.client_address(),
         guard: desk.guard.clone(),
     });
@@ -267,6 +275,9 @@ pub(crate) async fn run(
         Err(Fatal::StateLost(why)) => Ok(Ended::StateLost(why)),
         Err(Fatal::Removed(why)) => Ok(Ended::Removed(why)),
         Err(Fatal::Fenced(_)) => Ok(Ended::Fenced),
+        Err(Fatal::Unsupported(what)) => {
+            Err(DriverError::Open { data: data(), source: what.into() })
+        }
         Err(Fatal::Disk(what)) => Err(DriverError::Failed { data: data(), what }),
     }
 }
@@ -516,6 +527,13 @@ impl Driver<'_> {
             Command::FirstSince { age, reply } => {
                 let _ = reply.send(self.replica.first_since(self.now(), age).map_err(read_error));
             }
+            Command::Entries { from, reply } => {
+                let _ = reply.send(self.entries(from));
+            }
+            Command::Suspect { index } => self.replica.suspect(index),
+            Command::Upgrade { reply } => {
+                let _ = reply.send(self.upgrade()?);
+            }
             Command::Status { reply } => {
                 let _ = reply.send(self.status());
             }
@@ -542,6 +560,7 @@ impl Driver<'_> {
     /// Carries out what the replica wants done: disk reads, messages, answers and events.
     fn act(&mut self) {
         self.follow_routes();
+        self.follow_version();
         // Publish before the answers. A client that reads after its answer must find its records, if
         // this node has them on disk.
         self.publish();

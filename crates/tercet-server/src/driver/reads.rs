@@ -2,11 +2,12 @@
 
 use std::fs::File;
 
-use tercet_client::ApiError;
-use tercet_replica::{Fatal, FoundRecords, PendingRecords, Reading};
+use tercet_client::{ApiError, v1};
+use tercet_replica::{Fatal, FoundRecords, PendingRecords, ReadError, Reading};
 use tokio::sync::oneshot;
 
 use super::{Driver, read_error};
+use crate::api::admin::EntriesPage;
 use crate::node::{Page, Range, ReadReply};
 
 /// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
@@ -45,6 +46,27 @@ impl Driver<'_> {
             (BarrierWaiter::Read(range, reply), Ok(())) => self.read(range, reply),
             (BarrierWaiter::Read(_, reply), Err(error)) => reply.send(Err(error)),
         }
+    }
+
+    /// Finds entries for a backup. The caller reads them from the disk.
+    pub(super) fn entries(&self, from: u64) -> Result<EntriesPage, ApiError> {
+        let found = self.replica.committed_entries(from).map_err(|error| {
+            if let ReadError::Damaged { index } = error {
+                self.replica.suspect(index);
+            }
+            read_error(error)
+        })?;
+        let found = found.ok_or_else(|| self.no_leader())?;
+        let identity = self.replica.identity();
+        let hex = |id: Option<u128>| format!("{:032x}", id.unwrap_or_default());
+        let history = v1::History {
+            cluster_name: identity.cluster_name.clone(),
+            origin_id: hex(identity.generation.origin),
+            cluster_id: hex(identity.cluster_id),
+            generation: identity.generation.number,
+            cluster_version: identity.version,
+        };
+        Ok(EntriesPage { history, found })
     }
 
     pub(super) fn read(&self, range: Range, reply: ReadReply) {

@@ -211,6 +211,8 @@ impl Driver<'_> {
             could_form: self.could_form(),
             has_cluster_id: self.local.has_cluster_id,
             unwritable: status.is_unwritable,
+            cluster_version: self.replica.versions().cluster,
+            cluster_version_max: self.replica.versions().program,
             cautions: trust.cautions(),
             insecure: trust.is_open,
             revoked: revoked.map(ToString::to_string).collect(),

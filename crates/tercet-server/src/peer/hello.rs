@@ -3,12 +3,12 @@
 //!
 //! A link that does not fit is refused, with a reason that both sides can show to a person.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId, NodeSet};
-use tercet_replica::Introduction;
+use tercet_replica::{Introduction, VERSION_MAX, VERSION_MIN};
 
 use super::wire::{id_bytes, id_of};
 use crate::security::Guard;
@@ -19,6 +19,8 @@ pub(crate) const PROTOCOL_MIN: u32 = 4;
 pub(crate) const PROTOCOL_MAX: u32 = 5;
 /// The first version in which a follower may forward a transfer of leadership.
 pub(crate) const FORWARDS_TRANSFERS: u32 = 5;
+/// The first version whose nodes name the version of their cluster.
+const NAMES_VERSIONS: u32 = 5;
 /// The longest HELLO, in bytes. It holds a few names and addresses. Frames on a control link have
 /// the same limit.
 pub(crate) const HELLO_BYTES_MAX: usize = 16 << 10;
@@ -83,6 +85,9 @@ pub(crate) struct Hello {
     /// Whether the dialler's configuration has the cluster's id, so that it never forms a cluster.
     #[prost(bool, tag = "14")]
     has_cluster_id: bool,
+    /// The newest version of a cluster that the dialler speaks; 0 for the first one.
+    #[prost(uint32, tag = "15")]
+    version_max: u32,
 }
 
 /// The answer to [`Hello`].
@@ -100,6 +105,9 @@ pub(crate) struct HelloReply {
     origin: Bytes,
     #[prost(string, tag = "5")]
     pub(crate) client_address: String,
+    /// As in [`Hello`].
+    #[prost(uint32, tag = "6")]
+    version_max: u32,
 }
 
 /// The other side of a link, as it described itself.
@@ -113,6 +121,8 @@ pub(crate) struct Remote {
     pub(crate) home: String,
     /// The version of the protocol on this link.
     pub(crate) protocol: u32,
+    /// The newest version of a cluster that it speaks.
+    pub(crate) version_max: u32,
 }
 
 /// A node of a cluster with this name that has called, whether its link is accepted or not.
@@ -147,6 +157,8 @@ pub(crate) struct Local {
     pub(crate) introduction: RefCell<Introduction>,
     /// Whether the configuration has the cluster's id.
     pub(crate) has_cluster_id: bool,
+    /// The version of the cluster.
+    pub(crate) version: Cell<u32>,
     pub(crate) client_address: String,
     pub(crate) guard: Guard,
 }
@@ -172,7 +184,12 @@ impl Local {
     /// Returns the HELLO for a link to this peer.
     pub(crate) fn hello(&self, to: NodeId, channel: Channel) -> Hello {
         Hello {
-            protocol_min: PROTOCOL_MIN,
+            // Release 7b2ceea then refuses the link, and says so in its own log.
+            protocol_min: if self.version.get() > VERSION_MIN {
+                NAMES_VERSIONS
+            } else {
+                PROTOCOL_MIN
+            },
             protocol_max: PROTOCOL_MAX,
             cluster_name: self.cluster_name.clone(),
             members: self.member_lines(),
@@ -186,6 +203,7 @@ impl Local {
             logged_members: lines_of(&self.introduction.borrow().members),
             claimed: self.introduction.borrow().claimed.bits(),
             has_cluster_id: self.has_cluster_id,
+            version_max: VERSION_MAX,
         }
     }
 
@@ -204,6 +222,7 @@ impl Local {
             incarnation: id_bytes(self.incarnation.0),
             origin: self.origin_bytes(),
             client_address: self.client_address.clone(),
+            version_max: VERSION_MAX,
         };
         (reply, remote)
     }
@@ -236,7 +255,26 @@ impl Local {
             ));
         }
         self.check_cluster(remote.node, &hello.origin)?;
-        Ok(remote)
+        self.check_version(remote)
+    }
+
+    /// Returns whether a peer's program speaks the version of the cluster. Any other one would skip
+    /// entries that it does not know.
+    pub(crate) fn is_understood_by(&self, remote: &Remote) -> bool {
+        remote.version_max >= self.version.get()
+    }
+
+    fn check_version(&self, remote: Remote) -> Result<Remote, String> {
+        if self.is_understood_by(&remote) {
+            return Ok(remote);
+        }
+        Err(format!(
+            "the cluster has version {}, and the program of node {} speaks only up to {}: start a newer \
+             program there",
+            self.version.get(),
+            remote.node.slot(),
+            remote.version_max
+        ))
     }
 
     /// Checks that a HELLO comes from a peer, and is meant for this node.
@@ -297,6 +335,7 @@ impl Local {
             client_address: hello.client_address.clone(),
             home: hello.home.clone(),
             protocol: PROTOCOL_MAX.min(hello.protocol_max),
+            version_max: hello.version_max.max(VERSION_MIN),
         })
     }
 
@@ -330,13 +369,14 @@ impl Local {
         }
         self.check_cluster(node, &reply.origin)?;
         let incarnation = id_of(&reply.incarnation).map_err(|error| error.to_string())?;
-        Ok(Remote {
+        self.check_version(Remote {
             node,
             incarnation: Incarnation(incarnation),
             channel,
             client_address: reply.client_address.clone(),
             home: address.to_owned(),
             protocol: reply.protocol,
+            version_max: reply.version_max.max(VERSION_MIN),
         })
     }
 }
@@ -354,8 +394,25 @@ pub(super) mod tests {
             incarnation: Incarnation(u128::from(slot)),
             introduction: RefCell::default(),
             has_cluster_id: false,
+            version: Cell::new(VERSION_MIN),
             client_address: format!("h{slot}:8"),
             guard: Guard::default(),
+        }
+    }
+
+    /// Release 7b2ceea names no version.
+    #[test]
+    fn an_older_program_is_a_peer_until_the_version_is_raised() {
+        let (node, older) = (local(2), NodeId::new(1).unwrap());
+        let hello = Hello { version_max: 0, ..local(1).hello(node.node, Channel::Bulk) };
+        let (reply, _) = local(1).answer(&node.hello(older, Channel::Bulk), None);
+        let reply = HelloReply { version_max: 0, ..reply };
+        let both_ways =
+            || [node.answer(&hello, None).1, node.accept(older, Channel::Bulk, "h1:7", &reply)];
+        assert!(both_ways().iter().all(Result::is_ok));
+        node.version.set(VERSION_MAX);
+        for refusal in both_ways() {
+            assert!(refusal.unwrap_err().contains("node 1 speaks only up to 1"));
         }
     }
 

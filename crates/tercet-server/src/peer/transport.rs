@@ -135,8 +135,11 @@ impl Tls {
         peer: NodeId,
         address: &str,
     ) -> Result<client::TlsStream<S>, String> {
-        let other =
-            || format!("{address} is not {peer}, but another node: correct the list of members");
+        let other = || {
+            format!(
+                "{address} is not {peer}, but another node: correct the list of members, or wait until the name resolves to its new address"
+            )
+        };
         let name = match &self.fingerprint {
             Some(fingerprint) => name_of(peer, fingerprint),
             None => host_name(address)?,
@@ -284,7 +287,7 @@ mod tests {
         let (dialled, _) = meet(&one, 3, &two).await;
         assert_eq!(
             dialled.unwrap_err(),
-            "h2:7 is not n3, but another node: correct the list of members"
+            "h2:7 is not n3, but another node: correct the list of members, or wait until the name resolves to its new address"
         );
     }
 

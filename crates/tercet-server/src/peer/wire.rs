@@ -2,6 +2,7 @@
 //! are on disk. Unknown fields are skipped, so that newer versions of the program can add some.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -11,6 +12,7 @@ use tercet_raft::{
 };
 use tercet_replica::{
     Consent, FormMessage, Generation, PeerMessage, Recovery, Standing, UnconfirmedGenesis,
+    VERSION_MIN, Versions,
 };
 use tercet_wal::Entry;
 
@@ -98,6 +100,11 @@ struct WireRaft {
     /// Whether the sender's disk is full. Earlier programs neither set nor read it.
     #[prost(bool, tag = "18")]
     is_full: bool,
+    /// The version of the sender's cluster, and the newest one that it speaks; 0 for the first one.
+    #[prost(uint32, tag = "19")]
+    version: u32,
+    #[prost(uint32, tag = "20")]
+    version_max: u32,
 }
 
 /// The generation of a cluster.
@@ -113,6 +120,9 @@ struct WireGeneration {
     survivor: u32,
     #[prost(message, optional, tag = "4")]
     floor: Option<WirePos>,
+    /// The digest of the restored log; 0 if it was not restored.
+    #[prost(fixed32, tag = "5")]
+    digest: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -148,6 +158,9 @@ struct WireForm {
     /// For 3: the members now. For 4: the members that are left out. Bit `n` stands for slot `n`.
     #[prost(uint64, tag = "12")]
     slots: u64,
+    /// For 5: the newest version of a cluster that the sender speaks; 0 for the first one.
+    #[prost(uint32, tag = "13")]
+    version_max: u32,
 }
 
 pub(crate) fn id_bytes(id: u128) -> Bytes {
@@ -393,6 +406,7 @@ fn generation_to_wire(generation: &Generation) -> Option<WireGeneration> {
         origin: generation.origin.map_or(Bytes::new(), id_bytes),
         survivor: recovery.map_or(0, |recovery| u32::from(recovery.survivor.slot())),
         floor: recovery.and_then(|recovery| pos(recovery.floor)),
+        digest: generation.digest().map_or(0, NonZeroU32::get),
     })
 }
 
@@ -403,7 +417,11 @@ fn generation_of(wire: Option<&WireGeneration>) -> Result<Generation, WireError>
         None
     } else {
         let floor = pos_of(wire.floor.as_ref())?;
-        Some(Recovery { survivor: node_of(wire.survivor)?, floor })
+        Some(Recovery {
+            survivor: node_of(wire.survivor)?,
+            floor,
+            digest: NonZeroU32::new(wire.digest),
+        })
     };
     Ok(Generation { number: wire.number, origin, recovery })
 }
@@ -454,7 +472,8 @@ fn form_to_wire(incarnation: Incarnation, message: &FormMessage) -> WireForm {
             wire.members = members_to_wire(members);
             4
         }
-        FormMessage::GenesisAck { cluster_id } => {
+        FormMessage::GenesisAck { cluster_id, version_max } => {
+            wire.version_max = *version_max;
             wire.cluster_id = id_bytes(*cluster_id);
             5
         }
@@ -513,7 +532,10 @@ fn form_of(wire: &WireForm) -> Result<PeerMessage, WireError> {
             members: members_of(&wire.members)?,
             left_out: NodeSet::from_bits(wire.slots),
         },
-        5 => FormMessage::GenesisAck { cluster_id: cluster_id()? },
+        5 => FormMessage::GenesisAck {
+            cluster_id: cluster_id()?,
+            version_max: wire.version_max.max(VERSION_MIN),
+        },
         6 => FormMessage::Start { cluster_id: cluster_id()? },
         7 => FormMessage::Agreed { round, generation: generation()? },
         8 => FormMessage::Out {
@@ -531,11 +553,13 @@ pub(crate) fn encode(message: &PeerMessage, out: &mut Vec<Bytes>) {
         PeerMessage::Form { incarnation, message } => {
             frame::encode(Kind::Form, &form_to_wire(*incarnation, message), &[], out);
         }
-        PeerMessage::Raft { cluster_id, is_full, envelope, entries } => {
+        PeerMessage::Raft { cluster_id, is_full, versions, envelope, entries } => {
             let entries: Vec<Bytes> = entries.iter().map(|entry| entry.frame.clone()).collect();
             let wire = WireRaft {
                 cluster_id: id_bytes(*cluster_id),
                 is_full: *is_full,
+                version: versions.cluster,
+                version_max: versions.program,
                 ..raft_to_wire(envelope)
             };
             frame::encode(Kind::Raft, &wire, &entries, out);
@@ -561,6 +585,10 @@ pub(crate) fn decode(frame: Frame) -> Result<PeerMessage, WireError> {
             Ok(PeerMessage::Raft {
                 cluster_id,
                 is_full: wire.is_full,
+                versions: Versions {
+                    cluster: wire.version.max(VERSION_MIN),
+                    program: wire.version_max.max(VERSION_MIN),
+                },
                 envelope: raft_of(&wire, &entries)?,
                 entries,
             })
@@ -579,6 +607,8 @@ mod tests {
     use tercet_raft::EntryKind;
 
     use super::*;
+
+    const VERSIONS: Versions = Versions { cluster: 2, program: 3 };
 
     fn node(slot: u8) -> NodeId {
         NodeId::new(slot).unwrap()
@@ -638,8 +668,13 @@ mod tests {
                     term: Term(9),
                     message: message.clone(),
                 };
-                let sent =
-                    PeerMessage::Raft { cluster_id: 9, is_full: true, envelope, entries: vec![] };
+                let sent = PeerMessage::Raft {
+                    cluster_id: 9,
+                    is_full: true,
+                    versions: VERSIONS,
+                    envelope,
+                    entries: vec![],
+                };
                 assert_eq!(through_the_wire(&sent), sent);
             }
         }
@@ -682,14 +717,20 @@ mod tests {
             let sent = PeerMessage::Raft {
                 cluster_id: 9,
                 is_full: true,
+                versions: VERSIONS,
                 envelope,
                 entries: vec![entry.clone()],
             };
             assert_eq!(through_the_wire(&sent), sent);
             assert!(sent.is_bulk(), "a vote never waits behind it");
             let PeerMessage::Raft { envelope, .. } = sent else { unreachable!() };
-            let without =
-                PeerMessage::Raft { cluster_id: 9, is_full: true, envelope, entries: Vec::new() };
+            let without = PeerMessage::Raft {
+                cluster_id: 9,
+                is_full: true,
+                versions: VERSIONS,
+                envelope,
+                entries: Vec::new(),
+            };
             let mut out = Vec::new();
             encode(&without, &mut out);
             let bytes = out.concat();
@@ -708,7 +749,11 @@ mod tests {
     #[test]
     fn every_forming_message_comes_back() {
         let members: BTreeMap<_, _> = [(node(1), Incarnation(1)), (node(2), Incarnation(2))].into();
-        let recovery = Some(Recovery { survivor: node(2), floor: LogPos::new(3, 9) });
+        let recovery = Some(Recovery {
+            survivor: node(2),
+            floor: LogPos::new(3, 9),
+            digest: NonZeroU32::new(7),
+        });
         let later = Generation { number: 2, origin: Some(5), recovery };
         let known = |consent| FormMessage::Answer {
             round: 8,
@@ -745,7 +790,7 @@ mod tests {
                 members: members.clone(),
                 left_out: NodeSet::from_bits(16),
             },
-            FormMessage::GenesisAck { cluster_id: 5 },
+            FormMessage::GenesisAck { cluster_id: 5, version_max: 3 },
             FormMessage::Start { cluster_id: 5 },
             FormMessage::Out { incarnation: Incarnation(9), is_removed: true },
         ] {

@@ -382,7 +382,10 @@ impl Watch {
                 self.count("a node stopped by itself");
                 let invariant = match why {
                     Fatal::StateLost(_) => Invariant::Durability,
-                    Fatal::Disk(_) | Fatal::Removed(_) | Fatal::Fenced(_) => Invariant::NodeState,
+                    Fatal::Disk(_)
+                    | Fatal::Removed(_)
+                    | Fatal::Fenced(_)
+                    | Fatal::Unsupported(_) => Invariant::NodeState,
                 };
                 if invariant == Invariant::Durability {
                     self.count("a state lost at run time");

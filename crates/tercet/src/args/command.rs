@@ -6,9 +6,10 @@ use clap::Subcommand;
 use clap_complete::Shell;
 
 use super::{
-    BenchArgs, ClusterPageArgs, ConfigCommand, DevArgs, DoArgs, InitArgs, LabCommand,
-    MemberCommand, MembersArgs, NodeArgs, Nodes, PageArgs, ReadArgs, ServeArgs, ShArgs, StatusArgs,
-    SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransferArgs, TrimArgs,
+    BackupArgs, BenchArgs, ClusterPageArgs, ConfigCommand, DevArgs, DoArgs, InitArgs, LabCommand,
+    MemberCommand, MembersArgs, NodeArgs, Nodes, PageArgs, ReadArgs, RestoreArgs, ServeArgs,
+    ShArgs, StatusArgs, SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransferArgs, TrimArgs,
+    UpgradeArgs,
 };
 
 #[derive(Subcommand, Debug)]
@@ -99,13 +100,34 @@ Everybody on this machine can open the page, and do there what --may or the toke
     #[command(
         after_help = "Examples:\n  tercet trim --before 901   (the first value that is left is the 901st)\n  \
 tercet trim --keep 1000\n  tercet trim --older-than 7d\n\n\
-Nothing brings deleted values back: make a backup with `tercet read --escaped` first.\n\
+Only a backup brings deleted values back: run `tercet backup` first.\n\
 With age, size or records under [retention] in the configuration file, the leader does it by itself."
     )]
     Trim(TrimArgs),
-    /// Verify every checksum in the data directories of stopped nodes, and compare their logs
+    /// Copy the log of a running cluster into a directory or a bucket; a second run adds what is new
+    #[command(
+        after_help = "Examples:\n  tercet backup /backups/demo\n  tercet backup --follow --config demo.toml s3://backups/demo\n  \
+tercet verify /backups/demo\n\n\
+The exit code is 5 if a trim deleted records before they were copied; the rest is in the backup."
+    )]
+    Backup(BackupArgs),
+    /// Raise the version of the cluster, when all nodes run the new program; there is no way back
+    #[command(
+        after_help = "Until then, the nodes write only what the older program reads: docs/upgrading.md."
+    )]
+    Upgrade(UpgradeArgs),
+    /// Restore a backup into the empty data directory of a node
+    #[command(
+        after_help = "Examples, on each machine:\n  tercet restore /backups/demo --data /var/lib/tercet\n  \
+tercet restore /backups/demo --data /var/lib/tercet --until 60000\n  \
+tercet restore /backups/demo --data /var/lib/tercet --until 2026-12-24T18:00:00Z\n\n\
+Then start all nodes, on any addresses. They begin a new generation of the cluster: docs/backups.md."
+    )]
+    Restore(RestoreArgs),
+    /// Verify every checksum in a backup, or in the data directories of stopped nodes and compare their
+    /// logs
     Verify {
-        /// Data directories
+        /// Data directories, or backups
         #[arg(required = true)]
         dirs: Vec<PathBuf>,
     },

@@ -9,19 +9,23 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Operators: setting up", &["init", "serve", "config", "token", "secret", "ca", "doctor"]),
     (
         "Operators: a running cluster",
-        &["status", "explain", "page", "members", "member", "transfer", "trim"],
+        &[
+            "status", "explain", "page", "members", "member", "transfer", "trim", "backup",
+            "upgrade",
+        ],
     ),
-    ("Operators: stopped nodes", &["verify", "inspect", "recover"]),
+    ("Operators: stopped nodes", &["verify", "inspect", "restore", "recover"]),
     ("Testing and tools", &["bench", "sim", "completions"]),
 ];
 
 /// The exit codes of the program, and their meanings.
-pub(super) const EXIT_CODES: [(u8, &str); 9] = [
+pub(super) const EXIT_CODES: [(u8, &str); 10] = [
     (0, "done"),
     (1, "failed"),
     (2, "wrong usage or configuration; explain: degraded"),
     (3, "no quorum; submit: not appended, try again later"),
     (4, "submit: may have been appended; repeat it with the same --key"),
+    (5, "backup: done, but a trim has left a gap"),
     (10, "serve: a port is taken"),
     (11, "serve: the data directory cannot be used"),
     (12, "serve: the disk failed"),

@@ -4,6 +4,7 @@
 //! `command` lists the commands. Their options are in a file for each kind of user. docs/cli.md is
 //! generated from all of them (`reference`).
 
+mod backup;
 mod bench;
 mod client;
 mod command;
@@ -22,6 +23,7 @@ use clap::builder::BoolishValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
+pub(crate) use backup::{BackupArgs, RestoreArgs};
 pub(crate) use bench::{BenchArgs, BenchTarget, BenchWhat};
 pub(crate) use client::{Nodes, ReadArgs, SubmitArgs, TailArgs};
 pub(crate) use command::Command;
@@ -30,7 +32,7 @@ pub(crate) use lab::{
 };
 pub(crate) use operator::{
     CheckArgs, ClusterPageArgs, ConfigCommand, InitArgs, MemberAt, MemberCommand, MembersArgs,
-    StatusArgs, TokenArgs, TokenCommand, TransferArgs, TrimArgs,
+    StatusArgs, TokenArgs, TokenCommand, TransferArgs, TrimArgs, UpgradeArgs,
 };
 pub(crate) use serve::ServeArgs;
 

@@ -127,6 +127,15 @@ pub(crate) struct StatusArgs {
 }
 
 #[derive(ClapArgs, Debug)]
+pub(crate) struct UpgradeArgs {
+    /// Configuration file of a cluster with a secret [default: TERCET_URL must have the right to operate]
+    #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(ClapArgs, Debug)]
 pub(crate) struct TrimArgs {
     /// First sequence number to keep; the next one that will be given deletes all values
     #[arg(long, value_name = "SEQ", required_unless_present_any = ["keep", "older_than"])]

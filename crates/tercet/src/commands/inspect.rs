@@ -7,11 +7,16 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde_json::json;
 use tercet_raft::SlotState;
-use tercet_replica::{Identity, Member, Roster, escape_value, lines_from, records_of};
+use tercet_replica::{
+    Identity, Member, Migration, RESTORED_FILE, Restored, Roster, check_known, escape_value,
+    lines_from, migrated_entry, records_of,
+};
 use tercet_wal::inspect::{InspectedItem, walk};
 use tercet_wal::{Entry, EntryHeader, HardState};
 
 use crate::output::{self, Failure};
+
+const OLD_FORMAT: &str = "; in the format of release 71271f5, which the next start migrates";
 
 /// The contents of a data directory.
 #[derive(Debug, Default)]
@@ -28,8 +33,12 @@ struct Summary {
     /// The term of each corrupt entry.
     damaged: BTreeMap<u64, u64>,
     records: u64,
+    /// The format of the identity, if there is one.
+    format: Option<u8>,
     torn: Option<String>,
     faults: Vec<String>,
+    /// Why each entry cannot be applied that is intact, by index.
+    unreadable: BTreeMap<u64, String>,
 }
 
 impl Summary {
@@ -58,7 +67,7 @@ impl Summary {
             };
             format!("{what} from another one when it runs")
         };
-        runs.into_iter().map(words).collect()
+        runs.into_iter().map(words).chain(self.unreadable.values().next().cloned()).collect()
     }
 
     /// Describes everything that is wrong with the log.
@@ -73,8 +82,17 @@ impl Summary {
 }
 
 /// Reads the log of a node. Calls `each` with every intact entry, also with those that a later
-/// frame truncates, but not with trimmed ones.
+/// frame truncates, but not with trimmed ones. Those of release 71271f5 come in today's form.
 fn read(dir: &Path, mut each: impl FnMut(&Entry)) -> anyhow::Result<Summary> {
+    let is_old = Identity::load_from(dir).is_ok_and(|found| found.migration == Migration::Due);
+    let readable = |entry: &Entry| -> anyhow::Result<Entry> {
+        check_known(entry)?;
+        let entry = if is_old { migrated_entry(entry)? } else { entry.clone() };
+        if entry.header.record_count > 0 {
+            records_of(&entry)?;
+        }
+        Ok(entry)
+    };
     let mut summary = Summary::default();
     walk(dir, |found| match found {
         InspectedItem::Trimmed { index, content } => {
@@ -90,13 +108,18 @@ fn read(dir: &Path, mut each: impl FnMut(&Entry)) -> anyhow::Result<Summary> {
             if let Some(from) = truncate_from {
                 summary.entries.split_off(&from);
                 summary.damaged.split_off(&from);
+                summary.unreadable.split_off(&from);
             }
             let trimmed = summary.trimmed;
             summary.damaged.extend(faulty.into_iter().filter(|(index, _)| *index > trimmed));
             for entry in entries.iter().filter(|entry| entry.header.index > trimmed) {
+                let entry = readable(entry).unwrap_or_else(|error| {
+                    summary.unreadable.insert(entry.header.index, error.to_string());
+                    entry.clone()
+                });
                 let header = &entry.header;
                 summary.entries.insert(header.index, (header.term, header.crc));
-                each(entry);
+                each(&entry);
             }
         }
         InspectedItem::Unused { .. } => {}
@@ -135,11 +158,33 @@ fn count_lines(mut bytes: &[u8]) -> usize {
     std::iter::from_fn(|| bytes.skip_until(b'\n').ok().filter(|length| *length > 0)).count()
 }
 
-pub(crate) fn verify(dirs: &[PathBuf], json: bool) -> anyhow::Result<u8> {
+/// Returns the identity of a directory, or `None` if it is restored and its node has not started yet.
+fn identity_of(dir: &Path) -> anyhow::Result<Option<Identity>> {
+    let shown = dir.display();
+    if let Ok(mark) = std::fs::read(dir.join(RESTORED_FILE)) {
+        let why =
+            || format!("{shown}: a restore into it was interrupted: run `tercet restore` again");
+        return Restored::decode(&mark).map(|_| None).with_context(why);
+    }
+    let identity = Identity::load_from(dir)
+        .with_context(|| format!("{shown}: its identity cannot be read"))?;
+    anyhow::ensure!(
+        identity.migration != Migration::Committed,
+        "{shown}: its migration from release 71271f5 was interrupted: start its node, which completes it"
+    );
+    Ok(Some(identity))
+}
+
+pub(crate) fn verify(locations: &[PathBuf], json: bool) -> anyhow::Result<u8> {
+    let (backups, dirs): (Vec<_>, Vec<_>) =
+        locations.iter().partition(|it| tercet_backup::is_backup(it) && !it.join("wal").exists());
+    let unverified = |backup: &&PathBuf| super::backup::verify(backup, json).err();
+    let mut faults: Vec<String> =
+        backups.iter().filter_map(unverified).map(|error| error.to_string()).collect();
     let bar = output::progress(dirs.len() as u64, "directories");
-    let mut faults = Vec::new();
     let mut summaries = Vec::new();
     for dir in dirs {
+        let identity = identity_of(dir);
         let mut rendered: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
         let mut first_seq = 1;
         let summary = read(dir, |entry| {
@@ -164,20 +209,24 @@ pub(crate) fn verify(dirs: &[PathBuf], json: bool) -> anyhow::Result<u8> {
         let shown = dir.display();
         faults.extend(summary.faults.iter().map(|fault| format!("{shown}/wal/{fault}")));
         faults.extend(summary.damaged_words().iter().map(|fault| format!("{shown}: {fault}")));
-        let first_damaged = summary.damaged.keys().next().copied();
+        faults.extend(identity.as_ref().err().map(|error| format!("{error:#}")));
+        let first_damaged = summary.damaged.keys().chain(summary.unreadable.keys()).min().copied();
         if let Some(first) = first_damaged {
             rendered.split_off(&first);
         }
         let mut lines = Vec::new();
         rendered.into_values().for_each(|more| lines.extend_from_slice(&more));
         let values = match check_values(dir, first_seq, &lines, first_damaged.is_none()) {
+            // The node writes the file when it starts.
+            _ if matches!(identity, Ok(None)) => count_lines(&lines) as u64,
             Ok(count) => count,
             Err(fault) => {
                 faults.push(fault);
                 0
             }
         };
-        summaries.push((dir, Summary { records: values, ..summary }));
+        let format = identity.ok().flatten().map(|identity| identity.format());
+        summaries.push((dir, Summary { records: values, format, ..summary }));
         bar.inc(1);
     }
     bar.finish_and_clear();
@@ -196,7 +245,7 @@ pub(crate) fn verify(dirs: &[PathBuf], json: bool) -> anyhow::Result<u8> {
                 "dir": dir.display().to_string(), "segments": summary.segments, "frames": summary.frames,
                 "last_index": summary.last_index(), "values": summary.records,
                 "torn_tail": summary.torn, "faults": summary.all_faults(),
-                "damaged": summary.damaged_json(),
+                "damaged": summary.damaged_json(), "format": summary.format,
             })
             .to_string()
         } else {
@@ -204,8 +253,9 @@ pub(crate) fn verify(dirs: &[PathBuf], json: bool) -> anyhow::Result<u8> {
                 .torn
                 .as_ref()
                 .map_or(String::new(), |at| format!(", a torn tail in {at} (never acknowledged)"));
+            let old = summary.format.filter(|format| *format <= 2).map_or("", |_| OLD_FORMAT);
             format!(
-                "{}: {} entries in {} segments, {} values{torn}",
+                "{}: {} entries in {} segments, {} values{torn}{old}",
                 dir.display(),
                 summary.last_index() - summary.trimmed,
                 summary.segments,
@@ -216,7 +266,9 @@ pub(crate) fn verify(dirs: &[PathBuf], json: bool) -> anyhow::Result<u8> {
     }
     if faults.is_empty() {
         if !json {
-            output::line("ok: every checksum fits, and the directories agree")?;
+            let and =
+                if summaries.is_empty() { "no file is missing" } else { "the directories agree" };
+            output::line(format!("ok: every checksum fits, and {and}"))?;
         }
         return Ok(0);
     }
@@ -274,8 +326,9 @@ fn difference(a: &Summary, b: &Summary) -> Option<String> {
 }
 
 pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u8> {
-    let identity = Identity::load_from(dir)
-        .with_context(|| format!("{}: its identity cannot be read", dir.display()))?;
+    let identity = identity_of(dir)?.with_context(|| {
+        format!("{}: it is restored, and belongs to no node before its first start. `tercet verify` checks it", dir.display())
+    })?;
     let (mut listed, mut marks) = (Vec::new(), BTreeMap::new());
     let summary = read(dir, |entry| {
         // Trims and sessions are many, and change neither members nor names.
@@ -310,6 +363,7 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
                 "last_index": summary.last_index(), "torn_tail": summary.torn,
                 "faults": summary.all_faults(), "damaged": summary.damaged_json(), "entries": listed,
                 "first_index": summary.trimmed + 1, "revoked": revoked,
+                "format": identity.format(), "cluster_version": identity.version,
                 "members": members.iter().map(member_json).collect::<Vec<_>>(),
             })
             .to_string(),
@@ -324,10 +378,16 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
         identity.cluster_name,
         cluster_id.unwrap_or_else(|| "not formed yet".to_owned())
     ))?;
+    let old = if identity.migration == Migration::Due { OLD_FORMAT } else { "" };
+    output::line(format!("version      {}{old}", identity.version))?;
     if let Some(recovery) = identity.generation.recovery {
+        let how = match recovery.digest {
+            Some(_) => "restored from a backup".to_owned(),
+            None => format!("recovered from {}", recovery.survivor),
+        };
         output::line(format!(
-            "generation   {}, recovered from {} with its log up to {}",
-            identity.generation.number, recovery.survivor, recovery.floor
+            "generation   {}, {how} with its log up to {}",
+            identity.generation.number, recovery.floor
         ))?;
     }
     // The survivor of a recovery has no members until its generation begins.

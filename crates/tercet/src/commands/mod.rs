@@ -1,5 +1,6 @@
 //! The commands of the program.
 
+mod backup;
 mod bench;
 mod client;
 mod config_check;
@@ -21,6 +22,7 @@ mod status;
 mod submit_lines;
 mod token;
 mod trace;
+mod upgrade;
 
 use clap::CommandFactory as _;
 
@@ -58,6 +60,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Members(args) => block_on(members::show(args, json)),
         Command::Member(change) => block_on(members::change(change, json)),
         Command::Trim(trim) => block_on(client::trim(trim, json)),
+        Command::Backup(args) => block_on(backup::backup(args, json)),
+        Command::Upgrade(args) => block_on(upgrade::run(args, json)),
+        Command::Restore(args) => backup::restore(&args, json),
         Command::Verify { dirs } => inspect::verify(&dirs, json),
         Command::Inspect { dir, entries } => inspect::inspect(&dir, entries, json),
         Command::Recover { from, accept_loss, yes, without } => {

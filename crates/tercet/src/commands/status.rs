@@ -69,9 +69,14 @@ pub(crate) fn status_of(reports: &[Report]) -> (Value, String) {
             ));
         }
     }
+    if let Some(versions) =
+        super::upgrade::describe(known.clone(), known.clone().count() == reports.len())
+    {
+        text.push_str(&format!("\n{versions}"));
+    }
     if let Some(generation) = known.map(|status| status.generation).max().filter(|g| *g > 1) {
         text.push_str(&format!(
-            "\ngeneration {generation}: an operator recovered this cluster, and accepted a loss"
+            "\ngeneration {generation}: an operator restored or recovered this cluster"
         ));
     }
     let said = explained::explain(reports);

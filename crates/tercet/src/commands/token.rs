@@ -28,6 +28,14 @@ pub(crate) fn token(args: &TokenArgs, json: bool) -> anyhow::Result<u8> {
     Ok(0)
 }
 
+/// Returns a client with the right to operate: by the secret in a file, or else as TERCET_URL has it.
+pub(super) fn operator_client(config: Option<&Path>, nodes: &Nodes) -> anyhow::Result<Client> {
+    let (addresses, access) =
+        nodes.resolve_with(config, "operator", &[Right::Read, Right::Operate])?;
+    super::check_reachable(addresses.iter().map(String::as_str), super::START_A_CLUSTER)?;
+    Ok(Client::with_access(addresses, access.as_ref())?)
+}
+
 async fn revoke(
     name: &ClientName,
     config: Option<&Path>,

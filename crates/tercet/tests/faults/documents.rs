@@ -24,7 +24,7 @@ const ELSEWHERE: [(&str, &str); 5] = [
 /// The commands that a reader of a document has run already.
 const BEFORE: [(&str, &str); 3] = [
     ("retention.md", "seq 61000 | tercet submit -"),
-    ("runbook.md", "seq 61000 | tercet submit -"),
+    ("backups.md", "seq 61000 | tercet submit -"),
     ("security.md", "tercet init demo 10.0.0.1 10.0.0.2 10.0.0.3"),
 ];
 

@@ -13,6 +13,7 @@
 #![allow(clippy::print_stdout, reason = "tests talk to people")]
 
 mod addresses;
+mod backups;
 mod bench;
 mod classic;
 mod clients;
@@ -39,6 +40,7 @@ mod partitions;
 mod peers;
 mod pki;
 mod power;
+mod releases;
 mod restarts;
 mod revoked;
 mod rotation;

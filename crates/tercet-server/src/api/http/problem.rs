@@ -44,6 +44,7 @@ pub(in crate::api) const fn status_of(reason: Reason) -> StatusCode {
         | Reason::StillAlive
         | Reason::LastVoter
         | Reason::ChangePending
+        | Reason::UpgradeBlocked
         | Reason::NoQuorumAfter => StatusCode::CONFLICT,
         Reason::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         Reason::Future => StatusCode::RANGE_NOT_SATISFIABLE,

@@ -169,10 +169,21 @@ impl Links {
         });
     }
 
+    /// Returns whether a link leads to a program that does not speak the version of the cluster.
+    fn is_older(&self, link: &DialledLink) -> bool {
+        link.reached.borrow().as_ref().is_some_and(|remote| !self.local.is_understood_by(remote))
+    }
+
+    /// Closes the links to such programs. The next handshake refuses them.
+    pub(crate) fn reset_older(&self) {
+        self.outgoing.values().filter(|link| self.is_older(link)).for_each(|link| link.reset());
+    }
+
     /// Queues a message of the replica. Returns `false` if it is lost.
     pub(crate) fn send(&self, to: NodeId, message: &PeerMessage) -> bool {
         let channel = if message.is_bulk() { Channel::Bulk } else { Channel::Control };
-        let Some(link) = self.outgoing.get(&(to, channel)) else {
+        let Some(link) = self.outgoing.get(&(to, channel)).filter(|link| !self.is_older(link))
+        else {
             return false;
         };
         let mut pieces = Vec::with_capacity(2);

@@ -10,21 +10,31 @@
 //!        │ the same fields                                                  │  copy B
 //!   8192 └──────────────────────────────────────────────────────────────────┘
 //! ```
+//!
+//! The byte with the version is outside of the checksum, and must stay there: a released program takes
+//! a file with another checksum for a lost state, and gives up its log. So formats from 5 on repeat
+//! their version in the body.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 
 use bytes::{Buf as _, BufMut as _};
 use tercet_raft::{Incarnation, LogPos, NodeId, NodeSet};
 use tercet_wal::{Disk, DiskFile};
 
 use crate::text::{get_text, put_text};
+use crate::version::{VERSION_MAX, VERSION_MIN};
 
 /// The offset of the second copy, and the space for each copy, in bytes.
 const COPY_BYTES: usize = 4096;
 const HEAD_BYTES: usize = 24;
 const MAGIC: &[u8; 5] = b"TCTID";
-/// The version of the file format. Other versions are refused.
-const VERSION: u8 = 4;
+/// The format of release 71271f5. It also read format 1, which ends before the generation.
+const FORMAT_EARLIEST: u8 = 2;
+/// The format of release 7b2ceea, and of every cluster of [`VERSION_MIN`].
+const FORMAT_UNVERSIONED: u8 = 4;
+/// The format whose body begins with 0, which is no slot, the format, and the cluster's version.
+const FORMAT: u8 = 5;
 pub(crate) const FILE: &str = "identity";
 
 /// Whether a node may vote, and the reason if it may not.
@@ -77,6 +87,19 @@ pub struct Recovery {
     pub survivor: NodeId,
     /// The last position of that log. No leader of the generation has a log that ends before it.
     pub floor: LogPos,
+    /// The digest of that log, if it was restored from a backup.
+    pub digest: Option<NonZeroU32>,
+}
+
+/// The progress of a directory of release 71271f5 towards today's format (`migrate/`).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Migration {
+    /// The log has the old entries.
+    Due,
+    /// The new log is complete, and has to take the place of the old one.
+    Committed,
+    /// The log has today's entries.
+    Done,
 }
 
 /// The treatment of the earlier members in a recovery. It is empty unless the node is a survivor.
@@ -93,16 +116,13 @@ pub struct RecoveryPlan {
 }
 
 impl RecoveryPlan {
-    /// Writes nothing for an empty plan. Earlier releases ignore the bytes of any other.
     fn encode(self, out: &mut Vec<u8>) {
-        if self != Self::default() {
-            for nodes in [self.members, self.required, self.learners, self.without] {
-                out.put_u64_le(nodes.bits());
-            }
+        for nodes in [self.members, self.required, self.learners, self.without] {
+            out.put_u64_le(nodes.bits());
         }
     }
 
-    fn decode(mut rest: &[u8]) -> Self {
+    fn decode(rest: &mut &[u8]) -> Self {
         let mut next = || NodeSet::from_bits(rest.try_get_u64_le().unwrap_or(0));
         Self { members: next(), required: next(), learners: next(), without: next() }
     }
@@ -123,6 +143,11 @@ impl Generation {
     /// Returns whether `other` is a later generation of the same cluster.
     pub(crate) fn is_followed_by(&self, other: &Self) -> bool {
         other.number > self.number && self.is_related(other)
+    }
+
+    /// Returns the digest of the restored log with which this generation began.
+    pub fn digest(&self) -> Option<NonZeroU32> {
+        self.recovery?.digest
     }
 
     /// Returns the lowest last position that a leader's log may have in this generation.
@@ -157,6 +182,12 @@ pub struct Identity {
     pub members: BTreeMap<NodeId, Incarnation>,
     /// The plan of the recovery, while the node is a survivor.
     pub plan: RecoveryPlan,
+    /// The digest of the restored log in this directory, until a generation begins.
+    pub restored: Option<NonZeroU32>,
+    /// The version of the cluster (`version.rs`).
+    pub version: u32,
+    /// Whether the log has today's format.
+    pub migration: Migration,
 }
 
 /// The reason why an identity file cannot be used.
@@ -167,12 +198,18 @@ pub enum IdentityError {
     Io(#[from] std::io::Error),
     /// The file has the format of another version of the program.
     #[error(
-        "identity: this directory has format {found}, and this program reads format {VERSION}. Use the \
-         program that wrote it; or move the directory away, and the node rejoins if the others know it"
+        "identity: this directory has format {found}, and this program reads the formats 1, 2, 4 and \
+         {FORMAT}. Nothing was changed. Start the program that wrote it, or a newer one"
     )]
     OtherFormat {
         /// The version of that format.
         found: u8,
+    },
+    /// The cluster has a version that this program does not speak.
+    #[error("identity: {}", crate::error::Unsupported::Version { found: *found })]
+    Newer {
+        /// The version of the cluster.
+        found: u32,
     },
     /// Both copies are corrupt.
     #[error("identity: both copies are damaged")]
@@ -180,6 +217,33 @@ pub enum IdentityError {
 }
 
 impl Identity {
+    /// Returns the identity of a node that knows nothing of a cluster but its name.
+    pub fn new(node: NodeId, incarnation: Incarnation, cluster_name: String) -> Self {
+        Self {
+            node,
+            incarnation,
+            cluster_name,
+            cluster_id: None,
+            generation: Generation::default(),
+            state: IdentityState::Fresh,
+            has_remains: false,
+            members: BTreeMap::new(),
+            plan: RecoveryPlan::default(),
+            restored: None,
+            version: VERSION_MIN,
+            migration: Migration::Done,
+        }
+    }
+
+    /// Returns the format of the file: the oldest one that can say what it must.
+    pub const fn format(&self) -> u8 {
+        match (self.migration, self.version) {
+            (Migration::Due, _) => FORMAT_EARLIEST,
+            (Migration::Done, VERSION_MIN) => FORMAT_UNVERSIONED,
+            (Migration::Done | Migration::Committed, _) => FORMAT,
+        }
+    }
+
     /// Returns the identity of this node after it has given up its state to join this generation.
     /// The next start gives it an empty log and a new incarnation.
     pub(crate) fn without_memory(&self, generation: Generation) -> Self {
@@ -190,12 +254,18 @@ impl Identity {
             state: IdentityState::Quarantined,
             has_remains: true,
             plan: RecoveryPlan::default(),
+            restored: None,
+            version: VERSION_MIN,
             ..self.clone()
         }
     }
 
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
+        if self.format() == FORMAT {
+            out.put_slice(&[0, FORMAT]);
+            out.put_u32_le(if self.migration == Migration::Committed { 0 } else { self.version });
+        }
         out.put_u8(self.node.slot());
         out.put_u128_le(self.incarnation.0);
         out.put_u8(match self.state {
@@ -222,11 +292,42 @@ impl Identity {
         out.put_u64_le(floor.term.0);
         out.put_u64_le(floor.index.0);
         out.put_u8(u8::from(self.has_remains));
-        self.plan.encode(&mut out);
+        // Released programs ignore the rest.
+        let digests = [self.generation.digest(), self.restored];
+        if self.plan != RecoveryPlan::default() || digests != [None; 2] {
+            self.plan.encode(&mut out);
+            digests.iter().for_each(|digest| out.put_u32_le(digest.map_or(0, NonZeroU32::get)));
+        }
         out
     }
 
-    fn decode(mut rest: &[u8]) -> Option<Self> {
+    /// Decodes a body. `format` is the one that the header names.
+    fn decode(mut body: &[u8], format: u8) -> Result<Option<Self>, IdentityError> {
+        let (format, version) = match body {
+            [0, FORMAT, rest @ ..] => {
+                body = rest;
+                let Ok(version) = body.try_get_u32_le() else { return Ok(None) };
+                (FORMAT, version)
+            }
+            [0, found, ..] => return Err(IdentityError::OtherFormat { found: *found }),
+            _ if matches!(format, 1 | FORMAT_EARLIEST | FORMAT_UNVERSIONED) => {
+                (format, VERSION_MIN)
+            }
+            _ => return Err(IdentityError::OtherFormat { found: format }),
+        };
+        if version > VERSION_MAX {
+            return Err(IdentityError::Newer { found: version });
+        }
+        let migration = match version {
+            0 => Migration::Committed,
+            _ if format <= FORMAT_EARLIEST => Migration::Due,
+            _ => Migration::Done,
+        };
+        let version = version.max(VERSION_MIN);
+        Ok(Self::decode_fields(body, format).map(|it| Self { version, migration, ..it }))
+    }
+
+    fn decode_fields(mut rest: &[u8], format: u8) -> Option<Self> {
         let node = NodeId::new(rest.try_get_u8().ok()?)?;
         let incarnation = Incarnation(rest.try_get_u128_le().ok()?);
         let state = match rest.try_get_u8().ok()? {
@@ -247,27 +348,25 @@ impl Identity {
             members.insert(slot, Incarnation(rest.try_get_u128_le().ok()?));
         }
         let cluster_id = has_cluster.then_some(cluster_id);
+        let known =
+            Self { cluster_id, state, members, ..Self::new(node, incarnation, cluster_name) };
+        if format == 1 {
+            return Some(Self {
+                generation: cluster_id.map(Generation::first).unwrap_or_default(),
+                ..known
+            });
+        }
         let number = rest.try_get_u64_le().ok()?;
         let has_origin = rest.try_get_u8().ok()? == 1;
         let origin = rest.try_get_u128_le().ok()?;
         let survivor = rest.try_get_u8().ok()?;
-        let term = rest.try_get_u64_le().ok()?;
-        let index = rest.try_get_u64_le().ok()?;
-        let floor = LogPos::new(term, index);
-        let recovery = NodeId::new(survivor).map(|survivor| Recovery { survivor, floor });
-        let generation = Generation { number, origin: has_origin.then_some(origin), recovery };
+        let floor = LogPos::new(rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
         let has_remains = rest.try_get_u8().ok()? == 1;
-        Some(Self {
-            node,
-            incarnation,
-            cluster_name,
-            cluster_id,
-            generation,
-            state,
-            has_remains,
-            members,
-            plan: RecoveryPlan::decode(rest),
-        })
+        let plan = RecoveryPlan::decode(&mut rest);
+        let [digest, restored] = [(); 2].map(|()| NonZeroU32::new(rest.try_get_u32_le().ok()?));
+        let recovery = NodeId::new(survivor).map(|survivor| Recovery { survivor, floor, digest });
+        let generation = Generation { number, origin: has_origin.then_some(origin), recovery };
+        Some(Self { generation, has_remains, plan, restored, ..known })
     }
 
     /// Reads the identity of a directory, and the `count` of its store. Returns `None` if the file
@@ -314,7 +413,7 @@ impl Identity {
         let body = self.encode();
         let mut copy = Vec::with_capacity(HEAD_BYTES + body.len());
         copy.put_slice(MAGIC);
-        copy.put_u8(VERSION);
+        copy.put_u8(self.format());
         copy.put_slice(&[0; 2]);
         copy.put_slice(&[0; 4]);
         copy.put_u32_le(u32::try_from(body.len()).expect("below one page"));
@@ -344,9 +443,19 @@ impl Identity {
 
 /// Returns the newer one of the intact copies, and its count.
 fn newest(bytes: &[u8]) -> Result<Option<(Identity, u64)>, IdentityError> {
-    let first = decode_copy(&bytes[..COPY_BYTES])?;
-    let second = decode_copy(&bytes[COPY_BYTES..])?;
-    Ok(first.into_iter().chain(second).max_by_key(|(_, count)| *count))
+    let (mut intact, mut unknown) = (Vec::new(), None);
+    for copy in bytes.chunks(COPY_BYTES) {
+        match decode_copy(copy) {
+            Ok(found) => intact.extend(found),
+            // Only the byte outside of the checksum says so, and it may be corrupt.
+            Err(error) if copy[HEAD_BYTES] != 0 => unknown = Some(error),
+            Err(error) => return Err(error),
+        }
+    }
+    match (intact.into_iter().max_by_key(|(_, count)| *count), unknown) {
+        (None, Some(error)) => Err(error),
+        (found, _) => Ok(found),
+    }
 }
 
 fn decode_copy(copy: &[u8]) -> Result<Option<(Identity, u64)>, IdentityError> {
@@ -362,90 +471,9 @@ fn decode_copy(copy: &[u8]) -> Result<Option<(Identity, u64)>, IdentityError> {
     if crc32c::crc32c(covered) != crc {
         return Ok(None);
     }
-    if copy[5] != VERSION {
-        return Err(IdentityError::OtherFormat { found: copy[5] });
-    }
-    Ok(Identity::decode(&copy[HEAD_BYTES..HEAD_BYTES + length]).map(|identity| (identity, count)))
+    let identity = Identity::decode(&copy[HEAD_BYTES..HEAD_BYTES + length], copy[5])?;
+    Ok(identity.map(|identity| (identity, count)))
 }
 
 #[cfg(test)]
-mod tests {
-    use tercet_wal::{CrashSurvival, MemDisk};
-
-    use super::*;
-
-    /// If the identity were read from the page cache:
-    ///
-    /// 1. The sync of a new identity fails, and the node stops.
-    /// 2. The node starts again, finds the new identity in the cache, and acts on it.
-    /// 3. A power failure leaves the old identity.
-    #[test]
-    fn what_a_failed_sync_left_in_memory_is_not_believed() {
-        let mut disk = MemDisk::new();
-        let mut it = identity(Generation::default());
-        it.state = IdentityState::Voter;
-        it.store(&mut disk, 1).unwrap();
-        let (before, _) = Identity::load(&mut disk).unwrap().unwrap();
-        it.state = IdentityState::Quarantined;
-        disk.fail_sync(1);
-        it.store(&mut disk, 2).unwrap_err();
-        let mut restarted = disk.after_crash(CrashSurvival::All);
-        let (found, _) = Identity::load(&mut restarted).unwrap().unwrap();
-        let mut unplugged = restarted.after_crash(CrashSurvival::None);
-        let (left, _) = Identity::load(&mut unplugged).unwrap().unwrap();
-        assert_eq!((found, left), (before.clone(), before));
-    }
-
-    fn identity(generation: Generation) -> Identity {
-        let node = |slot| NodeId::new(slot).unwrap();
-        Identity {
-            node: node(2),
-            incarnation: Incarnation(7),
-            cluster_name: "demo".to_owned(),
-            cluster_id: Some(5),
-            generation,
-            state: IdentityState::Survivor,
-            has_remains: false,
-            plan: RecoveryPlan::default(),
-            members: [(node(1), Incarnation(6)), (node(2), Incarnation(7))].into(),
-        }
-    }
-
-    /// Release 7b2ceea reads up to the plan, and ignores the rest.
-    #[test]
-    fn a_plan_only_adds_bytes() {
-        let plain = identity(Generation::first(5));
-        let plan = RecoveryPlan { learners: NodeSet::from_bits(16), ..RecoveryPlan::default() };
-        let planned = Identity { plan, ..plain.clone() };
-        assert!(planned.encode().starts_with(&plain.encode()));
-        assert_eq!(Identity::decode(&planned.encode()), Some(planned));
-    }
-
-    #[test]
-    fn what_is_written_is_read() {
-        let survivor = NodeId::new(1).unwrap();
-        let recovery = Some(Recovery { survivor, floor: LogPos::new(3, 9) });
-        for generation in [
-            Generation::default(),
-            Generation::first(5),
-            Generation { number: 4, origin: Some(5), recovery },
-        ] {
-            let written = identity(generation);
-            assert_eq!(Identity::decode(&written.encode()), Some(written.clone()));
-            let cut = &written.encode()[..written.encode().len() - 1];
-            assert_eq!(Identity::decode(cut), None, "an identity that is cut short");
-        }
-    }
-
-    #[test]
-    fn another_format_is_refused_by_name() {
-        let mut disk = MemDisk::new();
-        identity(Generation::first(5)).store(&mut disk, 1).unwrap();
-        let mut bytes = disk.contents("identity").unwrap();
-        for copy in [0, COPY_BYTES] {
-            bytes[copy + 5] = 2;
-        }
-        let error = newest(&bytes).unwrap_err().to_string();
-        assert!(error.contains("format 2") && error.contains("reads format 4"), "{error}");
-    }
-}
+mod tests;

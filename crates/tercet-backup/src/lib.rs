@@ -1,0 +1,36 @@
+//! Backups: the committed entries of one generation of a cluster, in numbered files that are never
+//! rewritten (docs/backups.md).
+//!
+//! ```text
+//!  cluster ──► Copier ──► 0000000001.backup, 0000000002.backup, … ──► restore ──► a node's directory
+//!                         0000000002.end                          └─► verify
+//! ```
+//! The entries keep the bytes that their leader gave them. So a restore has the same numbers, times,
+//! requests, keys and revocations, and this crate need not know what an entry means.
+//!
+//! The cargo feature `s3` adds locations of the form `s3://BUCKET/PREFIX`.
+
+mod copy;
+mod error;
+mod file;
+mod reader;
+mod restore;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use copy::{Copied, Copier, Event};
+pub use error::Error;
+pub use file::{BackupFile, FileError, History};
+pub use reader::{Contents, verify};
+pub use restore::{RestoreOptions, RestoreReport, Until, restore};
+pub use store::is_backup;
+
+/// Describes a range of sequence numbers.
+pub fn describe(records: &std::ops::Range<u64>) -> String {
+    match records.end.saturating_sub(records.start) {
+        0 => "no records".to_owned(),
+        1 => format!("record {}", records.start),
+        _ => format!("records {} to {}", records.start, records.end - 1),
+    }
+}

@@ -1,0 +1,173 @@
+//! Reads the files of a backup in order, and checks that each continues the one before.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use tercet_replica::{LogEnd, time_of_day_ms};
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+
+use crate::error::{Error, at};
+use crate::file::{BackupFile, FileError, History};
+use crate::store::{self, Listing, Store, end_name, file_name};
+
+/// What the files of a backup hold.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Contents {
+    /// The log that they are from, by the last file; `None` before the first.
+    pub history: Option<History>,
+    /// The number of files.
+    pub files: u64,
+    /// The sequence numbers from the first record to the last.
+    pub records: Range<u64>,
+    /// Those of them that a trim deleted before they were copied.
+    pub gaps: Vec<Range<u64>>,
+    /// The times of the first and the last record, in milliseconds since 1970.
+    pub times: Option<(u64, u64)>,
+}
+
+/// Reads and verifies one file. Also returns its checksum.
+pub(crate) async fn load(store: Arc<dyn Store>, number: u64) -> Result<(BackupFile, u32), Error> {
+    let path = store.path(&file_name(number));
+    let corrupt = |why: &dyn std::fmt::Display| Error::Corrupt(format!("{path}: {why}"));
+    let bytes =
+        store.get(file_name(number)).await?.ok_or_else(|| corrupt(&"the file is missing"))?;
+    match BackupFile::decode(bytes) {
+        Ok((file, _)) if file.number != number => {
+            Err(corrupt(&format!("the file has the content of {}", file_name(file.number))))
+        }
+        Ok(found) => Ok(found),
+        Err(error @ FileError::Newer) => Err(at(&path)(error)),
+        Err(error) => Err(corrupt(&error)),
+    }
+}
+
+/// A pass over a backup. The next file is read while the caller works on the last one.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    runtime: Runtime,
+    store: Arc<dyn Store>,
+    listing: Listing,
+    ahead: Option<JoinHandle<Result<(BackupFile, u32), Error>>>,
+    previous: u32,
+    end: LogEnd,
+    /// What the files so far hold.
+    pub(crate) contents: Contents,
+}
+
+impl Reader {
+    pub(crate) fn open(location: &Path) -> Result<Self, Error> {
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(1).enable_all().build().map_err(at("a thread"))?;
+        let store = store::open(location)?;
+        let listing = runtime.block_on(Listing::of(&*store))?;
+        if listing.count() == 0 {
+            let path = store.path("");
+            return Err(Error::Storage(format!(
+                "{path}: there is no backup here: `tercet backup` makes one"
+            )));
+        }
+        let contents = Contents { records: 1..1, ..Contents::default() };
+        Ok(Self { runtime, store, listing, ahead: None, previous: 0, end: LogEnd::EMPTY, contents })
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.listing.count()
+    }
+
+    /// Checks that the backup had the whole log at some moment.
+    pub(crate) fn check_end(&self) -> Result<(), Error> {
+        if self.listing.end.is_some() {
+            return Ok(());
+        }
+        Err(Error::Corrupt(format!(
+            "{}: the file is missing, so later ones may be, too. If the first `tercet backup` was \
+             interrupted, run it again",
+            self.store.path(&end_name(self.count()))
+        )))
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Option<BackupFile>, Error> {
+        let number = self.contents.files + 1;
+        if number > self.count() {
+            return Ok(None);
+        }
+        let begin = |number| self.runtime.spawn(load(Arc::clone(&self.store), number));
+        let this = self.ahead.take().unwrap_or_else(|| begin(number));
+        let loaded = self.runtime.block_on(this).expect("reading does not panic");
+        self.ahead = (number < self.count()).then(|| begin(number + 1));
+        let (file, crc) = loaded?;
+        let path = self.store.path(&file_name(number));
+        self.take(&file).map_err(|why| Error::Corrupt(format!("{path}: {why}")))?;
+        self.previous = crc;
+        Ok(Some(file))
+    }
+
+    /// Checks a file, and adds it to the contents.
+    fn take(&mut self, file: &BackupFile) -> Result<(), String> {
+        if file.previous != self.previous {
+            return Err(format!(
+                "this file and {} are of different backups",
+                file_name(file.number - 1)
+            ));
+        }
+        let mut end = self.end;
+        file.head.iter().try_for_each(|head| end.skip_to(head))?;
+        let skipped = self.end.next_seq..end.next_seq;
+        file.entries.iter().try_for_each(|entry| end.append(entry))?;
+        let contents = &mut self.contents;
+        if contents.files == 0 {
+            contents.records.start = skipped.end;
+        } else if !skipped.is_empty() {
+            contents.gaps.push(skipped);
+        }
+        for time in file.entries.iter().filter_map(time_of_day_ms) {
+            contents.times.get_or_insert((time, time)).1 = time;
+        }
+        (contents.files, contents.records.end, self.end) = (file.number, end.next_seq, end);
+        contents.history = Some(file.history.clone());
+        Ok(())
+    }
+
+    /// Adds to the error about a file what can still be restored.
+    pub(crate) fn with_advice(&self, error: Error) -> Error {
+        let Error::Corrupt(why) = error else { return error };
+        let last = self.contents.records.end - 1;
+        Error::Corrupt(if self.contents.times.is_none() {
+            format!("{why}. No record comes before it: use another copy of the backup")
+        } else {
+            format!(
+                "{why}. The backup is whole up to record {last}, which `tercet restore --until {last}` restores"
+            )
+        })
+    }
+}
+
+/// Reads a whole backup, and verifies every checksum and that no file or entry is missing. `progress`
+/// gets the number of files that are read, and that of all.
+///
+/// # Errors
+/// Returns an error that names each file that is missing, cut or corrupt.
+pub fn verify(location: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<Contents, Error> {
+    /// The most files that an error names after the first.
+    const NAMED_MAX: usize = 20;
+    let mut reader = Reader::open(location)?;
+    let error = loop {
+        match reader.next() {
+            Ok(Some(file)) => progress(file.number, reader.count()),
+            Ok(None) => {
+                reader.check_end().map_err(|error| reader.with_advice(error))?;
+                return Ok(reader.contents);
+            }
+            Err(error @ Error::Corrupt(_)) => break reader.with_advice(error),
+            Err(error) => return Err(error),
+        }
+    };
+    let later = (reader.contents.files + 2..=reader.count()).filter_map(|number| {
+        progress(number, reader.count());
+        reader.runtime.block_on(load(Arc::clone(&reader.store), number)).err()
+    });
+    let all = std::iter::once(error).chain(later.take(NAMED_MAX)).map(|error| error.to_string());
+    Err(Error::Corrupt(all.collect::<Vec<_>>().join("\n")))
+}

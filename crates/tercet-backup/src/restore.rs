@@ -1,0 +1,279 @@
+//! Restores a backup, or its beginning, into the empty directory of a node.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::ops::Range;
+use std::path::Path;
+
+use tercet_replica::{
+    ClientName, RESTORED_FILE, RestoreError, Restored, Restoring, revoked_in, time_of_day_ms,
+};
+use tercet_text::show_time;
+use tercet_wal::{Entry, FileDisk, WalOptions};
+
+use crate::describe;
+use crate::error::{Error, at};
+use crate::file::{BackupFile, History};
+use crate::reader::Reader;
+
+/// The last record to restore.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Until {
+    /// The one with this sequence number.
+    Record(u64),
+    /// The one before the first that is later than this, in milliseconds since 1970.
+    Time(u64),
+}
+
+/// What to restore.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestoreOptions {
+    /// The record with which the log ends. Later trims are undone, and later revocations stay.
+    pub until: Option<Until>,
+    /// Whether all trims are undone, as far as the backup has their records.
+    pub keep_trimmed: bool,
+    /// The number of the new generation, if not the one after that of the backup.
+    pub generation: Option<u64>,
+}
+
+/// The result of a restore.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RestoreReport {
+    /// The log that the backup is of.
+    pub history: History,
+    /// The generation that begins with the restored log.
+    pub restored: Restored,
+    /// The sequence numbers of the records in the log.
+    pub records: Range<u64>,
+    /// The time of the last record, in milliseconds since 1970.
+    pub last_time_ms: Option<u64>,
+    /// What the operator should know, in sentences.
+    pub warnings: Vec<String>,
+}
+
+/// Restores a backup into a directory that is empty or does not exist. `progress` gets the number of
+/// files that are read, and that of all.
+///
+/// # Errors
+/// After an error the directory is as it was. If the process dies, a node refuses the directory until
+/// the restore is repeated.
+pub fn restore(
+    location: &Path,
+    data: &Path,
+    options: RestoreOptions,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<RestoreReport, Error> {
+    let mut reader = Reader::open(location)?;
+    let is_new = !data.exists();
+    check_empty(data)?;
+    let disk = FileDisk::open(data.to_owned()).map_err(at(data.display()))?;
+    // A node may have started in between.
+    check_empty(data)?;
+    let restored = Restoring::begin(disk.clone(), WalOptions::default())
+        .map_err(at(data.display()))
+        .and_then(|log| Plan::new(log, data, options).run(&mut reader, progress));
+    if restored.is_err() {
+        remove(disk, is_new);
+    }
+    restored
+}
+
+fn check_empty(data: &Path) -> Result<(), Error> {
+    let files = match fs::read_dir(data) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        files => files.map_err(at(data.display()))?,
+    };
+    let is_interrupted =
+        fs::read(data.join(RESTORED_FILE)).is_ok_and(|bytes| Restored::decode(&bytes).is_none());
+    let is_harmless = |name: &String| match name.as_str() {
+        "lock" | "lost+found" => true,
+        "wal" | RESTORED_FILE => is_interrupted,
+        _ => false,
+    };
+    let names = files.flatten().map(|file| file.file_name().to_string_lossy().into_owned());
+    let Some(name) = names.filter(|name| !is_harmless(name)).min() else { return Ok(()) };
+    Err(Error::Storage(format!(
+        "{} is not empty: it has {name:?}. A restore overwrites nothing: stop the node, and move the \
+         directory away",
+        data.display()
+    )))
+}
+
+/// Removes what a restore has written. Whatever stays, the mark stays with it.
+fn remove(disk: FileDisk, with_directory: bool) {
+    let data = disk.dir().to_owned();
+    // This waits for a segment that is being prepared.
+    drop(disk);
+    if fs::remove_dir_all(data.join("wal")).is_ok() || !data.join("wal").exists() {
+        for name in [RESTORED_FILE, "lock"] {
+            let _ = fs::remove_file(data.join(name));
+        }
+    }
+    if with_directory {
+        let _ = fs::remove_dir(data);
+    }
+}
+
+/// A part of a backup.
+enum Item {
+    Head(Entry),
+    Entry(Entry),
+}
+
+/// Decides which entries get into the log.
+struct Plan<'a> {
+    log: Restoring<FileDisk>,
+    data: &'a Path,
+    options: RestoreOptions,
+    /// The items after the last record. They count only if a wanted record follows.
+    held: Vec<Item>,
+    /// Whether the last wanted record is in the log.
+    is_done: bool,
+    /// All names that the backup revokes. A revocation is for good, whatever else is undone.
+    revoked: BTreeSet<ClientName>,
+    last_time_ms: Option<u64>,
+}
+
+impl<'a> Plan<'a> {
+    const fn new(log: Restoring<FileDisk>, data: &'a Path, options: RestoreOptions) -> Self {
+        Self {
+            log,
+            data,
+            options,
+            held: Vec::new(),
+            is_done: false,
+            revoked: BTreeSet::new(),
+            last_time_ms: None,
+        }
+    }
+
+    fn run(
+        mut self,
+        reader: &mut Reader,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<RestoreReport, Error> {
+        let (mut history, mut warnings) = (None, Vec::new());
+        loop {
+            let next = reader.next().and_then(|file| match file {
+                None if self.options.until.is_none() => reader.check_end().map(|()| None),
+                file => Ok(file),
+            });
+            let BackupFile { number, history: of, head, entries, .. } = match next {
+                Ok(Some(file)) => file,
+                Ok(None) => break,
+                Err(Error::Corrupt(why)) if self.is_done => {
+                    warnings.push(format!(
+                        "{why}. Names that were revoked from there on are valid again"
+                    ));
+                    break;
+                }
+                Err(error) => return Err(reader.with_advice(error)),
+            };
+            if !self.is_done {
+                self.generation(&of)?;
+                history = Some(of);
+            }
+            let mut items =
+                head.map(Item::Head).into_iter().chain(entries.into_iter().map(Item::Entry));
+            items.try_for_each(|item| self.take(item))?;
+            progress(number, reader.count());
+        }
+        let (history, records) = (history.expect("a backup has a file"), self.log.records());
+        self.check_until(reader)?;
+        if let Some(gap) = reader.contents.gaps.iter().rfind(|gap| gap.end <= records.start) {
+            warnings.push(format!(
+                "the backup lacks {}, which a trim deleted first. Earlier records can only be restored on \
+                 their own, with --until",
+                describe(gap)
+            ));
+        }
+        let generation = self.generation(&history)?;
+        let Self { mut log, data, revoked, last_time_ms, .. } = self;
+        revoked.iter().try_for_each(|name| log.revoke(name)).map_err(failed(data))?;
+        let restored =
+            log.finish(history.origin, generation, history.version).map_err(failed(data))?;
+        Ok(RestoreReport { history, restored, records, last_time_ms, warnings })
+    }
+
+    fn generation(&self, history: &History) -> Result<u64, Error> {
+        let generation = self.options.generation.unwrap_or(history.generation + 1);
+        if generation <= history.generation {
+            return Err(Error::Usage(format!(
+                "--generation must be higher: the backup is of {history}"
+            )));
+        }
+        Ok(generation)
+    }
+
+    fn take(&mut self, item: Item) -> Result<(), Error> {
+        let (Item::Head(entry) | Item::Entry(entry)) = &item;
+        self.revoked.extend(revoked_in(entry));
+        let (first, next, time) =
+            (entry.header.first_seq, entry.header.next_seq(), time_of_day_ms(entry));
+        match (self.options.until, time) {
+            _ if self.is_done => return Ok(()),
+            (Some(_), None) => {
+                self.held.push(item);
+                return Ok(());
+            }
+            (Some(Until::Time(until)), Some(time)) if time > until => self.is_done = true,
+            (Some(Until::Record(until)), _) if first > until => self.is_done = true,
+            (Some(Until::Record(until)), _) if next - 1 > until => {
+                let earlier = if first > 1 { format!("{} or ", first - 1) } else { String::new() };
+                return Err(Error::Usage(format!(
+                    "--until {until}: {} were appended together, all or none: take {earlier}{}",
+                    describe(&(first..next)),
+                    next - 1
+                )));
+            }
+            (until, _) => {
+                std::mem::take(&mut self.held)
+                    .into_iter()
+                    .chain([item])
+                    .try_for_each(|item| self.write(item))?;
+                self.last_time_ms = time.or(self.last_time_ms);
+                self.is_done = until == Some(Until::Record(next - 1));
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, item: Item) -> Result<(), Error> {
+        let written = match item {
+            Item::Head(head) => self.log.begin_after(&head),
+            Item::Entry(entry) if self.options.keep_trimmed => self.log.append_without_trim(entry),
+            Item::Entry(entry) => self.log.append(entry),
+        };
+        written.map_err(failed(self.data))
+    }
+
+    /// Checks that the backup had the last wanted record.
+    fn check_until(&self, reader: &Reader) -> Result<(), Error> {
+        let contents = &reader.contents;
+        let why = match (self.options.until, self.last_time_ms) {
+            (None, _) | (Some(Until::Time(_)), Some(_)) => return Ok(()),
+            (Some(Until::Record(until)), Some(_)) if self.log.records().end - 1 == until => {
+                return Ok(());
+            }
+            (Some(Until::Record(until)), _) => {
+                match contents.gaps.iter().find(|gap| gap.contains(&until)) {
+                    Some(gap) => {
+                        format!("the backup lacks {}, which a trim deleted first", describe(gap))
+                    }
+                    None => format!("the backup has {}", describe(&contents.records)),
+                }
+            }
+            (Some(Until::Time(_)), None) => match contents.times {
+                Some((first, _)) => {
+                    format!("the first record of the backup is of {}", show_time(first))
+                }
+                None => "the backup has no records".to_owned(),
+            },
+        };
+        Err(Error::Usage(format!("--until: {why}")))
+    }
+}
+
+fn failed(data: &Path) -> impl FnOnce(RestoreError) -> Error {
+    at(data.display())
+}

@@ -1,0 +1,80 @@
+//! The calls behind `tercet upgrade` and `tercet backup`. Nodes of release 7b2ceea have neither.
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, StreamExt as _};
+use tonic::{Code, Status};
+
+use crate::client::Client;
+use crate::error::{ApiError, Reason};
+use crate::retry::Repeatable;
+use crate::status::{from_status, to_status};
+use crate::v1;
+use crate::v1::admin_client::AdminClient;
+
+/// The messages of [`Client::read_entries`].
+pub type Entries = BoxStream<'static, Result<v1::ReadEntriesResponse, ApiError>>;
+
+impl Repeatable for v1::UpgradeRequest {
+    const CHANGES: bool = true;
+}
+
+impl Repeatable for v1::ReadEntriesRequest {
+    const CHANGES: bool = false;
+}
+
+/// Gives a reason and a sentence to the answer of a node that does not know a call.
+fn explain_older(status: Status, reason: Reason, why: String) -> Status {
+    if status.code() == Code::Unimplemented {
+        to_status(&ApiError::new(reason, why))
+    } else {
+        status
+    }
+}
+
+impl Client {
+    /// Raises the version of the cluster to the newest one that the leader's program speaks. Older
+    /// programs can run on no node afterwards. The leader must be among this client's addresses.
+    ///
+    /// # Errors
+    /// [`Reason::UpgradeBlocked`] if a member is down or runs an older program. With
+    /// [`Outcome::Unknown`](crate::Outcome::Unknown), the version may be raised. The call can be repeated.
+    pub async fn upgrade(&self) -> Result<v1::UpgradeResponse, ApiError> {
+        self.call(v1::UpgradeRequest {}, |node, call| async move {
+            AdminClient::new(node.channel).upgrade(call).await.map_err(|status| {
+                let why = format!(
+                    "an upgrade needs every member, but an older program runs at {}: install the new one \
+                     there",
+                    node.address
+                );
+                explain_older(status, Reason::UpgradeBlocked, why)
+            })
+        })
+        .await
+    }
+
+    /// Returns the committed entries of the log as they are on disk. It needs the right to operate. If
+    /// the stream ends with an error, begin another read after the last entry.
+    ///
+    /// # Errors
+    /// [`ApiError::reason`] is the reason of the failure.
+    pub fn read_entries(
+        &self,
+        request: v1::ReadEntriesRequest,
+    ) -> BoxFuture<'_, Result<Entries, ApiError>> {
+        Box::pin(async move {
+            let begun = self.call(request, |node, call| async move {
+                let mut admin =
+                    AdminClient::new(node.channel).max_decoding_message_size(usize::MAX);
+                admin.read_entries(call).await.map_err(|status| {
+                    let why = format!(
+                        "the program at {} is too old for backups: install a newer one",
+                        node.address
+                    );
+                    // Another node may have the newer program.
+                    explain_older(status, Reason::Overloaded, why)
+                })
+            });
+            Ok(begun.await?.map(|message| message.map_err(|status| from_status(&status))).boxed())
+        })
+    }
+}

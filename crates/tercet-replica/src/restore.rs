@@ -1,0 +1,316 @@
+//! The restore of committed entries into an empty directory.
+//!
+//! A restored directory has a log and the file `restored`, but no identity: its slot and its peers are
+//! not known yet. The first start makes it the survivor of a new generation, as `recover` would.
+//! Survivors with the same log then leave the genesis to the lowest slot, and keep their logs
+//! (`forming/mod.rs`).
+//!
+//! The file is made first, empty, and gets its content last. So a node never starts from half a log.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::num::NonZeroU32;
+
+use bytes::{Buf as _, BufMut as _};
+use tercet_raft::LogPos;
+use tercet_wal::{
+    Batch, Disk, DiskFile as _, Entry, EntryHeader, HardState, Head, Wal, WalError, WalOptions,
+};
+
+use crate::client::{ClientName, revoked_by};
+use crate::content::{KIND_NOOP, KIND_REVOKE, KIND_TRIM, can_be_applied, check_known};
+use crate::log_head::LogHead;
+
+/// The file that marks a restored directory.
+pub const RESTORED_FILE: &str = "restored";
+/// The size of the entries that are written with one sync, in bytes.
+const FRAME_BYTES: usize = 4 << 20;
+
+/// The content of [`RESTORED_FILE`]: the generation that begins with the restored log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Restored {
+    /// The id of the cluster's first generation.
+    pub origin: u128,
+    /// The number of the new generation.
+    pub generation: u64,
+    /// The version of the cluster.
+    pub version: u32,
+    /// The last position of the log.
+    pub floor: LogPos,
+    /// The checksum of all that was restored. Two directories with the same one have the same log.
+    pub digest: NonZeroU32,
+}
+
+/// What a directory says about a restore.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RestoreState {
+    /// None has begun, or the node has started since.
+    Absent,
+    /// One has begun, and did not end.
+    Interrupted,
+    /// One has ended.
+    Complete(Restored),
+}
+
+impl Restored {
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        out.put_u128_le(self.origin);
+        out.put_u64_le(self.generation);
+        out.put_u32_le(self.version);
+        out.put_u64_le(self.floor.term.0);
+        out.put_u64_le(self.floor.index.0);
+        out.put_u32_le(self.digest.get());
+        out.put_u32_le(crc32c::crc32c(&out));
+        out
+    }
+
+    /// Decodes the file. Returns `None` if it is not complete.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (mut rest, crc) = bytes.split_last_chunk()?;
+        if crc32c::crc32c(rest) != u32::from_le_bytes(*crc) {
+            return None;
+        }
+        Some(Self {
+            origin: rest.try_get_u128_le().ok()?,
+            generation: rest.try_get_u64_le().ok()?,
+            version: rest.try_get_u32_le().ok()?,
+            floor: LogPos::new(rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?),
+            digest: NonZeroU32::new(rest.try_get_u32_le().ok()?)?,
+        })
+    }
+}
+
+impl RestoreState {
+    /// Reads the state of a directory.
+    ///
+    /// # Errors
+    /// Returns the error of the file system.
+    pub fn load<D: Disk>(disk: &mut D) -> io::Result<Self> {
+        let Some(file) = disk.open(RESTORED_FILE)? else { return Ok(Self::Absent) };
+        let mut bytes = [0; 128];
+        let length = file.read_at(&mut bytes, 0)?;
+        Ok(Restored::decode(&bytes[..length]).map_or(Self::Interrupted, Self::Complete))
+    }
+}
+
+/// The reason why entries cannot be restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// An entry does not continue the log, or no leader of this program's version can have made it.
+    #[error("{0}")]
+    Entry(String),
+    /// The log cannot be written.
+    #[error(transparent)]
+    Wal(#[from] WalError),
+    /// The file system failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// The end of a sequence of committed entries, by which the next one is checked.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogEnd {
+    /// The position of the last entry.
+    pub last: LogPos,
+    /// The sequence number of the next record.
+    pub next_seq: u64,
+    time_ms: u64,
+}
+
+impl LogEnd {
+    /// The end of an empty log.
+    pub const EMPTY: Self = Self { last: LogPos::ORIGIN, next_seq: 1, time_ms: 0 };
+
+    /// Returns the end of a sequence with this last entry.
+    pub const fn after(entry: &Entry) -> Self {
+        let EntryHeader { term, index, time_ms, .. } = entry.header;
+        Self { last: LogPos::new(term, index), next_seq: entry.header.next_seq(), time_ms }
+    }
+
+    /// Moves on to the end of the next entry.
+    ///
+    /// # Errors
+    /// Returns a sentence if the entry is not the next one, or could not be applied.
+    pub fn append(&mut self, entry: &Entry) -> Result<(), String> {
+        let EntryHeader { term, index, first_seq, .. } = entry.header;
+        check_known(entry).map_err(|error| error.to_string())?;
+        let continues = Some(index) == self.last.index.0.checked_add(1)
+            && first_seq == self.next_seq
+            && term >= self.last.term.0.max(1)
+            && term < u64::MAX / 2;
+        if !continues || !can_be_applied(entry) {
+            return Err(format!("entry {index} does not continue entry {}", self.last.index));
+        }
+        *self = Self::after(entry);
+        Ok(())
+    }
+
+    /// Moves on to the last entry that `head` has trimmed.
+    ///
+    /// # Errors
+    /// Returns a sentence if the entry is no head, or does not trim beyond this end.
+    pub fn skip_to(&mut self, head: &Entry) -> Result<(), String> {
+        let is_later = |head: &LogHead| {
+            let LogPos { term, index } = head.to();
+            index > self.last.index
+                && term >= self.last.term
+                && head.next_seq >= self.next_seq
+                && index.0.max(term.0).max(head.next_seq) < u64::MAX / 2
+        };
+        let Some(found) = LogHead::of(head).filter(is_later) else {
+            return Err(format!(
+                "entry {} is no trim beyond {}",
+                head.header.index, self.last.index
+            ));
+        };
+        *self = Self { last: found.to(), next_seq: found.next_seq, time_ms: found.time_ms };
+        Ok(())
+    }
+}
+
+/// Returns the names that an entry revokes, or that it says were revoked in trimmed entries.
+pub fn revoked_in(entry: &Entry) -> Vec<ClientName> {
+    LogHead::of(entry).map_or_else(|| revoked_by(entry).into_iter().collect(), |head| head.revoked)
+}
+
+/// A restore in progress.
+#[derive(Debug)]
+pub struct Restoring<D: Disk> {
+    disk: D,
+    wal: Wal<D>,
+    end: LogEnd,
+    first_seq: u64,
+    digest: u32,
+    revoked: BTreeSet<ClientName>,
+}
+
+impl<D: Disk> Restoring<D> {
+    /// Begins a restore. The directory must be empty, or have the remains of an interrupted one.
+    ///
+    /// # Errors
+    /// Returns the error of the file system.
+    pub fn begin(mut disk: D, options: WalOptions) -> Result<Self, RestoreError> {
+        match disk.open(RESTORED_FILE)? {
+            Some(mark) => mark.set_len(0)?,
+            None => disk.create(RESTORED_FILE)?.sync()?,
+        }
+        disk.sync_dir("")?;
+        for name in disk.list("wal")? {
+            disk.remove(&format!("wal/{name}"))?;
+        }
+        let wal = Wal::create(&mut disk, options)?;
+        let (end, revoked) = (LogEnd::EMPTY, BTreeSet::new());
+        Ok(Self { disk, wal, end, first_seq: 1, digest: 0, revoked })
+    }
+
+    /// Returns the sequence numbers of the records in the log.
+    pub const fn records(&self) -> std::ops::Range<u64> {
+        self.first_seq..self.end.next_seq
+    }
+
+    /// Appends an entry. A trim takes effect at once, so the disk needs no more space than the cluster did.
+    ///
+    /// # Errors
+    /// Returns an error if the entry does not continue the log, or cannot be written.
+    pub fn append(&mut self, entry: Entry) -> Result<(), RestoreError> {
+        let hard_state = self.enter(entry.header.term);
+        self.end.append(&entry).map_err(RestoreError::Entry)?;
+        self.note(&entry);
+        let trims = LogHead::of(&entry).filter(|head| head.to().index.0 >= self.wal.first_index());
+        let content = trims.as_ref().map(|_| entry.frame.clone());
+        self.wal.stage(Batch { hard_state, entries: vec![entry], ..Batch::default() });
+        if self.wal.staged_bytes() >= FRAME_BYTES || trims.is_some() {
+            self.wal.commit(&mut self.disk)?;
+        }
+        if let Some((head, content)) = trims.zip(content) {
+            let LogPos { term, index } = head.to();
+            self.wal.trim(&mut self.disk, Head { index: index.0, term: term.0, content })?;
+            self.first_seq = head.next_seq;
+        }
+        Ok(())
+    }
+
+    /// Appends an entry, but a no-op in the place of a trim.
+    ///
+    /// # Errors
+    /// As [`Self::append`].
+    pub fn append_without_trim(&mut self, entry: Entry) -> Result<(), RestoreError> {
+        if entry.header.kind != KIND_TRIM {
+            return self.append(entry);
+        }
+        self.append(Entry::new(&EntryHeader { kind: KIND_NOOP, ..entry.header }, &[]))
+    }
+
+    /// Replaces the log by the head in an entry that trims more than the log has.
+    ///
+    /// # Errors
+    /// As [`Self::append`].
+    pub fn begin_after(&mut self, head: &Entry) -> Result<(), RestoreError> {
+        self.end.skip_to(head).map_err(RestoreError::Entry)?;
+        let LogPos { term, index } = self.end.last;
+        self.first_seq = self.end.next_seq;
+        self.revoked.clear();
+        self.note(head);
+        let new_head = Some(Head { index: index.0, term: term.0, content: head.frame.clone() });
+        let hard_state = Some(HardState { term: term.0, vote: None });
+        self.wal.stage(Batch { hard_state, new_head, ..Batch::default() });
+        Ok(self.wal.commit(&mut self.disk)?)
+    }
+
+    /// Revokes a name, unless the log has done that.
+    ///
+    /// # Errors
+    /// As [`Self::append`].
+    pub fn revoke(&mut self, name: &ClientName) -> Result<(), RestoreError> {
+        if self.revoked.contains(name) {
+            return Ok(());
+        }
+        let LogEnd { last, next_seq, time_ms } = self.end;
+        let header = EntryHeader {
+            term: last.term.0.max(1),
+            index: last.index.0 + 1,
+            first_seq: next_seq,
+            record_count: 0,
+            kind: KIND_REVOKE,
+            flags: 0,
+            log_id: 0,
+            time_ms,
+            body_bytes: 0,
+            crc: 0,
+        };
+        self.append(Entry::new(&header, &[name.as_str().as_bytes()]))
+    }
+
+    /// Makes the log durable, and the directory one from which a node starts.
+    ///
+    /// # Errors
+    /// Returns the error of the file system.
+    pub fn finish(
+        mut self,
+        origin: u128,
+        generation: u64,
+        version: u32,
+    ) -> Result<Restored, RestoreError> {
+        self.wal.commit(&mut self.disk)?;
+        let what = [&origin.to_le_bytes()[..], &generation.to_le_bytes()].concat();
+        let digest = NonZeroU32::new(crc32c::crc32c_append(self.digest, &what));
+        let digest = digest.unwrap_or(NonZeroU32::MIN);
+        let restored = Restored { origin, generation, version, floor: self.end.last, digest };
+        let file =
+            self.disk.open(RESTORED_FILE)?.ok_or(io::Error::from(io::ErrorKind::NotFound))?;
+        file.write_at(&restored.encode(), 0)?;
+        file.sync()?;
+        Ok(restored)
+    }
+
+    /// Returns the hard state for an entry of this term, if it is a new one.
+    fn enter(&self, term: u64) -> Option<HardState> {
+        (term > self.end.last.term.0).then_some(HardState { term, vote: None })
+    }
+
+    fn note(&mut self, entry: &Entry) {
+        self.digest = crc32c::crc32c_append(self.digest, &entry.header.crc.to_le_bytes());
+        self.revoked.extend(revoked_in(entry));
+    }
+}

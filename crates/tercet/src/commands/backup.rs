@@ -1,0 +1,200 @@
+//! `tercet backup`, `tercet restore`, and `tercet verify` of a backup.
+
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+use tercet_backup::{
+    Contents, Copied, Copier, Error, Event, RestoreOptions, RestoreReport, describe,
+};
+use tercet_client::Client;
+use tercet_text::{show_size, show_time};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::token::operator_client;
+use crate::args::{BackupArgs, RestoreArgs};
+use crate::output::{self, Failure};
+
+/// The exit code of a backup that has all that the cluster still has, and lacks trimmed records.
+const GAP: u8 = 5;
+/// How long a backup that is told to stop may take for the last records.
+const LAST_COPY: Duration = Duration::from_secs(5);
+
+fn failure(error: Error) -> anyhow::Error {
+    let code = match &error {
+        Error::Usage(_) => 2,
+        Error::Cluster(error)
+            if error.is_retryable() || error.reason == tercet_client::Reason::Deadline =>
+        {
+            3
+        }
+        Error::Cluster(_) | Error::Corrupt(_) | Error::OtherHistory(_) | Error::Storage(_) => 1,
+    };
+    let text = if let Error::Cluster(error) = &error {
+        // The outcome speaks of submits.
+        format!("{} ({})", error.message, error.reason)
+    } else {
+        error.to_string()
+    };
+    Failure::new(code, text).into()
+}
+
+fn show(bar: &ProgressBar, done: u64, all: u64) {
+    bar.set_length(all);
+    bar.set_position(done);
+}
+
+fn gaps_json(gaps: &[Range<u64>]) -> Value {
+    gaps.iter().map(|gap| json!({ "first_seq": gap.start, "last_seq": gap.end - 1 })).collect()
+}
+
+pub(crate) async fn backup(args: BackupArgs, json: bool) -> anyhow::Result<u8> {
+    let client = operator_client(args.config.as_deref(), &args.nodes)?;
+    let mut copier = Copier::open(&args.location).await.map_err(failure)?;
+    let bar = output::progress(0, "copying");
+    let (mut is_waiting, mut is_following) = (false, false);
+    let mut report = |event| match event {
+        Event::Progress(done, all) => show(&bar, done, all),
+        Event::Gap(gap) => bar.suspend(|| {
+            output::note(&format!(
+                "warning: the backup has a gap: a trim deleted {} before they were copied. Back up \
+                 more often, or keep more",
+                describe(&gap)
+            ));
+        }),
+        Event::Waiting(why) if !is_waiting => {
+            (is_waiting, is_following) = (true, false);
+            bar.suspend(|| output::note(&format!("waiting for the cluster: {why}")));
+        }
+        Event::CaughtUp(copied) if args.follow && !is_following => {
+            (is_waiting, is_following) = (false, true);
+            bar.finish_and_clear();
+            output::note(&format!("{}; following the log", sentence(&copied)));
+        }
+        Event::Waiting(_) | Event::CaughtUp(_) => {}
+    };
+    let ended = if args.follow {
+        follow(&mut copier, &client, args.interval, &mut report).await?
+    } else {
+        copier.run(&client, None, &mut report).await
+    };
+    bar.finish_and_clear();
+    ended.map_err(failure)?;
+    let copied = copier.copied();
+    if json {
+        let Copied { records, gaps, files, bytes } = copied;
+        let value = json!({
+            "first_seq": records.start, "next_seq": records.end, "gaps": gaps_json(gaps),
+            "files": files, "bytes": bytes,
+        });
+        output::line(value.to_string())?;
+    } else {
+        output::line(sentence(copied))?;
+    }
+    Ok(if copied.gaps.is_empty() { 0 } else { GAP })
+}
+
+/// Copies until a signal comes, and then what was acknowledged before it.
+async fn follow(
+    copier: &mut Copier,
+    client: &Client,
+    interval: Duration,
+    report: &mut (dyn FnMut(Event) + Send),
+) -> std::io::Result<Result<(), Error>> {
+    let (mut interrupt, mut terminate) =
+        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    tokio::select! {
+        failed = copier.run(client, Some(interval), report) => return Ok(failed),
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+    }
+    Ok(match tokio::time::timeout(LAST_COPY, copier.run(client, None, report)).await {
+        Ok(ended) => ended,
+        Err(_) => {
+            output::note("stopped before the end of the log: the next backup goes on from here");
+            copier.flush().await
+        }
+    })
+}
+
+fn sentence(Copied { records, gaps, files, bytes }: &Copied) -> String {
+    if records.is_empty() {
+        return format!("no new records: the next one will be {}", records.end);
+    }
+    let but: String = gaps.iter().map(|gap| format!(", without {}", describe(gap))).collect();
+    format!(
+        "backed up {}{but} ({} in {})",
+        describe(records),
+        show_size(*bytes),
+        count_files(*files)
+    )
+}
+
+fn count_files(count: u64) -> String {
+    if count == 1 { "1 file".to_owned() } else { format!("{count} files") }
+}
+
+pub(crate) fn restore(args: &RestoreArgs, json: bool) -> anyhow::Result<u8> {
+    let RestoreArgs { until, keep_trimmed, generation, .. } = *args;
+    let options = RestoreOptions { until, keep_trimmed, generation };
+    let bar = output::progress(0, "restoring");
+    let report = tercet_backup::restore(&args.location, &args.data, options, &mut |done, all| {
+        show(&bar, done, all);
+    });
+    bar.finish_and_clear();
+    let RestoreReport { history, restored, records, last_time_ms, warnings } =
+        report.map_err(failure)?;
+    warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
+    let (origin, digest) = (format!("{:032x}", history.origin), format!("{:08x}", restored.digest));
+    if json {
+        let value = json!({
+            "cluster_name": history.name, "origin_id": origin, "generation": restored.generation,
+            "first_seq": records.start, "next_seq": records.end, "last_time": last_time_ms.map(show_time),
+            "digest": digest, "warnings": warnings,
+        });
+        output::line(value.to_string())?;
+        return Ok(0);
+    }
+    let last = last_time_ms.filter(|_| !records.is_empty());
+    output::text(format!(
+        "restored {} into {}{}\n\
+         It begins generation {} of the cluster {:?}, with the log {digest}. Next:\n\
+         1. Restore the same log on the other nodes.\n\
+         2. List the nodes with their present addresses in all files, and put id = \"{origin}\" under [cluster].\n\
+         3. Start all nodes. The generation begins when all of them have met.",
+        describe(&records),
+        args.data.display(),
+        last.map_or(String::new(), |time| format!("; the last one is of {}", show_time(time))),
+        restored.generation,
+        history.name,
+    ))?;
+    Ok(0)
+}
+
+/// Verifies a backup, and prints what it holds.
+pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
+    let bar = output::progress(0, "verifying");
+    let contents = tercet_backup::verify(location, &mut |done, all| show(&bar, done, all));
+    bar.finish_and_clear();
+    let Contents { history, files, records, gaps, times } = contents.map_err(failure)?;
+    let (history, times) =
+        (history.expect("a backup has a file"), times.map(|(a, b)| (show_time(a), show_time(b))));
+    if json {
+        let value = json!({
+            "backup": location.display().to_string(), "cluster_name": history.name,
+            "origin_id": format!("{:032x}", history.origin), "generation": history.generation, "files": files,
+            "first_seq": records.start, "next_seq": records.end, "gaps": gaps_json(&gaps),
+            "first_time": times.as_ref().map(|times| &times.0), "last_time": times.as_ref().map(|times| &times.1),
+        });
+        return Ok(output::line(value.to_string())?);
+    }
+    let when = times.map_or(String::new(), |(first, last)| format!(", from {first} to {last}"));
+    let (path, records, files) = (location.display(), describe(&records), count_files(files));
+    output::text(format!("{path}: a backup of {history}: {records} in {files}{when}"))?;
+    for gap in &gaps {
+        output::text(format!("{path}: it lacks {}, which a trim deleted first", describe(gap)))?;
+    }
+    Ok(())
+}

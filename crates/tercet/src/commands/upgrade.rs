@@ -1,0 +1,97 @@
+//! `tercet upgrade`, and the versions in `tercet status`.
+
+use std::collections::BTreeMap;
+
+use tercet_client::explain::Report;
+use tercet_client::{Client, Outcome, Reason, v1};
+use tercet_replica::VERSION_MIN;
+
+use super::status::leader_of;
+use super::token::operator_client;
+use crate::args::UpgradeArgs;
+use crate::output::{self, Failure, change_failure};
+
+pub(crate) async fn run(args: UpgradeArgs, json: bool) -> anyhow::Result<u8> {
+    let client = operator_client(args.config.as_deref(), &args.nodes)?;
+    // Only the leader can do it, and the user may have named another node.
+    let reports = client.statuses_of_members().await;
+    let leader = leader_of(&reports).map(|leader| leader.node);
+    let mut addresses: Vec<&Report> = reports.iter().collect();
+    addresses.sort_by_key(|(_, report)| {
+        !report.as_ref().is_ok_and(|status| Some(status.node) == leader)
+    });
+    let client =
+        Client::with_access(addresses.iter().map(|(address, _)| address), client.access())?;
+    let done = client.upgrade().await.map_err(|error| match (error.reason, error.outcome) {
+        (Reason::UpgradeBlocked, Outcome::NotAppended) => {
+            Failure::new(1, format!("{}. Nothing was changed ({})", error.message, error.reason))
+                .into()
+        }
+        _ => change_failure(&error),
+    })?;
+    let version = done.cluster_version;
+    output::line(match (json, done.raised) {
+        (true, _) => serde_json::to_string(&done)?,
+        (false, true) => {
+            format!("the cluster has version {version}: older programs are refused from now on")
+        }
+        (false, false) => format!("the cluster has version {version} already"),
+    })?;
+    Ok(0)
+}
+
+/// Describes the programs of these nodes and the version of their cluster, in one line.
+pub(super) fn describe<'a>(
+    statuses: impl Iterator<Item = &'a v1::StatusResponse> + Clone,
+    is_all: bool,
+) -> Option<String> {
+    let version = statuses.clone().map(|status| status.cluster_version.max(VERSION_MIN)).max()?;
+    let spoken =
+        statuses.clone().map(|status| status.cluster_version_max.max(VERSION_MIN)).min()?;
+    let is_formed =
+        statuses.clone().any(|status| !status.cluster_id.is_empty() && status.role != "forming");
+    let mut programs: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for status in statuses {
+        programs.entry(&status.version).or_default().push(format!("n{}", status.node));
+    }
+    let on = |nodes: &[String]| {
+        if programs.len() > 1 { format!(" on {}", nodes.join(", ")) } else { String::new() }
+    };
+    let programs: Vec<String> =
+        programs.iter().map(|(program, nodes)| format!("{program}{}", on(nodes))).collect();
+    let cluster = match is_formed {
+        true if spoken > version && is_all => {
+            format!("; cluster version {version}, which `tercet upgrade` raises to {spoken}")
+        }
+        true => format!("; cluster version {version}"),
+        false => String::new(),
+    };
+    Some(format!("program {}{cluster}", programs.join(" and ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_says_when_an_upgrade_is_possible() {
+        let node = |node, version: &str, cluster_version, cluster_version_max| v1::StatusResponse {
+            node,
+            version: version.to_owned(),
+            cluster_id: "7".to_owned(),
+            cluster_version,
+            cluster_version_max,
+            ..v1::StatusResponse::default()
+        };
+        let said = |nodes: &[v1::StatusResponse]| describe(nodes.iter(), true).unwrap();
+        assert_eq!(
+            said(&[node(1, "0.2.0", 1, 2), node(2, "0.1.0", 0, 0), node(3, "0.2.0", 1, 2)]),
+            "program 0.1.0 on n2 and 0.2.0 on n1, n3; cluster version 1"
+        );
+        assert_eq!(
+            said(&[node(1, "0.2.0", 1, 2)]),
+            "program 0.2.0; cluster version 1, which `tercet upgrade` raises to 2"
+        );
+        assert_eq!(said(&[node(1, "0.2.0", 2, 2)]), "program 0.2.0; cluster version 2");
+    }
+}

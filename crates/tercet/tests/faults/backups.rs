@@ -1,0 +1,208 @@
+//! Backups of real clusters, and clusters that begin from them.
+
+use std::fs;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use rustix::process::{Pid, Signal, kill_process};
+use tercet_testkit::{Cluster, Load};
+
+use crate::foreign::{expect, expect_of};
+use crate::rotation::write_config;
+use crate::{PATIENCE, TERCET, on_disk, on_three, on_three_with};
+
+/// Gives up all directories and addresses, and restores these nodes with these flags.
+fn restore(cluster: &mut Cluster, nodes: &[usize], flags: &str) -> anyhow::Result<()> {
+    cluster.stop_all()?;
+    for id in 1..=3 {
+        cluster.wipe(id)?;
+        cluster.move_away(id)?;
+    }
+    for id in nodes {
+        let line = format!("tercet restore b --data {} {flags}", cluster.data(*id).display());
+        expect(cluster.dir(), &[], &[(&line, "restored record")])?;
+    }
+    cluster.start_all()?;
+    cluster.await_healed()
+}
+
+#[test]
+fn a_restore_keeps_numbers_keys_and_revocations() {
+    on_three("a_restore_keeps_numbers_keys_and_revocations", 1, |cluster, _| {
+        let before = [
+            ("tercet submit 1; tercet submit a b c; tercet submit --key order paid", "ok: 5 ("),
+            ("tercet backup b", "backed up records 1 to 5"),
+            ("tercet token revoke leaked; tercet trim --before 5; tercet submit 6", "ok: 6 ("),
+            (
+                "cksum b/*1.backup > sum; tercet backup b; cksum b/*1.backup | cmp - sum",
+                "record 6 (",
+            ),
+            ("tercet backup b", "no new records"),
+            ("tercet verify b", "records 1 to 6 in 2 files"),
+            ("tercet backup n1; echo $?", "into which the backup goes\n2\n"),
+            ("tercet restore b --data n1; echo $?", "move the directory away\n1\n"),
+            ("tercet restore b --data x --until 3; ls -d x", "take 1 or 4\nls: "),
+        ];
+        expect_of(cluster, &before)?;
+        restore(cluster, &[1, 2, 3], "")?;
+        ensure!((1..=3).all(|id| !cluster.data(id).join("lost").exists()), "all keep their logs");
+        let revoked = ("tercet --json status", r#""revoked":["leaked"]"#);
+        let after = [
+            ("tercet --json read", "{\"seq\":5,\"value\":\"paid\"}\n{\"seq\":6,"),
+            ("tercet read --from 4", "begins with 5"),
+            ("tercet submit --key order paid", "appended by an earlier request"),
+            ("tercet submit 7", "ok: 7 ("),
+            ("tercet status", "generation 2"),
+            ("tercet backup b; echo $?", "give this one a new directory\n1\n"),
+            revoked,
+        ];
+        expect_of(cluster, &after)?;
+        // One directory is enough. The trim is undone, and the revocation after record 5 is not.
+        restore(cluster, &[2], "--until 5 --generation 3")?;
+        let undone = [
+            ("tercet read; tercet submit x", "1\na\nb\nc\npaid\nok: 6 ("),
+            ("tercet status", "generation 3"),
+            revoked,
+        ];
+        expect_of(cluster, &undone)
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_backup_needs_the_right_to_operate() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = dir.path().join("secret.toml");
+    let secret = format!("cluster.secret = {:?}\n", tercet_server::Secret::random().expose());
+    fs::write(&config, &secret).expect("a file");
+    let arguments = [&*format!("--config={}", config.display())];
+    on_three_with("a_backup_needs_the_right_to_operate", 1, &arguments, |cluster, _| {
+        let config = write_config(cluster, 1, &secret)?;
+        let with = |right: &str, command: &str| {
+            let token =
+                format!("tercet token --config {} --name {right} --may {right}", config.display());
+            format!("export TERCET_URL=$({token}); tercet {command}")
+        };
+        let cases = [
+            (&*with("append", "submit 1"), "ok: 1 ("),
+            (&*with("read", "backup b"), "FORBIDDEN"),
+            (&*with("read", "upgrade"), "FORBIDDEN"),
+            (&*with("operate", "backup b"), "backed up record 1"),
+            ("tercet backup c --config n1.toml", "backed up record 1"),
+            ("tercet upgrade --config n1.toml", "version 2 already"),
+        ];
+        expect_of(cluster, &cases)
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_gap_is_reported_and_different_restores_are_not_mixed() {
+    on_three("a_gap_is_reported_and_different_restores_are_not_mixed", 1, |cluster, _| {
+        expect_of(
+            cluster,
+            &[("tercet submit 1; tercet backup b; tercet submit 2; tercet submit 3", "ok: 3 (")],
+        )?;
+        expect_of(cluster, &[("tercet trim --before 3", "begins with record 3")])?;
+        cluster.await_statuses("all have trimmed", |all| {
+            all.iter().flatten().all(|it| it.first_seq == 3)
+        })?;
+        let cases = [
+            (
+                "tercet backup b 2> said; echo $?; cat said",
+                "\n5\nwarning: the backup has a gap: a trim deleted record 2 ",
+            ),
+            ("tercet verify b; echo $?", "it lacks record 2"),
+            ("tercet restore b --data x --until 2", "lacks record 2"),
+        ];
+        expect_of(cluster, &cases)?;
+        cluster.stop_all()?;
+        (1..=3).try_for_each(|id| cluster.wipe(id))?;
+        let cases = [
+            ("tercet restore b --data n1 --until 1", "restored record 1 "),
+            ("tercet restore b --data n2; tercet restore b --data n3", "restored record 3 "),
+            ("tercet verify n2 n3", "ok: "),
+        ];
+        expect(cluster.dir(), &[], &cases)?;
+        cluster.start_all()?;
+        cluster.await_statuses("each names the other log", |all| {
+            all.iter().all(|it| {
+                it.as_ref().is_some_and(|it| it.problems.concat().contains("different logs"))
+            })
+        })?;
+        cluster.stop(1)?;
+        cluster.wipe(1)?;
+        cluster.start(1)?;
+        cluster.await_healed()?;
+        expect_of(cluster, &[("tercet --json read", "{\"seq\":3,\"value\":\"3\"}")])
+    });
+}
+
+/// A process that does not outlive its test.
+struct Follower(Child);
+
+impl Follower {
+    fn start(cluster: &Cluster) -> anyhow::Result<Self> {
+        let mut backup = Command::new(TERCET);
+        backup.args([
+            "backup",
+            "--follow",
+            "--interval=20ms",
+            "b",
+            "--node",
+            &cluster.addresses().join(","),
+        ]);
+        Ok(Self(backup.current_dir(cluster.dir()).stdout(Stdio::null()).spawn()?))
+    }
+
+    fn await_new_file(&mut self, cluster: &Cluster) -> anyhow::Result<()> {
+        let count = || fs::read_dir(cluster.dir().join("b")).map_or(0, Iterator::count);
+        // The mark of the end and a partial file count, too.
+        let (wanted, deadline) = (count() + 4, Instant::now() + PATIENCE);
+        while count() < wanted {
+            ensure!(self.0.try_wait()?.is_none(), "the backup has ended");
+            ensure!(Instant::now() < deadline, "the backup does not go on");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn kill_under_a_backup() {
+    on_disk("kill_under_a_backup", 2, &[], |cluster, run| {
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        let load = Load::start(cluster.addresses(), 3, run.seed);
+        let mut follower = Follower::start(cluster)?;
+        while run.again() {
+            // One of them is the node that it reads from.
+            for id in 1..=3 {
+                follower.await_new_file(cluster)?;
+                cluster.kill(id)?;
+                follower.await_new_file(cluster)?;
+                cluster.start(id)?;
+                cluster.await_statuses("it is back", |all| {
+                    all.iter().all(|it| it.as_ref().is_some_and(|it| it.leader.is_some()))
+                })?;
+            }
+            drop(follower);
+            follower = Follower::start(cluster)?;
+        }
+        follower.await_new_file(cluster)?;
+        let history = load.finish();
+        cluster.await_healed()?;
+        kill_process(Pid::from_child(&follower.0), Signal::TERM)?;
+        ensure!(follower.0.wait()?.success());
+        restore(cluster, &[1, 2, 3], "")?;
+        cluster.check_history(&history)
+    });
+}
