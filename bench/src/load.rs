@@ -137,7 +137,7 @@ pub(crate) struct Settings {
     /// The number of runs of each measurement
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) runs: u32,
-    /// The amount of data to read from a cold cache, or to catch up with, in MiB
+    /// The amount of data to read from a cold cache, to catch up with, or to back up, in MiB
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u64).range(64..))]
     pub(crate) mib: u64,
     /// The number of records in a long log

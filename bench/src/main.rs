@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout, reason = "it prints figures")]
 
 mod against;
+mod backup;
 mod bad_days;
 mod catch_up;
 mod costs;
@@ -85,6 +86,10 @@ enum Figure {
     Trim,
     /// Throughput of submits with TLS and with retention, next to that without
     Costs,
+    /// Speed and memory of a backup and a restore, next to `tercet read` of the same log
+    Backup,
+    /// Throughput of submits beside `backup --follow`, next to that without
+    Follow,
     /// The number of elections while 5,000 clients begin TLS on each port of the leader
     Handshakes,
     /// The number of elections in 60 s of a load that saturates the disk
@@ -145,6 +150,8 @@ fn main() -> anyhow::Result<()> {
             Figure::Growth => grow::growth(&program, &settings)?,
             Figure::Members => members::members(&program, &settings)?,
             Figure::Costs => costs::costs(&program, &settings)?,
+            Figure::Backup => backup::speed(&program, &settings)?,
+            Figure::Follow => backup::following(&program, &settings)?,
             Figure::Handshakes => costs::handshakes(&program)?,
             Figure::Trim => members::trim(&program, &settings)?,
             Figure::Saturated => bad_days::saturated(&program)?,

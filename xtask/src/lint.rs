@@ -41,7 +41,8 @@ fn rust() -> anyhow::Result<()> {
                 compile(&["clippy", "--locked", "--quiet"]).args(selection).args(["--", warnings]),
             )
         };
-        clippy("lints", &["--workspace", "--all-targets"])?;
+        let of_nightly = ["--features=tercet/s3", "--test=s3", "--test=rolling"];
+        clippy("lints", &[&["--workspace", "--all-targets"][..], &of_nightly].concat())?;
         clippy("lints without features", &["--package=tercet-server", "--no-default-features"])?;
     }
     let docs = ["doc", "--workspace", "--no-deps", "--locked", "--quiet"];

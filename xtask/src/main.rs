@@ -14,6 +14,8 @@ mod lint;
 mod mutants;
 mod nightly;
 mod page;
+mod release;
+mod s3;
 mod seeded;
 mod semver;
 mod site;
@@ -118,6 +120,10 @@ enum Task {
     Deploy(deploy::Args),
     /// Check that programs written for the last release of tercet-client and tercet-server still compile
     Semver,
+    /// Build the last release, and upgrade and roll back a cluster under load
+    Rolling,
+    /// Back up into a bucket of SeaweedFS on this machine, and restore from it
+    S3,
     /// Build the simulator for WebAssembly, and compare its traces with those of the native build
     Wasm,
     /// Everything that takes longer than a change can wait for, within hours; ends with a table
@@ -154,6 +160,8 @@ fn main() -> ExitCode {
         },
         Task::Contract { seed } => contract::run(seed),
         Task::Deploy(args) => deploy::run(&args),
+        Task::Rolling => release::rolling(),
+        Task::S3 => s3::run(),
         Task::Semver => semver::run(),
         Task::Wasm => wasm::check(),
         Task::Nightly(args) => nightly::run(&args),

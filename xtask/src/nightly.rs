@@ -15,14 +15,15 @@ use serde_json::{Value, json};
 
 use crate::{
     cargo, comparisons, contract, deploy, dist, e2e_command, exists, fuzz, guard, lint,
-    model_command, page, seeded, semver, site, swarm_command, tables_command,
+    model_command, page, release, s3, seeded, semver, site, swarm_command, tables_command,
 };
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
 /// The ones that take longest come last: they have what the others leave.
-const PROCESSES: [(&str, &str); 19] = [
+const PROCESSES: [(&str, &str); 20] = [
     ("one_node_reports_what_happens_on_all", "kill -9 of a watched node"),
     ("a_submitter_keeps_its_order_through_leaders", "kill -9 under a submitter"),
+    ("kill_under_a_backup", "kill -9 under a backup, then a restore"),
     ("fill_a_disk", "disk full"),
     ("restore_an_old_directory", "old directory restored"),
     ("cut_the_power", "power cut"),
@@ -74,6 +75,10 @@ pub(crate) enum Part {
     Deploy,
     /// The two public crates have all that their last release had
     Semver,
+    /// A cluster with TLS goes from the last release to this program and back, under load
+    Rolling,
+    /// Backups work in a bucket of a real server
+    S3,
     /// The packages of `cargo xtask dist` can be installed, and run a cluster
     Packages,
     /// The site of `cargo xtask site` works in a browser, and none of its links is dead
@@ -95,6 +100,8 @@ impl Part {
             | Self::Contract
             | Self::Deploy
             | Self::Semver
+            | Self::Rolling
+            | Self::S3
             | Self::Packages
             | Self::Site
             | Self::Benches => 0,
@@ -122,7 +129,13 @@ impl Part {
             Self::Processes => build(e2e_command().arg("--list")),
             Self::Deploy => crate::program().map(drop),
             Self::Packages => dist::build(),
-            Self::Tests | Self::Contract | Self::Semver | Self::Site | Self::Benches => Ok(()),
+            Self::Tests
+            | Self::Contract
+            | Self::Semver
+            | Self::Rolling
+            | Self::S3
+            | Self::Site
+            | Self::Benches => Ok(()),
             Self::Swarm => build(swarm_command().arg("--list")),
         }
     }
@@ -152,16 +165,12 @@ impl Part {
                 Ok(())
             }
             Self::Semver => {
-                out.asked = "tercet-client and tercet-server".to_owned();
-                match semver::obstacle() {
-                    Some(why) => out.not_run.push(why),
-                    None => {
-                        semver::run()?;
-                        out.done = out.asked.clone();
-                    }
-                }
-                Ok(())
+                out.once("tercet-client and tercet-server", release::obstacle(), semver::run)
             }
+            Self::Rolling => {
+                out.once("up, back and up again", release::obstacle(), release::rolling)
+            }
+            Self::S3 => out.once("a backup and a restore", s3::obstacle(), s3::run),
             Self::Packages => {
                 out.asked = "every package".to_owned();
                 out.not_run = dist::test()?;
@@ -227,6 +236,23 @@ struct Outcome {
 }
 
 impl Outcome {
+    /// Runs a check that has no count, unless something is in its way.
+    fn once(
+        &mut self,
+        asked: &str,
+        obstacle: Option<String>,
+        check: fn() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        asked.clone_into(&mut self.asked);
+        if let Some(why) = obstacle {
+            self.not_run.push(why);
+            return Ok(());
+        }
+        check()?;
+        asked.clone_into(&mut self.done);
+        Ok(())
+    }
+
     fn fail(&mut self, what: impl Into<String>, repeat: impl Into<String>) {
         let (what, repeat) = (what.into(), repeat.into());
         println!("   FAILED: {what}\n   again:  {repeat}");

@@ -3,26 +3,17 @@
 //! One finding is allowed: a struct that is generated from the schema has a further field. Messages grow
 //! that way, and programs make them with `..Default::default()`.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::{cargo, output, skipped, step, target};
+use crate::release::{self, RELEASE, obstacle};
+use crate::{cargo, skipped, step, target};
 
-/// The last release.
-const RELEASE: &str = "7b2ceea";
 const CRATES: [&str; 2] = ["tercet-client", "tercet-server"];
 /// The version is pinned, because its report is read.
 const TOOL: &str = "cargo-semver-checks@0.51.0";
-
-/// Returns why the check cannot run here, if there is a reason.
-pub(crate) fn obstacle() -> Option<String> {
-    let mut find = Command::new("git");
-    find.args(["cat-file", "-e", RELEASE]);
-    output(find).err().map(|_| format!("it needs git, and a clone with the revision {RELEASE}"))
-}
 
 pub(crate) fn run() -> anyhow::Result<()> {
     if let Some(why) = obstacle() {
@@ -31,10 +22,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let dir = std::path::absolute(target().join("semver"))?;
     let mut install = cargo(&["install", TOOL, "--locked", "--debug", "--quiet", "--root"]);
     step(TOOL, install.arg(&dir).env("CARGO_PROFILE_DEV_DEBUG", "false"))?;
-    let (source, archive) = (dir.join(RELEASE), dir.join("release.tar"));
-    fs::create_dir_all(&source)?;
-    step("archive", Command::new("git").args(["archive", RELEASE, "--output"]).arg(&archive))?;
-    step("source", Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
+    let source = release::source()?;
     // In one directory, Cargo could take the crates of one source for those of the other.
     let (released, current) = (source.join("target"), dir.join("current"));
     describe(&source, &released)?;

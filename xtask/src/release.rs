@@ -1,0 +1,39 @@
+//! The source of the last release, from git, and `cargo xtask rolling`: an upgrade from its program and
+//! back, under load.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::{cargo, output, skipped, step, target};
+
+/// The last release.
+pub(crate) const RELEASE: &str = "7b2ceea";
+
+/// Returns why the release cannot be had here, if there is a reason.
+pub(crate) fn obstacle() -> Option<String> {
+    let mut find = Command::new("git");
+    find.args(["cat-file", "-e", RELEASE]);
+    output(find).err().map(|_| format!("it needs git, and a clone with the revision {RELEASE}"))
+}
+
+/// Unpacks the source of the release, and returns its directory.
+pub(crate) fn source() -> anyhow::Result<PathBuf> {
+    let source = std::path::absolute(target().join(RELEASE))?;
+    let archive = source.with_extension("tar");
+    fs::create_dir_all(&source)?;
+    step("archive", Command::new("git").args(["archive", RELEASE, "--output"]).arg(&archive))?;
+    step("source", Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
+    Ok(source)
+}
+
+pub(crate) fn rolling() -> anyhow::Result<()> {
+    if let Some(why) = obstacle() {
+        return skipped::add("the rolling upgrade", &why);
+    }
+    let source = source()?;
+    let mut build = cargo(&["build", "--release", "--locked", "--quiet", "--bin=tercet"]);
+    step(RELEASE, build.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;
+    let mut test = cargo(&["test", "--release", "--locked", "--test=rolling", "--", "--nocapture"]);
+    step("the rolling upgrade", test.env("TERCET_RELEASE", source.join("target/release/tercet")))
+}
