@@ -10,6 +10,7 @@
 //!
 //! The cargo feature `s3` adds locations of the form `s3://BUCKET/PREFIX`.
 
+mod bulk_disk;
 mod copy;
 mod error;
 mod file;

@@ -11,6 +11,7 @@ use tercet_replica::{
 use tercet_text::show_time;
 use tercet_wal::{Entry, FileDisk, WalOptions};
 
+use crate::bulk_disk::{BulkDisk, fill_newest};
 use crate::describe;
 use crate::error::{Error, at};
 use crate::file::{BackupFile, History};
@@ -66,14 +67,15 @@ pub fn restore(
     let mut reader = Reader::open(location)?;
     let is_new = !data.exists();
     check_empty(data)?;
-    let disk = FileDisk::open(data.to_owned()).map_err(at(data.display()))?;
+    let mut disk = FileDisk::open(data.to_owned()).map_err(at(data.display()))?;
     // A node may have started in between.
     check_empty(data)?;
-    let restored = Restoring::begin(disk.clone(), WalOptions::default())
+    let restored = Restoring::begin(BulkDisk::new(disk.clone()), WalOptions::default())
         .map_err(at(data.display()))
-        .and_then(|log| Plan::new(log, data, options).run(&mut reader, progress));
+        .and_then(|log| Plan::new(log, data, options).run(&mut reader, progress))
+        .and_then(|report| fill_newest(&mut disk).map(|()| report).map_err(at(data.display())));
     if restored.is_err() {
-        remove(disk, is_new);
+        remove(data, is_new);
     }
     restored
 }
@@ -100,10 +102,9 @@ fn check_empty(data: &Path) -> Result<(), Error> {
 }
 
 /// Removes what a restore has written. Whatever stays, the mark stays with it.
-fn remove(disk: FileDisk, with_directory: bool) {
-    let data = disk.dir().to_owned();
-    // This waits for a segment that is being prepared.
-    drop(disk);
+fn remove(data: &Path, with_directory: bool) {
+    // The mark may be complete already.
+    let _ = fs::write(data.join(RESTORED_FILE), b"");
     if fs::remove_dir_all(data.join("wal")).is_ok() || !data.join("wal").exists() {
         for name in [RESTORED_FILE, "lock"] {
             let _ = fs::remove_file(data.join(name));
@@ -122,7 +123,7 @@ enum Item {
 
 /// Decides which entries get into the log.
 struct Plan<'a> {
-    log: Restoring<FileDisk>,
+    log: Restoring<BulkDisk>,
     data: &'a Path,
     options: RestoreOptions,
     /// The items after the last record. They count only if a wanted record follows.
@@ -135,7 +136,7 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    const fn new(log: Restoring<FileDisk>, data: &'a Path, options: RestoreOptions) -> Self {
+    const fn new(log: Restoring<BulkDisk>, data: &'a Path, options: RestoreOptions) -> Self {
         Self {
             log,
             data,

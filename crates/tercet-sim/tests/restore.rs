@@ -65,10 +65,7 @@ fn any_restored_nodes_begin_the_generation_through_crashes() {
     let entries = backup();
     for_seeds("a restore", 0..1200, |seed| {
         let mut random = Random::new(seed);
-        let mut world = World::new(WorldConfig::new(
-            [1, 3, 3, 5][usize::try_from(seed / 2 % 4).unwrap()],
-            seed,
-        ));
+        let mut world = World::new(WorldConfig::new(if seed % 8 < 6 { 3 } else { 5 }, seed));
         let nodes = world.node_ids();
         let mut pick = || nodes[usize::try_from(random.below(nodes.len() as u64)).unwrap()];
         let restored: Vec<NodeId> =

@@ -1,7 +1,7 @@
 //! A backup in a directory.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
@@ -39,6 +39,11 @@ impl Directory {
                 .try_for_each(|file| file.map(|file| each(&file.file_name().to_string_lossy()))),
         }
     }
+}
+
+/// Drops a file from the page cache, where it would only push out the log of a node.
+fn forget(file: &File, content: &[u8]) {
+    tercet_wal::DiskFile::forget_cache(file, 0..content.len() as u64);
 }
 
 impl Store for Directory {
@@ -82,7 +87,12 @@ impl Store for Directory {
             Ok(found) if !found.is_file() || found.len() > FILE_BYTES_MAX => {
                 Err(io::Error::other("this is no file of a backup"))
             }
-            _ => Ok(Some(fs::read(path)?.into())),
+            _ => {
+                let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+                file.read_to_end(&mut bytes)?;
+                forget(&file, &bytes);
+                Ok(Some(bytes.into()))
+            }
         })
     }
 
@@ -92,6 +102,7 @@ impl Store for Directory {
             let mut file = tempfile::Builder::new().prefix(PARTIAL).tempfile_in(dir)?;
             file.as_file_mut().write_all(&bytes)?;
             file.as_file().sync_all()?;
+            forget(file.as_file(), &bytes);
             match file.persist_noclobber(path) {
                 Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => Ok(false),
                 persisted => persisted

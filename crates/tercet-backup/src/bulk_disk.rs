@@ -1,0 +1,85 @@
+//! A node's directory, for writing a whole log once.
+//!
+//! A node fills each segment with zeros first, so that its many small syncs write no metadata. Here that
+//! would only double the writes, so only the last segment gets them, at the end.
+
+use std::fs::File;
+use std::io;
+
+use tercet_wal::{Disk, DiskFile as _, FileDisk};
+
+#[derive(Debug)]
+pub(crate) struct BulkDisk {
+    disk: FileDisk,
+    newest: Option<File>,
+}
+
+impl BulkDisk {
+    pub(crate) const fn new(disk: FileDisk) -> Self {
+        Self { disk, newest: None }
+    }
+}
+
+/// Writes the holes of the newest segment as zeros. No byte of it changes.
+pub(crate) fn fill_newest(disk: &mut FileDisk) -> io::Result<()> {
+    let name = disk.list("wal")?.into_iter().rfind(|name| name.ends_with(".seg"));
+    let Some(file) = disk.open(&format!("wal/{}", name.unwrap_or_default()))? else {
+        return Ok(());
+    };
+    let (mut block, mut at) = (vec![0; 1 << 20], 0);
+    while let length @ 1.. = file.read_at(&mut block, at)? {
+        file.write_at(&block[..length], at)?;
+        at += length as u64;
+    }
+    file.sync_all()
+}
+
+impl Disk for BulkDisk {
+    type File = File;
+
+    fn prepare(&mut self, _name: &str, _bytes: u64) {}
+
+    fn create_zeroed(&mut self, name: &str, bytes: u64) -> io::Result<File> {
+        let file = self.disk.create(name)?;
+        file.set_len(bytes)?;
+        file.sync_all()?;
+        self.disk.sync_dir("wal")?;
+        // A long log must not push everything else out of the page cache.
+        if let Some(full) = self.newest.replace(file.try_clone()?) {
+            full.forget_cache(0..full.len()?);
+        }
+        Ok(file)
+    }
+
+    fn open(&mut self, name: &str) -> io::Result<Option<File>> {
+        self.disk.open(name)
+    }
+
+    fn create(&mut self, name: &str) -> io::Result<File> {
+        self.disk.create(name)
+    }
+
+    fn remove(&mut self, name: &str) -> io::Result<()> {
+        self.disk.remove(name)
+    }
+
+    fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
+        self.disk.rename(from, to)
+    }
+
+    fn list(&mut self, folder: &str) -> io::Result<Vec<String>> {
+        self.disk.list(folder)
+    }
+
+    fn sync_dir(&mut self, folder: &str) -> io::Result<()> {
+        self.disk.sync_dir(folder)
+    }
+
+    fn same_file(&self, file: &File, name: &str) -> io::Result<bool> {
+        self.disk.same_file(file, name)
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.disk.free_bytes()
+    }
+}
