@@ -88,7 +88,7 @@ enum Figure {
     Costs,
     /// Speed and memory of a backup and a restore, next to `tercet read` of the same log
     Backup,
-    /// Throughput of submits beside `backup --follow`, next to that without
+    /// Throughput of submits during `backup --follow`, next to that without
     Follow,
     /// The number of elections while 5,000 clients begin TLS on each port of the leader
     Handshakes,

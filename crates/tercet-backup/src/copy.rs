@@ -31,7 +31,7 @@ const ATTEMPTS_MAX: u32 = 10;
 /// Something that the user of a [`Copier`] may want to show.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// So many entries were fetched, of so many that the backup lacked.
+    /// The number of entries that were fetched, and that of all which the backup lacked.
     Progress(u64, u64),
     /// A trim deleted these records before they were copied.
     Gap(Range<u64>),
@@ -41,12 +41,12 @@ pub enum Event {
     Waiting(String),
 }
 
-/// What a [`Copier`] has done.
+/// The work that a [`Copier`] has done.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Copied {
     /// The sequence numbers from the first record that it added to the last.
     pub records: Range<u64>,
-    /// Those of them that a trim deleted first.
+    /// The records among them that a trim deleted first.
     pub gaps: Vec<Range<u64>>,
     /// The number of files that it added.
     pub files: u64,
@@ -139,7 +139,7 @@ impl Copier {
     /// pause, and waits while the cluster cannot be read.
     ///
     /// # Errors
-    /// Returns an error if the backup cannot go on. What was fetched is written first, if that is possible.
+    /// Returns an error if the backup cannot go on. The fetched entries are written first, if that is possible.
     pub fn run<'a>(
         &'a mut self,
         client: &'a Client,

@@ -12,7 +12,7 @@ use crate::error::{Error, at};
 use crate::file::{BackupFile, FileError, History};
 use crate::store::{self, Listing, Store, end_name, file_name};
 
-/// What the files of a backup hold.
+/// A summary of the files of a backup.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Contents {
     /// The log that they are from, by the last file; `None` before the first.
@@ -21,7 +21,7 @@ pub struct Contents {
     pub files: u64,
     /// The sequence numbers from the first record to the last.
     pub records: Range<u64>,
-    /// Those of them that a trim deleted before they were copied.
+    /// The records among them that a trim deleted before they were copied.
     pub gaps: Vec<Range<u64>>,
     /// The times of the first and the last record, in milliseconds since 1970.
     pub times: Option<(u64, u64)>,
@@ -52,7 +52,7 @@ pub(crate) struct Reader {
     ahead: Option<JoinHandle<Result<(BackupFile, u32), Error>>>,
     previous: u32,
     end: LogEnd,
-    /// What the files so far hold.
+    /// The summary of the files so far.
     pub(crate) contents: Contents,
 }
 

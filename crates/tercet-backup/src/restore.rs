@@ -26,7 +26,7 @@ pub enum Until {
     Time(u64),
 }
 
-/// What to restore.
+/// The options of a restore.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestoreOptions {
     /// The record with which the log ends. Later trims are undone, and later revocations stay.
@@ -48,7 +48,7 @@ pub struct RestoreReport {
     pub records: Range<u64>,
     /// The time of the last record, in milliseconds since 1970.
     pub last_time_ms: Option<u64>,
-    /// What the operator should know, in sentences.
+    /// The warnings for the operator, as sentences.
     pub warnings: Vec<String>,
 }
 
@@ -101,7 +101,7 @@ fn check_empty(data: &Path) -> Result<(), Error> {
     )))
 }
 
-/// Removes what a restore has written. Whatever stays, the mark stays with it.
+/// Removes what a restore has written. The mark is removed only after the log.
 fn remove(data: &Path, with_directory: bool) {
     // The mark may be complete already.
     let _ = fs::write(data.join(RESTORED_FILE), b"");

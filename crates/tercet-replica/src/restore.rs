@@ -24,7 +24,7 @@ use crate::log_head::LogHead;
 /// The file that marks a restored directory.
 pub const RESTORED_FILE: &str = "restored";
 /// The size of the entries that are written with one sync, in bytes.
-const FRAME_BYTES: usize = 4 << 20;
+const FRAME_BYTES: usize = 7 << 20;
 
 /// The content of [`RESTORED_FILE`]: the generation that begins with the restored log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,7 +41,7 @@ pub struct Restored {
     pub digest: NonZeroU32,
 }
 
-/// What a directory says about a restore.
+/// The state of a restore into a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RestoreState {
     /// None has begun, or the node has started since.

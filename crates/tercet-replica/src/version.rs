@@ -21,7 +21,7 @@ pub const VERSION_MAX: u32 = 2;
 /// A member's announcement counts for this long. A paused process still has its connections.
 const ANNOUNCEMENT_HOLDS: Duration = Duration::from_secs(2);
 
-/// What a node says about versions.
+/// The versions that a node announces.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Versions {
     /// The version of the cluster, as the node's identity has it.
@@ -31,7 +31,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// What a node of release 7b2ceea would say.
+    /// The versions of a node of release 7b2ceea.
     pub const FIRST: Self = Self { cluster: VERSION_MIN, program: VERSION_MIN };
 }
 

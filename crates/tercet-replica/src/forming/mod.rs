@@ -415,7 +415,7 @@ impl Forming {
         if !self.may_belong_to(from, &generation) {
             return;
         }
-        // Of the directories with the same restored log, the lowest slot makes the genesis.
+        // The lowest slot among the nodes with the same restored log makes the genesis.
         let is_twin =
             self.identity.restored.is_some() && self.identity.restored == generation.digest();
         let is_undecided = self.is_survivor() && is_twin && self.identity.cluster_id.is_none();

@@ -86,7 +86,7 @@ fn has_log<D: Disk>(disk: &mut D, identity: &Identity) -> Result<bool, OpenError
     Ok(is_used && !identity.has_remains && !disk.list("wal").map_err(io("list wal"))?.is_empty())
 }
 
-/// Writes the new log beside the old one. The old one is read twice, so that nothing is written unless
+/// Writes the new log next to the old one. The old one is read twice, so that nothing is written unless
 /// all of it is whole and fits.
 fn rewrite<D: Disk>(disk: &mut D, options: &WalOptions) -> Result<(), OpenError> {
     let free = disk.free_bytes().map_err(io("look at the free space"))?;

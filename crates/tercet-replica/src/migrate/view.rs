@@ -1,4 +1,4 @@
-//! Two views of a directory, by which the code of the log reads an old log and writes a new one beside it.
+//! Two views of a directory, by which the code of the log reads an old log and writes a new one.
 
 use std::io;
 use std::ops::Range;

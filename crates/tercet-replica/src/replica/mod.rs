@@ -100,7 +100,7 @@ struct Log<D: Disk> {
     cluster_id: u128,
     /// The knowledge of this node about other generations.
     others: OtherGenerations,
-    /// What this node says in each message.
+    /// The versions that this node names in each message.
     versions: Versions,
     peer_versions: PeerVersions,
     raft: Raft,

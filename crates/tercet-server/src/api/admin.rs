@@ -49,7 +49,7 @@ impl v1::admin_server::Admin for AdminService {
     }
 }
 
-/// What the driver finds for one message.
+/// The entries that the driver finds for one message.
 #[derive(Debug)]
 pub(crate) struct EntriesPage {
     pub(crate) history: v1::History,

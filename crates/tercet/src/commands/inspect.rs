@@ -82,7 +82,7 @@ impl Summary {
 }
 
 /// Reads the log of a node. Calls `each` with every intact entry, also with those that a later
-/// frame truncates, but not with trimmed ones. Those of release 71271f5 come in today's form.
+/// frame truncates, but not with trimmed ones. Entries of release 71271f5 come in today's form.
 fn read(dir: &Path, mut each: impl FnMut(&Entry)) -> anyhow::Result<Summary> {
     let is_old = Identity::load_from(dir).is_ok_and(|found| found.migration == Migration::Due);
     let readable = |entry: &Entry| -> anyhow::Result<Entry> {
@@ -450,7 +450,7 @@ mod tests {
 
     /// Creates a log of `count` entries without records, in frames of two. Returns the path of the
     /// segment.
-    fn make_log(dir: &Path, count: u64) -> PathBuf {
+    fn make_log(dir: &Path, count: u64, kind: u8) -> PathBuf {
         let mut disk = FileDisk::open(dir.to_owned()).unwrap();
         let options = WalOptions { segment_bytes: 0, ..WalOptions::default() };
         let mut wal = Wal::create(&mut disk, options).unwrap();
@@ -461,7 +461,7 @@ mod tests {
                     index,
                     first_seq: 1,
                     record_count: 0,
-                    kind: 1,
+                    kind,
                     flags: 0,
                     log_id: 0,
                     time_ms: 1,
@@ -484,7 +484,7 @@ mod tests {
     #[test]
     fn damaged_entries_are_told_with_what_becomes_of_them() {
         let dir = tempfile::tempdir().unwrap();
-        let segment = make_log(dir.path(), 10);
+        let segment = make_log(dir.path(), 10, 1);
         let whole = read(dir.path(), |_| {}).unwrap();
         assert_eq!((whole.last_index(), whole.all_faults()), (10, Vec::new()));
         let mut bytes = std::fs::read(&segment).unwrap();
@@ -510,6 +510,14 @@ mod tests {
         let failure = error.downcast::<Failure>().unwrap();
         assert!(failure.to_string().contains(": entries 6 to 8 of term 3"), "{failure}");
         assert_eq!(difference(&whole, &summary), None);
+    }
+
+    #[test]
+    fn an_entry_of_an_unknown_kind_is_a_fault() {
+        let dir = tempfile::tempdir().unwrap();
+        make_log(dir.path(), 2, 77);
+        let faults = read(dir.path(), |_| {}).unwrap().all_faults();
+        assert!(faults[0].contains("entry 1 (kind 77)") && faults.len() == 1, "{faults:?}");
     }
 
     /// The log can neither confirm nor contradict the values after a corrupt entry.

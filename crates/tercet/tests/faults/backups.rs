@@ -9,7 +9,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use tercet_testkit::{Cluster, Load};
 
 use crate::foreign::{expect, expect_of};
-use crate::rotation::write_config;
 use crate::{PATIENCE, TERCET, on_disk, on_three, on_three_with};
 
 /// Gives up all directories and addresses, and restores these nodes with these flags.
@@ -65,7 +64,9 @@ fn a_restore_keeps_numbers_keys_and_revocations() {
             ("tercet status", "generation 3"),
             revoked,
         ];
-        expect_of(cluster, &undone)
+        expect_of(cluster, &undone)?;
+        restore(cluster, &[1, 3], "--keep-trimmed")?;
+        expect_of(cluster, &[("tercet read", "1\na\nb\nc\npaid\n6\n"), revoked])
     });
 }
 
@@ -73,12 +74,13 @@ fn a_restore_keeps_numbers_keys_and_revocations() {
 #[ignore = "run by cargo xtask test"]
 fn a_backup_needs_the_right_to_operate() {
     let dir = tempfile::tempdir().expect("a directory");
-    let config = dir.path().join("secret.toml");
-    let secret = format!("cluster.secret = {:?}\n", tercet_server::Secret::random().expose());
-    fs::write(&config, &secret).expect("a file");
+    let mut init = Command::new(TERCET);
+    let made = init.args(["init", "demo", "127.0.0.1"]).current_dir(dir.path()).output();
+    assert!(made.expect("the program starts").status.success());
+    let config = dir.path().join("demo.toml");
     let arguments = [&*format!("--config={}", config.display())];
     on_three_with("a_backup_needs_the_right_to_operate", 1, &arguments, |cluster, _| {
-        let config = write_config(cluster, 1, &secret)?;
+        fs::copy(&config, cluster.dir().join("n1.toml"))?;
         let with = |right: &str, command: &str| {
             let token =
                 format!("tercet token --config {} --name {right} --may {right}", config.display());

@@ -126,9 +126,10 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
 fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     let old = std::env::var("TERCET_RELEASE").expect("run by `cargo xtask rolling`");
     let dir = tempfile::tempdir().expect("a directory");
-    let config = dir.path().join("secret.toml");
-    let secret = format!("cluster.secret = {:?}\n", tercet_server::Secret::random().expose());
-    fs::write(&config, secret).expect("a file");
+    let mut init = Command::new(TERCET);
+    let made = init.args(["init", "demo", "127.0.0.1"]).current_dir(dir.path()).output();
+    assert!(made.expect("the program starts").status.success());
+    let config = dir.path().join("demo.toml");
     let arguments = vec![format!("--config={}", config.display())];
     let options = Options { arguments, ..Options::three("cargo xtask rolling") };
     let mut cluster = Cluster::new(Path::new(TERCET), options).expect("a cluster");

@@ -126,7 +126,7 @@ fn back_up_and_restore(cluster: &mut Cluster) -> anyhow::Result<()> {
         1,
         "403",
     )?;
-    // A backup below this one is none of its business.
+    // The files of a backup below this one must not count.
     for location in ["s3://backups/demo/below", BACKUP, "s3://backups/demo/below"] {
         expect(server.tercet(cluster, &["backup", location]).spawn()?, 0, "backed up records")?;
         load.await_progress(50, Duration::from_secs(20));
