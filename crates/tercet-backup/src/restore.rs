@@ -89,7 +89,7 @@ fn check_empty(data: &Path) -> Result<(), Error> {
         fs::read(data.join(RESTORED_FILE)).is_ok_and(|bytes| Restored::decode(&bytes).is_none());
     let is_harmless = |name: &String| match name.as_str() {
         "lock" | "lost+found" => true,
-        "wal" | RESTORED_FILE => is_interrupted,
+        "wal" | "identity" | RESTORED_FILE => is_interrupted,
         _ => false,
     };
     let names = files.flatten().map(|file| file.file_name().to_string_lossy().into_owned());
@@ -106,7 +106,7 @@ fn remove(data: &Path, with_directory: bool) {
     // The mark may be complete already.
     let _ = fs::write(data.join(RESTORED_FILE), b"");
     if fs::remove_dir_all(data.join("wal")).is_ok() || !data.join("wal").exists() {
-        for name in [RESTORED_FILE, "lock"] {
+        for name in ["identity", RESTORED_FILE, "lock"] {
             let _ = fs::remove_file(data.join(name));
         }
     }
@@ -185,6 +185,14 @@ impl<'a> Plan<'a> {
             warnings.push(format!(
                 "the backup lacks {}, which a trim deleted first. Earlier records can only be restored on \
                  their own, with --until",
+                describe(gap)
+            ));
+        }
+        if let Some(Until::Time(_)) = self.options.until
+            && let Some(gap) = reader.contents.gaps.iter().find(|gap| gap.start == records.end)
+        {
+            warnings.push(format!(
+                "the log ends at a gap: the backup lacks {}, of which some may be from before that time",
                 describe(gap)
             ));
         }

@@ -32,6 +32,8 @@ pub(crate) struct OtherGenerations {
     asked: Option<Asked>,
     /// The latest answers of peers that belong to a later generation.
     later: BTreeMap<NodeId, Standing>,
+    /// A peer that has a leader in another generation with this one's number, and that number.
+    namesake: Option<(NodeId, u64)>,
 }
 
 /// The latest question of a survivor, whether this member gives up its generation.
@@ -120,7 +122,12 @@ impl OtherGenerations {
         standing: Standing,
         own: &Identity,
     ) -> Option<Generation> {
-        let Standing::Known { cluster_id, generation, .. } = standing else { return None };
+        let Standing::Known { cluster_id, generation, consent, .. } = standing else { return None };
+        let has_same_number =
+            generation.number == own.generation.number && generation.is_related(&own.generation);
+        if has_same_number && Some(cluster_id) != own.cluster_id && consent == Consent::Lives {
+            self.namesake = Some((from, generation.number));
+        }
         if !own.generation.is_followed_by(&generation) {
             return None;
         }
@@ -131,6 +138,7 @@ impl OtherGenerations {
 
     /// Records that a peer belongs to this node's own generation.
     pub(crate) fn on_own_generation(&mut self, from: NodeId) {
+        self.namesake.take_if(|(peer, _)| *peer == from);
         if !self.later.is_empty() {
             self.later.remove(&from);
         }
@@ -143,6 +151,13 @@ impl OtherGenerations {
 
     /// Returns a sentence for people about the survivor that is asking, if there is one.
     pub(crate) fn recovery(&self) -> Option<String> {
+        if let Some((peer, number)) = self.namesake {
+            return Some(format!(
+                "{peer} has a leader in another generation {number}, from another restore or recovery than \
+                 this node's. If that is the right one, stop this node, move its directory away, and start \
+                 it again"
+            ));
+        }
         let Asked { by, generation, consent, .. } = self.asked.as_ref()?;
         let how = match generation.digest() {
             Some(_) => "restored from a backup",

@@ -1,6 +1,6 @@
 //! The restore of committed entries into an empty directory.
 //!
-//! A restored directory has a log and the file `restored`, but no identity: its slot and its peers are
+//! A restored directory has a log and the file `restored`, but no identity of its own: its slot is
 //! not known yet. The first start makes it the survivor of a new generation, as `recover` would.
 //! Survivors with the same log then leave the genesis to the lowest slot, and keep their logs
 //! (`forming/mod.rs`).
@@ -12,14 +12,16 @@ use std::io;
 use std::num::NonZeroU32;
 
 use bytes::{Buf as _, BufMut as _};
-use tercet_raft::LogPos;
+use tercet_raft::{Incarnation, LogPos, NodeId};
 use tercet_wal::{
     Batch, Disk, DiskFile as _, Entry, EntryHeader, HardState, Head, Wal, WalError, WalOptions,
 };
 
 use crate::client::{ClientName, revoked_by};
 use crate::content::{KIND_NOOP, KIND_REVOKE, KIND_TRIM, can_be_applied, check_known};
+use crate::identity::Identity;
 use crate::log_head::LogHead;
+use crate::version::VERSION_MAX;
 
 /// The file that marks a restored directory.
 pub const RESTORED_FILE: &str = "restored";
@@ -196,6 +198,12 @@ impl<D: Disk> Restoring<D> {
             None => disk.create(RESTORED_FILE)?.sync()?,
         }
         disk.sync_dir("")?;
+        // Released programs do not know the mark, and would set a log without an identity aside. They
+        // refuse this one, which the first start replaces.
+        let nobody = Identity::new(NodeId::new(1).expect("a slot"), Incarnation(0), String::new());
+        Identity { version: VERSION_MAX, ..nobody }
+            .store(&mut disk, 0)
+            .map_err(io::Error::other)?;
         for name in disk.list("wal")? {
             disk.remove(&format!("wal/{name}"))?;
         }

@@ -7,8 +7,8 @@ use tercet_sim::{World, WorldConfig};
 use tercet_wal::{CrashSurvival, Disk, Entry, MemDisk};
 
 use crate::support::{
-    await_answer, await_leader, converged, for_seeds, formed, lines, node, run_ms, run_until,
-    start, submit_anywhere, value, values,
+    Wipe, await_answer, await_leader, converged, for_seeds, formed, lines, node, restart_wiped,
+    run_ms, run_until, start, submit_anywhere, value, values,
 };
 
 /// The committed entries of a cluster with the records 1 to 6, which revokes a name and trims two.
@@ -34,9 +34,13 @@ fn backup() -> Vec<Entry> {
 }
 
 fn restore(disk: &MemDisk, entries: &[Entry]) -> Result<(), RestoreError> {
+    restore_as(disk, entries, 2)
+}
+
+fn restore_as(disk: &MemDisk, entries: &[Entry], generation: u64) -> Result<(), RestoreError> {
     let mut log = Restoring::begin(disk.clone(), WorldConfig::new(3, 1).wal())?;
     entries.iter().try_for_each(|entry| log.append(entry.clone()))?;
-    log.finish(7, 2, VERSION_MIN).map(drop)
+    log.finish(7, generation, VERSION_MIN).map(drop)
 }
 
 fn check_goes_on(world: &mut World, last: u128) {
@@ -109,7 +113,8 @@ fn no_node_starts_from_half_a_restore() {
             let (left, disk) = (disk.after_crash(survive), world.disk(node(1)));
             *disk = left;
             match RestoreState::load(disk).unwrap() {
-                RestoreState::Complete(_) => {}
+                // Released programs refuse this format.
+                RestoreState::Complete(_) => assert_eq!(disk.contents("identity").unwrap()[5], 5),
                 RestoreState::Absent => {
                     assert!(!is_done && disk.list("wal").unwrap().is_empty());
                     restore(disk, &entries).unwrap();
@@ -143,7 +148,47 @@ fn different_logs_wait_for_an_operator() {
             let status = world.replica(id).unwrap().status();
             assert!(status.raft.is_none() && status.recovery.unwrap().contains("different logs"));
         }
-        crate::support::restart_wiped(&mut world, node(odd), crate::support::Wipe::Directory);
+        restart_wiped(&mut world, node(odd), Wipe::Directory);
         check_goes_on(&mut world, 5);
     }
+}
+
+/// Stops all nodes, and restores these again.
+fn restore_again(world: &mut World, slots: &[u8], entries: &[Entry], generation: u64) {
+    for id in world.node_ids() {
+        if world.is_up(id) {
+            world.crash(id, CrashSurvival::All);
+        }
+        if slots.contains(&id.slot()) {
+            *world.disk(id) = MemDisk::new();
+            restore_as(world.disk(id), entries, generation).unwrap();
+        }
+    }
+    world.node_ids().into_iter().for_each(|id| start(world, id));
+    run_ms(world, 10_000);
+}
+
+#[test]
+fn a_second_restore_with_the_same_number_is_explained() {
+    let (entries, mut world) = (backup(), World::new(WorldConfig::new(3, 1)));
+    let said = |world: &World, slot| world.replica(node(slot)).unwrap().status().recovery.unwrap();
+    restore_again(&mut world, &[1, 2, 3], &entries, 2);
+    let first = world.disk(node(1)).after_crash(CrashSurvival::All);
+
+    restore_again(&mut world, &[2, 3], &entries, 2);
+    for slot in [2, 3] {
+        assert!(said(&world, slot).contains("--generation 3"), "{}", said(&world, slot));
+        assert!(world.disk(node(slot)).list("lost").unwrap().is_empty());
+    }
+    restore_again(&mut world, &[1, 2, 3], &entries, 2);
+    world.crash(node(1), CrashSurvival::All);
+    *world.disk(node(1)) = first;
+    start(&mut world, node(1));
+    run_ms(&mut world, 10_000);
+    assert!(said(&world, 1).contains("another generation 2"));
+
+    restore_again(&mut world, &[2, 3], &entries, 3);
+    assert!(said(&world, 2).contains("move its directory away"), "n1 has a no-op more");
+    restart_wiped(&mut world, node(1), Wipe::Directory);
+    assert!(run_until(&mut world, 30_000, converged));
 }

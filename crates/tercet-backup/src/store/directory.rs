@@ -58,6 +58,12 @@ impl Store for Directory {
                 "{path} is the directory of a node: name the one into which the backup goes"
             )));
         }
+        if self.0.exists() && !self.0.is_dir() {
+            return Err(Error::Usage(format!(
+                "{} is a file, and a backup is a directory",
+                self.path("")
+            )));
+        }
         let prepare = || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
             // A parent that this user cannot read was set up by another one, long enough ago.

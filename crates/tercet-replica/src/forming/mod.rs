@@ -488,6 +488,10 @@ impl Forming {
         }
         let now = self.answers.values().filter(|answered| answered.round == self.round);
         let lives = lives_in(cluster_id, now.map(|answered| &answered.standing));
+        if let Some(text) = self.number_taken(from).filter(|_| !lives) {
+            self.warn(from, text, steps);
+            return;
+        }
         if self.is_survivor() {
             if lives {
                 let text = format!(
@@ -529,6 +533,26 @@ impl Forming {
         }
     }
 
+    /// Returns a sentence if this directory was restored, and a peer belongs to a generation with its
+    /// number or a later one. That generation began without this directory.
+    fn number_taken(&self, peer: NodeId) -> Option<String> {
+        let Standing::Known { generation, members, .. } = &self.answers.get(&peer)?.standing else {
+            return None;
+        };
+        let Identity { node, incarnation, restored, generation: own, .. } = &self.identity;
+        let is_founder = members.get(node) == Some(incarnation);
+        (restored.is_some() && !is_founder && generation.number >= own.number && own.is_related(generation)).then(|| {
+            format!(
+                "{node} was restored as generation {}, but {peer} has a log of generation {}. To go on from \
+                 the backup, restore it again with --generation {}. To go on from that log, empty the \
+                 restored directories",
+                own.number,
+                generation.number,
+                generation.number.saturating_add(1)
+            )
+        })
+    }
+
     /// Returns why this node does not form a cluster of all the nodes that it knows. A node that joins
     /// a running cluster may know any number of members.
     fn wrong_size(&self) -> Option<String> {
@@ -547,6 +571,9 @@ impl Forming {
     pub(crate) fn recovery(&self) -> Option<String> {
         let wrong_size = self.wrong_size().filter(|_| self.awaited().is_empty());
         if let Some(why) = wrong_size.or_else(|| self.lacks_members()) {
+            return Some(why);
+        }
+        if let Some(why) = self.answers.keys().find_map(|peer| self.number_taken(*peer)) {
             return Some(why);
         }
         if let Some(rival) = self.rivals.iter().next() {

@@ -29,9 +29,9 @@ const ENTRY_OVERHEAD: u64 = 48;
 pub enum MigrationError {
     /// A part of the log is corrupt or missing.
     #[error(
-        "this directory is of release 71271f5, and its log is damaged ({0}). Nothing was changed. Let \
-         that release repair it from the other nodes. Or, if the directories of all other nodes are \
-         whole, move this one away, and the node rejoins"
+        "this directory is of release 71271f5, and its log is damaged ({0}). Nothing was changed. If no \
+         other node is migrated yet, that release repairs it when all nodes run. Or, if the directories \
+         of all other nodes are whole, move this one away, and the node rejoins"
     )]
     Damaged(String),
     /// The disk cannot hold the log twice.

@@ -44,7 +44,7 @@ pub(crate) struct RestoreArgs {
     pub(crate) keep_trimmed: bool,
     /// Number of the new generation, if clients have seen a later one than that of the backup [default:
     /// one more than that]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(2..=1_000_000_000))]
     pub(crate) generation: Option<u64>,
 }
 

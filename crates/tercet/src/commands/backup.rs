@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tercet_backup::{
     Contents, Copied, Copier, Error, Event, RestoreOptions, RestoreReport, describe,
 };
-use tercet_client::Client;
+use tercet_client::{ApiError, Client, Reason};
 use tercet_text::{show_size, show_time};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -25,11 +25,7 @@ const LAST_COPY: Duration = Duration::from_secs(5);
 fn failure(error: Error) -> anyhow::Error {
     let code = match &error {
         Error::Usage(_) => 2,
-        Error::Cluster(error)
-            if error.is_retryable() || error.reason == tercet_client::Reason::Deadline =>
-        {
-            3
-        }
+        Error::Cluster(error) if error.is_retryable() || error.reason == Reason::Deadline => 3,
         Error::Cluster(_) | Error::Corrupt(_) | Error::OtherHistory(_) | Error::Storage(_) => 1,
     };
     let text = if let Error::Cluster(error) = &error {
@@ -113,8 +109,11 @@ async fn follow(
     Ok(match tokio::time::timeout(LAST_COPY, copier.run(client, None, report)).await {
         Ok(ended) => ended,
         Err(_) => {
-            output::note("stopped before the end of the log: the next backup goes on from here");
-            copier.flush().await
+            let why = format!(
+                "stopped before the end of the log: the next backup goes on with record {}",
+                copier.copied().records.end
+            );
+            copier.flush().await.and(Err(ApiError::new(Reason::Deadline, why).into()))
         }
     })
 }

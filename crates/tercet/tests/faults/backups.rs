@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
-use tercet_testkit::{Cluster, Load};
+use tercet_testkit::{Cluster, Load, LoadOptions};
 
 use crate::foreign::{expect, expect_of};
 use crate::{PATIENCE, TERCET, on_disk, on_three, on_three_with};
@@ -117,6 +117,10 @@ fn a_gap_is_reported_and_different_restores_are_not_mixed() {
             ),
             ("tercet verify b; echo $?", "it lacks record 2"),
             ("tercet restore b --data x --until 2", "lacks record 2"),
+            (
+                "tercet restore b --data y --until $(tercet --json verify b | sed 's/.*first_time\":\"//; s/\".*//')",
+                "ends at a gap",
+            ),
         ];
         expect_of(cluster, &cases)?;
         cluster.stop_all()?;
@@ -200,10 +204,22 @@ fn kill_under_a_backup() {
             follower = Follower::start(cluster)?;
         }
         follower.await_new_file(cluster)?;
-        let history = load.finish();
+        let mut history = load.finish();
         cluster.await_healed()?;
         kill_process(Pid::from_child(&follower.0), Signal::TERM)?;
         ensure!(follower.0.wait()?.success());
+        // A backup that cannot get the last records says so.
+        follower = Follower::start(cluster)?;
+        let load = Load::start_with(
+            cluster.addresses(),
+            &LoadOptions { clients: 1, first: 100, readers: 0, seed: 1, access: None },
+        );
+        follower.await_new_file(cluster)?;
+        history.submits.extend(load.finish().submits);
+        cluster.stop_all()?;
+        kill_process(Pid::from_child(&follower.0), Signal::TERM)?;
+        ensure!(follower.0.wait()?.code() == Some(3));
+        expect_of(cluster, &[("tercet backup b; echo $?", "\n0\n")])?;
         restore(cluster, &[1, 2, 3], "")?;
         cluster.check_history(&history)
     });
