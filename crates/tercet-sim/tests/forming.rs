@@ -175,6 +175,10 @@ fn crashes_at_random_steps() {
         }
         for id in world.node_ids() {
             world.disk(id).crash_after(None);
+        }
+        // A node learns of a write that has failed only when its sync is due.
+        run_ms(&mut world, 1);
+        for id in world.node_ids() {
             if !world.is_up(id) {
                 start(&mut world, id);
             }
