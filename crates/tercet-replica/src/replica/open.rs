@@ -79,7 +79,8 @@ impl<D: Disk> Replica<D> {
         let (mut identity, mut identity_count) = match found {
             Some((mut identity, mut count)) => {
                 check_identity(&identity, &config)?;
-                if identity.migration != Migration::Done {
+                // A page has no old directories, and should not load the code for them.
+                if cfg!(not(target_family = "wasm")) && identity.migration != Migration::Done {
                     migrate::run(&mut disk, &config.wal, &mut identity, &mut count)?;
                     effects.push_back(Effect::info("the directory of release 71271f5 is migrated"));
                 }
