@@ -304,6 +304,9 @@ impl Identity {
     /// Decodes a body. `format` is the one that the header names.
     fn decode(mut body: &[u8], format: u8) -> Result<Option<Self>, IdentityError> {
         let (format, version) = match body {
+            [0, FORMAT, ..] if format != FORMAT => {
+                return Err(IdentityError::OtherFormat { found: format });
+            }
             [0, FORMAT, rest @ ..] => {
                 body = rest;
                 let Ok(version) = body.try_get_u32_le() else { return Ok(None) };
@@ -448,7 +451,7 @@ fn newest(bytes: &[u8]) -> Result<Option<(Identity, u64)>, IdentityError> {
         match decode_copy(copy) {
             Ok(found) => intact.extend(found),
             // Only the byte outside of the checksum says so, and it may be corrupt.
-            Err(error) if copy[HEAD_BYTES] != 0 => unknown = Some(error),
+            Err(error) if copy[HEAD_BYTES..HEAD_BYTES + 2] != [0, copy[5]] => unknown = Some(error),
             Err(error) => return Err(error),
         }
     }
