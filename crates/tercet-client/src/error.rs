@@ -64,11 +64,21 @@ pub enum Reason {
     Internal,
     /// The version of the cluster cannot be raised, because a member is down or runs an older program.
     UpgradeBlocked,
+    /// The request needs a newer version of the cluster, which `tercet upgrade` sets.
+    UpgradeNeeded,
+    /// There is no such stream or consumer.
+    NotFound,
+    /// The stream exists with other limits.
+    Exists,
+    /// The stream was deleted and created again, so it has other records under the same numbers.
+    Recreated,
+    /// This node cannot serve the stream until it has caught up, or has made its index again.
+    Repairing,
 }
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 32] = [
         Self::Conflict,
         Self::NoLeader,
         Self::NotLeader,
@@ -96,6 +106,11 @@ impl Reason {
         Self::Forbidden,
         Self::Internal,
         Self::UpgradeBlocked,
+        Self::UpgradeNeeded,
+        Self::NotFound,
+        Self::Exists,
+        Self::Recreated,
+        Self::Repairing,
     ];
 
     /// Returns the name of the reason in messages.
@@ -128,6 +143,11 @@ impl Reason {
             Self::Forbidden => "FORBIDDEN",
             Self::Internal => "INTERNAL",
             Self::UpgradeBlocked => "UPGRADE_BLOCKED",
+            Self::UpgradeNeeded => "UPGRADE_NEEDED",
+            Self::NotFound => "NOT_FOUND",
+            Self::Exists => "EXISTS",
+            Self::Recreated => "RECREATED",
+            Self::Repairing => "REPAIRING",
         }
     }
 
@@ -164,6 +184,11 @@ impl Reason {
             | Self::ChangePending
             | Self::NoQuorumAfter
             | Self::UpgradeBlocked
+            | Self::UpgradeNeeded
+            | Self::NotFound
+            | Self::Exists
+            | Self::Recreated
+            | Self::Repairing
             | Self::Unauthenticated
             | Self::Forbidden => Outcome::NotAppended,
         }
@@ -180,6 +205,7 @@ impl Reason {
                 | Self::DiskFull
                 | Self::Quarantined
                 | Self::ChangePending
+                | Self::Repairing
         )
     }
 }
@@ -237,6 +263,8 @@ pub struct ApiError {
     pub next_seq: Option<u64>,
     /// The first sequence number of the log, with [`Reason::Trimmed`].
     pub first_seq: Option<u64>,
+    /// The stream and the consumer that caused the error. The box keeps every `Result` small.
+    cause: Option<Box<(String, Option<String>)>>,
 }
 
 impl ApiError {
@@ -250,6 +278,7 @@ impl ApiError {
             leader: None,
             next_seq: None,
             first_seq: None,
+            cause: None,
         }
     }
 
@@ -265,6 +294,24 @@ impl ApiError {
     pub fn with_leader(mut self, leader: Option<String>) -> Self {
         self.leader = leader;
         self
+    }
+
+    /// Returns the error with the stream that caused it, and the consumer if its position did.
+    #[must_use]
+    pub fn with_stream(mut self, stream: &str, consumer: Option<&str>) -> Self {
+        self.cause = Some(Box::new((stream.to_owned(), consumer.map(str::to_owned))));
+        self
+    }
+
+    /// Returns the stream that caused the error, if one did.
+    pub fn stream(&self) -> Option<&str> {
+        self.cause.as_ref().map(|cause| cause.0.as_str())
+    }
+
+    /// Returns the consumer whose position caused the error. With [`Reason::Conflict`], `next_seq` is
+    /// that position, or 0 for none.
+    pub fn consumer(&self) -> Option<&str> {
+        self.cause.as_ref()?.1.as_deref()
     }
 
     /// Returns whether the same request, with the same id, may succeed later or on another node.

@@ -38,9 +38,11 @@ const ERROR_DETAIL: &str = "type.googleapis.com/tercet.v1.ErrorDetail";
 pub const fn code_of(reason: Reason) -> Code {
     match reason {
         Reason::Conflict => Code::Aborted,
-        Reason::NoLeader | Reason::NotLeader | Reason::LeadershipLost | Reason::Quarantined => {
-            Code::Unavailable
-        }
+        Reason::NoLeader
+        | Reason::NotLeader
+        | Reason::LeadershipLost
+        | Reason::Quarantined
+        | Reason::Repairing => Code::Unavailable,
         Reason::Deadline => Code::DeadlineExceeded,
         Reason::Overloaded | Reason::DiskFull => Code::ResourceExhausted,
         Reason::KeyReused | Reason::TooLarge | Reason::Invalid => Code::InvalidArgument,
@@ -50,9 +52,11 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::LastVoter
         | Reason::NoQuorumAfter
         | Reason::UpgradeBlocked
+        | Reason::UpgradeNeeded
+        | Reason::Recreated
         | Reason::TooMany => Code::FailedPrecondition,
-        Reason::SlotTaken | Reason::AddressTaken => Code::AlreadyExists,
-        Reason::NotAMember => Code::NotFound,
+        Reason::SlotTaken | Reason::AddressTaken | Reason::Exists => Code::AlreadyExists,
+        Reason::NotAMember | Reason::NotFound => Code::NotFound,
         Reason::ChangePending => Code::Aborted,
         Reason::Future | Reason::Trimmed => Code::OutOfRange,
         Reason::Unauthenticated => Code::Unauthenticated,
@@ -71,6 +75,8 @@ pub fn to_detail(error: &ApiError) -> v1::ErrorDetail {
         next_seq: error.next_seq,
         first_seq: error.first_seq,
         message: error.message.clone(),
+        stream: error.stream().map(str::to_owned),
+        consumer: error.consumer().map(str::to_owned),
     }
 }
 
@@ -87,7 +93,10 @@ pub fn from_detail(detail: v1::ErrorDetail) -> ApiError {
     error.leader = detail.leader;
     error.next_seq = detail.next_seq;
     error.first_seq = detail.first_seq;
-    error
+    match detail.stream {
+        Some(stream) => error.with_stream(&stream, detail.consumer.as_deref()),
+        None => error,
+    }
 }
 
 /// Converts an error to a gRPC status.
@@ -100,6 +109,8 @@ pub fn to_status(error: &ApiError) -> Status {
         ("retry_after_ms", error.retry_after_ms.map(|n| n.to_string())),
         ("next_seq", error.next_seq.map(|n| n.to_string())),
         ("first_seq", error.first_seq.map(|n| n.to_string())),
+        ("stream", detail.stream.clone()),
+        ("consumer", detail.consumer.clone()),
     ];
     for (key, value) in optional {
         if let Some(value) = value {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 9] = [
+const SENT_AS_JSON: [&str; 16] = [
     "StatusResponse",
     "PeerStatus",
     "Retention",
@@ -16,6 +16,13 @@ const SENT_AS_JSON: [&str; 9] = [
     "TailResponse",
     "ExplainResponse",
     "UpgradeResponse",
+    "AppendResponse",
+    "AppendedRecords",
+    "TrimmedStream",
+    "ListStreamsResponse",
+    "StreamInfo",
+    "ConsumerInfo",
+    "ChangeStreamResponse",
 ];
 const JSON_TRAITS: &str =
     "#[derive(serde::Serialize)]\n#[cfg_attr(feature = \"openapi\", derive(utoipa::ToSchema))]";
@@ -39,6 +46,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .extern_path(".tercet.v1.ReadResponse", "crate::v1::ReadResponse")
         .field_attribute(
             ".tercet.v1.SubmitResponse.key_held_s",
+            "#[serde(skip_serializing_if = \"Option::is_none\")]",
+        )
+        .field_attribute(
+            ".tercet.v1.AppendResponse.key_held_s",
             "#[serde(skip_serializing_if = \"Option::is_none\")]",
         )
         .compile_fds(descriptors)?;

@@ -179,6 +179,358 @@ pub struct TrimResponse {
     #[prost(uint64, tag = "1")]
     pub first_seq: u64,
 }
+/// A header of a record. Headers keep their order, and may repeat a name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Header {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+}
+/// A record to append.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NewRecord {
+    /// The value. An absent one differs from an empty one.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The record key, which only readers interpret.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub key: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(message, repeated, tag = "3")]
+    pub headers: ::prost::alloc::vec::Vec<Header>,
+    /// The time in milliseconds since 1970. If it is absent, the record gets the leader's.
+    #[prost(uint64, optional, tag = "4")]
+    pub time_ms: ::core::option::Option<u64>,
+}
+/// A committed record of a stream.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StreamRecord {
+    /// The sequence number in the stream, from 1, without gaps.
+    #[prost(uint64, tag = "1")]
+    pub seq: u64,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub key: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(message, repeated, tag = "4")]
+    pub headers: ::prost::alloc::vec::Vec<Header>,
+    /// The time in milliseconds since 1970: the writer's, or else the leader's.
+    #[prost(uint64, tag = "5")]
+    pub time_ms: u64,
+}
+/// Records for one stream. The first append creates the stream.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StreamAppend {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    /// The records, at least one.
+    #[prost(message, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<NewRecord>,
+    /// The sequence number that the first record must get. Otherwise the request fails with CONFLICT.
+    #[prost(uint64, optional, tag = "3")]
+    pub expect_next: ::core::option::Option<u64>,
+    /// If set, the stream must exist with this id.
+    #[prost(uint64, optional, tag = "4")]
+    pub stream_id: ::core::option::Option<u64>,
+}
+/// A change of the position of a consumer.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PositionChange {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    /// The consumer's name, which follows the rules for names of streams.
+    #[prost(string, tag = "2")]
+    pub consumer: ::prost::alloc::string::String,
+    /// The next record that the consumer reads. If it is absent, the position is deleted.
+    #[prost(uint64, optional, tag = "3")]
+    pub next_seq: ::core::option::Option<u64>,
+    /// The position that must be stored now, or 0 for none. Otherwise the request fails with CONFLICT.
+    #[prost(uint64, optional, tag = "4")]
+    pub expect_seq: ::core::option::Option<u64>,
+    /// A text of up to 255 bytes that is stored with the position.
+    #[prost(string, tag = "5")]
+    pub note: ::prost::alloc::string::String,
+    /// If set, the stream must have this id.
+    #[prost(uint64, optional, tag = "6")]
+    pub stream_id: ::core::option::Option<u64>,
+}
+/// The removal of the oldest records of a stream.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StreamTrim {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    /// If set, the stream must have this id.
+    #[prost(uint64, optional, tag = "5")]
+    pub stream_id: ::core::option::Option<u64>,
+    /// Which records to remove, as in `TrimRequest`.
+    #[prost(oneof = "stream_trim::What", tags = "2, 3, 4")]
+    pub what: ::core::option::Option<stream_trim::What>,
+}
+/// Nested message and enum types in `StreamTrim`.
+pub mod stream_trim {
+    /// Which records to remove, as in `TrimRequest`.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum What {
+        #[prost(uint64, tag = "2")]
+        Before(u64),
+        #[prost(uint64, tag = "3")]
+        Keep(u64),
+        #[prost(uint64, tag = "4")]
+        OlderThanMs(u64),
+    }
+}
+/// One atomic request. Its trims happen first, then its appends, then its positions. Each list has up
+/// to 100 items. The other fields are those of `SubmitRequest`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub appends: ::prost::alloc::vec::Vec<StreamAppend>,
+    #[prost(message, repeated, tag = "2")]
+    pub positions: ::prost::alloc::vec::Vec<PositionChange>,
+    #[prost(message, repeated, tag = "3")]
+    pub trims: ::prost::alloc::vec::Vec<StreamTrim>,
+    #[prost(string, tag = "4")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "5")]
+    pub in_session: ::core::option::Option<SessionRequest>,
+    #[prost(enumeration = "Wait", tag = "6")]
+    pub wait: i32,
+    #[prost(bool, tag = "7")]
+    pub never_forward: bool,
+    #[prost(uint64, tag = "8")]
+    pub id: u64,
+    #[prost(uint32, tag = "9")]
+    pub timeout_ms: u32,
+}
+/// The sequence numbers that records got in a stream.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendedRecords {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub first_seq: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_seq: u64,
+}
+/// The beginning of a stream after a trim.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrimmedStream {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    /// The first sequence number that is left. In `default` it may be lower than `before`.
+    #[prost(uint64, tag = "2")]
+    pub first_seq: u64,
+}
+/// The result of an `AppendRequest`. The fields after the lists are those of `SubmitResponse`.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendResponse {
+    /// One item for each append of the request, in its order.
+    #[prost(message, repeated, tag = "1")]
+    pub appends: ::prost::alloc::vec::Vec<AppendedRecords>,
+    /// One item for each trim of the request, in its order.
+    #[prost(message, repeated, tag = "2")]
+    pub trims: ::prost::alloc::vec::Vec<TrimmedStream>,
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    #[prost(uint64, tag = "4")]
+    pub index: u64,
+    #[prost(bool, tag = "5")]
+    pub duplicate: bool,
+    #[prost(uint32, repeated, tag = "6")]
+    pub durable_on: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint64, optional, tag = "7")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_held_s: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendManyResponse {
+    /// The `id` of the request.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(oneof = "append_many_response::Result", tags = "2, 3")]
+    pub result: ::core::option::Option<append_many_response::Result>,
+}
+/// Nested message and enum types in `AppendManyResponse`.
+pub mod append_many_response {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Result {
+        #[prost(message, tag = "2")]
+        Done(super::AppendResponse),
+        #[prost(message, tag = "3")]
+        Error(super::ErrorDetail),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadRecordsRequest {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    /// The maximum number of records. 0 means no limit.
+    #[prost(uint64, tag = "5")]
+    pub limit: u64,
+    /// The maximum number of bytes of records in one response message. 0 means a default.
+    #[prost(uint64, tag = "6")]
+    pub max_bytes: u64,
+    /// Whether to continue with new records as they are committed.
+    #[prost(bool, tag = "7")]
+    pub follow: bool,
+    #[prost(enumeration = "Consistency", tag = "8")]
+    pub consistency: i32,
+    /// If set, the stream must have this id. Send it when you resume: a stream that was deleted and
+    /// created again has another one, and other records under the same numbers.
+    #[prost(uint64, optional, tag = "9")]
+    pub stream_id: ::core::option::Option<u64>,
+    /// Where the read begins. If it is absent, at the first record that is kept.
+    #[prost(oneof = "read_records_request::Start", tags = "2, 3, 4")]
+    pub start: ::core::option::Option<read_records_request::Start>,
+}
+/// Nested message and enum types in `ReadRecordsRequest`.
+pub mod read_records_request {
+    /// Where the read begins. If it is absent, at the first record that is kept.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Start {
+        /// At this sequence number.
+        #[prost(uint64, tag = "2")]
+        FromSeq(u64),
+        /// At the first record whose time is this or later, in milliseconds since 1970.
+        #[prost(uint64, tag = "3")]
+        SinceMs(u64),
+        /// At the last so many records. 0 means the end.
+        #[prost(uint64, tag = "4")]
+        Last(u64),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadRecordsResponse {
+    /// Records in order. The list can be empty.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<StreamRecord>,
+    /// The sequence number at which the read goes on.
+    #[prost(uint64, tag = "2")]
+    pub resume_seq: u64,
+    #[prost(uint64, tag = "3")]
+    pub stream_id: u64,
+    /// The first sequence number that the stream keeps.
+    #[prost(uint64, tag = "4")]
+    pub first_seq: u64,
+    /// The sequence number after the stream's last committed record on this node.
+    #[prost(uint64, tag = "5")]
+    pub next_seq: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListStreamsRequest {
+    /// Lists only names that begin with this.
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    /// Lists only names after this one.
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+    /// The maximum number of streams. 0 means 1000, which is also the most.
+    #[prost(uint32, tag = "3")]
+    pub limit: u32,
+    #[prost(enumeration = "Consistency", tag = "4")]
+    pub consistency: i32,
+}
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListStreamsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub streams: ::prost::alloc::vec::Vec<StreamInfo>,
+    /// Whether more streams follow the last one.
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetStreamRequest {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    #[prost(enumeration = "Consistency", tag = "2")]
+    pub consistency: i32,
+}
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StreamInfo {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// A number that no other stream of the cluster has had. That of `default` is 0.
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    /// The first sequence number that is kept.
+    #[prost(uint64, tag = "3")]
+    pub first_seq: u64,
+    /// The sequence number that the next record will get.
+    #[prost(uint64, tag = "4")]
+    pub next_seq: u64,
+    /// The bytes that the kept records take in the log, with their overhead.
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    /// What the stream keeps. For `default`, the configuration of the node that answers.
+    #[prost(message, optional, tag = "6")]
+    pub retention: ::core::option::Option<Retention>,
+    /// The stored positions, by name.
+    #[prost(message, repeated, tag = "7")]
+    pub consumers: ::prost::alloc::vec::Vec<ConsumerInfo>,
+}
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConsumerInfo {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The next record that the consumer reads.
+    #[prost(uint64, tag = "2")]
+    pub next_seq: u64,
+    /// The number of records from there to the end of the stream.
+    #[prost(uint64, tag = "3")]
+    pub lag: u64,
+    #[prost(string, tag = "4")]
+    pub note: ::prost::alloc::string::String,
+}
+/// A change of a stream other than `default`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeStreamRequest {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    /// If set, the stream to configure or delete must have this id.
+    #[prost(uint64, optional, tag = "5")]
+    pub stream_id: ::core::option::Option<u64>,
+    /// As in `SubmitRequest`.
+    #[prost(string, tag = "6")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "7")]
+    pub in_session: ::core::option::Option<SessionRequest>,
+    #[prost(oneof = "change_stream_request::Change", tags = "2, 3, 4")]
+    pub change: ::core::option::Option<change_stream_request::Change>,
+}
+/// Nested message and enum types in `ChangeStreamRequest`.
+pub mod change_stream_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        /// Creates the stream with these limits. Succeeds, too, if it exists with the same ones.
+        #[prost(message, tag = "2")]
+        Create(super::Retention),
+        /// Changes the limits that are set here. 0 removes a limit.
+        #[prost(message, tag = "3")]
+        Configure(super::Retention),
+        /// Deletes the stream with its positions. It must be true.
+        #[prost(bool, tag = "4")]
+        Delete(bool),
+    }
+}
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeStreamResponse {
+    #[prost(uint64, tag = "1")]
+    pub stream_id: u64,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadEntriesRequest {
     /// The index of the first entry, from 1.
@@ -371,6 +723,12 @@ pub struct StatusResponse {
     /// The variant of Raft that this node runs: modern or paper. Empty from release 7b2ceea.
     #[prost(string, tag = "41")]
     pub profile: ::prost::alloc::string::String,
+    /// The free space of the disk with the data directory, in bytes, if it is known.
+    #[prost(uint64, optional, tag = "42")]
+    pub free_bytes: ::core::option::Option<u64>,
+    /// The length of the log's segment files together, in bytes.
+    #[prost(uint64, tag = "43")]
+    pub log_bytes: u64,
 }
 /// The limits of the log. The leader deletes what exceeds one of them. Without limits, all is kept.
 #[derive(serde::Serialize)]
@@ -940,6 +1298,12 @@ pub struct ErrorDetail {
     /// A sentence for people.
     #[prost(string, tag = "7")]
     pub message: ::prost::alloc::string::String,
+    /// The stream that caused the error, if one did.
+    #[prost(string, optional, tag = "8")]
+    pub stream: ::core::option::Option<::prost::alloc::string::String>,
+    /// The consumer whose position caused a CONFLICT. `next_seq` is then its position, or 0 for none.
+    #[prost(string, optional, tag = "9")]
+    pub consumer: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The moment at which a submit is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1754,6 +2118,699 @@ pub mod log_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tercet.v1.Log";
     impl<T> tonic::server::NamedService for LogServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod streams_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Named streams, and the positions of their consumers. An empty name means `default`, the stream
+    /// that the service `Log` appends to and reads.
+    #[derive(Debug, Clone)]
+    pub struct StreamsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl StreamsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> StreamsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> StreamsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            StreamsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Sets positions, trims streams and appends records. All of it happens, or nothing. Answers OK
+        /// when a majority has it on disk.
+        pub async fn append(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AppendRequest>,
+        ) -> std::result::Result<tonic::Response<super::AppendResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tercet.v1.Streams/Append");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Streams", "Append"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Performs a stream of appends, as `Log.SubmitStream` does.
+        pub async fn append_many(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::AppendRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::AppendManyResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Streams/AppendMany",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Streams", "AppendMany"));
+            self.inner.streaming(req, path, codec).await
+        }
+        /// Reads committed records of one stream in order. The first message comes at once, even without
+        /// records. With `follow`, new records are sent as they are committed.
+        pub async fn read_records(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadRecordsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ReadRecordsResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Streams/ReadRecords",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Streams", "ReadRecords"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Lists the streams that the client may read, by name.
+        pub async fn list_streams(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListStreamsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListStreamsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Streams/ListStreams",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Streams", "ListStreams"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Describes one stream.
+        pub async fn get_stream(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetStreamRequest>,
+        ) -> std::result::Result<tonic::Response<super::StreamInfo>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Streams/GetStream",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Streams", "GetStream"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Creates, configures or deletes a stream.
+        pub async fn change_stream(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeStreamRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeStreamResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Streams/ChangeStream",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Streams", "ChangeStream"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod streams_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with StreamsServer.
+    #[async_trait]
+    pub trait Streams: std::marker::Send + std::marker::Sync + 'static {
+        /// Sets positions, trims streams and appends records. All of it happens, or nothing. Answers OK
+        /// when a majority has it on disk.
+        async fn append(
+            &self,
+            request: tonic::Request<super::AppendRequest>,
+        ) -> std::result::Result<tonic::Response<super::AppendResponse>, tonic::Status>;
+        /// Server streaming response type for the AppendMany method.
+        type AppendManyStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::AppendManyResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Performs a stream of appends, as `Log.SubmitStream` does.
+        async fn append_many(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::AppendRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::AppendManyStream>, tonic::Status>;
+        /// Server streaming response type for the ReadRecords method.
+        type ReadRecordsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ReadRecordsResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Reads committed records of one stream in order. The first message comes at once, even without
+        /// records. With `follow`, new records are sent as they are committed.
+        async fn read_records(
+            &self,
+            request: tonic::Request<super::ReadRecordsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::ReadRecordsStream>,
+            tonic::Status,
+        >;
+        /// Lists the streams that the client may read, by name.
+        async fn list_streams(
+            &self,
+            request: tonic::Request<super::ListStreamsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListStreamsResponse>,
+            tonic::Status,
+        >;
+        /// Describes one stream.
+        async fn get_stream(
+            &self,
+            request: tonic::Request<super::GetStreamRequest>,
+        ) -> std::result::Result<tonic::Response<super::StreamInfo>, tonic::Status>;
+        /// Creates, configures or deletes a stream.
+        async fn change_stream(
+            &self,
+            request: tonic::Request<super::ChangeStreamRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeStreamResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Named streams, and the positions of their consumers. An empty name means `default`, the stream
+    /// that the service `Log` appends to and reads.
+    #[derive(Debug)]
+    pub struct StreamsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> StreamsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for StreamsServer<T>
+    where
+        T: Streams,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tercet.v1.Streams/Append" => {
+                    #[allow(non_camel_case_types)]
+                    struct AppendSvc<T: Streams>(pub Arc<T>);
+                    impl<T: Streams> tonic::server::UnaryService<super::AppendRequest>
+                    for AppendSvc<T> {
+                        type Response = super::AppendResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AppendRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Streams>::append(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AppendSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Streams/AppendMany" => {
+                    #[allow(non_camel_case_types)]
+                    struct AppendManySvc<T: Streams>(pub Arc<T>);
+                    impl<
+                        T: Streams,
+                    > tonic::server::StreamingService<super::AppendRequest>
+                    for AppendManySvc<T> {
+                        type Response = super::AppendManyResponse;
+                        type ResponseStream = T::AppendManyStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::AppendRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Streams>::append_many(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AppendManySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Streams/ReadRecords" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadRecordsSvc<T: Streams>(pub Arc<T>);
+                    impl<
+                        T: Streams,
+                    > tonic::server::ServerStreamingService<super::ReadRecordsRequest>
+                    for ReadRecordsSvc<T> {
+                        type Response = super::ReadRecordsResponse;
+                        type ResponseStream = T::ReadRecordsStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadRecordsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Streams>::read_records(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadRecordsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Streams/ListStreams" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListStreamsSvc<T: Streams>(pub Arc<T>);
+                    impl<
+                        T: Streams,
+                    > tonic::server::UnaryService<super::ListStreamsRequest>
+                    for ListStreamsSvc<T> {
+                        type Response = super::ListStreamsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListStreamsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Streams>::list_streams(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListStreamsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Streams/GetStream" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetStreamSvc<T: Streams>(pub Arc<T>);
+                    impl<T: Streams> tonic::server::UnaryService<super::GetStreamRequest>
+                    for GetStreamSvc<T> {
+                        type Response = super::StreamInfo;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetStreamRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Streams>::get_stream(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetStreamSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Streams/ChangeStream" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeStreamSvc<T: Streams>(pub Arc<T>);
+                    impl<
+                        T: Streams,
+                    > tonic::server::UnaryService<super::ChangeStreamRequest>
+                    for ChangeStreamSvc<T> {
+                        type Response = super::ChangeStreamResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeStreamRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Streams>::change_stream(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeStreamSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for StreamsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tercet.v1.Streams";
+    impl<T> tonic::server::NamedService for StreamsServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -17,14 +17,16 @@ impl Raft {
 
     // --- proposals ---
 
-    /// Appends the proposals that the limits allow, and refuses the others.
+    /// Appends the proposals that the limits allow, and refuses all from the first that they do not.
     pub(crate) fn lead_propose(&mut self, sizes: &[u64]) {
         let term = self.hard_state.term;
         let limit = self.config.uncommitted_bytes_max;
         let mut index = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return };
+        // The caller has decided on each proposal as if the earlier ones were in the log.
+        let mut too_much = false;
         for bytes in sizes.iter().copied() {
-            let too_much = leader.uncommitted_bytes > 0 && leader.uncommitted_bytes + bytes > limit;
+            too_much |= leader.uncommitted_bytes > 0 && leader.uncommitted_bytes + bytes > limit;
             if leader.transfer.is_some() {
                 self.outputs.push_back(Output::Refused { reason: Refusal::Transferring });
             } else if too_much {

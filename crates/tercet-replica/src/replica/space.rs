@@ -162,6 +162,16 @@ impl<D: Disk> Replica<D> {
         self.log().map_or(NodeSet::EMPTY, |log| log.space.full_peers())
     }
 
+    /// Returns the free space of the disk in bytes, if it is known.
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.log()?.wal.free_bytes()
+    }
+
+    /// Returns the length of the log's segment files together, in bytes.
+    pub fn log_bytes(&self) -> u64 {
+        self.log().map_or(0, |log| log.wal.bytes())
+    }
+
     /// Does what a leader does about full disks from time to time.
     pub(super) fn lead_full_disks(&mut self, now: Time) -> Result<(), Fatal> {
         let Phase::Running(log) = &mut self.phase else { return Ok(()) };

@@ -510,6 +510,11 @@ const fn code_of(reason: Reason) -> i32 {
         Reason::ChangePending => 25,
         Reason::NoQuorumAfter => 26,
         Reason::UpgradeBlocked => 27,
+        Reason::UpgradeNeeded => 28,
+        Reason::NotFound => 29,
+        Reason::Exists => 30,
+        Reason::Recreated => 31,
+        Reason::Repairing => 32,
         Reason::Internal | _ => 16,
     }
 }

@@ -218,6 +218,8 @@ impl Driver<'_> {
             unwritable: status.is_unwritable,
             cluster_version: self.replica.versions().cluster,
             cluster_version_max: self.replica.versions().program,
+            free_bytes: self.replica.free_bytes(),
+            log_bytes: self.replica.log_bytes(),
             cautions: trust.cautions(),
             insecure: trust.is_open,
             revoked: revoked.map(ToString::to_string).collect(),

@@ -469,6 +469,11 @@ impl<D: Disk> Wal<D> {
         self.segments.iter().map(|segment| segment.bytes).sum()
     }
 
+    /// Returns the free space of the disk at the last [`Self::room`] in bytes, if it is known.
+    pub fn free_bytes(&self) -> Option<u64> {
+        Some(self.free_bytes).filter(|bytes| *bytes != u64::MAX)
+    }
+
     /// Checks whether a segment file was deleted, replaced or shortened while it was open. Each
     /// call checks the newest segment and one other, in turn.
     ///

@@ -27,7 +27,7 @@ impl From<ApiError> for Problem {
 pub(in crate::api) const fn status_of(reason: Reason) -> StatusCode {
     match reason {
         Reason::Conflict => StatusCode::PRECONDITION_FAILED,
-        Reason::NoLeader | Reason::LeadershipLost | Reason::Quarantined => {
+        Reason::NoLeader | Reason::LeadershipLost | Reason::Quarantined | Reason::Repairing => {
             StatusCode::SERVICE_UNAVAILABLE
         }
         Reason::NotLeader => StatusCode::TEMPORARY_REDIRECT,
@@ -35,7 +35,7 @@ pub(in crate::api) const fn status_of(reason: Reason) -> StatusCode {
         Reason::Overloaded => StatusCode::TOO_MANY_REQUESTS,
         Reason::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
         Reason::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
-        Reason::NotAMember => StatusCode::NOT_FOUND,
+        Reason::NotAMember | Reason::NotFound => StatusCode::NOT_FOUND,
         Reason::KeyExpired
         | Reason::WrongCluster
         | Reason::SlotTaken
@@ -45,6 +45,9 @@ pub(in crate::api) const fn status_of(reason: Reason) -> StatusCode {
         | Reason::LastVoter
         | Reason::ChangePending
         | Reason::UpgradeBlocked
+        | Reason::UpgradeNeeded
+        | Reason::Exists
+        | Reason::Recreated
         | Reason::NoQuorumAfter => StatusCode::CONFLICT,
         Reason::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         Reason::Future => StatusCode::RANGE_NOT_SATISFIABLE,
