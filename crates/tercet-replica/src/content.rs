@@ -4,13 +4,14 @@ use bytes::Bytes;
 use tercet_raft::{
     EntryKind, EntryMeta, Envelope, FetchOutcome, Incarnation, Message, NodeId, SlotState,
 };
-use tercet_wal::{Entry, EntryHeader};
+use tercet_wal::{Entry, EntryHeader, KIND_APPEND, KIND_RELOCATE};
 
 use crate::client::revoked_by;
 use crate::error::Unsupported;
 use crate::log_head::{LogHead, head_message};
 use crate::record::{Records, RecordsError, check_records, records_of};
 use crate::request::RequestId;
+use crate::streams::entry::{self as streams, Body, KIND_CATALOG};
 
 /// The kind of a no-op, the first entry of a leader.
 pub(crate) const KIND_NOOP: u8 = 1;
@@ -52,6 +53,8 @@ pub enum LoggedContent {
     },
     /// The revocation of a client's name.
     Revoke,
+    /// Changes of streams, or copies of their records, without new records of `default`.
+    Streams,
     /// Unknown, because the bytes are corrupt and have not been fetched from a peer yet.
     Damaged,
     /// The opening of a session by a client.
@@ -91,7 +94,7 @@ impl MemberChange {
 
 /// Returns whether this program knows a kind of entries.
 pub(crate) const fn is_known(kind: u8) -> bool {
-    matches!(kind, KIND_NOOP..=KIND_REVOKE)
+    matches!(kind, KIND_NOOP..=KIND_RELOCATE)
 }
 
 /// Checks that this program knows what an entry means.
@@ -119,7 +122,7 @@ pub(crate) fn kind_of(entry: &Entry) -> EntryKind {
             (Some(node), Some(state)) => EntryKind::Member { node, state, fresh: *fresh == 1 },
             _ => EntryKind::Noop,
         },
-        (KIND_RECORDS | KIND_TRIM | KIND_REVOKE, _) => EntryKind::Payload,
+        (KIND_RECORDS | KIND_TRIM..=KIND_RELOCATE, _) => EntryKind::Payload,
         _ => EntryKind::Noop,
     }
 }
@@ -156,10 +159,15 @@ pub(crate) fn logged_entry(entry: &Entry) -> Result<LoggedEntry, RecordsError> {
             LoggedContent::Member(MemberChange { node, state, fresh })
         }
         EntryKind::Payload if entry.header.kind == KIND_TRIM => {
-            let first_seq = LogHead::of(entry).map_or(1, |head| head.next_seq);
+            let first_seq = LogHead::of(entry).map_or(1, |head| head.first_seq());
             LoggedContent::Trim { first_seq }
         }
         EntryKind::Payload if entry.header.kind == KIND_REVOKE => LoggedContent::Revoke,
+        EntryKind::Payload
+            if entry.header.kind >= KIND_CATALOG && entry.header.record_count == 0 =>
+        {
+            LoggedContent::Streams
+        }
         EntryKind::Payload => match records_of(entry)? {
             Records { request: RequestId::OpenSession { .. }, .. } => LoggedContent::Session,
             Records { request, values, .. } => LoggedContent::Records { request, values },
@@ -217,12 +225,22 @@ pub(crate) fn metas_match(envelope: &Envelope, entries: &[Entry]) -> bool {
     }
 }
 
+/// Returns whether an entry has new records for any stream.
+pub(crate) fn has_new_records(entry: &Entry) -> bool {
+    let is_append = entry.header.kind == KIND_APPEND;
+    entry.header.record_count > 0
+        || is_append && Body::of(entry).is_some_and(|body| !body.batches.is_empty())
+}
+
 pub(crate) fn can_be_applied(entry: &Entry) -> bool {
     if entry.header.kind == KIND_TRIM {
         return LogHead::of(entry).is_some();
     }
     if entry.header.kind == KIND_REVOKE {
         return revoked_by(entry).is_some();
+    }
+    if matches!(entry.header.kind, KIND_CATALOG..=KIND_RELOCATE) {
+        return streams::is_valid(entry);
     }
     let has_records = entry.header.record_count > 0 || kind_of(entry) == EntryKind::Payload;
     !has_records || check_records(entry).is_ok()

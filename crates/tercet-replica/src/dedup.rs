@@ -19,8 +19,10 @@ use tercet_wal::{Disk, DiskFile, Entry, EntryHeader};
 use crate::client::ClientName;
 use crate::compat;
 use crate::content::KIND_RECORDS;
+use crate::io::Submit;
 use crate::record::request_of;
 use crate::request::{Numbered, RequestId, session_id};
+use crate::streams::entry::{Body, Receipt};
 
 /// The time for which requests are remembered, in milliseconds of log time.
 pub(crate) const KEPT_MS: u64 = 10 * 60 * 1000;
@@ -35,22 +37,51 @@ const SESSION_BYTES: usize = 160;
 const REQUEST_BYTES: usize = 48;
 const KEY_BYTES: usize = 160;
 
+/// The bit of an encoded count of records which says that more results follow.
+const HAS_MORE: u32 = 1 << 31;
+
 /// The entry that holds a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct RequestRecord {
     pub(crate) index: u64,
+    /// The first record; or the result of the first operation, if the request has operations.
     pub(crate) first_seq: u64,
     pub(crate) record_count: u32,
     /// The checksum of the request's records. It distinguishes two requests with the same name.
     pub(crate) digest: u32,
     /// The log time of the entry.
     pub(crate) time_ms: u64,
+    /// The results of the operations after the first.
+    pub(crate) more: Option<Arc<[u64]>>,
 }
 
 impl RequestRecord {
     pub(crate) const fn new(digest: u32, header: &EntryHeader) -> Self {
         let EntryHeader { index, first_seq, record_count, time_ms, .. } = *header;
-        Self { index, first_seq, record_count, digest, time_ms }
+        Self { index, first_seq, record_count, digest, time_ms, more: None }
+    }
+
+    /// Returns the record of an entry of the kind Append, which has so many records for all streams.
+    pub(crate) fn with_results(
+        digest: u32,
+        header: &EntryHeader,
+        record_count: u32,
+        results: &[u64],
+    ) -> Self {
+        let (first_seq, more) =
+            results.split_first().map_or((0, &[][..]), |(first, more)| (*first, more));
+        let more = (!more.is_empty()).then(|| more.into());
+        Self { first_seq, record_count, more, ..Self::new(digest, header) }
+    }
+
+    /// Returns whether a request with this digest repeats this one, or only asks for its result.
+    pub(crate) fn is_of(&self, submit: &Submit, digest: u32) -> bool {
+        submit.is_empty()
+            || self.digest == digest && self.record_count as usize == submit.record_count()
+    }
+
+    fn more_bytes(&self) -> usize {
+        self.more.as_ref().map_or(0, |more| 32 + 8 * more.len())
     }
 }
 
@@ -65,6 +96,13 @@ pub(crate) struct LoggedRequest {
 impl LoggedRequest {
     /// Returns the request that an entry holds, or `None` if it holds none.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
+        if let Some(body) = Body::of(entry) {
+            let Receipt { client, request: id, digest, results, .. } = body.receipt()?;
+            let count =
+                body.batches().fold(0_u32, |sum, batch| sum.saturating_add(batch.span.count));
+            let record = RequestRecord::with_results(digest, &entry.header, count, &results);
+            return Some(Self { client, id, record });
+        }
         if entry.header.kind != KIND_RECORDS {
             return None;
         }
@@ -74,7 +112,7 @@ impl LoggedRequest {
 }
 
 /// The result of looking up a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum LookupResult {
     /// The log does not hold the request.
     New,
@@ -129,7 +167,7 @@ impl DedupTable {
         // A binary id that happens to be UTF-8 arrives as a key.
         let binary = key.as_bytes().try_into().ok().map(u128::from_be_bytes);
         let mut ids = std::iter::once(compat::request_id_of_key(key)).chain(binary);
-        ids.find_map(|id| migrated.keys.get(&compat::key_of(id)).copied())
+        ids.find_map(|id| migrated.keys.get(&compat::key_of(id)).cloned())
     }
 
     /// Adds a request whose entry is in the log.
@@ -138,14 +176,15 @@ impl DedupTable {
         let is_migrated = client == *compat::CLIENT;
         let own = self.clients.entry(client).or_default();
         self.bytes -= own.bytes();
+        let time_ms = record.time_ms;
         own.insert(&id, record);
         if is_migrated && own.keys.len() > compat::KEYS_MAX {
             own.forget_oldest_key();
         }
         self.bytes += own.bytes();
-        if record.time_ms >= self.sweep_at_ms {
-            self.sweep_at_ms = record.time_ms + SWEEP_MS;
-            self.clients.values_mut().for_each(|requests| requests.sweep(record.time_ms));
+        if time_ms >= self.sweep_at_ms {
+            self.sweep_at_ms = time_ms + SWEEP_MS;
+            self.clients.values_mut().for_each(|requests| requests.sweep(time_ms));
             self.count();
         }
     }
@@ -190,8 +229,8 @@ struct ClientRequests {
     keys_by_age: VecDeque<(u64, Arc<str>)>,
     /// The number of requests in all sessions.
     request_count: usize,
-    /// The total length of all keys, in bytes.
-    key_text_bytes: usize,
+    /// The size of all keys, and of the results that do not fit into their records, in bytes.
+    extra_bytes: usize,
 }
 
 /// The requests of a session that its client may repeat.
@@ -234,7 +273,7 @@ impl ClientRequests {
                     return LookupResult::Forgotten;
                 }
                 match session.find(*number) {
-                    Ok(at) => LookupResult::Known(session.requests[at].1),
+                    Ok(at) => LookupResult::Known(session.requests[at].1.clone()),
                     Err(_) if session.requests.len() >= SESSION_REQUESTS_MIN && is_full() => {
                         LookupResult::Full
                     }
@@ -242,7 +281,7 @@ impl ClientRequests {
                 }
             }
             RequestId::Key(key) => match self.keys.get(key) {
-                Some(record) => LookupResult::Known(*record),
+                Some(record) => LookupResult::Known(record.clone()),
                 None if is_full() => LookupResult::Full,
                 None => LookupResult::New,
             },
@@ -264,10 +303,10 @@ impl ClientRequests {
             RequestId::Trim { .. } | RequestId::Member(_) | RequestId::Revoke(_) => {}
             RequestId::Key(key) => {
                 if !self.keys.contains_key(key) {
-                    self.keys.insert(Arc::clone(key), record);
-                    self.key_text_bytes += key.len();
+                    self.extra_bytes += key.len() + record.more_bytes();
                     let at = self.keys_by_age.partition_point(|(time, _)| *time <= record.time_ms);
                     self.keys_by_age.insert(at, (record.time_ms, Arc::clone(key)));
+                    self.keys.insert(Arc::clone(key), record);
                 }
             }
         }
@@ -286,12 +325,14 @@ impl ClientRequests {
         if answered_below > session.answered_below {
             session.answered_below = answered_below;
             let answered = session.requests.partition_point(|(number, _)| *number < answered_below);
-            session.requests.drain(..answered);
+            let removed = session.requests.drain(..answered);
+            self.extra_bytes -= removed.map(|(_, record)| record.more_bytes()).sum::<usize>();
             self.request_count -= answered;
         }
         if number >= session.answered_below
             && let Err(at) = session.find(number)
         {
+            self.extra_bytes += record.more_bytes();
             session.requests.insert(at, (number, record));
             self.request_count += 1;
         }
@@ -306,8 +347,8 @@ impl ClientRequests {
 
     fn forget_oldest_key(&mut self) {
         if let Some((_, key)) = self.keys_by_age.pop_front() {
-            self.keys.remove(&key);
-            self.key_text_bytes -= key.len();
+            self.extra_bytes -=
+                self.keys.remove(&key).map_or(0, |record| key.len() + record.more_bytes());
         }
     }
 
@@ -355,7 +396,10 @@ impl ClientRequests {
     /// Calculates the two totals again.
     fn count(&mut self) {
         self.request_count = self.sessions.values().map(|session| session.requests.len()).sum();
-        self.key_text_bytes = self.keys.keys().map(|key| key.len()).sum();
+        let numbered = self.sessions.values().flat_map(|session| &session.requests);
+        self.extra_bytes =
+            self.keys.iter().map(|(key, record)| key.len() + record.more_bytes()).sum::<usize>()
+                + numbered.map(|(_, record)| record.more_bytes()).sum::<usize>();
     }
 
     /// Returns the approximate memory that the table uses, in bytes.
@@ -363,7 +407,7 @@ impl ClientRequests {
         self.sessions.len() * SESSION_BYTES
             + self.request_count * REQUEST_BYTES
             + self.keys.len() * KEY_BYTES
-            + self.key_text_bytes
+            + self.extra_bytes
     }
 
     /// Returns the number of remembered requests.
@@ -456,18 +500,30 @@ impl RequestRecord {
         out.put_u64_le(self.index);
         out.put_u64_le(self.first_seq);
         out.put_u32_le(self.digest);
-        out.put_u32_le(self.record_count);
+        out.put_u32_le(self.record_count | if self.more.is_some() { HAS_MORE } else { 0 });
         out.put_u64_le(self.time_ms);
+        if let Some(more) = &self.more {
+            out.put_u16_le(u16::try_from(more.len()).expect("a request has few operations"));
+            more.iter().for_each(|result| out.put_u64_le(*result));
+        }
     }
 
     fn decode(rest: &mut &[u8]) -> Option<Self> {
-        Some(Self {
+        let mut record = Self {
             index: rest.try_get_u64_le().ok()?,
             first_seq: rest.try_get_u64_le().ok()?,
             digest: rest.try_get_u32_le().ok()?,
             record_count: rest.try_get_u32_le().ok()?,
             time_ms: rest.try_get_u64_le().ok()?,
-        })
+            more: None,
+        };
+        if record.record_count & HAS_MORE != 0 {
+            record.record_count -= HAS_MORE;
+            let count = rest.try_get_u16_le().ok()?;
+            record.more =
+                Some((0..count).map(|_| rest.try_get_u64_le().ok()).collect::<Option<_>>()?);
+        }
+        Some(record)
     }
 }
 
@@ -550,7 +606,14 @@ mod tests {
     const NO_LIMIT: usize = usize::MAX;
 
     fn record(index: u64, time_ms: u64) -> RequestRecord {
-        RequestRecord { index, first_seq: index * 10, record_count: 1, digest: 7, time_ms }
+        RequestRecord {
+            more: None,
+            index,
+            first_seq: index * 10,
+            record_count: 1,
+            digest: 7,
+            time_ms,
+        }
     }
 
     fn key(number: u64) -> RequestId {

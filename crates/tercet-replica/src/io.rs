@@ -15,6 +15,7 @@ use crate::health::SlowDisk;
 use crate::identity::Identity;
 use crate::record::RecordsError;
 use crate::request::RequestId;
+use crate::streams::operation::{Operation, StreamError, StreamRecord};
 use crate::version::Versions;
 
 /// A message between two replicas.
@@ -64,9 +65,12 @@ pub struct Submit {
     /// The number that [`Effect::Submitted`] repeats, chosen by the driver. 0 is for requests that
     /// the replica makes itself.
     pub tag: u64,
-    /// The values, in order. The list is empty in two cases: the request opens a session, or it
-    /// asks for the result of an earlier request with the same name.
+    /// The values for `default`, in order. The list is empty if the request has operations, opens a
+    /// session, or asks for the result of an earlier request with the same name.
     pub records: Vec<Bytes>,
+    /// The steps of a request for streams, in the place of `records` and `expect_next`. All of them are
+    /// carried out, in order, or none.
+    pub operations: Vec<Operation>,
     /// The client that asks.
     pub client: ClientName,
     /// The name by which the log recognises a repeated request.
@@ -75,6 +79,31 @@ pub struct Submit {
     pub expect_next: Option<u64>,
     /// Whether the answer waits until every member has the records durably.
     pub wait_all: bool,
+}
+
+impl Submit {
+    /// Returns a request that the replica makes itself. Drivers count their tags from 1.
+    pub(crate) const fn own_trim(before: u64) -> Self {
+        Self {
+            tag: 0,
+            records: Vec::new(),
+            operations: Vec::new(),
+            client: ClientName::ANONYMOUS,
+            request: RequestId::Trim { before },
+            expect_next: None,
+            wait_all: false,
+        }
+    }
+
+    /// Returns whether the request has neither records nor operations.
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.operations.is_empty()
+    }
+
+    /// Returns the number of records for all streams.
+    pub(crate) fn record_count(&self) -> usize {
+        self.records.len() + self.operations.iter().map(|step| step.records().len()).sum::<usize>()
+    }
 }
 
 /// The result of a submit whose records are committed, that is, durable on a majority.
@@ -95,10 +124,12 @@ pub struct Submitted {
     pub key_held_ms: Option<u64>,
     /// The members that are known to have the records durably.
     pub durable_on: NodeSet,
+    /// One number for each of [`Submit::operations`]. `first_seq` and `last_seq` mean nothing then.
+    pub results: Vec<u64>,
 }
 
 /// The reason why records were not appended, or are not known to be.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SubmitError {
     /// This node does not lead. Nothing was appended.
     NotLeader,
@@ -133,6 +164,17 @@ pub enum SubmitError {
     LeadershipLost,
     /// The members were not changed.
     Member(MemberError),
+    /// A stream refuses an operation. Nothing was appended.
+    Stream(StreamError),
+    /// The version of the cluster has no streams. Nothing was appended.
+    UpgradeNeeded,
+    /// The first request for streams needs this much free space for cleaning. Nothing was appended.
+    NoReserve {
+        /// The space in bytes, in addition to the reserve of the configuration.
+        bytes: u64,
+    },
+    /// The leader has not read or indexed all that the decision needs. Nothing was appended. Retry soon.
+    CatchingUp,
 }
 
 /// The reason why a member was not changed.
@@ -190,6 +232,12 @@ pub struct Record {
     pub value: Bytes,
 }
 
+impl From<StreamRecord> for Record {
+    fn from(record: StreamRecord) -> Self {
+        Self { seq: record.seq, value: record.value.unwrap_or_default() }
+    }
+}
+
 /// The reason why records cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
@@ -208,6 +256,12 @@ pub enum ReadError {
         /// The sequence number of the first record that is left.
         first_seq: u64,
     },
+    /// The stream is missing, is another one, or has trimmed the record.
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+    /// This node lacks copies of old records or a part of its index, and is getting them. Retry later.
+    #[error("this node is catching up or indexing its streams: try again, or ask another node")]
+    Repairing,
     /// The body of an entry does not match its header.
     #[error(transparent)]
     Records(#[from] RecordsError),

@@ -46,6 +46,7 @@ mod restore;
 mod roster;
 #[cfg(test)]
 mod search;
+mod streams;
 mod text;
 mod values;
 mod version;
@@ -72,8 +73,9 @@ pub use migrate::MigrationError;
 pub use record::{Records, RecordsError, records_body, records_of, time_of_day_ms};
 pub use recover::{RecoverError, Survey, recover, recover_without, survey};
 pub use replica::{
-    CommittedEntries, CompletedJob, CompletedRead, FoundRecords, Introduction, PendingJob,
-    PendingRead, PendingRecords, Reading, Replica, Route, Routes, UNKNOWN_VALUES_ADVICE,
+    CleaningStatus, CommittedEntries, CompletedJob, CompletedRead, FoundRecords, Introduction,
+    PendingJob, PendingRead, PendingRecords, Reading, RecordPage, Replica, Route, Routes, Start,
+    UNKNOWN_VALUES_ADVICE,
 };
 pub use request::{
     ADDRESS_BYTES_MAX, KEY_BYTES_MAX, MemberRequest, Numbered, RequestId, session_id,
@@ -82,5 +84,11 @@ pub use restore::{
     LogEnd, RESTORED_FILE, RestoreError, RestoreState, Restored, Restoring, revoked_in,
 };
 pub use roster::Roster;
+pub use streams::operation::{
+    Action, DEFAULT_STREAM, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord,
+    OPERATIONS_MAX, Operation, Position, StreamError, StreamInfo, StreamRecord, StreamRefusal,
+    TrimTo,
+};
+pub use streams::salvage::StreamLoss;
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
-pub use version::{Upgrade, UpgradeError, VERSION_MAX, VERSION_MIN, Versions};
+pub use version::{Upgrade, UpgradeError, VERSION_MAX, VERSION_MIN, VERSION_STREAMS, Versions};

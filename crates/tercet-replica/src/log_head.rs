@@ -12,8 +12,7 @@
 //! Numbers are little-endian. The last part is a checkpoint of the table of requests (`dedup.rs`):
 //! the last entry that goes, and all requests up to there that may still be repeated.
 //!
-//! A state machine that a user's program computes from the log would need its own snapshot here.
-//! There is none yet: such a program must read the records before they are trimmed.
+//! In a log with streams, eight zero bytes and the catalog come first. No sequence number is 0.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +23,8 @@ use tercet_wal::{Disk, Entry, Wal, WalError};
 use crate::client::ClientName;
 use crate::content::{KIND_TRIM, slot_state, slot_state_number};
 use crate::dedup::Checkpoint;
+use crate::streams::IS_BUILT;
+use crate::streams::catalog::{Catalog, DEFAULT_ID};
 
 /// The maximum size of a head in bytes. A peer receives it in one message.
 pub(crate) const HEAD_BYTES_MAX: usize = 15 << 20;
@@ -31,7 +32,7 @@ pub(crate) const HEAD_BYTES_MAX: usize = 15 << 20;
 /// The part of the trimmed entries that is still needed.
 #[derive(Debug)]
 pub(crate) struct LogHead {
-    /// The sequence number of the first record that is left.
+    /// The sequence number of the first record whose own entry is left.
     pub(crate) next_seq: u64,
     /// The log time of the last entry that goes.
     pub(crate) time_ms: u64,
@@ -43,6 +44,8 @@ pub(crate) struct LogHead {
     pub(crate) revoked: Vec<ClientName>,
     /// The last entry that goes, and the requests up to there.
     pub(crate) requests: Checkpoint,
+    /// The catalog as of a later entry. Each of its records has a batch between that one and those that go.
+    pub(crate) catalog: Option<Catalog>,
 }
 
 impl LogHead {
@@ -51,7 +54,31 @@ impl LogHead {
         LogPos::new(self.requests.term, self.requests.index)
     }
 
-    /// Encodes a head. `requests` is an encoded [`Checkpoint`].
+    /// Returns the first record of `default` that is left, in its own entry or as a copy.
+    pub(crate) fn first_seq(&self) -> u64 {
+        let default = self.catalog.as_ref().and_then(|catalog| catalog.get(DEFAULT_ID));
+        default.map_or(self.next_seq, |stream| stream.extent.cut.first_seq.min(self.next_seq))
+    }
+
+    /// Returns the body of a head with a catalog in the place of the one that it has, if any.
+    pub(crate) fn with_catalog(mut body: &[u8], catalog: &Catalog) -> Vec<u8> {
+        Self::take_catalog(&mut body).expect("the head was checked");
+        let mut out = vec![0; 8];
+        catalog.encode(&mut out);
+        out.put_slice(body);
+        out
+    }
+
+    /// Takes the catalog from the beginning of a body. The outer `None` means that it is not valid.
+    fn take_catalog(rest: &mut &[u8]) -> Option<Option<Catalog>> {
+        let Some(after) = rest.strip_prefix(&[0; 8]).filter(|_| IS_BUILT) else {
+            return Some(None);
+        };
+        *rest = after;
+        Catalog::decode(rest).map(Some)
+    }
+
+    /// Encodes a head without a catalog. `requests` is an encoded [`Checkpoint`].
     pub(crate) fn encode(
         next_seq: u64,
         time_ms: u64,
@@ -91,6 +118,7 @@ impl LogHead {
             return None;
         }
         let rest = &mut entry.body();
+        let catalog = Self::take_catalog(rest)?;
         let (next_seq, time_ms) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
         let (mut table, mut addresses) = (Table::default(), BTreeMap::new());
         for _ in 0..rest.try_get_u64_le().ok()? {
@@ -111,11 +139,12 @@ impl LogHead {
             }
         }
         let requests = Checkpoint::decode(rest)?;
-        let head = Self { next_seq, time_ms, table, addresses, revoked, requests };
+        let head = Self { next_seq, time_ms, table, addresses, revoked, requests, catalog };
         let to = head.to();
         let is_possible = to.index > Index::ZERO
             && to.index.0 < entry.header.index
             && to.term.0 > 0
+            && head.catalog.as_ref().is_none_or(|catalog| catalog.index() >= to.index.0)
             && (1..=entry.header.first_seq).contains(&next_seq);
         is_possible.then_some(head)
     }

@@ -17,6 +17,7 @@ use tercet_wal::Entry;
 use crate::client::ClientName;
 use crate::io::Submit;
 use crate::request::RequestId;
+use crate::streams::entry::Body;
 
 const TIME_BYTES: usize = 8;
 
@@ -135,29 +136,49 @@ pub(crate) fn request_of(entry: &Entry) -> Result<(ClientName, RequestId, u32), 
     Ok((parts.client, parts.request, crc32c::crc32c(parts.lengths_and_values)))
 }
 
-/// Returns the values of an entry with records, as slices of the entry's bytes.
+/// Returns the new values of `default` in an entry with records, as slices of the entry's bytes.
 pub(crate) fn values_of(entry: &Entry) -> Result<impl Iterator<Item = &[u8]>, RecordsError> {
-    let Parts { lengths_and_values, lengths, .. } = parts_of(entry)?;
+    let body = Body::of(entry);
+    let (bytes, lengths) = match body {
+        Some(_) => Default::default(),
+        None => parts_of(entry).map(|parts| (parts.lengths_and_values, parts.lengths))?,
+    };
     let mut at = lengths.len();
-    Ok(lengths_in(lengths).map(move |length| {
+    let plain = lengths_in(lengths).map(move |length| {
         at += length;
-        &lengths_and_values[at - length..at]
-    }))
+        &bytes[at - length..at]
+    });
+    let batches = body.into_iter().flat_map(Body::new_of_default);
+    Ok(plain.chain(
+        batches.flat_map(|batch| batch.records()).map(|record| record.value.unwrap_or_default()),
+    ))
 }
 
 /// Returns the leader's time of day in an entry with records, in milliseconds since 1970.
 pub fn time_of_day_ms(entry: &Entry) -> Option<u64> {
+    if let Some(body) = Body::of(entry) {
+        return body
+            .receipt()
+            .filter(|_| !body.batches.is_empty())
+            .map(|receipt| receipt.time_of_day_ms);
+    }
     let time = entry.body().first_chunk().filter(|_| entry.header.record_count > 0)?;
     Some(u64::from_le_bytes(*time))
 }
 
-/// Decodes the body of an entry with records.
+/// Decodes the body of an entry with records of `default`.
 ///
 /// # Errors
 /// Returns [`RecordsError`] if the body does not match the header. No leader makes such an entry.
 pub fn records_of(entry: &Entry) -> Result<Records, RecordsError> {
-    let Parts { client, request, .. } = parts_of(entry)?;
-    let time = entry.body()[..TIME_BYTES].try_into().expect("checked with the request");
+    let (time_of_day_ms, client, request) = match Body::of(entry).and_then(Body::receipt) {
+        Some(receipt) => (receipt.time_of_day_ms, receipt.client, receipt.request),
+        None => {
+            let Parts { client, request, .. } = parts_of(entry)?;
+            let time = entry.body()[..TIME_BYTES].try_into().expect("checked with the request");
+            (u64::from_le_bytes(time), client, request)
+        }
+    };
     let values = values_of(entry)?.map(|value| entry.frame.slice_ref(value)).collect();
-    Ok(Records { time_of_day_ms: u64::from_le_bytes(time), client, request, values })
+    Ok(Records { time_of_day_ms, client, request, values })
 }

@@ -15,6 +15,8 @@ use crate::identity::{
 use crate::io::Member;
 use crate::log_head::trimmed_head;
 use crate::roster::Roster;
+use crate::streams::salvage::{StreamLoss, salvage};
+use crate::values::LogStart;
 use crate::values::{FILE, ValuesFile};
 
 /// The size of the entries that are read at a time, in bytes.
@@ -37,6 +39,9 @@ pub struct Survey {
     pub committed_seq: u64,
     /// The members, by this log.
     pub members: Vec<Member>,
+    /// The streams that lose records which this directory knows to have been committed. Its node had not
+    /// received all copies of their old records.
+    pub losses: Vec<StreamLoss>,
 }
 
 /// The reason why a cluster cannot be recovered from a directory.
@@ -99,9 +104,11 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
     let head = trimmed_head(&wal).map_err(RecoverError::Log)?;
     let first_seq = head.as_ref().map_or(1, |head| head.next_seq);
     let mut values = match disk.open(FILE)? {
-        Some(_) => {
-            Some(ValuesFile::open(disk, recovered.last_index, (wal.first_index(), first_seq))?)
-        }
+        Some(_) => Some(ValuesFile::open(
+            disk,
+            recovered.last_index,
+            LogStart::plain(wal.first_index(), first_seq),
+        )?),
         None => None,
     };
     while let Some(known) = values.as_mut().filter(|known| known.has_trimmed()) {
@@ -140,6 +147,10 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
         last_seq,
         committed_seq,
         members,
+        losses: salvage(&wal)
+            .map_err(RecoverError::Log)?
+            .map(|found| found.losses)
+            .unwrap_or_default(),
     })
 }
 

@@ -186,9 +186,10 @@ impl From<&LoggedEntry> for Entry {
             LoggedContent::Member(change) => {
                 Self { member: Some((change.node.slot(), change.word().to_owned())), ..empty }
             }
-            LoggedContent::Noop | LoggedContent::Revoke | LoggedContent::Trim { .. } => {
-                Self { noop: true, ..empty }
-            }
+            LoggedContent::Noop
+            | LoggedContent::Revoke
+            | LoggedContent::Streams
+            | LoggedContent::Trim { .. } => Self { noop: true, ..empty },
             LoggedContent::Session => Self { session: true, ..empty },
             LoggedContent::Damaged => Self { damaged: true, ..empty },
             LoggedContent::Readmit(node) => Self { readmit: Some(node.slot()), ..empty },

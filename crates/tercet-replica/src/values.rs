@@ -18,10 +18,37 @@ use std::io;
 
 use tercet_wal::{Disk, DiskFile, Entry};
 
+use crate::log_head::LogHead;
 use crate::record::{RecordsError, values_of};
 
 pub(crate) const FILE: &str = "values.log";
 const PREFIX: &[u8] = b"write ";
+
+/// The beginning of a log, by its head.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct LogStart {
+    /// The first entry.
+    pub(crate) index: u64,
+    /// The first record of the file.
+    pub(crate) first_seq: u64,
+    /// The first record whose own entry is in the log. Cleaning has copied those before it to later entries.
+    pub(crate) original_seq: u64,
+}
+
+impl LogStart {
+    pub(crate) const fn plain(index: u64, first_seq: u64) -> Self {
+        Self { index, first_seq, original_seq: first_seq }
+    }
+
+    pub(crate) fn of(head: Option<&LogHead>) -> Self {
+        let Some(head) = head else { return Self::plain(1, 1) };
+        Self {
+            index: head.to().index.0 + 1,
+            first_seq: head.first_seq(),
+            original_seq: head.next_seq,
+        }
+    }
+}
 
 /// Returns the first line of the file for a log whose first record has this sequence number. A log
 /// that was never trimmed needs none.
@@ -138,12 +165,14 @@ pub(crate) fn render(entry: &Entry, out: &mut Vec<u8>) -> Result<(), RecordsErro
     if entry.header.record_count == 0 {
         return Ok(());
     }
-    for value in values_of(entry)? {
-        out.extend_from_slice(PREFIX);
-        escape_value(value, out);
-        out.push(b'\n');
-    }
+    values_of(entry)?.for_each(|value| render_value(value, out));
     Ok(())
+}
+
+fn render_value(value: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(PREFIX);
+    escape_value(value, out);
+    out.push(b'\n');
 }
 
 /// The reason why an entry's lines were not added to the file.
@@ -164,8 +193,11 @@ pub(crate) struct ValuesFile<F> {
     bytes: u64,
     /// The index of the last entry whose lines were written or confirmed.
     written: u64,
-    /// The sequence number of the first record after that entry.
+    /// The sequence number of the next line. It is that of the first record after that entry, once the
+    /// lines before `original_seq` are there.
     next_seq: u64,
+    /// See [`LogStart::original_seq`].
+    original_seq: u64,
     /// The index of the last entry whose lines were in the file already when it was opened.
     confirmed: u64,
     /// The first line of a new file, until it is written, or until a line of the log is confirmed.
@@ -215,11 +247,11 @@ const COUNTED_BYTES: u64 = 8 << 20;
 
 impl<F: DiskFile> ValuesFile<F> {
     /// Opens the file, or creates it. All bytes in it are unconfirmed. `log_end` is the last index
-    /// of the log. The log begins with the entry `first` and the record `first_seq`.
+    /// of the log.
     pub(crate) fn open<D: Disk<File = F>>(
         disk: &mut D,
         log_end: u64,
-        (first, first_seq): (u64, u64),
+        LogStart { index: first, first_seq, original_seq }: LogStart,
     ) -> io::Result<Self> {
         let file = match disk.open(FILE)? {
             Some(file) => file,
@@ -237,6 +269,7 @@ impl<F: DiskFile> ValuesFile<F> {
             bytes: 0,
             written: first - 1,
             next_seq: first_seq,
+            original_seq,
             confirmed: 0,
             first_line: first_line(first_seq).into_bytes(),
             buffer: Vec::new(),
@@ -261,6 +294,21 @@ impl<F: DiskFile> ValuesFile<F> {
         self.next_seq
     }
 
+    /// Returns the records that must be added by their numbers, before the next entry.
+    pub(crate) const fn missing(&self) -> std::ops::Range<u64> {
+        self.next_seq..self.original_seq
+    }
+
+    /// Goes on after entries that were trimmed before their lines were added. Returns `false` if the log
+    /// has no copies of their records.
+    pub(crate) const fn skip_to(&mut self, start: LogStart) -> bool {
+        let has_copies = start.first_seq < start.original_seq && start.first_seq <= self.next_seq;
+        if has_copies {
+            (self.written, self.original_seq) = (start.index - 1, start.original_seq);
+        }
+        has_copies
+    }
+
     /// Returns whether the file has unconfirmed bytes.
     pub(crate) const fn is_unconfirmed(&self) -> bool {
         self.bytes < self.found
@@ -280,7 +328,7 @@ impl<F: DiskFile> ValuesFile<F> {
     /// Returns whether unconfirmed bytes are left after the lines of the last entry that they can
     /// belong to.
     pub(crate) const fn has_unknown(&self) -> bool {
-        self.is_unconfirmed() && self.written >= self.log_end
+        self.is_unconfirmed() && self.written >= self.log_end && self.next_seq >= self.original_seq
     }
 
     /// Returns whether the unconfirmed bytes begin with lines of trimmed records.
@@ -361,35 +409,68 @@ impl<F: DiskFile> ValuesFile<F> {
     /// differ.
     pub(crate) fn append(&mut self, entry: &Entry) -> Result<(), AppendError> {
         assert_eq!(entry.header.index, self.written + 1, "values are written in the log's order");
+        if self.is_unconfirmed() && self.confirm(entry).map_err(AppendError::File)? {
+            return Ok(());
+        }
+        self.begin_lines().map_err(AppendError::File)?;
+        render(entry, &mut self.buffer).map_err(AppendError::Records)?;
+        self.note_written(entry);
+        Ok(())
+    }
+
+    /// Adds or compares the line of the first [missing](Self::missing) record.
+    pub(crate) fn append_missing(&mut self, value: &[u8]) -> io::Result<()> {
+        assert!(!self.missing().is_empty(), "values are written in the order of their numbers");
+        let render = |out: &mut Vec<u8>| render_value(value, out);
+        let is_confirmed = self.is_unconfirmed()
+            && self.confirm_lines(|out| {
+                render(out);
+                true
+            })?;
+        self.next_seq += 1;
+        if is_confirmed {
+            self.note_point();
+        } else {
+            self.begin_lines()?;
+            render(&mut self.buffer);
+        }
+        Ok(())
+    }
+
+    /// Prepares the buffer for new lines.
+    fn begin_lines(&mut self) -> io::Result<()> {
         if self.is_unconfirmed() {
-            if self.confirm(entry).map_err(AppendError::File)? {
-                return Ok(());
-            }
-            self.cut_unconfirmed().map_err(AppendError::File)?;
+            self.cut_unconfirmed()?;
         }
         if self.bytes > 0 {
             self.first_line.clear();
         }
         self.buffer.append(&mut self.first_line);
-        render(entry, &mut self.buffer).map_err(AppendError::Records)?;
-        self.note_written(entry);
         Ok(())
     }
 
     /// Compares the lines of the next entry with the unconfirmed bytes. Returns whether they are
     /// the same, and confirms them if they are.
     pub(crate) fn confirm(&mut self, entry: &Entry) -> io::Result<bool> {
+        if !self.confirm_lines(|out| render(entry, out).is_ok())? {
+            return Ok(false);
+        }
+        self.note_written(entry);
+        self.note_point();
+        self.confirmed = self.written;
+        Ok(true)
+    }
+
+    /// Confirms the lines that `render` makes, if it succeeds and the unconfirmed bytes begin with them.
+    fn confirm_lines(&mut self, render: impl FnOnce(&mut Vec<u8>) -> bool) -> io::Result<bool> {
         let mut lines = if self.bytes == 0 { self.first_line.clone() } else { Vec::new() };
-        if render(entry, &mut lines).is_err() || !self.has_at_end(&lines)? {
+        if !render(&mut lines) || !self.has_at_end(&lines)? {
             return Ok(false);
         }
         if !lines.is_empty() {
             self.first_line.clear();
         }
         self.bytes += lines.len() as u64;
-        self.note_written(entry);
-        self.note_point();
-        self.confirmed = self.written;
         Ok(true)
     }
 
@@ -466,7 +547,12 @@ impl<F: DiskFile> ValuesFile<F> {
 
 /// Reads until `enough` bytes are read, the buffer is full, or the file ends. Returns the number of
 /// bytes.
-fn fill<F: DiskFile>(file: &F, buffer: &mut [u8], at: u64, enough: usize) -> io::Result<usize> {
+pub(crate) fn fill<F: DiskFile>(
+    file: &F,
+    buffer: &mut [u8],
+    at: u64,
+    enough: usize,
+) -> io::Result<usize> {
     let mut filled = 0;
     while filled < enough.min(buffer.len()) {
         match file.read_at(&mut buffer[filled..], at + filled as u64)? {
@@ -512,7 +598,7 @@ mod tests {
         old.write_at(b"write old\n", 0).unwrap();
         old.sync().unwrap();
         disk.sync_dir("").unwrap();
-        ValuesFile::open(&mut disk, 1, (1, 1)).unwrap().cut_unconfirmed().unwrap();
+        ValuesFile::open(&mut disk, 1, LogStart::plain(1, 1)).unwrap().cut_unconfirmed().unwrap();
         assert_eq!(disk.after_crash(CrashSurvival::None).contents(FILE), Some(Vec::new()));
     }
 

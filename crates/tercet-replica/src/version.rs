@@ -15,8 +15,10 @@ use tercet_raft::{NodeId, NodeSet, Time};
 
 /// The version of the clusters of release 7b2ceea, which names none.
 pub const VERSION_MIN: u32 = 1;
+/// The first version whose logs may have named streams.
+pub const VERSION_STREAMS: u32 = 3;
 /// The newest version that this program speaks. docs/upgrading.md lists what each one adds.
-pub const VERSION_MAX: u32 = 2;
+pub const VERSION_MAX: u32 = 3;
 
 /// A member's announcement counts for this long. A paused process still has its connections.
 const ANNOUNCEMENT_HOLDS: Duration = Duration::from_secs(2);

@@ -172,6 +172,7 @@ pub(crate) fn answer(command: Command) {
                     Err(error)
                 }
                 Some(_) | None => Ok(Submitted {
+                    results: Vec::new(),
                     first_seq: NEXT_SEQ,
                     last_seq: (NEXT_SEQ + submit.records.len() as u64).saturating_sub(1),
                     term: 2,

@@ -112,6 +112,7 @@ pub(crate) fn decode_reply(message: Bytes) -> Result<ForwardReply, String> {
             duplicate: done.duplicate,
             key_held_ms: done.key_held_s.map(|s| s.saturating_mul(1000)),
             durable_on: done.durable_on.into_iter().filter_map(node).collect(),
+            results: Vec::new(),
         }),
         Answer::Error(detail) => Err(from_detail(detail)),
     };
@@ -127,6 +128,7 @@ mod tests {
     #[test]
     fn answers_come_back_as_they_were_given() {
         let done = Submitted {
+            results: Vec::new(),
             first_seq: 3,
             last_seq: 4,
             term: 2,

@@ -340,6 +340,7 @@ impl World {
             | LoggedContent::Readmit(_)
             | LoggedContent::Member(_)
             | LoggedContent::Revoke
+            | LoggedContent::Streams
             | LoggedContent::Trim { .. }
             | LoggedContent::Damaged => None,
         });

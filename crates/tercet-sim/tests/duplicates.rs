@@ -31,7 +31,7 @@ fn acknowledged(answer: Answer) -> Submitted {
 
 fn refusal(answer: &Answer) -> Option<SubmitError> {
     match answer {
-        Answer::Refused { why, .. } => Some(*why),
+        Answer::Refused { why, .. } => Some(why.clone()),
         Answer::Submitted(_) | Answer::Read(_) | Answer::Unknown => None,
     }
 }

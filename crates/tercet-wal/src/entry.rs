@@ -30,7 +30,7 @@ pub struct EntryHeader {
     pub first_seq: u64,
     /// The number of records in the entry.
     pub record_count: u32,
-    /// The kind of the entry. The log stores it, and knows only [`KIND_RECORDS`].
+    /// The kind of the entry. The log stores it, and knows only which kinds are [marks](Self::is_mark).
     pub kind: u8,
     /// Flags that the log stores and does not interpret.
     pub flags: u8,
@@ -70,12 +70,16 @@ pub struct Entry {
 
 /// The kind of the entries that clients cause. Some of them have no records.
 pub const KIND_RECORDS: u8 = 2;
+/// The kind of the entries that clients cause in a log with streams.
+pub const KIND_APPEND: u8 = 8;
+/// The kind of the entries with copies of old records.
+pub const KIND_RELOCATE: u8 = 9;
 
 impl EntryHeader {
     /// Returns whether an opening of the log lists this entry. A summary has room for few marks, so no
     /// entry is one that clients can cause at will.
     pub const fn is_mark(&self) -> bool {
-        self.record_count == 0 && self.kind != KIND_RECORDS
+        self.record_count == 0 && !matches!(self.kind, KIND_RECORDS | KIND_APPEND | KIND_RELOCATE)
     }
 
     /// Decodes the header at the beginning of these bytes and does not verify the checksum.

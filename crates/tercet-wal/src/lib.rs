@@ -34,7 +34,8 @@ mod wal;
 
 pub use disk::{Disk, DiskFile};
 pub use entry::{
-    ENTRY_BODY_BYTES_MAX, ENTRY_HEADER_BYTES, Entry, EntryError, EntryHeader, KIND_RECORDS,
+    ENTRY_BODY_BYTES_MAX, ENTRY_HEADER_BYTES, Entry, EntryError, EntryHeader, KIND_APPEND,
+    KIND_RECORDS, KIND_RELOCATE,
 };
 pub use entry_range::{EntryRange, StoredEntries};
 #[cfg(unix)]
@@ -44,6 +45,6 @@ pub use head::Head;
 #[cfg(feature = "lab")]
 pub use mem_disk::{CrashSurvival, MemDisk, MemFile};
 pub use wal::{
-    Batch, CompletedWrite, LoadedScrub, PendingScrub, PendingSync, PendingWrite, Recovered, Room,
-    SegmentEnd, TornTail, Wal, WalError, WalOptions, Written,
+    Batch, CompletedWrite, EntryPlace, LoadedScrub, PendingScrub, PendingSync, PendingWrite,
+    Recovered, Room, ScatteredEntries, SegmentEnd, TornTail, Wal, WalError, WalOptions, Written,
 };

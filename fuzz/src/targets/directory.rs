@@ -162,6 +162,7 @@ fn fits(expected: &[LoggedEntry], logged: &[LoggedEntry], may_be_damaged: bool) 
         | LoggedContent::Readmit(_)
         | LoggedContent::Member(_)
         | LoggedContent::Revoke
+        | LoggedContent::Streams
         | LoggedContent::Trim { .. }
         | LoggedContent::Records { .. } => expected == logged,
     };

@@ -1,9 +1,10 @@
 //! Makes the bytes of a leader's new entries. They are made once: the same bytes go to all disks and
 //! connections.
 
+use crate::streams::draft::Drafted;
 use bytes::BytesMut;
 use tercet_raft::{EntryKind, EntryMeta};
-use tercet_wal::{ENTRY_HEADER_BYTES, Entry, EntryHeader};
+use tercet_wal::{ENTRY_HEADER_BYTES, Entry, EntryHeader, KIND_APPEND};
 
 use crate::content::{KIND_MEMBER, KIND_NOOP, KIND_READMIT, KIND_RECORDS, member_body};
 use crate::io::Submit;
@@ -37,13 +38,24 @@ impl Encoder {
         let Submit { client, request, records, .. } = submit;
         let record_count = u32::try_from(records.len()).expect("far below 4 billion");
         let header = self.header(meta, index, KIND_RECORDS, record_count);
-        let bytes = ENTRY_HEADER_BYTES + records_bytes(submit);
-        if self.arena.capacity() < bytes {
-            self.arena.reserve(bytes.max(ARENA_BYTES));
-        }
+        self.reserve(records_bytes(submit));
         records_head(self.time_of_day_ms, client, request, records, &mut self.prefix);
         let body = std::iter::once(&self.prefix[..]).chain(records.iter().map(|value| &value[..]));
         Entry::new_in(&mut self.arena, &header, body)
+    }
+
+    /// Encodes an entry of the kind Append.
+    pub(super) fn drafted(&mut self, meta: EntryMeta, index: u64, drafted: &Drafted) -> Entry {
+        let header = self.header(meta, index, KIND_APPEND, drafted.record_count);
+        self.reserve(drafted.pieces.iter().map(Vec::len).sum());
+        Entry::new_in(&mut self.arena, &header, drafted.pieces.iter().map(Vec::as_slice))
+    }
+
+    fn reserve(&mut self, body_bytes: usize) {
+        let bytes = ENTRY_HEADER_BYTES + body_bytes;
+        if self.arena.capacity() < bytes {
+            self.arena.reserve(bytes.max(ARENA_BYTES));
+        }
     }
 
     /// Encodes an entry that the core created by itself.

@@ -4,10 +4,12 @@
 use tercet_raft::{Index, LogPos, Time};
 use tercet_wal::{Disk, DiskFile, LoadedScrub, PendingScrub, WalError};
 
+use super::streams::StreamsJob;
 use super::values::{ValuesFailure, ValuesJob};
-use super::{Phase, Replica};
+use super::{FoundRecords, Log, PendingRecords, Phase, Reading, Replica};
 use crate::dedup::Checkpoint;
 use crate::error::{Fatal, fatal};
+use crate::streams::IS_BUILT;
 
 /// A job from [`Replica::begin_job`]. Run it on any thread, and pass the result to
 /// [`Replica::end_job`].
@@ -19,6 +21,9 @@ pub struct PendingJob<F>(Job<F>);
 enum Job<F> {
     Values(Box<ValuesJob<F>>),
     Checkpoint(Vec<u8>),
+    /// A read of copies of records for `values.log`.
+    Copies(PendingRecords<F>),
+    Streams(Box<StreamsJob<F>>),
     Scrub(PendingScrub<F>),
 }
 
@@ -31,6 +36,8 @@ pub struct CompletedJob<F>(Done<F>);
 enum Done<F> {
     Values(Box<ValuesJob<F>>),
     Checkpoint,
+    Copies(Box<Reading>),
+    Streams(Box<StreamsJob<F>>),
     Scrub(LoadedScrub),
 }
 
@@ -47,8 +54,38 @@ impl<F: DiskFile> PendingJob<F> {
                 let _ = Checkpoint::store(disk, &encoded);
                 Done::Checkpoint
             }
+            Job::Copies(_) | Job::Streams(_) if !IS_BUILT => Done::Checkpoint,
+            Job::Copies(pending) => Done::Copies(Box::new(pending.read())),
+            Job::Streams(mut job) => {
+                job.run(disk);
+                Done::Streams(job)
+            }
             Job::Scrub(part) => Done::Scrub(part.load()),
         })
+    }
+}
+
+impl<D: Disk> Log<D> {
+    fn begin_values_job(&mut self) -> Option<Job<D::File>> {
+        if !self.values.is_behind(&self.wal, self.applied) {
+            return None;
+        }
+        let mut copies = Vec::new();
+        let begun = self.copies.take();
+        if let Some(missing) = self.values.missing().filter(|_| IS_BUILT) {
+            let begun = begun.filter(|reading| reading.is_for_values(&missing));
+            match self.find_records(
+                begun.map_or_else(|| Reading::for_values(&missing), |reading| *reading),
+            ) {
+                Ok(FoundRecords::OnDisk(pending)) => return Some(Job::Copies(pending)),
+                Ok(FoundRecords::All(page)) if !page.records.is_empty() => copies = page.records,
+                Ok(FoundRecords::All(_)) | Err(_) => {
+                    self.values.stall();
+                    return None;
+                }
+            }
+        }
+        Some(Job::Values(Box::new(self.values.begin_job(&self.wal, copies, self.applied))))
     }
 }
 
@@ -70,11 +107,16 @@ impl<D: Disk> Replica<D> {
             log.repairs.begin_scrub(&log.wal, self.config.scrub_bytes_per_second, now)
         {
             Job::Scrub(part)
-        } else if writes_values && log.values.is_behind(&log.wal, log.applied) {
-            Job::Values(Box::new(log.values.begin_job(&log.wal, log.first_seq, log.applied)))
         } else {
-            return None;
+            let values = |log: &mut Log<D>| writes_values.then(|| log.begin_values_job()).flatten();
+            let streams =
+                |log: &mut Log<D>| log.begin_streams_job(now).map(Box::new).map(Job::Streams);
+            match log.was_streams_job {
+                true => values(log).or_else(|| streams(log))?,
+                false => streams(log).or_else(|| values(log))?,
+            }
         };
+        log.was_streams_job = matches!(job, Job::Streams(_));
         log.has_job = true;
         Some(PendingJob(job))
     }
@@ -88,6 +130,11 @@ impl<D: Disk> Replica<D> {
         log.has_job = false;
         match completed.0 {
             Done::Checkpoint => Ok(()),
+            Done::Copies(reading) => {
+                log.copies = Some(reading);
+                Ok(())
+            }
+            Done::Streams(job) => self.end_streams_job(now, *job),
             Done::Scrub(part) => self.end_scrub(now, part),
             Done::Values(job) => {
                 match log.values.end_job(*job, &mut self.disk, &mut self.effects) {

@@ -300,6 +300,7 @@ impl<D: Disk> Log<D> {
             duplicate: true,
             wait_all: false,
             has_key: false,
+            has_operations: false,
         }
     }
 

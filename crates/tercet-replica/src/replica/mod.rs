@@ -16,12 +16,14 @@ mod members;
 mod open;
 mod outputs;
 mod read;
+mod reading;
 mod repair;
 mod requests;
 mod retention;
 mod routes;
 mod send;
 mod space;
+mod streams;
 mod submit;
 mod trim;
 mod upgrade;
@@ -35,14 +37,15 @@ use tercet_raft::{
     BarrierId, DropReason, Event, Index, Input, LogPos, Message, NodeId, NodeSet, Raft, RoleKind,
     Time, TransferError, WriteId,
 };
-use tercet_wal::{Disk, Entry, Room, Wal, WalError};
+use tercet_wal::{Disk, Entry, Wal, WalError};
 
 pub use self::claims::Introduction;
 use self::encoder::Encoder;
 pub use self::jobs::{CompletedJob, PendingJob};
 pub(crate) use self::members::PeerAddresses;
 use self::open::LOST_DIR;
-pub use self::read::{CommittedEntries, FoundRecords, PendingRecords, Reading};
+pub use self::read::{CommittedEntries, FoundRecords, PendingRecords};
+pub use self::reading::{Reading, RecordPage, Start};
 use self::repair::Repairs;
 use self::requests::Requests;
 use self::retention::RetentionTimer;
@@ -51,6 +54,9 @@ pub use self::routes::{Route, Routes};
 use self::send::PeerReads;
 pub use self::send::{CompletedRead, PendingRead};
 use self::space::Space;
+pub use self::streams::CleaningStatus;
+use self::streams::Streams;
+use self::submit::Prepared;
 pub use self::values::UNKNOWN_VALUES_ADVICE;
 use self::values::ValuesWriter;
 use self::waiters::Waiters;
@@ -80,6 +86,8 @@ const LEADERLESS_TIMEOUTS: u32 = 10;
 struct ProposedSubmit {
     submit: Submit,
     digest: u32,
+    /// The entry, unless it has plain records or changes a member.
+    prepared: Option<Box<Prepared>>,
 }
 
 /// The data that belongs to the current input of the core.
@@ -98,6 +106,7 @@ struct Incoming {
 #[derive(Debug)]
 struct Log<D: Disk> {
     cluster_id: u128,
+    incarnation: u128,
     /// The knowledge of this node about other generations.
     others: OtherGenerations,
     /// The versions that this node names in each message.
@@ -107,6 +116,8 @@ struct Log<D: Disk> {
     addresses: PeerAddresses,
     wal: Wal<D>,
     values: ValuesWriter<D>,
+    /// A read for `values.log` that a job has brought forward.
+    copies: Option<Box<Reading>>,
     requests: Requests,
     revocations: Revocations,
     log_clock: LogClock,
@@ -114,7 +125,9 @@ struct Log<D: Disk> {
     waiters: Waiters,
     peer_reads: PeerReads<D::File>,
     repairs: Repairs,
-    /// The sequence number of the first record that is not trimmed.
+    /// The catalog and the index, from the entry on that begins them.
+    streams: Option<Box<Streams<D::File>>>,
+    /// The sequence number of the first record whose own entry is not trimmed.
     first_seq: u64,
     /// The indexes of the entries that trim the log, as far as this node has not acted on them.
     trims: BTreeSet<u64>,
@@ -129,6 +142,8 @@ struct Log<D: Disk> {
     unsynced: Option<WriteId>,
     /// Whether a background job is running.
     has_job: bool,
+    /// Whether the last one was for streams. They take turns with the others.
+    was_streams_job: bool,
     space: Space,
     health: DiskHealth,
     retention: RetentionTimer,
@@ -218,7 +233,7 @@ impl<D: Disk> Replica<D> {
     /// Returns the sequence number of the first record that is not trimmed.
     pub fn first_seq(&self) -> u64 {
         // The head of a leader counts as applied only when it is durable.
-        self.log().map_or(1, |log| log.first_seq.min(log.applied_next_seq))
+        self.log().map_or(1, |log| log.first_of_default().min(log.applied_next_seq))
     }
 
     /// Returns the sequence number that follows the last applied record.
@@ -328,6 +343,7 @@ impl<D: Disk> Replica<D> {
                     }
                     self.lead_full_disks(now)?;
                     self.enforce_retention(now)?;
+                    self.tick_streams(now)?;
                     self.repair_suspect(now)?;
                     self.ask_if_removed(now);
                 }
@@ -575,8 +591,7 @@ impl<D: Disk> Log<D> {
     /// Checks whether another program has changed the node's files, and whether the disk is full.
     fn check_files(&mut self, disk: &mut D, effects: &mut VecDeque<Effect>) -> Result<(), Fatal> {
         self.wal.check_files(disk).map_err(fatal)?;
-        let room = self.wal.room(disk);
-        self.note_free_space(room == Room::Full, effects);
+        self.check_free_space(disk, effects);
         self.values.check(disk, effects);
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use tercet_raft::{Config, Incarnation, Index, LogPos, NodeId, NodeSet, Profile, Raft, Time};
-use tercet_wal::{Disk, DiskFile, Entry, Recovered, Room, Wal, WalError};
+use tercet_wal::{Disk, DiskFile, Entry, Recovered, Wal, WalError};
 
 use super::claims::read_mark;
 use super::encoder::Encoder;
@@ -33,7 +33,7 @@ use crate::log_clock::LogClock;
 use crate::log_head::{LogHead, trimmed_head};
 use crate::migrate;
 use crate::restore::{RESTORED_FILE, RestoreState};
-use crate::values::FILE;
+use crate::values::{FILE, LogStart};
 use crate::version::PeerVersions;
 
 /// The size of the entries that are read at a time, in bytes.
@@ -119,7 +119,11 @@ impl<D: Disk> Replica<D> {
         if identity.state == IdentityState::Survivor {
             // The cluster is to begin again from this log. If the log is not intact, an operator
             // has to choose another survivor.
-            Wal::open(&mut disk, config.wal.clone())?;
+            let (mut wal, _) = Wal::open(&mut disk, config.wal.clone())?;
+            // With the old catalog, the new generation would skip its own first entries.
+            if let Some(salvaged) = crate::streams::salvage::salvage(&wal)? {
+                wal.replace_head(&mut disk, salvaged.head.frame)?;
+            }
         }
         if is_member && lost.is_none() {
             match Wal::open(&mut disk, config.wal.clone()) {
@@ -275,23 +279,27 @@ impl<D: Disk> Replica<D> {
     /// Starts Raft with this log.
     pub(super) fn run(
         &mut self,
-        (mut wal, recovered): (Wal<D>, Recovered),
+        (wal, recovered): (Wal<D>, Recovered),
         now: Time,
     ) -> Result<(), OpenError> {
-        let room = wal.room(&self.disk);
         if let Some(torn) = &recovered.torn_tail {
             let text = format!(
                 "the log ended in a write that was cut short and never acknowledged: {torn:?}"
             );
             self.effects.push_back(Effect::notice(Level::Info, NoticeKind::TornTail, text));
         }
-        let head = trimmed_head(&wal)?;
+        let mut head = trimmed_head(&wal)?;
         let (base, first_seq) =
             head.as_ref().map_or((LogPos::ORIGIN, 1), |head| (head.to(), head.next_seq));
-        let start = (base.index.0 + 1, first_seq);
+        let start = LogStart::of(head.as_ref());
+        let catalog = head.as_mut().and_then(|head| head.catalog.take());
         let is_trim = |(index, kind): &(u64, u8)| (*kind == KIND_TRIM).then_some(*index);
         let mut log = Log {
             cluster_id: self.identity.cluster_id.expect("Raft runs in a cluster that is known"),
+            incarnation: self.identity.incarnation.0,
+            streams: None,
+            copies: None,
+            was_streams_job: false,
             others: OtherGenerations::default(),
             versions: self.versions(),
             peer_versions: PeerVersions::default(),
@@ -334,6 +342,7 @@ impl<D: Disk> Replica<D> {
                 entries(faulty.len())
             )));
         }
+        let marks = recovered.marks;
         let recovered = tercet_raft::Recovered {
             hard_state: tercet_raft::HardState {
                 term: tercet_raft::Term(recovered.hard_state.term),
@@ -350,7 +359,8 @@ impl<D: Disk> Replica<D> {
             first_question: self.first_question,
         };
         log.raft = Raft::new(self.raft_config(), recovered, now);
-        log.note_free_space(room == Room::Full, &mut self.effects);
+        log.open_streams(&mut self.disk, catalog, &marks);
+        log.check_free_space(&self.disk, &mut self.effects);
         self.phase = Phase::Running(Box::new(log));
         Ok(())
     }
@@ -590,6 +600,7 @@ fn settle<D: Disk>(disk: &mut D, identity: &mut Identity, count: u64) -> Result<
 /// more records than the log. They replace the files of an earlier loss.
 fn set_aside<D: Disk>(disk: &mut D) -> std::io::Result<()> {
     Checkpoint::remove(disk)?;
+    crate::streams::index::remove_files(disk)?;
     let values = disk.open(FILE)?.map_or(Ok(0), |file| file.len())?;
     if values > 0 {
         disk.rename(FILE, &format!("{LOST_DIR}/{FILE}"))?;

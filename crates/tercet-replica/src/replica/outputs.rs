@@ -71,7 +71,13 @@ impl<D: Disk> Replica<D> {
                 }
                 Output::Refused { reason } => {
                     let proposing = incoming.proposals.pop_front();
-                    let tag = proposing.expect("proposals are answered in order").submit.tag;
+                    let proposing = proposing.expect("proposals are answered in order");
+                    let tag = proposing.submit.tag;
+                    if let Some(savepoint) =
+                        proposing.prepared.and_then(|prepared| prepared.savepoint)
+                    {
+                        log.roll_back_tip(savepoint);
+                    }
                     let result = Err(match reason {
                         Refusal::NotLeader { .. } => SubmitError::NotLeader,
                         Refusal::Transferring => SubmitError::Transferring,
@@ -181,6 +187,8 @@ impl<D: Disk> Log<D> {
             self.note_appended(&entry, now);
             self.addresses.note(&entry);
             self.revocations.note(&entry);
+            self.note_streams_entry(&entry);
+            self.advance_tip(&entry);
             if entry.header.kind == KIND_TRIM {
                 self.trims.insert(index);
             }
@@ -214,6 +222,7 @@ impl<D: Disk> Log<D> {
         });
         self.requests.truncate(from);
         self.revocations.truncate(from);
+        self.truncate_streams(from);
         self.values.note_truncated(from);
         self.trims.split_off(&from);
         self.addresses.truncate(from);
@@ -234,6 +243,7 @@ impl<D: Disk> Log<D> {
         }
         self.applied_next_seq = self.next_seq_after(last)?;
         self.applied = last;
+        self.apply_to_catalog()?;
         self.waiters.answer_barriers(last, effects);
         Ok(())
     }

@@ -183,7 +183,7 @@ impl<D: Disk> Log<D> {
     /// must be known.
     pub(super) fn note_corrupt_at_start(&mut self, header: &EntryHeader, remember: bool) {
         self.encoder.next_seq = header.first_seq + u64::from(header.record_count);
-        if header.kind == KIND_RECORDS && remember {
+        if matches!(header.kind, KIND_RECORDS | tercet_wal::KIND_APPEND) && remember {
             self.requests.note_corrupt(header.index);
         }
     }

@@ -52,7 +52,7 @@ impl Requests {
 
     pub(super) fn find(&self, submit: &Submit, log_time_ms: u64) -> LookupResult {
         let found = self.table.find(&submit.client, &submit.request, log_time_ms, self.bytes_max);
-        match (found, &submit.request) {
+        match (&found, &submit.request) {
             (LookupResult::New | LookupResult::Full, RequestId::Key(key)) => {
                 self.table.find_migrated(key).map_or(found, LookupResult::Known)
             }
@@ -75,9 +75,7 @@ impl Requests {
         let LookupResult::Known(record) = self.table.find(&submit.client, &other, 0, 0) else {
             return None;
         };
-        let is_same =
-            record.digest == digest && record.record_count as usize == submit.records.len();
-        (is_same || submit.records.is_empty()).then_some(record)
+        record.is_of(submit, digest).then_some(record)
     }
 
     pub(super) fn insert(&mut self, request: LoggedRequest) {

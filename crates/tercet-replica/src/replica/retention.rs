@@ -8,13 +8,12 @@ use tercet_raft::{Index, NodeSet, RoleKind, Time};
 use tercet_wal::{Disk, SegmentEnd};
 
 use super::{Log, Phase, Replica};
-use crate::client::ClientName;
 use crate::config::Retention;
 use crate::dedup::KEPT_MS;
 use crate::error::Fatal;
 use crate::io::{ReadError, Submit};
 use crate::log_head::HEAD_BYTES_MAX;
-use crate::request::RequestId;
+use crate::streams::index::Bounds;
 
 /// The time between two checks of age and number. The size is checked all the time, because a log can
 /// grow by much within a minute.
@@ -27,8 +26,6 @@ const EXCESS: u32 = 8;
 const HEAD_TIMES: u64 = 3;
 /// The longest time for which a leader keeps entries for a node that is being filled.
 const PATIENCE: Duration = Duration::from_hours(1);
-/// The tag of the leader's own requests. Drivers count from 1.
-const OWN_TAG: u64 = 0;
 
 /// When a leader checks what it keeps, and how long it has kept more.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +49,11 @@ impl RetentionTimer {
     pub(super) const fn new(now: Time) -> Self {
         Self { check_at: now, wait: None }
     }
+
+    /// Records that nothing is to be trimmed, so that the next wait for a node begins anew.
+    pub(super) const fn stop_waiting(&mut self) {
+        self.wait = None;
+    }
 }
 
 impl<D: Disk> Replica<D> {
@@ -59,7 +61,7 @@ impl<D: Disk> Replica<D> {
     pub(super) fn enforce_retention(&mut self, now: Time) -> Result<(), Fatal> {
         let mut limits = self.config.retention;
         let Phase::Running(log) = &mut self.phase else { return Ok(()) };
-        if log.raft.role() != RoleKind::Leader || !log.trims.is_empty() {
+        if log.raft.role() != RoleKind::Leader || !log.trims.is_empty() || log.streams().is_some() {
             return Ok(());
         }
         if now >= log.retention.check_at {
@@ -76,15 +78,7 @@ impl<D: Disk> Replica<D> {
             return Ok(());
         };
         let time_of_day_ms = log.encoder.time_of_day_ms;
-        let submit = Submit {
-            tag: OWN_TAG,
-            records: Vec::new(),
-            client: ClientName::ANONYMOUS,
-            request: RequestId::Trim { before },
-            expect_next: None,
-            wait_all: false,
-        };
-        self.submit(now, time_of_day_ms, vec![submit])
+        self.submit(now, time_of_day_ms, vec![Submit::own_trim(before)])
     }
 }
 
@@ -107,6 +101,14 @@ impl<D: Disk> Log<D> {
         }
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let since_ms = self.log_clock.read(now).saturating_sub(age_ms);
+        if self.catalog().is_some() {
+            let bounds =
+                Bounds { seq: self.first_of_default(), log_ms: since_ms, ..Bounds::default() };
+            let found = self.find_applied(bounds).ok_or(ReadError::Repairing)?;
+            let seen = self.catalog().and_then(|catalog| catalog.get(bounds.stream));
+            return Ok(found
+                .map_or(seen.map_or(1, |stream| stream.extent.next_seq), |span| span.first_seq));
+        }
         let first = self.wal.first_index();
         let (mut low, mut high) = (first, self.applied + 1);
         while low < high {
@@ -136,16 +138,13 @@ impl<D: Disk> Log<D> {
             let before = self.applied_next_seq.checked_sub(records)?;
             (before > self.first_seq + records / u64::from(EXCESS)).then_some(before)
         });
-        // A node that is being filled would have to begin again.
-        let peers = self.raft.stored_on_peers().into_iter();
-        let mut awaited =
-            peers.filter(|(peer, _)| connected.contains(*peer) && !self.spares(*peer));
         let before = by_age.max(by_records)?;
         let last = match before < self.applied_next_seq {
             true => self.wal.index_of_record(before).ok()? - 1,
             false => self.applied,
         };
-        awaited.all(|(_, stored)| stored.0 >= last).then_some(before)
+        // A node that is being filled would have to begin again.
+        (self.slowest_awaited(connected).0 >= last).then_some(before)
     }
 
     /// Returns the first record to keep, if enough segments exceed the limits.
@@ -156,12 +155,7 @@ impl<D: Disk> Log<D> {
         let mut ends = self.wal.segment_ends();
         ends.truncate(ends.partition_point(|end| end.index <= self.applied));
         let log_ms = self.log_clock.read(now);
-        let count_older = |age_ms: u64| {
-            let is_older = |end: &SegmentEnd| {
-                self.wal.header(end.index).is_ok_and(|last| last.time_ms + age_ms < log_ms)
-            };
-            ends.partition_point(is_older)
-        };
+        let count_older = |age_ms: u64| self.count_older(&ends, log_ms, age_ms);
         let is_beyond = |end: &SegmentEnd, records: u64| {
             let header = self.wal.header(end.index);
             header.is_ok_and(|last| last.next_seq() + records <= self.applied_next_seq)
@@ -190,6 +184,20 @@ impl<D: Disk> Log<D> {
         Some(last.next_seq()).filter(|first| *first > self.first_seq)
     }
 
+    /// Returns how many of these segments are older than `age_ms` at the log time `log_ms`.
+    pub(super) fn count_older(&self, ends: &[SegmentEnd], log_ms: u64, age_ms: u64) -> usize {
+        ends.partition_point(|end| {
+            self.wal.header(end.index).is_ok_and(|last| last.time_ms + age_ms < log_ms)
+        })
+    }
+
+    /// Returns the last index that all peers have which a trim should wait for.
+    pub(super) fn slowest_awaited(&self, connected: NodeSet) -> Index {
+        let peers = self.raft.stored_on_peers().into_iter();
+        let awaited = peers.filter(|(peer, _)| connected.contains(*peer) && !self.spares(*peer));
+        awaited.map(|(_, stored)| stored).min().unwrap_or(Index(u64::MAX))
+    }
+
     /// Returns how many segments have to go for a limit of size. The next segment counts, because
     /// its file is made in advance.
     fn count_too_many(&self, ends: &[SegmentEnd], bytes_max: u64) -> usize {
@@ -210,10 +218,13 @@ impl<D: Disk> Log<D> {
 
     /// Returns how many of these segments no connected node needs. A leader does not wait for a node
     /// that makes no progress, for longer than [`PATIENCE`], or while its own disk is full.
-    fn count_unneeded(&mut self, now: Time, ends: &[SegmentEnd], connected: NodeSet) -> usize {
-        let peers = self.raft.stored_on_peers().into_iter();
-        let awaited = peers.filter(|(peer, _)| connected.contains(*peer) && !self.spares(*peer));
-        let stored = awaited.map(|(_, stored)| stored).min().unwrap_or(Index(u64::MAX));
+    pub(super) fn count_unneeded(
+        &mut self,
+        now: Time,
+        ends: &[SegmentEnd],
+        connected: NodeSet,
+    ) -> usize {
+        let stored = self.slowest_awaited(connected);
         let unneeded = ends.partition_point(|end| end.index <= stored.0);
         if unneeded == ends.len() {
             self.retention.wait = None;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tercet_raft::{Envelope, Index, Input, Message, NodeId, RoleKind, Time};
 use tercet_wal::{Disk, DiskFile, Entry, EntryRange, StoredEntries, WalError};
 
+use super::space::may_have_records;
 use super::{Incoming, Log, Phase, Replica};
 use crate::content::meta_of;
 use crate::error::{Fatal, fatal};
@@ -128,7 +129,7 @@ impl<D: Disk> Log<D> {
             unreachable!("entries travel in an Append");
         };
         let first = prev.index.next();
-        let has_records = || self.wal.header(first.0).is_ok_and(|header| header.record_count > 0);
+        let has_records = || self.wal.header(first.0).is_ok_and(|header| may_have_records(&header));
         if !connected || self.spares(to) && has_records() {
             // Nothing was sent. The core retries at the next heartbeat.
             self.raft.step(now, Input::Sent { to, last: prev.index, bytes: 0 });
@@ -182,7 +183,7 @@ impl<D: Disk> Log<D> {
         };
         if self.spares(to) {
             entries.truncate(
-                entries.iter().take_while(|entry| entry.header.record_count == 0).count(),
+                entries.iter().take_while(|entry| !may_have_records(&entry.header)).count(),
             );
         }
         let last = Index(prev.index.0 + entries.len() as u64);

@@ -1,5 +1,6 @@
 //! Full disks. A disk is full when only its reserve is left, and then only new records are refused.
-//! Everything else goes on from the reserve, above all the trim that makes room.
+//! Everything else goes on from the reserve, above all the trim that makes room. In a log with streams,
+//! the reserve also has what cleaning needs.
 //!
 //! Every message says whether its sender's disk is full, and the leader decides:
 //!
@@ -13,14 +14,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tercet_raft::{Index, Input, NodeId, NodeSet, RoleKind, Time};
-use tercet_wal::{Disk, Entry};
+use tercet_wal::{Disk, Entry, EntryHeader, KIND_APPEND, KIND_RELOCATE, Room};
 
 use super::{Incoming, Log, Phase, Replica};
+use crate::content::has_new_records;
 use crate::error::Fatal;
 use crate::io::Effect;
 
 /// The time between two attempts to transfer leadership.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns whether an entry may hold records, which a node with a full disk is spared.
+pub(super) const fn may_have_records(header: &EntryHeader) -> bool {
+    header.record_count > 0 || matches!(header.kind, KIND_APPEND | KIND_RELOCATE)
+}
 
 /// Which disks are full.
 #[derive(Debug, Default)]
@@ -76,8 +83,10 @@ impl Space {
 }
 
 impl<D: Disk> Log<D> {
-    /// Records the result of a check of the free space. A write that found none may be repeated.
-    pub(super) fn note_free_space(&mut self, is_low: bool, effects: &mut VecDeque<Effect>) {
+    /// Checks the free space. A write that found none may be repeated.
+    pub(super) fn check_free_space(&mut self, disk: &D, effects: &mut VecDeque<Effect>) {
+        let is_low = self.wal.room(disk) == Room::Full
+            || self.streams().is_some() && self.spare_bytes() < self.cleaning_reserve();
         let refused = self.space.refused.map(|_| Retry::Now);
         self.set_space(is_low, refused, effects);
         if !self.space.is_full() {
@@ -109,7 +118,7 @@ impl<D: Disk> Log<D> {
             return true;
         }
         let bytes = entries.iter().map(|entry| entry.frame.len()).sum();
-        let has_records = entries.iter().any(|entry| entry.header.record_count > 0);
+        let has_records = entries.iter().any(has_new_records);
         self.wal.has_space_for(entries.len(), bytes, has_records)
     }
 

@@ -3,19 +3,21 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use tercet_raft::{EntryMeta, Index, Input, NodeId, RoleKind, SlotState, Time};
-use tercet_wal::{Disk, ENTRY_HEADER_BYTES, Entry};
+use tercet_wal::{Disk, ENTRY_HEADER_BYTES, Entry, KIND_APPEND};
 
 use super::waiters::PendingSubmit;
 use super::{Incoming, Log, Phase, ProposedSubmit, Replica};
-use crate::content::{KIND_REVOKE, KIND_TRIM};
+use crate::content::KIND_REVOKE;
 use crate::dedup::{LoggedRequest, LookupResult, RequestRecord};
 use crate::error::Fatal;
 use crate::io::{Effect, Submit, SubmitError, Submitted};
 use crate::log_head::LogHead;
 use crate::record::{digest_of, records_bytes};
 use crate::request::RequestId;
+use crate::streams::IS_BUILT;
+use crate::streams::draft::{self, Drafted};
+use crate::streams::operation::{Action, Operation};
 
 /// The decision how to handle a submit.
 pub(super) enum SubmitDecision {
@@ -25,10 +27,62 @@ pub(super) enum SubmitDecision {
     Attach(PendingSubmit),
     /// Propose its records to the core.
     Propose,
-    /// Propose an entry with this body, which trims the log or revokes a name.
-    ProposeBody(Bytes),
+    /// Propose this entry.
+    ProposePrepared(Box<Prepared>),
+    /// Propose this entry, which begins the catalog, and then decide again.
+    BeginCatalog(Box<Prepared>),
     /// Ask the core to change a member.
     Change { node: NodeId, state: SlotState, fresh: bool },
+}
+
+impl SubmitDecision {
+    pub(super) fn prepared(prepared: Prepared) -> Self {
+        Self::ProposePrepared(Box::new(prepared))
+    }
+
+    const fn refuse(why: SubmitError) -> Self {
+        Self::Answer(Err(why))
+    }
+}
+
+/// An entry whose body is made before it is proposed.
+#[derive(Debug)]
+pub(super) struct Prepared {
+    pub(super) kind: u8,
+    pub(super) drafted: Drafted,
+    /// The state to which the tip goes back if the core refuses the entry.
+    pub(super) savepoint: Option<usize>,
+}
+
+impl Prepared {
+    /// Returns an entry without records that changes no stream.
+    pub(super) fn of(kind: u8, body: Vec<u8>) -> Self {
+        let drafted = Drafted { pieces: [body, Vec::new(), Vec::new()], ..Drafted::default() };
+        Self { kind, drafted, savepoint: None }
+    }
+}
+
+/// The submits that go to the core in one step.
+#[derive(Default)]
+struct Proposals {
+    incoming: Incoming,
+    sizes: Vec<u64>,
+    requests: BTreeSet<RequestId>,
+    /// The number of plain records.
+    record_count: u64,
+}
+
+impl Proposals {
+    fn push(&mut self, submit: Submit, digest: u32, prepared: Option<Box<Prepared>>) {
+        let body = match &prepared {
+            Some(prepared) => prepared.drafted.pieces.iter().map(Vec::len).sum(),
+            None => records_bytes(&submit),
+        };
+        self.sizes.push((ENTRY_HEADER_BYTES + body) as u64);
+        self.requests.insert(submit.request.clone());
+        self.record_count += submit.records.len() as u64;
+        self.incoming.proposals.push_back(ProposedSubmit { submit, digest, prepared });
+    }
 }
 
 impl<D: Disk> Replica<D> {
@@ -52,69 +106,83 @@ impl<D: Disk> Replica<D> {
         };
         log.encoder.time_of_day_ms = time_of_day_ms;
         log.encoder.log_time_ms = log.log_clock.read(now);
-        let mut incoming = Incoming::default();
-        let mut sizes = Vec::with_capacity(submits.len());
-        // The next sequence number, if the core accepts all requests of this batch up to here.
-        let mut next_seq = log.encoder.next_seq;
-        let mut in_batch = BTreeSet::new();
+        let mut batch = Proposals::default();
         for submit in submits {
-            let tag = submit.tag;
-            // If a request is in the batch twice, the first one must be in the log before the
-            // second one is looked up.
-            if in_batch.contains(&submit.request) {
-                self.propose(now, std::mem::take(&mut sizes), std::mem::take(&mut incoming))?;
-                in_batch.clear();
+            // If a request is in the batch twice, the first one must be in the log before the second one
+            // is looked up. The first request for streams and a trim of one look into the log, too.
+            let is_trim = |step: &Operation| matches!(step.action, Action::Trim(_));
+            let needs_log = batch.requests.contains(&submit.request)
+                || !submit.operations.is_empty() && !self.uses_streams()
+                || submit.operations.iter().any(is_trim)
+                || matches!(submit.request, RequestId::Trim { .. });
+            if needs_log {
+                self.propose(now, &mut batch)?;
             }
-            let Phase::Running(log) = &mut self.phase else { unreachable!("still running") };
-            if in_batch.is_empty() {
-                next_seq = log.encoder.next_seq;
-            }
-            let digest = digest_of(&submit.records);
-            match log.consider(&submit, digest, next_seq) {
-                SubmitDecision::Answer(result) => {
-                    self.effects.push_back(Effect::Submitted { tag, result });
-                }
-                SubmitDecision::Attach(pending) => log.waiters.attach(pending),
-                SubmitDecision::Propose => {
-                    let body = records_bytes(&submit);
-                    next_seq += submit.records.len() as u64;
-                    in_batch.insert(submit.request.clone());
-                    sizes.push((ENTRY_HEADER_BYTES + body) as u64);
-                    incoming.proposals.push_back(ProposedSubmit { submit, digest });
-                }
-                SubmitDecision::Change { node, state, fresh } => {
-                    // The core answers in the order of the inputs.
-                    self.propose(now, std::mem::take(&mut sizes), std::mem::take(&mut incoming))?;
-                    in_batch.clear();
-                    // With frozen timers, the lab's script decides which messages arrive.
-                    let confirm = !self.config.election_timer_frozen;
-                    let input = Input::ChangeMember { node, state, fresh, confirm };
-                    let proposals = [ProposedSubmit { submit, digest }].into();
-                    let change = Incoming { proposals, ..Incoming::default() };
-                    self.step(now, input, change)?;
-                }
-                SubmitDecision::ProposeBody(body) => {
-                    sizes.push((ENTRY_HEADER_BYTES + body.len()) as u64);
-                    let submit = Submit { records: vec![body], ..submit };
-                    incoming.proposals.push_back(ProposedSubmit { submit, digest });
-                }
-            }
+            self.decide(now, submit, &mut batch)?;
         }
-        self.propose(now, sizes, incoming)
+        self.propose(now, &mut batch)
     }
 
-    fn propose(&mut self, now: Time, sizes: Vec<u64>, incoming: Incoming) -> Result<(), Fatal> {
+    fn decide(&mut self, now: Time, submit: Submit, batch: &mut Proposals) -> Result<(), Fatal> {
+        let Phase::Running(log) = &mut self.phase else { unreachable!("still running") };
+        let tag = submit.tag;
+        let digest = match &submit.operations[..] {
+            [_, ..] if IS_BUILT => draft::digest_of(&submit.operations),
+            _ => digest_of(&submit.records),
+        };
+        match log.consider(&submit, digest, log.encoder.next_seq + batch.record_count) {
+            SubmitDecision::Answer(result) => {
+                self.effects.push_back(Effect::Submitted { tag, result });
+            }
+            SubmitDecision::Attach(pending) => log.waiters.attach(pending),
+            SubmitDecision::Propose => batch.push(submit, digest, None),
+            SubmitDecision::ProposePrepared(prepared) => batch.push(submit, digest, Some(prepared)),
+            SubmitDecision::BeginCatalog(prepared) => {
+                if self.propose_own(now, *prepared)? {
+                    return self.decide(now, submit, batch);
+                }
+                self.effects
+                    .push_back(Effect::Submitted { tag, result: Err(SubmitError::CatchingUp) });
+            }
+            SubmitDecision::Change { node, state, fresh } => {
+                // The core answers in the order of the inputs.
+                self.propose(now, batch)?;
+                // With frozen timers, the lab's script decides which messages arrive.
+                let confirm = !self.config.election_timer_frozen;
+                let input = Input::ChangeMember { node, state, fresh, confirm };
+                let proposals = [ProposedSubmit { submit, digest, prepared: None }].into();
+                self.step(now, input, Incoming { proposals, ..Incoming::default() })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn propose(&mut self, now: Time, batch: &mut Proposals) -> Result<(), Fatal> {
+        let Proposals { sizes, incoming, .. } = std::mem::take(batch);
         if sizes.is_empty() {
             return Ok(());
         }
-        self.step(now, Input::Propose { sizes }, incoming)
+        self.step(now, Input::Propose { sizes }, incoming)?;
+        if let Phase::Running(log) = &mut self.phase {
+            log.release_tip();
+        }
+        Ok(())
+    }
+
+    /// Proposes an entry for which no client waits. Returns whether it was appended.
+    pub(super) fn propose_own(&mut self, now: Time, prepared: Prepared) -> Result<bool, Fatal> {
+        let last_index = |replica: &Self| replica.log().map(|log| log.wal.last_index());
+        let (mut batch, before) = (Proposals::default(), last_index(self));
+        batch.push(Submit::own_trim(0), 0, Some(Box::new(prepared)));
+        self.propose(now, &mut batch)?;
+        Ok(last_index(self) > before)
     }
 }
 
 impl<D: Disk> Log<D> {
     /// Decides how to handle a submit. Only a leader appends, and only requests that its log does
     /// not hold. `next_seq` is the sequence number that the first record would get.
-    fn consider(&self, submit: &Submit, digest: u32, next_seq: u64) -> SubmitDecision {
+    fn consider(&mut self, submit: &Submit, digest: u32, next_seq: u64) -> SubmitDecision {
         match self.raft.role() {
             RoleKind::Leader => {}
             RoleKind::Quarantined => return SubmitDecision::Answer(Err(SubmitError::Quarantined)),
@@ -130,10 +198,13 @@ impl<D: Disk> Log<D> {
             return SubmitDecision::Answer(Err(SubmitError::Repairing));
         }
         if let RequestId::Revoke(name) = &submit.request {
-            return SubmitDecision::ProposeBody(name.to_string().into());
+            return SubmitDecision::prepared(Prepared::of(KIND_REVOKE, name.to_string().into()));
         }
         if let RequestId::Trim { before } = submit.request {
-            return self.consider_trim(before);
+            return match self.streams() {
+                Some(_) => self.consider_draft(submit, digest),
+                None => self.consider_trim(before),
+            };
         }
         if let RequestId::Member(request) = &submit.request {
             return self.consider_member(submit, request);
@@ -149,7 +220,7 @@ impl<D: Disk> Log<D> {
             return SubmitDecision::Answer(Err(SubmitError::Repairing));
         }
         let opens_session = matches!(submit.request, RequestId::OpenSession { .. });
-        if submit.records.is_empty() && !opens_session {
+        if submit.is_empty() && !opens_session {
             return SubmitDecision::Answer(Err(SubmitError::KeyExpired));
         }
         match lookup {
@@ -157,15 +228,29 @@ impl<D: Disk> Log<D> {
             LookupResult::Full => return SubmitDecision::Answer(Err(SubmitError::TooManyRequests)),
             LookupResult::New | LookupResult::Known(_) => {}
         }
-        if self.refuses_records() {
+        // Deletions and positions may use the reserve, and so may the sessions that they need.
+        let uses_reserve = submit.record_count() == 0 && self.streams().is_some();
+        if self.refuses_records() && !uses_reserve {
             let hands_over = self.successor_with_space().is_some();
             let why = if hands_over { SubmitError::Transferring } else { SubmitError::DiskFull };
             return SubmitDecision::Answer(Err(why));
+        }
+        if IS_BUILT && !opens_session && (self.streams.is_some() || !submit.operations.is_empty()) {
+            return self.consider_draft(submit, digest);
         }
         if submit.expect_next.is_some_and(|expected| expected != next_seq) {
             return SubmitDecision::Answer(Err(SubmitError::Conflict { next_seq }));
         }
         SubmitDecision::Propose
+    }
+
+    /// Decides on a new request by the catalog, which the first request for streams begins.
+    fn consider_draft(&mut self, submit: &Submit, digest: u32) -> SubmitDecision {
+        let decision = match self.streams() {
+            Some(_) => self.draft(submit, digest).map(SubmitDecision::prepared),
+            None => self.draft_beginning(submit).map(Box::new).map(SubmitDecision::BeginCatalog),
+        };
+        decision.unwrap_or_else(SubmitDecision::refuse)
     }
 
     /// Decides how to handle a submit whose name is in the log.
@@ -175,21 +260,13 @@ impl<D: Disk> Log<D> {
         digest: u32,
         record: RequestRecord,
     ) -> SubmitDecision {
-        let is_same =
-            record.digest == digest && record.record_count as usize == submit.records.len();
-        if !is_same && !submit.records.is_empty() {
+        if !record.is_of(submit, digest) {
             return SubmitDecision::Answer(Err(SubmitError::KeyReused));
         }
         let term = self.raft.term_at(Index(record.index)).map_or(0, |term| term.0);
-        let pending = PendingSubmit {
-            tag: submit.tag,
-            term,
-            record,
-            duplicate: true,
-            wait_all: submit.wait_all,
-            has_key: matches!(submit.request, RequestId::Key(_)),
-        };
-        if record.index <= self.raft.commit().0 && !submit.wait_all {
+        let is_committed = record.index <= self.raft.commit().0;
+        let pending = PendingSubmit { duplicate: true, ..PendingSubmit::new(submit, term, record) };
+        if is_committed && !submit.wait_all {
             return SubmitDecision::Answer(Ok(
                 pending.submitted(&self.raft, self.encoder.log_time_ms)
             ));
@@ -204,41 +281,35 @@ impl<D: Disk> Log<D> {
         index: u64,
         proposing: ProposedSubmit,
     ) -> (Entry, Option<LoggedRequest>) {
-        let ProposedSubmit { submit, digest } = proposing;
-        if let RequestId::Trim { .. } = submit.request {
-            return (self.make_with_body(meta, index, KIND_TRIM, &submit), None);
-        }
-        if let RequestId::Revoke(_) = submit.request {
-            return (self.make_with_body(meta, index, KIND_REVOKE, &submit), None);
-        }
-        let entry = self.encoder.records(meta, index, &submit);
-        let record = RequestRecord::new(digest, &entry.header);
-        let pending = PendingSubmit {
-            tag: submit.tag,
-            term: meta.term.0,
-            record,
-            duplicate: false,
-            wait_all: submit.wait_all,
-            has_key: matches!(submit.request, RequestId::Key(_)),
+        let ProposedSubmit { submit, digest, prepared } = proposing;
+        let (entry, record) = match prepared.as_deref() {
+            None => {
+                let entry = self.encoder.records(meta, index, &submit);
+                let record = RequestRecord::new(digest, &entry.header);
+                (entry, record)
+            }
+            Some(Prepared { kind: KIND_APPEND, drafted, .. }) => {
+                let entry = self.encoder.drafted(meta, index, drafted);
+                let count = u32::try_from(submit.record_count()).expect("far below 4 billion");
+                let record =
+                    RequestRecord::with_results(digest, &entry.header, count, &drafted.results);
+                (entry, record)
+            }
+            Some(Prepared { kind, drafted, .. }) => {
+                let entry = self.encoder.without_records(meta, index, *kind, &[&drafted.pieces[0]]);
+                // The answer names the first record that is left in the log.
+                let is_asked = submit.tag != 0;
+                let head = is_asked.then(|| LogHead::of(&entry)).flatten();
+                let first_seq = head.map_or(self.first_seq, |head| head.next_seq);
+                let record = RequestRecord { first_seq, ..RequestRecord::new(0, &entry.header) };
+                self.waiters.push(PendingSubmit {
+                    wait_all: false,
+                    ..PendingSubmit::new(&submit, meta.term.0, record)
+                });
+                return (entry, None);
+            }
         };
-        self.waiters.push(pending);
+        self.waiters.push(PendingSubmit::new(&submit, meta.term.0, record.clone()));
         (entry, Some(LoggedRequest { client: submit.client, id: submit.request, record }))
-    }
-
-    /// Encodes the entry of [`SubmitDecision::ProposeBody`]. Its answer names the first record that
-    /// is left in the log.
-    fn make_with_body(&mut self, meta: EntryMeta, index: u64, kind: u8, submit: &Submit) -> Entry {
-        let entry = self.encoder.without_records(meta, index, kind, &[&submit.records[0]]);
-        let first_seq = LogHead::of(&entry).map_or(self.first_seq, |head| head.next_seq);
-        let record = RequestRecord { first_seq, ..RequestRecord::new(0, &entry.header) };
-        self.waiters.push(PendingSubmit {
-            tag: submit.tag,
-            term: meta.term.0,
-            record,
-            duplicate: false,
-            wait_all: false,
-            has_key: false,
-        });
-        entry
     }
 }

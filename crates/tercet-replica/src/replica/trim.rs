@@ -6,18 +6,19 @@ use std::collections::VecDeque;
 use tercet_raft::{Index, Input, LogPos, Message, Time};
 use tercet_wal::{Disk, Entry, Head, WalError};
 
-use super::submit::SubmitDecision;
+use super::submit::{Prepared, SubmitDecision};
 use super::{Incoming, Log, Phase, Replica};
+use crate::content::KIND_TRIM;
 use crate::error::{Fatal, fatal};
 use crate::io::{Effect, SubmitError, Submitted};
 use crate::log_head::{HEAD_BYTES_MAX, LogHead, head_message, trimmed_head};
+use crate::values::LogStart;
 
 impl<D: Disk> Log<D> {
     /// Decides how a leader handles a request to trim the log before a record.
     pub(super) fn consider_trim(&self, before: u64) -> SubmitDecision {
         let refuse = |why| SubmitDecision::Answer(Err(why));
-        // The head must name all requests of the entries that go, and all readmissions.
-        if self.raft.faulty_count() > 0 || !self.requests.is_complete() {
+        if !self.knows_head() {
             return refuse(SubmitError::Repairing);
         }
         let (next_seq, last) = (self.applied_next_seq, self.applied);
@@ -41,9 +42,22 @@ impl<D: Disk> Log<D> {
                 duplicate: true,
                 key_held_ms: None,
                 durable_on: self.raft.durable_on(Index(to)),
+                results: Vec::new(),
             }));
         }
-        let Ok(header) = self.wal.header(to) else { return refuse(SubmitError::Repairing) };
+        self.head_body(to)
+            .map_or_else(refuse, |body| SubmitDecision::prepared(Prepared::of(KIND_TRIM, body)))
+    }
+
+    /// Returns whether this node knows all requests and readmissions of its log, which a head must name.
+    fn knows_head(&self) -> bool {
+        self.raft.faulty_count() == 0 && self.requests.is_complete()
+    }
+
+    /// Returns the body of the entry that trims the log up to an applied entry.
+    pub(super) fn head_body(&self, to: u64) -> Result<Vec<u8>, SubmitError> {
+        let header =
+            self.wal.header(to).ok().filter(|_| self.knows_head()).ok_or(SubmitError::Repairing)?;
         let table = self.raft.table_at(Index(to));
         let body = LogHead::encode(
             header.next_seq(),
@@ -53,10 +67,9 @@ impl<D: Disk> Log<D> {
             &self.revocations.up_to(to),
             &self.requests.table().encode(to, header.term),
         );
-        if body.len() > HEAD_BYTES_MAX {
-            return refuse(SubmitError::TooManyRequests);
-        }
-        SubmitDecision::ProposeBody(body.into())
+        let body =
+            self.catalog().map(|catalog| LogHead::with_catalog(&body, catalog)).unwrap_or(body);
+        if body.len() > HEAD_BYTES_MAX { Err(SubmitError::TooManyRequests) } else { Ok(body) }
     }
 
     /// Returns the index of the last applied entry that trims the log, if this node has not acted on it.
@@ -83,6 +96,10 @@ impl<D: Disk> Log<D> {
         effects: &mut VecDeque<Effect>,
     ) -> Head {
         let head = LogHead::of(entry).expect("checked when it arrived");
+        let first_seq = head.first_seq();
+        self.values.note_replaced(LogStart::of(Some(&head)));
+        self.truncate_streams(0);
+        self.trim_streams(to, head.catalog);
         self.first_seq = head.next_seq;
         self.encoder.next_seq = head.next_seq;
         self.log_clock.note(head.time_ms, now);
@@ -95,8 +112,7 @@ impl<D: Disk> Log<D> {
         self.trims.clear();
         self.waiters.truncate(0, effects);
         effects.push_back(Effect::info(format!(
-            "the other nodes have trimmed what this log lacks: it begins anew with record {}",
-            head.next_seq
+            "the other nodes have trimmed what this log lacks: it begins anew with record {first_seq}",
         )));
         Head { index: to.index.0, term: to.term.0, content: entry.frame.clone() }
     }
@@ -165,15 +181,20 @@ impl<D: Disk> Replica<D> {
             // A head of the leader has replaced the whole log meanwhile.
             return Ok(());
         }
+        let (start, is_cleaning) = (LogStart::of(Some(&head)), head.catalog.is_some());
+        log.trim_streams(head.to(), head.catalog);
         log.first_seq = head.next_seq;
         log.requests.trim(head.requests);
         log.revocations.trim(to.0, head.revoked);
-        log.values.note_trimmed(head.next_seq, log.space.is_full());
+        log.values.note_trimmed(start, log.space.is_full());
         log.trims = log.trims.split_off(&(to.0 + 1));
         log.addresses.trim(to.0, &head.addresses);
         log.begin_trim()?;
-        let text = format!("the log was trimmed, and begins with record {}", head.next_seq);
-        self.effects.push_back(Effect::info(text));
+        // Cleaning goes on all the time, and changes nothing that a reader sees.
+        if !is_cleaning {
+            let text = format!("the log was trimmed, and begins with record {}", head.next_seq);
+            self.effects.push_back(Effect::info(text));
+        }
         self.step(now, Input::Trimmed { to, table: head.table }, Incoming::default())
     }
 }

@@ -10,7 +10,8 @@ use crate::content::check_known;
 use crate::error::{OpenError, Unsupported, io};
 use crate::io::{Effect, Level, NoticeKind};
 use crate::record::RecordsError;
-use crate::values::{AppendError, FILE, ValuesFile};
+use crate::streams::operation::StreamRecord;
+use crate::values::{AppendError, FILE, LogStart, ValuesFile};
 
 /// The maximum number of kept files with records that the log lacks.
 const UNKNOWN_VALUES_MAX: usize = 3;
@@ -44,9 +45,6 @@ impl<D: Disk> Replica<D> {
     }
 }
 
-/// The index of the first entry of the log, and the sequence number of its first record.
-type LogStart = (u64, u64);
-
 /// The position of the file after its last job.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
@@ -71,6 +69,9 @@ pub(super) struct ValuesWriter<D: Disk> {
     /// The file; `None` while a job has it. Changes to it meanwhile wait in the fields below.
     file: Option<ValuesFile<D::File>>,
     seen: Seen,
+    start: LogStart,
+    /// Whether the next records cannot be read now. The next check tries again.
+    is_stalled: bool,
     /// The lowest index from which the log was truncated.
     truncated_from: Option<u64>,
     /// The first record after a trim.
@@ -90,6 +91,8 @@ impl<D: Disk> ValuesWriter<D> {
         let file = ValuesFile::open(disk, last, start).map_err(io("open values.log"))?;
         Ok(Self {
             seen: Seen::of(&file),
+            start,
+            is_stalled: false,
             file: Some(file),
             truncated_from: None,
             trimmed_before: None,
@@ -126,11 +129,19 @@ impl<D: Disk> ValuesWriter<D> {
         self.catch_up();
     }
 
-    /// Records that the log was trimmed, and begins with this record. On a full disk the lines of all
-    /// trimmed records go at once.
-    pub(super) fn note_trimmed(&mut self, first_seq: u64, is_full: bool) {
-        self.trimmed_before = Some(first_seq);
-        self.rebuilds |= is_full;
+    /// Records that a head has replaced the whole log.
+    pub(super) const fn note_replaced(&mut self, start: LogStart) {
+        self.start = start;
+    }
+
+    /// Records that the log was trimmed. On a full disk the lines of all trimmed records go at once.
+    pub(super) fn note_trimmed(&mut self, start: LogStart, is_full: bool) {
+        let before = std::mem::replace(&mut self.start, start);
+        // Cleaning mostly keeps all records of `default`.
+        if start.first_seq > before.first_seq || start.first_seq == start.original_seq {
+            self.trimmed_before = Some(start.first_seq);
+            self.rebuilds |= is_full;
+        }
         self.retry();
         self.catch_up();
     }
@@ -154,7 +165,7 @@ impl<D: Disk> ValuesWriter<D> {
 
     /// Checks whether another program has changed the file, or deleted one that was kept.
     pub(super) fn check(&mut self, disk: &mut D, effects: &mut VecDeque<Effect>) {
-        self.is_check_due = self.file.is_none();
+        (self.is_check_due, self.is_stalled) = (self.file.is_none(), false);
         let Some(file) = self.file.as_ref().filter(|_| !self.rebuilds) else { return };
         if !file.is_intact(disk).unwrap_or(false) && file.pending_bytes() == 0 {
             let text = "values.log was deleted, replaced or edited: it is made again from the log";
@@ -177,21 +188,38 @@ impl<D: Disk> ValuesWriter<D> {
             return applied + 1 >= wal.first_index();
         }
         // The lines after a corrupt entry have to wait until it is repaired.
-        let has_next = next <= file.next_end(applied) && !wal.is_faulty(next);
+        let has_next = match file.missing().is_empty() {
+            true => next <= file.next_end(applied) && !wal.is_faulty(next),
+            false => !self.is_stalled,
+        };
         has_next || file.has_trimmed() || file.has_unknown() || file.pending_bytes() > 0
     }
 
-    /// Plans the next slice. The file must be [behind](Self::is_behind).
+    /// Returns the records that the next job needs, because only copies of them are left. The file must be
+    /// [behind](Self::is_behind).
+    pub(super) fn missing(&mut self) -> Option<std::ops::Range<u64>> {
+        let file = self.file.as_mut().expect("no other job has it");
+        self.rebuilds |= file.written() + 1 < self.start.index && !file.skip_to(self.start);
+        let can_add = !self.rebuilds && !self.is_stalled && !file.has_trimmed();
+        Some(file.missing()).filter(|missing| can_add && !missing.is_empty())
+    }
+
+    /// Records that the missing records cannot be read now.
+    pub(super) const fn stall(&mut self) {
+        self.is_stalled = true;
+    }
+
+    /// Plans the next slice, after a call of [`Self::missing`]. `copies` are the first of those records.
     pub(super) fn begin_job(
         &mut self,
         wal: &Wal<D>,
-        first_seq: u64,
+        copies: Vec<StreamRecord>,
         applied: u64,
     ) -> ValuesJob<D::File> {
         let file = self.file.take().expect("no other job has it");
-        let rebuilds = std::mem::take(&mut self.rebuilds) || file.written() + 1 < wal.first_index();
+        let rebuilds = std::mem::take(&mut self.rebuilds);
         let mut left = match file.is_unconfirmed() {
-            _ if rebuilds || file.has_trimmed() => 0,
+            _ if rebuilds || file.has_trimmed() || !file.missing().is_empty() => 0,
             true => CONFIRM_SLICE_BYTES,
             false => VALUES_SLICE_BYTES,
         };
@@ -205,7 +233,8 @@ impl<D: Disk> ValuesWriter<D> {
         }
         ValuesJob {
             file,
-            start: (wal.first_index(), first_seq),
+            start: self.start,
+            copies,
             rebuilds,
             parts,
             kept: None,
@@ -265,6 +294,8 @@ pub(super) struct ValuesJob<F> {
     start: LogStart,
     /// Whether the file still has to be made again.
     rebuilds: bool,
+    /// The next records, if their entries are trimmed.
+    copies: Vec<StreamRecord>,
     /// The next entries, in order.
     parts: Vec<Result<StoredEntries<F>, WalError>>,
     /// The files that are kept, if this job has added one.
@@ -297,6 +328,12 @@ impl<F: DiskFile> ValuesJob<F> {
         if self.file.has_trimmed() {
             self.file.skip_trimmed().map_err(ValuesFailure::File)?;
         }
+        for record in std::mem::take(&mut self.copies) {
+            self.file
+                .append_missing(&record.value.unwrap_or_default())
+                .map_err(ValuesFailure::File)?;
+        }
+        self.file.flush().map_err(ValuesFailure::File)?;
         for part in std::mem::take(&mut self.parts) {
             let part = part.map_err(ValuesFailure::Log)?;
             let (count, _) = part.size();

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, VecDeque};
 use tercet_raft::{Index, Raft, RoleKind};
 
 use crate::dedup::{KEPT_MS, RequestRecord};
-use crate::io::{Effect, SubmitError, Submitted};
+use crate::io::{Effect, Submit, SubmitError, Submitted};
+use crate::request::RequestId;
 
 /// A submit whose records are in the log, and which has not been answered yet.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct PendingSubmit {
     pub(super) tag: u64,
     pub(super) term: u64,
@@ -17,12 +18,28 @@ pub(super) struct PendingSubmit {
     pub(super) duplicate: bool,
     pub(super) wait_all: bool,
     pub(super) has_key: bool,
+    pub(super) has_operations: bool,
 }
 
 impl PendingSubmit {
+    /// Returns a submit that waits for this entry of this term.
+    pub(super) const fn new(submit: &Submit, term: u64, record: RequestRecord) -> Self {
+        Self {
+            tag: submit.tag,
+            term,
+            record,
+            duplicate: false,
+            wait_all: submit.wait_all,
+            has_key: matches!(submit.request, RequestId::Key(_)),
+            has_operations: !submit.operations.is_empty(),
+        }
+    }
+
     /// Returns the answer to this submit. Its records must be committed.
     pub(super) fn submitted(&self, raft: &Raft, log_time_ms: u64) -> Submitted {
-        let RequestRecord { index, first_seq, record_count, time_ms, .. } = self.record;
+        let RequestRecord { index, first_seq, record_count, time_ms, ref more, .. } = self.record;
+        let results =
+            [first_seq].into_iter().chain(more.iter().flat_map(|more| more.iter().copied()));
         Submitted {
             first_seq,
             last_seq: (first_seq + u64::from(record_count)).saturating_sub(1),
@@ -31,10 +48,11 @@ impl PendingSubmit {
             duplicate: self.duplicate,
             key_held_ms: self.has_key.then(|| (time_ms + KEPT_MS).saturating_sub(log_time_ms)),
             durable_on: raft.durable_on(Index(index)),
+            results: if self.has_operations { results.collect() } else { Vec::new() },
         }
     }
 
-    const fn leadership_lost(self) -> Effect {
+    fn leadership_lost(self) -> Effect {
         Effect::Submitted { tag: self.tag, result: Err(SubmitError::LeadershipLost) }
     }
 }

@@ -290,6 +290,7 @@ async fn what_is_committed_is_not_in_flight() {
     let (submit, reply) = port.next_submit().await;
     assert!(port.inflight().await >= MIB);
     let done = Submitted {
+        results: Vec::new(),
         first_seq: NEXT_SEQ,
         last_seq: NEXT_SEQ,
         term: 1,

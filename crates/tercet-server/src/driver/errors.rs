@@ -104,6 +104,21 @@ impl Driver<'_> {
                 error.retry_after_ms = Some(1000);
                 error
             }
+            SubmitError::Stream(error) => ApiError::new(Reason::Invalid, error.to_string()),
+            SubmitError::UpgradeNeeded => ApiError::new(
+                Reason::UpgradeNeeded,
+                "streams need a newer version of the cluster: run tercet upgrade",
+            ),
+            SubmitError::NoReserve { bytes } => ApiError::new(
+                Reason::DiskFull,
+                format!(
+                    "streams need {} MiB of free space above storage.disk_reserve on the leader, to clean the log. {MAKE_SPACE}, or lower storage.segment",
+                    bytes.div_ceil(1 << 20)
+                ),
+            ),
+            SubmitError::CatchingUp => {
+                ApiError::new(Reason::NoLeader, "the leader is still reading its log")
+            }
             SubmitError::Revoked => crate::security::revoked(None),
             SubmitError::KeyReused => ApiError::new(
                 Reason::KeyReused,
@@ -206,6 +221,8 @@ MemberError::NoQuorumAfter { missing } => {
 pub(crate) fn read_error(error: ReadError) -> ApiError {
     let (reason, first_seq) = match error {
         ReadError::Damaged { .. } => (Reason::Overloaded, None),
+        ReadError::Repairing => (Reason::Repairing, None),
+        ReadError::Stream(_) => (Reason::NotFound, None),
         ReadError::Trimmed { first_seq } => (Reason::Trimmed, Some(first_seq)),
         ReadError::Wal(_) | ReadError::Records(_) | ReadError::Unsupported(_) => {
             (Reason::Internal, None)

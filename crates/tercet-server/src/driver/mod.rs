@@ -504,6 +504,7 @@ impl Driver<'_> {
         self.submits.push(tercet_replica::Submit {
             tag,
             records: submit.records,
+            operations: Vec::new(),
             client,
             request: submit.request.expect("a submit has a name when it reaches the driver"),
             expect_next: submit.expect_next,

@@ -88,7 +88,9 @@ impl Driver<'_> {
                     return;
                 }
                 Ok(FoundRecords::OnDisk(unread)) => reading = unread.read(),
-                Ok(FoundRecords::All(records)) => break Ok(records),
+                Ok(FoundRecords::All(page)) => {
+                    break Ok(page.records.into_iter().map(Into::into).collect());
+                }
                 Err(error) => break Err(error),
             }
         };

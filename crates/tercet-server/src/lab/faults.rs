@@ -182,6 +182,7 @@ pub(crate) fn logged(entry: LoggedEntry) -> v1::LoggedEntry {
         LoggedContent::Noop => "noop".clone_into(&mut logged.kind),
         LoggedContent::Session => "session".clone_into(&mut logged.kind),
         LoggedContent::Trim { .. } => "trim".clone_into(&mut logged.kind),
+        LoggedContent::Streams => "streams".clone_into(&mut logged.kind),
         LoggedContent::Revoke => "revoke".clone_into(&mut logged.kind),
         LoggedContent::Member(change) => {
             "member".clone_into(&mut logged.kind);

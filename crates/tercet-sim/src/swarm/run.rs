@@ -478,6 +478,7 @@ impl<'a> SimulationRun<'a> {
                 | LoggedContent::Readmit(_)
                 | LoggedContent::Member(_)
                 | LoggedContent::Revoke
+                | LoggedContent::Streams
                 | LoggedContent::Trim { .. }
                 | LoggedContent::Damaged => Vec::new(),
             });

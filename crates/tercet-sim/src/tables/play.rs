@@ -196,6 +196,7 @@ impl<'a> Play<'a> {
                         | LoggedContent::Readmit(_)
                         | LoggedContent::Member(_)
                         | LoggedContent::Revoke
+                        | LoggedContent::Streams
                         | LoggedContent::Trim { .. } => false,
                     };
                     entry.term == acked.term && is_it

@@ -76,7 +76,15 @@ impl World {
         if matches!(request, RequestId::Trim { .. } | RequestId::Revoke(_) | RequestId::Member(_)) {
             self.changes.insert(id, request.clone());
         }
-        let submit = Submit { tag, records, client, request, expect_next, wait_all: false };
+        let submit = Submit {
+            operations: Vec::new(),
+            tag,
+            records,
+            client,
+            request,
+            expect_next,
+            wait_all: false,
+        };
         self.happen(at, Due::Submit(submit));
         id
     }
@@ -107,7 +115,15 @@ impl World {
         let (id, tag) = self.new_op(at, None);
         let (records, client, request) =
             (Vec::new(), ClientName::ANONYMOUS, RequestId::Member(request));
-        let submit = Submit { tag, records, client, request, expect_next: None, wait_all: false };
+        let submit = Submit {
+            operations: Vec::new(),
+            tag,
+            records,
+            client,
+            request,
+            expect_next: None,
+            wait_all: false,
+        };
         self.changes.insert(id, submit.request.clone());
         self.ops.get_mut(&id).expect("it is new").repeated = Some(submit.clone());
         self.happen(at, Due::Submit(submit));

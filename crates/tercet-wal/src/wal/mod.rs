@@ -2,6 +2,7 @@
 //! (`write.rs`), and [`Wal::read`] returns entries (`read.rs`). This file has the state and the staging.
 
 mod pending;
+mod places;
 mod read;
 mod repair;
 mod scrub;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 pub use self::pending::{CompletedWrite, PendingSync, PendingWrite};
 use self::pending::{FrameWrite, Job};
+pub use self::places::{EntryPlace, ScatteredEntries};
 use self::read::LocationCache;
 pub use self::scrub::{LoadedScrub, PendingScrub};
 pub use self::write::Written;
@@ -467,6 +469,30 @@ impl<D: Disk> Wal<D> {
     /// Returns the total length of the segment files in bytes.
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.bytes).sum()
+    }
+
+    /// Returns how many bytes of the segment files are written.
+    pub fn used_bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.bytes - segment.room()).sum()
+    }
+
+    /// Returns about how many of [`Self::used_bytes`] belong to trimmed entries.
+    pub fn trimmed_bytes(&self) -> u64 {
+        let (first, oldest) = (self.first_index(), &self.segments[0]);
+        match (first <= self.kept()).then(|| self.place(first)) {
+            Some(Ok((0, place))) => u64::from(place.offset) + (oldest.bytes - u64::from(place.id)),
+            Some(Ok(_) | Err(_)) | None => 0,
+        }
+    }
+
+    /// Returns [`WalOptions::segment_bytes`].
+    pub const fn segment_bytes(&self) -> u64 {
+        self.options.segment_bytes
+    }
+
+    /// Returns [`WalOptions::reserve_bytes`].
+    pub const fn reserve_bytes(&self) -> u64 {
+        self.options.reserve_bytes
     }
 
     /// Returns the free space of the disk at the last [`Self::room`] in bytes, if it is known.

@@ -73,23 +73,29 @@ impl<D: Disk> Wal<D> {
             self.first_index(),
             self.last_index()
         );
-        let tail_first = self.tail_first();
-        if first >= tail_first {
-            let start = usize::try_from(first - tail_first).expect("inside the tail");
-            let count = usize::try_from(last - first + 1).unwrap_or(usize::MAX);
-            let mut entries = Vec::new();
-            let mut bytes = 0;
-            for entry in self.tail.iter().skip(start).take(count) {
-                bytes += entry.frame.len() as u64;
-                if bytes > bytes_max && !entries.is_empty() {
-                    break;
-                }
-                entries.push(entry.clone());
-            }
-            return Ok(StoredEntries::InMemory(entries));
+        if first >= self.tail_first() {
+            return Ok(StoredEntries::InMemory(self.in_memory(first, last, bytes_max)));
         }
         let bytes_max = bytes_max.min(STRETCH_BYTES_MAX);
         self.find_on_disk(first, last.min(self.kept()), bytes_max).map(StoredEntries::OnDisk)
+    }
+
+    /// Returns the entries that [`Self::read`] would, or none if the first one is not in memory.
+    pub fn in_memory(&self, first: u64, last: u64, bytes_max: u64) -> Vec<Entry> {
+        let Some(start) = first.checked_sub(self.tail_first()) else { return Vec::new() };
+        let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for entry in
+            self.tail.iter().skip(count(start)).take(count((last + 1).saturating_sub(first)))
+        {
+            bytes += entry.frame.len() as u64;
+            if bytes > bytes_max && !entries.is_empty() {
+                break;
+            }
+            entries.push(entry.clone());
+        }
+        entries
     }
 
     /// Returns the position of the segment that contains an entry on disk.

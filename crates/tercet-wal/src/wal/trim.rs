@@ -30,6 +30,17 @@ impl<D: Disk> Wal<D> {
         self.commit(disk)
     }
 
+    /// Replaces the caller's own data in the head durably. The log must have been trimmed.
+    ///
+    /// # Errors
+    /// Returns an error if the head cannot be read or stored.
+    pub fn replace_head(&mut self, disk: &mut D, content: bytes::Bytes) -> Result<(), WalError> {
+        let missing = || WalError::Missing { what: "the head of the log is missing".to_owned() };
+        let (head, first) = Head::load(disk)?.ok_or_else(missing)?;
+        let head = self.head.insert(Head { content, ..head });
+        head.store(disk, &first).map_err(super::io_error("store the head of", super::FOLDER))
+    }
+
     /// Lets the next writes remove the entries up to `head.index` from the log, and delete the segments
     /// that hold no others. These entries must be durable.
     ///

@@ -99,7 +99,7 @@ fn open(from: &Path) -> anyhow::Result<FileDisk> {
 
 /// Describes the contents of the directory, and the consequences of a recovery from it.
 fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
-    let Survey { identity, hard_state, last, last_seq, committed_seq, members } = found;
+    let Survey { identity, hard_state, last, last_seq, committed_seq, members, .. } = found;
     let (node, number) = (identity.node, identity.generation.number.max(1));
     let vote = hard_state.vote.map_or("nobody".to_owned(), |vote| format!("n{vote}"));
     let others =

@@ -1,0 +1,267 @@
+//! A read of committed records that is in progress. It takes the entries that `read.rs` finds for it, on
+//! any thread.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
+use tercet_wal::{Entry, EntryPlace, KIND_RECORDS};
+
+use crate::content::check_known;
+use crate::io::ReadError;
+use crate::record::{time_of_day_ms, values_of};
+use crate::streams::batch::{Batch, RecordRef};
+use crate::streams::catalog::DEFAULT_ID;
+use crate::streams::entry::Body;
+use crate::streams::index_file::Row;
+use crate::streams::operation::{Name, StreamRecord};
+
+/// The place at which a read begins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Start {
+    /// The first record that is kept.
+    First,
+    /// The record with this sequence number.
+    Seq(u64),
+    /// The first record whose time is this or later, in milliseconds since 1970.
+    Since(u64),
+    /// The last so many records.
+    Last(u64),
+}
+
+/// The result of a read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RecordPage {
+    /// The id of the stream.
+    pub stream_id: u64,
+    /// The first record that the stream keeps.
+    pub first_seq: u64,
+    /// The sequence number after the stream's last record on this node.
+    pub next_seq: u64,
+    /// The sequence number at which the next read goes on. It is beyond `next_seq` if the start was.
+    pub resume_seq: u64,
+    /// Consecutive records.
+    pub records: Vec<StreamRecord>,
+}
+
+/// A read of committed records that is in progress: the records found so far, and the limits.
+#[derive(Debug)]
+pub struct Reading {
+    /// The stream; `None` for `default`.
+    pub(super) stream: Option<Name>,
+    pub(super) stream_id: Option<u64>,
+    start: Start,
+    /// The next record to find; `None` until the start is resolved.
+    next_seq: Option<u64>,
+    /// While a time is searched: the records among which the first batch that reaches it begins.
+    candidates: Range<u64>,
+    /// That time, until a record has reached it.
+    since_ms: Option<u64>,
+    limit: usize,
+    bytes_max: usize,
+    records: Vec<StreamRecord>,
+    /// The size of `records`, in bytes.
+    bytes: usize,
+    /// Whether the read may return trimmed records that the log still holds.
+    pub(super) reads_trimmed: bool,
+    /// The next batches, as the index has named them.
+    pub(super) rows: VecDeque<Row>,
+    /// The record for which the index was searched last, until the result is used.
+    pub(super) looked_up: Option<u64>,
+    /// An entry that was not at the place that the index names.
+    pub(super) misplaced: Option<u64>,
+    pub(super) failed: Option<ReadError>,
+}
+
+impl Reading {
+    /// Starts a read of the records of `default` from `from_seq` on. It ends after `limit` records or about
+    /// `bytes_max` bytes. As far as there are records, it finds at least one, and at least half of
+    /// `bytes_max`.
+    #[must_use]
+    pub const fn new(from_seq: u64, limit: usize, bytes_max: usize) -> Self {
+        Self {
+            stream: None,
+            stream_id: None,
+            start: Start::Seq(from_seq),
+            next_seq: None,
+            candidates: 0..0,
+            since_ms: None,
+            limit,
+            bytes_max,
+            records: Vec::new(),
+            bytes: 0,
+            reads_trimmed: false,
+            rows: VecDeque::new(),
+            looked_up: None,
+            misplaced: None,
+            failed: None,
+        }
+    }
+
+    /// Starts a read of any stream, as [`Self::new`] does. It fails if the stream has another id than
+    /// `stream_id`. With a limit of 0 it only finds its start.
+    #[must_use]
+    pub fn of(
+        stream: Name,
+        stream_id: Option<u64>,
+        start: Start,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Self {
+        let stream = Some(stream).filter(|name| !name.is_default());
+        Self { stream, stream_id, start, ..Self::new(1, limit, bytes_max) }
+    }
+
+    /// Starts a read of the beginning of these records for `values.log`, which keeps trimmed records until
+    /// cleaning removes them.
+    pub(super) fn for_values(seqs: &Range<u64>) -> Self {
+        let limit = usize::try_from(seqs.end - seqs.start).unwrap_or(usize::MAX).min(1 << 15);
+        Self { reads_trimmed: true, ..Self::new(seqs.start, limit, 2 << 20) }
+    }
+
+    /// Returns whether this read finds the beginning of these records, and no others.
+    pub(super) fn is_for_values(&self, seqs: &Range<u64>) -> bool {
+        self.start == Start::Seq(seqs.start) && self.limit as u64 <= seqs.end - seqs.start
+    }
+
+    /// Resolves the start in a stream that holds these records, and returns the next record to find.
+    pub(super) fn resolve(&mut self, held: &Range<u64>) -> u64 {
+        let next_seq = *self.next_seq.get_or_insert_with(|| match self.start {
+            Start::Seq(seq) => seq,
+            Start::First => held.start,
+            Start::Last(count) => held.end.saturating_sub(count),
+            Start::Since(time_ms) => {
+                (self.since_ms, self.candidates) = (Some(time_ms), held.clone());
+                held.start
+            }
+        });
+        // A reader that named no number does not mind a trim before its first record.
+        let is_free = self.records.is_empty() && !matches!(self.start, Start::Seq(_));
+        self.candidates.start = self.candidates.start.max(held.start);
+        *self.next_seq.insert(if is_free { next_seq.max(held.start) } else { next_seq })
+    }
+
+    pub(super) fn into_page(mut self, held: &Range<u64>) -> RecordPage {
+        RecordPage {
+            stream_id: self.stream_id.unwrap_or(DEFAULT_ID),
+            first_seq: held.start.min(held.end),
+            next_seq: held.end,
+            resume_seq: self.resolve(held),
+            records: self.records,
+        }
+    }
+
+    /// Returns the record whose batch is needed next, and the number of records that are wanted from there.
+    pub(super) fn wanted(&self) -> (u64, u64) {
+        match &self.candidates {
+            candidates if candidates.is_empty() => {
+                let left =
+                    if self.since_ms.is_some() { 1024 } else { self.limit - self.records.len() };
+                (self.next_seq.unwrap_or(1), left as u64)
+            }
+            Range { start, end } => (start + (end - start) / 2, 1),
+        }
+    }
+
+    pub(super) const fn bytes_left(&self) -> u64 {
+        self.bytes_max.saturating_sub(self.bytes) as u64
+    }
+
+    /// Returns whether there are enough records, so that the log need not be searched again.
+    pub(super) fn is_enough(&self) -> bool {
+        self.since_ms.is_none()
+            && (self.records.len() >= self.limit
+                || (!self.records.is_empty() && self.bytes >= self.bytes_max.div_ceil(2)))
+    }
+
+    fn is_full(&self) -> bool {
+        self.records.len() >= self.limit || self.bytes >= self.bytes_max && !self.records.is_empty()
+    }
+
+    /// Returns the places of the next entries, with at most `bytes_max` bytes after the first.
+    pub(super) fn places(&self, bytes_max: u64) -> Vec<EntryPlace> {
+        let (mut places, mut bytes): (Vec<EntryPlace>, _) = (Vec::new(), 0);
+        for Row { place, .. } in &self.rows {
+            if places.last() != Some(place) {
+                bytes += u64::from(place.bytes);
+                if bytes > bytes_max && !places.is_empty() {
+                    break;
+                }
+                places.push(*place);
+            }
+        }
+        places
+    }
+
+    /// Adds the wanted records of these entries. The first entry must have the batch that is needed next.
+    pub(super) fn take(&mut self, entries: &[Entry]) -> Result<(), ReadError> {
+        let (id, before) = (self.stream_id.unwrap_or(DEFAULT_ID), (self.wanted(), self.since_ms));
+        let before = (before, self.candidates.clone());
+        for entry in entries {
+            check_known(entry)?;
+            if let Some(body) = Body::of(entry) {
+                let is_dense =
+                    |batch: &Batch<'_>| batch.bytes.len() * 2 + 1024 >= entry.frame.len();
+                for batch in body.batches().filter(|batch| batch.span.stream == id) {
+                    let seqs = batch.span.first_seq..batch.span.next_seq();
+                    if !seqs.contains(&self.wanted().0) {
+                        continue;
+                    }
+                    // A few records must not keep a large entry in memory.
+                    let owner = if is_dense(&batch) {
+                        entry.frame.slice_ref(batch.bytes)
+                    } else {
+                        Bytes::copy_from_slice(batch.bytes)
+                    };
+                    let batch = Batch::decode(&mut &owner[..]).expect("it was decoded before");
+                    self.take_batch(seqs, batch.greatest_ms, batch.records(), &owner);
+                }
+            } else if id == DEFAULT_ID && entry.header.kind == KIND_RECORDS {
+                let time_ms = time_of_day_ms(entry).unwrap_or(0);
+                let records = values_of(entry)?.map(|value| RecordRef::plain(time_ms, value));
+                self.take_batch(
+                    entry.header.first_seq..entry.header.next_seq(),
+                    time_ms,
+                    records,
+                    &entry.frame,
+                );
+            }
+        }
+        // The same entries would come again and again.
+        let is_stuck = before == ((self.wanted(), self.since_ms), self.candidates.clone());
+        if is_stuck && !entries.is_empty() { Err(ReadError::Repairing) } else { Ok(()) }
+    }
+
+    fn take_batch<'a>(
+        &mut self,
+        seqs: Range<u64>,
+        greatest_ms: u64,
+        records: impl Iterator<Item = RecordRef<'a>>,
+        owner: &Bytes,
+    ) {
+        let (wanted, _) = self.wanted();
+        if !seqs.contains(&wanted) {
+            return;
+        }
+        if !self.candidates.is_empty() {
+            if Some(greatest_ms) < self.since_ms {
+                (self.candidates.start, self.next_seq) = (seqs.end, Some(seqs.end));
+            } else {
+                self.candidates.end = seqs.start;
+            }
+            return;
+        }
+        for (seq, record) in seqs.zip(records).skip_while(|(seq, _)| *seq < wanted) {
+            self.since_ms.take_if(|since_ms| record.time_ms >= *since_ms);
+            if self.since_ms.is_none() {
+                if self.is_full() {
+                    return;
+                }
+                let record = record.to_record(seq, owner);
+                self.bytes += record.bytes();
+                self.records.push(record);
+            }
+            self.next_seq = Some(seq + 1);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The catalog for a log that ends before its head's catalog index, and is all that is left.
+//!
+//! Such a log lacks the copies of some *old* records, and the newest ones. Each stream keeps the last
+//! unbroken run of the batches that are there. An earlier run may be longer, but the stream would then
+//! reuse the numbers of batches that are still in the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use tercet_raft::LogPos;
+use tercet_wal::{Disk, Entry, Wal, WalError};
+
+use super::batch::Span;
+use super::catalog::{Catalog, Cut, DEFAULT_ID, Edit, Extent};
+use super::entry::{Body, Change};
+use super::operation::Name;
+use crate::log_head::{LogHead, trimmed_head};
+
+/// The records that a stream had, and those of them that a recovery keeps.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StreamLoss {
+    /// The stream.
+    pub stream: Name,
+    /// The records that the cluster had committed.
+    pub had: Range<u64>,
+    /// The records that are kept.
+    pub kept: Range<u64>,
+}
+
+/// The result of [`salvage`].
+#[derive(Debug)]
+pub(crate) struct Salvaged {
+    /// The head with the new catalog.
+    pub(crate) head: Entry,
+    pub(crate) losses: Vec<StreamLoss>,
+}
+
+/// Reads a log that lacks the entry at its head's catalog index. Returns `None` for any other log.
+pub(crate) fn salvage<D: Disk>(wal: &Wal<D>) -> Result<Option<Salvaged>, WalError> {
+    let Some(mut head) = trimmed_head(wal)?.filter(|_| super::IS_BUILT) else { return Ok(None) };
+    let Some(catalog) = head.catalog.take() else { return Ok(None) };
+    let (mut last, mut next_seq, index) = (head.to(), head.next_seq, catalog.index());
+    let is_in_log = (wal.first_index()..=wal.last_index()).contains(&index);
+    if catalog.at == last || is_in_log && wal.header(index)?.term == catalog.at.term.0 {
+        return Ok(None);
+    }
+    let mut salvage = Salvage { catalog, runs: BTreeMap::new(), confused: BTreeSet::new() };
+    while last.index.0 < wal.last_index() {
+        for entry in wal.read(last.index.0 + 1, wal.last_index(), u64::MAX)? {
+            (last, next_seq) =
+                (LogPos::new(entry.header.term, entry.header.index), entry.header.next_seq());
+            salvage.note(&entry);
+        }
+    }
+    let (catalog, losses) = salvage.finish(last, next_seq);
+    let old =
+        wal.head().and_then(|head| Entry::parse(head.content.clone()).ok()).expect("it was read");
+    Ok(Some(Salvaged {
+        head: Entry::new(&old.header, &[&LogHead::with_catalog(old.body(), &catalog)]),
+        losses,
+    }))
+}
+
+/// Consecutive batches of a stream.
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    first: Span,
+    next_seq: u64,
+    bytes_after: u64,
+}
+
+#[derive(Debug)]
+struct Salvage {
+    catalog: Catalog,
+    /// The runs of each stream, by their first record.
+    runs: BTreeMap<u64, BTreeMap<u64, Run>>,
+    /// The ids that an uncommitted entry of the log has given to another stream.
+    confused: BTreeSet<u64>,
+}
+
+impl Salvage {
+    /// Records the next entry of the log.
+    fn note(&mut self, entry: &Entry) {
+        let Some(body) = Body::of(entry) else {
+            let span = self.catalog.plain_span(&entry.header);
+            return self.add(span, span.next_seq().saturating_mul(self.catalog.plain_bytes));
+        };
+        for (id, change) in body.changes() {
+            if let Change::Create(name, _) = change {
+                self.catalog.next_id = self.catalog.next_id.max(id + 1);
+                self.confused
+                    .extend(self.catalog.get(id).filter(|own| own.name != name).map(|_| id));
+            }
+        }
+        for batch in body.batches() {
+            self.add(batch.span, batch.bytes_after());
+        }
+    }
+
+    fn add(&mut self, span: Span, bytes_after: u64) {
+        if span.count == 0 || !self.catalog.is_live(&span) {
+            return;
+        }
+        let runs = self.runs.entry(span.stream).or_default();
+        let mut run = Run { first: span, next_seq: span.next_seq(), bytes_after };
+        // Join the runs that touch this one.
+        while let Some((first, other)) =
+            runs.range(..=run.next_seq).next_back().map(|(seq, run)| (*seq, *run))
+            && other.next_seq >= run.first.first_seq
+        {
+            runs.remove(&first);
+            if other.next_seq > run.next_seq {
+                (run.next_seq, run.bytes_after) = (other.next_seq, other.bytes_after);
+            }
+            if first < run.first.first_seq {
+                run.first = other.first;
+            }
+        }
+        runs.insert(run.first.first_seq, run);
+    }
+
+    /// Returns the catalog as of the last entry of the log, and the streams that lose records. `next_seq` is
+    /// the next record of `default`, which the headers of the entries fix.
+    fn finish(mut self, last: LogPos, next_seq: u64) -> (Catalog, Vec<StreamLoss>) {
+        let mut losses = Vec::new();
+        let streams: Vec<_> =
+            self.catalog.by_id(0).map(|(id, stream)| (id, stream.clone())).collect();
+        for (id, mut stream) in streams {
+            let had = stream.extent;
+            let run = self.runs.get(&id).and_then(|runs| runs.values().next_back().copied());
+            let is_confused = self.confused.contains(&id);
+            stream.extent = match run
+                .filter(|run| !is_confused && (id != DEFAULT_ID || run.next_seq == next_seq))
+            {
+                Some(Run { first, next_seq, bytes_after }) => {
+                    let first_seq = first.first_seq.max(had.cut.first_seq);
+                    let cut =
+                        Cut { first_seq, dead_bytes: first.bytes_before, oldest_ms: first.log_ms };
+                    Extent { cut, next_seq, total_bytes: bytes_after, ..had }
+                }
+                None => {
+                    let next_seq = if id == DEFAULT_ID { next_seq } else { had.cut.first_seq };
+                    Extent { cut: Cut { first_seq: next_seq, ..had.end() }, next_seq, ..had }
+                }
+            };
+            let Extent { cut, next_seq, .. } = stream.extent;
+            stream
+                .consumers
+                .values_mut()
+                .for_each(|position| position.next_seq = position.next_seq.min(next_seq));
+            let (had, kept) = (had.cut.first_seq..had.next_seq, cut.first_seq..next_seq);
+            if !had.is_empty() && (kept.start > had.start || kept.end < had.end) {
+                losses.push(StreamLoss { stream: stream.name.clone(), had, kept });
+            }
+            self.catalog.edit(Edit::Remove(id));
+            let id = if is_confused { self.catalog.next_id } else { id };
+            self.catalog.edit(Edit::Insert(id, Box::new(stream)));
+        }
+        let catalog = &mut self.catalog;
+        (catalog.at, catalog.cleaned, catalog.changed) = (last, 0, last.index.0);
+        catalog.since = catalog.since.min(last.index.0);
+        (self.catalog, losses)
+    }
+}
