@@ -12,13 +12,14 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use tercet_client::{ApiError, Client, Reason, v1};
-use tercet_replica::{LogEnd, VERSION_MAX};
+use tercet_replica::{LogEnd, Replay, VERSION_MAX, batches_of, first_seq_after};
 use tercet_wal::Entry;
 use tokio::task::JoinHandle;
 
+use crate::StreamGaps;
 use crate::error::Error;
 use crate::file::{BackupFile, History, split_entries};
-use crate::reader::load;
+use crate::reader::{load, replay_end};
 use crate::store::{self, Listing, Store, end_name, file_name};
 
 /// A file is written when it has this many bytes of entries, or when the log has no more.
@@ -35,6 +36,8 @@ pub enum Event {
     Progress(u64, u64),
     /// A trim deleted these records before they were copied.
     Gap(Range<u64>),
+    /// The same of named streams.
+    StreamGaps(StreamGaps),
     /// The backup has all that the log had a moment ago, durably.
     CaughtUp(Copied),
     /// The cluster cannot be read for this reason, and is asked again.
@@ -48,6 +51,10 @@ pub struct Copied {
     pub records: Range<u64>,
     /// The records among them that a trim deleted first.
     pub gaps: Vec<Range<u64>>,
+    /// The same of named streams.
+    pub stream_gaps: StreamGaps,
+    /// The number of records of named streams that it added, copies from cleaning included.
+    pub stream_records: u64,
     /// The number of files that it added.
     pub files: u64,
     /// Their length in bytes.
@@ -217,6 +224,8 @@ impl Copier {
             tercet_replica::check_known(&entry).map_err(|_| too_new())?;
             self.end.append(&entry).map_err(|_| self.forked())?;
             (self.last_crc, self.copied.records.end) = (crc, self.end.next_seq);
+            let named = batches_of(&entry).into_iter().filter(|(id, _)| *id != 0);
+            self.copied.stream_records += named.map(|(_, seqs)| seqs.end - seqs.start).sum::<u64>();
             self.entry_bytes += entry.frame.len();
             self.entries.push(entry);
         }
@@ -262,16 +271,26 @@ impl Copier {
             return Ok(());
         }
         self.begin_file().await?;
-        let before = self.end;
+        let (before, streams) = (self.end, Replay::after(&head));
+        let mut stream_gaps = Vec::new();
+        if before != LogEnd::EMPTY && streams.catalog_index().is_some() {
+            self.end_file().await?;
+            stream_gaps = streams.trimmed_since(&replay_end(&self.store, self.last_file.0).await?);
+        }
         self.end.skip_to(&head).map_err(|_| self.forked())?;
+        let gap = before.next_seq..first_seq_after(&head).unwrap_or(self.end.next_seq);
         (self.head, self.last_crc) = (Some(head), None);
-        let gap = before.next_seq..self.end.next_seq;
         if before == LogEnd::EMPTY {
             self.begin_here();
+            self.copied.records.start = gap.end;
         } else if !gap.is_empty() {
-            self.copied.records.end = gap.end;
             self.copied.gaps.push(gap.clone());
             report(Event::Gap(gap));
+        }
+        self.copied.records.end = self.end.next_seq;
+        if !stream_gaps.is_empty() {
+            self.copied.stream_gaps.extend(stream_gaps.iter().cloned());
+            report(Event::StreamGaps(stream_gaps));
         }
         Ok(())
     }

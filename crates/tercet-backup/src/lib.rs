@@ -6,7 +6,7 @@
 //!                         0000000002.end                          └─► verify
 //! ```
 //! The entries keep the bytes that their leader gave them. So a restore has the same numbers, times,
-//! requests, keys and revocations, and this crate need not know what an entry means.
+//! requests, keys, revocations and streams, and this crate need not know what an entry means.
 //!
 //! The cargo feature `s3` adds locations of the form `s3://BUCKET/PREFIX`.
 
@@ -26,6 +26,20 @@ pub use file::{BackupFile, FileError, History};
 pub use reader::{Contents, verify};
 pub use restore::{RestoreOptions, RestoreReport, Until, restore};
 pub use store::is_backup;
+
+/// The records of named streams that a trim deleted before they were copied.
+pub type StreamGaps = Vec<(tercet_replica::Name, std::ops::Range<u64>)>;
+
+/// Describes the first few gaps in named streams.
+pub fn describe_gaps(gaps: &StreamGaps) -> String {
+    const NAMED_MAX: usize = 5;
+    let named = gaps
+        .iter()
+        .take(NAMED_MAX)
+        .map(|(name, gap)| format!("{} of stream {name}", describe(gap)));
+    let more = (gaps.len() > NAMED_MAX).then(|| format!("and {} more", gaps.len() - NAMED_MAX));
+    named.chain(more).collect::<Vec<_>>().join(", ")
+}
 
 /// Describes a range of sequence numbers.
 pub fn describe(records: &std::ops::Range<u64>) -> String {

@@ -4,10 +4,13 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use tercet_replica::{LogEnd, time_of_day_ms};
+use tercet_replica::{LogEnd, Replay, StreamInfo, first_seq_after, time_of_day_ms};
+use tercet_wal::Entry;
+
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
+use crate::StreamGaps;
 use crate::error::{Error, at};
 use crate::file::{BackupFile, FileError, History};
 use crate::store::{self, Listing, Store, end_name, file_name};
@@ -23,6 +26,10 @@ pub struct Contents {
     pub records: Range<u64>,
     /// The records among them that a trim deleted before they were copied.
     pub gaps: Vec<Range<u64>>,
+    /// The same of named streams.
+    pub stream_gaps: StreamGaps,
+    /// The streams at the end of the backup, if the log has named ones or positions.
+    pub streams: Vec<StreamInfo>,
     /// The times of the first and the last record, in milliseconds since 1970.
     pub times: Option<(u64, u64)>,
 }
@@ -52,6 +59,9 @@ pub(crate) struct Reader {
     ahead: Option<JoinHandle<Result<(BackupFile, u32), Error>>>,
     previous: u32,
     end: LogEnd,
+    replay: Replay,
+    /// The time of the last record with which a restore can end.
+    whole_until: Option<u64>,
     /// The summary of the files so far.
     pub(crate) contents: Contents,
 }
@@ -69,7 +79,17 @@ impl Reader {
             )));
         }
         let contents = Contents { records: 1..1, ..Contents::default() };
-        Ok(Self { runtime, store, listing, ahead: None, previous: 0, end: LogEnd::EMPTY, contents })
+        Ok(Self {
+            runtime,
+            store,
+            listing,
+            ahead: None,
+            previous: 0,
+            end: LogEnd::EMPTY,
+            replay: Replay::default(),
+            whole_until: None,
+            contents,
+        })
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -78,6 +98,12 @@ impl Reader {
 
     /// Checks that the backup had the whole log at some moment.
     pub(crate) fn check_end(&self) -> Result<(), Error> {
+        if !self.replay.is_complete() {
+            return Err(Error::Corrupt(format!(
+                "{}: the last `tercet backup` ended before it had all old records of the streams: run it again",
+                self.store.path("")
+            )));
+        }
         if self.listing.end.is_some() {
             return Ok(());
         }
@@ -114,7 +140,8 @@ impl Reader {
         }
         let mut end = self.end;
         file.head.iter().try_for_each(|head| end.skip_to(head))?;
-        let skipped = self.end.next_seq..end.next_seq;
+        let skipped =
+            self.end.next_seq..file.head.as_ref().and_then(first_seq_after).unwrap_or(end.next_seq);
         file.entries.iter().try_for_each(|entry| end.append(entry))?;
         let contents = &mut self.contents;
         if contents.files == 0 {
@@ -122,8 +149,18 @@ impl Reader {
         } else if !skipped.is_empty() {
             contents.gaps.push(skipped);
         }
+        if let Some(head) = &file.head {
+            let earlier = std::mem::replace(&mut self.replay, Replay::after(head));
+            contents.stream_gaps.extend(
+                self.replay.trimmed_since(&earlier).into_iter().filter(|_| contents.files > 0),
+            );
+        }
+        file.entries.iter().for_each(|entry| self.replay.take(entry));
         for time in file.entries.iter().filter_map(time_of_day_ms) {
             contents.times.get_or_insert((time, time)).1 = time;
+        }
+        if self.replay.is_complete() {
+            self.whole_until = contents.times.map(|(_, last)| last);
         }
         (contents.files, contents.records.end, self.end) = (file.number, end.next_seq, end);
         contents.history = Some(file.history.clone());
@@ -134,14 +171,48 @@ impl Reader {
     pub(crate) fn with_advice(&self, error: Error) -> Error {
         let Error::Corrupt(why) = error else { return error };
         let last = self.contents.records.end - 1;
-        Error::Corrupt(if self.contents.times.is_none() {
-            format!("{why}. No record comes before it: use another copy of the backup")
-        } else {
-            format!(
+        Error::Corrupt(match self.whole_until {
+            None => format!("{why}. No record comes before it: use another copy of the backup"),
+            Some(time) if self.replay.catalog_index().is_some() => {
+                let time = tercet_text::show_time(time);
+                format!(
+                    "{why}. The backup is whole up to {time}, which `tercet restore --until {time}` restores"
+                )
+            }
+            Some(_) => format!(
                 "{why}. The backup is whole up to record {last}, which `tercet restore --until {last}` restores"
-            )
+            ),
         })
     }
+}
+
+/// Returns the streams at the end of the files up to `last`. It reads from the last catalog on.
+pub(crate) async fn replay_end(store: &Arc<dyn Store>, last: u64) -> Result<Replay, Error> {
+    let (mut replay, mut first) = (Replay::default(), last);
+    loop {
+        let (BackupFile { head, entries, .. }, _) = load(Arc::clone(store), first).await?;
+        if replay.catalog_index().is_none() {
+            let trims = head.iter().chain(&entries).rev().map(Replay::after);
+            replay =
+                trims.into_iter().find(|trim| trim.catalog_index().is_some()).unwrap_or_default();
+        }
+        let is_seen = |entry: &Entry| {
+            replay.catalog_index().is_some_and(|seen| entry.header.index <= seen + 1)
+        };
+        if first == 1 || head.is_some() || entries.first().is_some_and(is_seen) {
+            break;
+        }
+        first -= 1;
+    }
+    for number in first..=last {
+        load(Arc::clone(store), number)
+            .await?
+            .0
+            .entries
+            .iter()
+            .for_each(|entry| replay.take(entry));
+    }
+    Ok(replay)
 }
 
 /// Reads a whole backup, and verifies every checksum and that no file or entry is missing. `progress`
@@ -158,7 +229,13 @@ pub fn verify(location: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<Con
             Ok(Some(file)) => progress(file.number, reader.count()),
             Ok(None) => {
                 reader.check_end().map_err(|error| reader.with_advice(error))?;
-                return Ok(reader.contents);
+                if let Some((name, seq)) = reader.replay.missing().first() {
+                    let path = reader.store.path("");
+                    return Err(Error::Corrupt(format!(
+                        "{path}: no file has record {seq} of stream {name}"
+                    )));
+                }
+                return Ok(Contents { streams: reader.replay.streams(), ..reader.contents });
             }
             Err(error @ Error::Corrupt(_)) => break reader.with_advice(error),
             Err(error) => return Err(error),

@@ -46,6 +46,8 @@ pub struct RestoreReport {
     pub restored: Restored,
     /// The sequence numbers of the records in the log.
     pub records: Range<u64>,
+    /// The streams, if the log has named ones or positions.
+    pub streams: Vec<tercet_replica::StreamInfo>,
     /// The time of the last record, in milliseconds since 1970.
     pub last_time_ms: Option<u64>,
     /// The warnings for the operator, as sentences.
@@ -130,6 +132,8 @@ struct Plan<'a> {
     held: Vec<Item>,
     /// Whether the last wanted record is in the log.
     is_done: bool,
+    /// Whether an item was left out since, so that no later one fits.
+    is_blocked: bool,
     /// All names that the backup revokes. A revocation is for good, whatever else is undone.
     revoked: BTreeSet<ClientName>,
     last_time_ms: Option<u64>,
@@ -143,6 +147,7 @@ impl<'a> Plan<'a> {
             options,
             held: Vec::new(),
             is_done: false,
+            is_blocked: false,
             revoked: BTreeSet::new(),
             last_time_ms: None,
         }
@@ -181,6 +186,16 @@ impl<'a> Plan<'a> {
         }
         let (history, records) = (history.expect("a backup has a file"), self.log.records());
         self.check_until(reader)?;
+        if let Some(gaps) = Some(&reader.contents.stream_gaps).filter(|gaps| !gaps.is_empty()) {
+            warnings.push(format!(
+                "the backup lacks {}, which a trim deleted first",
+                crate::describe_gaps(gaps)
+            ));
+        }
+        if self.options.keep_trimmed && self.log.remove_limits().map_err(failed(self.data))? > 0 {
+            warnings.push("no stream has a limit any more, so that it keeps its records: see tercet stream set".to_owned());
+        }
+        let streams = self.log.streams().streams();
         if let Some(gap) = reader.contents.gaps.iter().rfind(|gap| gap.end <= records.start) {
             warnings.push(format!(
                 "the backup lacks {}, which a trim deleted first. Earlier records can only be restored on \
@@ -201,7 +216,7 @@ impl<'a> Plan<'a> {
         revoked.iter().try_for_each(|name| log.revoke(name)).map_err(failed(data))?;
         let restored =
             log.finish(history.origin, generation, history.version).map_err(failed(data))?;
-        Ok(RestoreReport { history, restored, records, last_time_ms, warnings })
+        Ok(RestoreReport { history, restored, records, streams, last_time_ms, warnings })
     }
 
     fn generation(&self, history: &History) -> Result<u64, Error> {
@@ -220,13 +235,25 @@ impl<'a> Plan<'a> {
         let (first, next, time) =
             (entry.header.first_seq, entry.header.next_seq(), time_of_day_ms(entry));
         match (self.options.until, time) {
-            _ if self.is_done => return Ok(()),
+            // The log cannot end before the copies that its head relies on.
+            (_, None)
+                if self.held.is_empty()
+                    && !self.is_blocked
+                    && !self.log.streams().is_complete() =>
+            {
+                self.write(item)?;
+            }
+            _ if self.is_done => self.is_blocked = true,
             (Some(_), None) => {
                 self.held.push(item);
                 return Ok(());
             }
-            (Some(Until::Time(until)), Some(time)) if time > until => self.is_done = true,
-            (Some(Until::Record(until)), _) if first > until => self.is_done = true,
+            (Some(Until::Time(until)), Some(time)) if time > until => {
+                (self.is_done, self.is_blocked) = (true, true);
+            }
+            (Some(Until::Record(until)), _) if first > until => {
+                (self.is_done, self.is_blocked) = (true, true);
+            }
             (Some(Until::Record(until)), _) if next - 1 > until => {
                 let earlier = if first > 1 { format!("{} or ", first - 1) } else { String::new() };
                 return Err(Error::Usage(format!(
@@ -259,7 +286,14 @@ impl<'a> Plan<'a> {
     /// Checks that the backup had the last wanted record.
     fn check_until(&self, reader: &Reader) -> Result<(), Error> {
         let contents = &reader.contents;
+        let is_cleaned = self.last_time_ms.is_none() && self.held.iter().any(|item| {
+            matches!(item, Item::Head(head) if tercet_replica::Replay::after(head).catalog_index().is_some())
+        });
         let why = match (self.options.until, self.last_time_ms) {
+            (Some(_), _) if is_cleaned || !self.log.streams().is_complete() => {
+                "the cluster had cleaned its log when this part of the backup began, and the streams are \
+                 whole only from that cleaning on: take a later time, or leave the flag out".to_owned()
+            }
             (None, _) | (Some(Until::Time(_)), Some(_)) => return Ok(()),
             (Some(Until::Record(until)), Some(_)) if self.log.records().end - 1 == until => {
                 return Ok(());

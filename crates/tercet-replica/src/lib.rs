@@ -89,6 +89,7 @@ pub use streams::operation::{
     OPERATIONS_MAX, Operation, Position, StreamError, StreamInfo, StreamRecord, StreamRefusal,
     TrimTo,
 };
+pub use streams::replay::{Replay, batches_of, copied_values, first_seq_after};
 pub use streams::salvage::StreamLoss;
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
 pub use version::{Upgrade, UpgradeError, VERSION_MAX, VERSION_MIN, VERSION_STREAMS, Versions};

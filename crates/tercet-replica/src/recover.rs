@@ -39,6 +39,8 @@ pub struct Survey {
     pub committed_seq: u64,
     /// The members, by this log.
     pub members: Vec<Member>,
+    /// Whether the log has a catalog of streams.
+    pub has_streams: bool,
     /// The streams that lose records which this directory knows to have been committed. Its node had not
     /// received all copies of their old records.
     pub losses: Vec<StreamLoss>,
@@ -103,6 +105,8 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
     let (wal, recovered) = Wal::open(disk, options).map_err(RecoverError::Log)?;
     let head = trimmed_head(&wal).map_err(RecoverError::Log)?;
     let first_seq = head.as_ref().map_or(1, |head| head.next_seq);
+    let has_streams = head.as_ref().is_some_and(|head| head.catalog.is_some())
+        || recovered.marks.iter().any(|(_, kind)| *kind == crate::streams::entry::KIND_CATALOG);
     let mut values = match disk.open(FILE)? {
         Some(_) => Some(ValuesFile::open(
             disk,
@@ -147,6 +151,7 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
         last_seq,
         committed_seq,
         members,
+        has_streams,
         losses: salvage(&wal)
             .map_err(RecoverError::Log)?
             .map(|found| found.losses)

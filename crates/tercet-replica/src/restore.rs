@@ -14,13 +14,19 @@ use std::num::NonZeroU32;
 use bytes::{Buf as _, BufMut as _};
 use tercet_raft::{Incarnation, LogPos, NodeId};
 use tercet_wal::{
-    Batch, Disk, DiskFile as _, Entry, EntryHeader, HardState, Head, Wal, WalError, WalOptions,
+    Batch, Disk, DiskFile as _, Entry, EntryHeader, HardState, Head, KIND_APPEND, KIND_RELOCATE,
+    Wal, WalError, WalOptions,
 };
 
 use crate::client::{ClientName, revoked_by};
+use crate::config::Retention;
 use crate::content::{KIND_NOOP, KIND_REVOKE, KIND_TRIM, can_be_applied, check_known};
 use crate::identity::Identity;
 use crate::log_head::LogHead;
+use crate::request::RequestId;
+use crate::streams::catalog::DEFAULT_ID;
+use crate::streams::entry::{Beginning, Body, Change, KIND_CATALOG, Receipt};
+use crate::streams::replay::Replay;
 use crate::version::VERSION_MAX;
 
 /// The file that marks a restored directory.
@@ -185,6 +191,7 @@ pub struct Restoring<D: Disk> {
     first_seq: u64,
     digest: u32,
     revoked: BTreeSet<ClientName>,
+    replay: Replay,
 }
 
 impl<D: Disk> Restoring<D> {
@@ -209,12 +216,18 @@ impl<D: Disk> Restoring<D> {
         }
         let wal = Wal::create(&mut disk, options)?;
         let (end, revoked) = (LogEnd::EMPTY, BTreeSet::new());
-        Ok(Self { disk, wal, end, first_seq: 1, digest: 0, revoked })
+        Ok(Self { disk, wal, end, first_seq: 1, digest: 0, revoked, replay: Replay::default() })
     }
 
-    /// Returns the sequence numbers of the records in the log.
-    pub const fn records(&self) -> std::ops::Range<u64> {
-        self.first_seq..self.end.next_seq
+    /// Returns the sequence numbers of the records of `default`.
+    pub fn records(&self) -> std::ops::Range<u64> {
+        let default = self.replay.catalog().and_then(|catalog| catalog.get(DEFAULT_ID));
+        default.map_or(self.first_seq, |stream| stream.extent.cut.first_seq)..self.end.next_seq
+    }
+
+    /// Returns the streams of the log.
+    pub const fn streams(&self) -> &Replay {
+        &self.replay
     }
 
     /// Appends an entry. A trim takes effect at once, so the disk needs no more space than the cluster did.
@@ -225,6 +238,7 @@ impl<D: Disk> Restoring<D> {
         let hard_state = self.enter(entry.header.term);
         self.end.append(&entry).map_err(RestoreError::Entry)?;
         self.note(&entry);
+        self.replay.take(&entry);
         let trims = LogHead::of(&entry).filter(|head| head.to().index.0 >= self.wal.first_index());
         let content = trims.as_ref().map(|_| entry.frame.clone());
         self.wal.stage(Batch { hard_state, entries: vec![entry], ..Batch::default() });
@@ -239,15 +253,48 @@ impl<D: Disk> Restoring<D> {
         Ok(())
     }
 
-    /// Appends an entry, but a no-op in the place of a trim.
+    /// Appends an entry, but leaves out what it trims, and the copies that would prepare a trim.
     ///
     /// # Errors
     /// As [`Self::append`].
     pub fn append_without_trim(&mut self, entry: Entry) -> Result<(), RestoreError> {
-        if entry.header.kind != KIND_TRIM {
-            return self.append(entry);
+        // What the catalog of a head has seen cannot be undone, and the copies before it are needed.
+        let is_seen = self.replay.catalog_index().is_some_and(|index| entry.header.index <= index);
+        let (kind, body) = match entry.header.kind {
+            KIND_TRIM => (KIND_NOOP, Some(Vec::new())),
+            _ if is_seen => (entry.header.kind, None),
+            KIND_RELOCATE => (KIND_NOOP, Some(Vec::new())),
+            KIND_CATALOG => {
+                let beginning =
+                    Beginning::of(&entry).map(|old| Beginning { first_seq: self.first_seq, ..old });
+                (KIND_CATALOG, beginning.map(Beginning::encode))
+            }
+            kind => (
+                kind,
+                Body::of(&entry).filter(|_| can_be_applied(&entry)).and_then(Body::without_trims),
+            ),
+        };
+        let header = EntryHeader { kind, ..entry.header };
+        self.append(body.map_or(entry, |body| Entry::new(&header, &[&body])))
+    }
+
+    /// Removes the limits of all streams, and returns how many had some.
+    ///
+    /// # Errors
+    /// As [`Self::append`].
+    pub fn remove_limits(&mut self) -> Result<usize, RestoreError> {
+        let (mut changes, streams) = (Vec::new(), self.replay.streams());
+        let limited = || streams.iter().filter(|stream| stream.retention != Retention::default());
+        limited().for_each(|stream| {
+            Change::Configure(Retention::default()).encode(stream.id, &mut changes);
+        });
+        if !changes.is_empty() {
+            let (client, request) = (ClientName::ANONYMOUS, RequestId::Trim { before: 0 });
+            let receipt =
+                Receipt { time_of_day_ms: 0, client, request, digest: 0, results: Vec::new() };
+            self.append_own(KIND_APPEND, &[&receipt.encode(changes.len()), &changes])?;
         }
-        self.append(Entry::new(&EntryHeader { kind: KIND_NOOP, ..entry.header }, &[]))
+        Ok(limited().count())
     }
 
     /// Replaces the log by the head in an entry that trims more than the log has.
@@ -260,6 +307,7 @@ impl<D: Disk> Restoring<D> {
         self.first_seq = self.end.next_seq;
         self.revoked.clear();
         self.note(head);
+        self.replay = Replay::after(head);
         let new_head = Some(Head { index: index.0, term: term.0, content: head.frame.clone() });
         let hard_state = Some(HardState { term: term.0, vote: None });
         self.wal.stage(Batch { hard_state, new_head, ..Batch::default() });
@@ -274,20 +322,24 @@ impl<D: Disk> Restoring<D> {
         if self.revoked.contains(name) {
             return Ok(());
         }
+        self.append_own(KIND_REVOKE, &[name.as_str().as_bytes()])
+    }
+
+    fn append_own(&mut self, kind: u8, body: &[&[u8]]) -> Result<(), RestoreError> {
         let LogEnd { last, next_seq, time_ms } = self.end;
         let header = EntryHeader {
             term: last.term.0.max(1),
             index: last.index.0 + 1,
             first_seq: next_seq,
             record_count: 0,
-            kind: KIND_REVOKE,
+            kind,
             flags: 0,
             log_id: 0,
             time_ms,
             body_bytes: 0,
             crc: 0,
         };
-        self.append(Entry::new(&header, &[name.as_str().as_bytes()]))
+        self.append(Entry::new(&header, body))
     }
 
     /// Makes the log durable, and the directory one from which a node starts.

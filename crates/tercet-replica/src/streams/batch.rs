@@ -32,6 +32,17 @@ pub(crate) struct Span {
 impl Span {
     pub(crate) const BYTES: usize = 36;
 
+    /// Returns the place in `default` of the records of a plain entry, each of which has this size.
+    pub(crate) const fn plain(header: &tercet_wal::EntryHeader, record_bytes: u64) -> Self {
+        Self {
+            stream: super::catalog::DEFAULT_ID,
+            first_seq: header.first_seq,
+            count: header.record_count,
+            log_ms: header.time_ms,
+            bytes_before: header.first_seq.saturating_mul(record_bytes),
+        }
+    }
+
     pub(crate) const fn next_seq(&self) -> u64 {
         self.first_seq.saturating_add(self.count as u64)
     }

@@ -200,13 +200,7 @@ impl Catalog {
 
     /// Returns the place in `default` of the records of a plain entry.
     pub(crate) const fn plain_span(&self, header: &EntryHeader) -> Span {
-        Span {
-            stream: DEFAULT_ID,
-            first_seq: header.first_seq,
-            count: header.record_count,
-            log_ms: header.time_ms,
-            bytes_before: header.first_seq.saturating_mul(self.plain_bytes),
-        }
+        Span::plain(header, self.plain_bytes)
     }
 
     /// Applies the next entry of the log.

@@ -214,6 +214,14 @@ impl<'a> Body<'a> {
         }
     }
 
+    /// Returns the body of an Append without its trims.
+    pub(crate) fn without_trims(self) -> Option<Vec<u8>> {
+        let mut changes = Vec::new();
+        let kept = self.changes().filter(|(_, change)| !matches!(change, Change::Trim(_)));
+        kept.for_each(|(id, change)| change.encode(id, &mut changes));
+        Some([&self.receipt()?.encode(changes.len()), &changes, self.batches].concat())
+    }
+
     /// Returns the request. A Relocate has none.
     pub(crate) fn receipt(self) -> Option<Receipt> {
         Receipt::decode(self.receipt)

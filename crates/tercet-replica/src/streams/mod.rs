@@ -26,6 +26,8 @@ pub(crate) mod entry;
 pub(crate) mod index;
 pub(crate) mod index_file;
 pub(crate) mod operation;
+pub(crate) mod replay;
+mod runs;
 pub(crate) mod salvage;
 #[cfg(test)]
 mod tests;

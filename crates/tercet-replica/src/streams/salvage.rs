@@ -4,16 +4,16 @@
 //! unbroken run of the batches that are there. An earlier run may be longer, but the stream would then
 //! reuse the numbers of batches that are still in the log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use tercet_raft::LogPos;
 use tercet_wal::{Disk, Entry, Wal, WalError};
 
-use super::batch::Span;
 use super::catalog::{Catalog, Cut, DEFAULT_ID, Edit, Extent};
 use super::entry::{Body, Change};
 use super::operation::Name;
+use super::runs::{Run, Runs};
 use crate::log_head::{LogHead, trimmed_head};
 
 /// The records that a stream had, and those of them that a recovery keeps.
@@ -44,7 +44,7 @@ pub(crate) fn salvage<D: Disk>(wal: &Wal<D>) -> Result<Option<Salvaged>, WalErro
     if catalog.at == last || is_in_log && wal.header(index)?.term == catalog.at.term.0 {
         return Ok(None);
     }
-    let mut salvage = Salvage { catalog, runs: BTreeMap::new(), confused: BTreeSet::new() };
+    let mut salvage = Salvage { catalog, runs: Runs::default(), confused: BTreeSet::new() };
     while last.index.0 < wal.last_index() {
         for entry in wal.read(last.index.0 + 1, wal.last_index(), u64::MAX)? {
             (last, next_seq) =
@@ -61,19 +61,10 @@ pub(crate) fn salvage<D: Disk>(wal: &Wal<D>) -> Result<Option<Salvaged>, WalErro
     }))
 }
 
-/// Consecutive batches of a stream.
-#[derive(Clone, Copy, Debug)]
-struct Run {
-    first: Span,
-    next_seq: u64,
-    bytes_after: u64,
-}
-
 #[derive(Debug)]
 struct Salvage {
     catalog: Catalog,
-    /// The runs of each stream, by their first record.
-    runs: BTreeMap<u64, BTreeMap<u64, Run>>,
+    runs: Runs,
     /// The ids that an uncommitted entry of the log has given to another stream.
     confused: BTreeSet<u64>,
 }
@@ -81,42 +72,14 @@ struct Salvage {
 impl Salvage {
     /// Records the next entry of the log.
     fn note(&mut self, entry: &Entry) {
-        let Some(body) = Body::of(entry) else {
-            let span = self.catalog.plain_span(&entry.header);
-            return self.add(span, span.next_seq().saturating_mul(self.catalog.plain_bytes));
-        };
-        for (id, change) in body.changes() {
+        self.runs.note(entry, self.catalog.plain_bytes, |span| self.catalog.is_live(span));
+        for (id, change) in Body::of(entry).into_iter().flat_map(Body::changes) {
             if let Change::Create(name, _) = change {
                 self.catalog.next_id = self.catalog.next_id.max(id + 1);
                 self.confused
                     .extend(self.catalog.get(id).filter(|own| own.name != name).map(|_| id));
             }
         }
-        for batch in body.batches() {
-            self.add(batch.span, batch.bytes_after());
-        }
-    }
-
-    fn add(&mut self, span: Span, bytes_after: u64) {
-        if span.count == 0 || !self.catalog.is_live(&span) {
-            return;
-        }
-        let runs = self.runs.entry(span.stream).or_default();
-        let mut run = Run { first: span, next_seq: span.next_seq(), bytes_after };
-        // Join the runs that touch this one.
-        while let Some((first, other)) =
-            runs.range(..=run.next_seq).next_back().map(|(seq, run)| (*seq, *run))
-            && other.next_seq >= run.first.first_seq
-        {
-            runs.remove(&first);
-            if other.next_seq > run.next_seq {
-                (run.next_seq, run.bytes_after) = (other.next_seq, other.bytes_after);
-            }
-            if first < run.first.first_seq {
-                run.first = other.first;
-            }
-        }
-        runs.insert(run.first.first_seq, run);
     }
 
     /// Returns the catalog as of the last entry of the log, and the streams that lose records. `next_seq` is
@@ -127,7 +90,7 @@ impl Salvage {
             self.catalog.by_id(0).map(|(id, stream)| (id, stream.clone())).collect();
         for (id, mut stream) in streams {
             let had = stream.extent;
-            let run = self.runs.get(&id).and_then(|runs| runs.values().next_back().copied());
+            let run = self.runs.last(id);
             let is_confused = self.confused.contains(&id);
             stream.extent = match run
                 .filter(|run| !is_confused && (id != DEFAULT_ID || run.next_seq == next_seq))

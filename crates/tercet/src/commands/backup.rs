@@ -7,15 +7,18 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tercet_backup::{
-    Contents, Copied, Copier, Error, Event, RestoreOptions, RestoreReport, describe,
+    Contents, Copied, Copier, Error, Event, RestoreOptions, RestoreReport, StreamGaps, describe,
+    describe_gaps,
 };
 use tercet_client::{ApiError, Client, Reason};
 use tercet_text::{show_size, show_time};
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::stored_streams::{count, describe_named, streams_json};
 use super::token::operator_client;
 use crate::args::{BackupArgs, RestoreArgs};
 use crate::output::{self, Failure};
+use tercet_replica::{Name, StreamInfo};
 
 /// The exit code of a backup that has all that the cluster still has, and lacks trimmed records.
 const GAP: u8 = 5;
@@ -46,6 +49,11 @@ fn gaps_json(gaps: &[Range<u64>]) -> Value {
     gaps.iter().map(|gap| json!({ "first_seq": gap.start, "last_seq": gap.end - 1 })).collect()
 }
 
+fn stream_gaps_json(gaps: &StreamGaps) -> Value {
+    let one = |(name, gap): &(Name, Range<u64>)| json!({ "stream": name.as_str(), "first_seq": gap.start, "last_seq": gap.end - 1 });
+    gaps.iter().map(one).collect()
+}
+
 pub(crate) async fn backup(args: BackupArgs, json: bool) -> anyhow::Result<u8> {
     let client = operator_client(args.config.as_deref(), &args.nodes)?;
     let mut copier = Copier::open(&args.location).await.map_err(failure)?;
@@ -58,6 +66,13 @@ pub(crate) async fn backup(args: BackupArgs, json: bool) -> anyhow::Result<u8> {
                 "warning: the backup has a gap: a trim deleted {} before they were copied. Back up \
                  more often, or keep more",
                 describe(&gap)
+            ));
+        }),
+        Event::StreamGaps(gaps) => bar.suspend(|| {
+            output::note(&format!(
+                "warning: the backup has a gap: a trim deleted {} before they were copied. Back up \
+                 more often, or keep more",
+                describe_gaps(&gaps)
             ));
         }),
         Event::Waiting(why) if !is_waiting => {
@@ -80,16 +95,17 @@ pub(crate) async fn backup(args: BackupArgs, json: bool) -> anyhow::Result<u8> {
     ended.map_err(failure)?;
     let copied = copier.copied();
     if json {
-        let Copied { records, gaps, files, bytes } = copied;
+        let Copied { records, gaps, stream_gaps, stream_records, files, bytes } = copied;
         let value = json!({
             "first_seq": records.start, "next_seq": records.end, "gaps": gaps_json(gaps),
             "files": files, "bytes": bytes,
+            "stream_records": stream_records, "stream_gaps": stream_gaps_json(stream_gaps),
         });
         output::line(value.to_string())?;
     } else {
         output::line(sentence(copied))?;
     }
-    Ok(if copied.gaps.is_empty() { 0 } else { GAP })
+    Ok(if copied.gaps.is_empty() && copied.stream_gaps.is_empty() { 0 } else { GAP })
 }
 
 /// Copies until a signal comes, and then what was acknowledged before it.
@@ -118,21 +134,18 @@ async fn follow(
     })
 }
 
-fn sentence(Copied { records, gaps, files, bytes }: &Copied) -> String {
-    if records.is_empty() {
+fn sentence(Copied { records, gaps, stream_records, files, bytes, .. }: &Copied) -> String {
+    if records.is_empty() && *stream_records == 0 {
         return format!("no new records: the next one will be {}", records.end);
     }
     let but: String = gaps.iter().map(|gap| format!(", without {}", describe(gap))).collect();
-    format!(
-        "backed up {}{but} ({} in {})",
-        describe(records),
-        show_size(*bytes),
-        count_files(*files)
-    )
-}
-
-fn count_files(count: u64) -> String {
-    if count == 1 { "1 file".to_owned() } else { format!("{count} files") }
+    let named = format!("{} of named streams", count(*stream_records, "record"));
+    let what = match (records.is_empty(), stream_records) {
+        (_, 0) => format!("{}{but}", describe(records)),
+        (true, _) => named,
+        (false, _) => format!("{} of default{but}, and {named}", describe(records)),
+    };
+    format!("backed up {what} ({} in {})", show_size(*bytes), count(*files, "file"))
 }
 
 pub(crate) fn restore(args: &RestoreArgs, json: bool) -> anyhow::Result<u8> {
@@ -143,7 +156,7 @@ pub(crate) fn restore(args: &RestoreArgs, json: bool) -> anyhow::Result<u8> {
         show(&bar, done, all);
     });
     bar.finish_and_clear();
-    let RestoreReport { history, restored, records, last_time_ms, warnings } =
+    let RestoreReport { history, restored, records, streams, last_time_ms, warnings } =
         report.map_err(failure)?;
     warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
     let (origin, digest) = (format!("{:032x}", history.origin), format!("{:08x}", restored.digest));
@@ -152,18 +165,19 @@ pub(crate) fn restore(args: &RestoreArgs, json: bool) -> anyhow::Result<u8> {
             "cluster_name": history.name, "origin_id": origin, "generation": restored.generation,
             "first_seq": records.start, "next_seq": records.end, "last_time": last_time_ms.map(show_time),
             "digest": digest, "warnings": warnings,
+            "streams": streams_json(&streams),
         });
         output::line(value.to_string())?;
         return Ok(0);
     }
-    let last = last_time_ms.filter(|_| !records.is_empty());
+    let last = last_time_ms.filter(|_| !records.is_empty() || !streams.is_empty());
     output::text(format!(
         "restored {} into {}{}\n\
          It begins generation {} of the cluster {:?}, with the log {digest}. Next:\n\
          1. Restore the same log on the other nodes.\n\
          2. List the nodes with their present addresses in all files, and put id = \"{origin}\" under [cluster].\n\
          3. Start all nodes. The generation begins when all of them have met.",
-        describe(&records),
+        describe_all(&records, &streams),
         args.data.display(),
         last.map_or(String::new(), |time| format!("; the last one is of {}", show_time(time))),
         restored.generation,
@@ -172,12 +186,21 @@ pub(crate) fn restore(args: &RestoreArgs, json: bool) -> anyhow::Result<u8> {
     Ok(0)
 }
 
+/// Describes the records of `default`, and the named streams if there are any.
+fn describe_all(records: &Range<u64>, streams: &[StreamInfo]) -> String {
+    match describe_named(streams) {
+        Some(named) => format!("{} of default and {named}", describe(records)),
+        None => describe(records),
+    }
+}
+
 /// Verifies a backup, and prints what it holds.
 pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
     let bar = output::progress(0, "verifying");
     let contents = tercet_backup::verify(location, &mut |done, all| show(&bar, done, all));
     bar.finish_and_clear();
-    let Contents { history, files, records, gaps, times } = contents.map_err(failure)?;
+    let Contents { history, files, records, gaps, stream_gaps, streams, times } =
+        contents.map_err(failure)?;
     let (history, times) =
         (history.expect("a backup has a file"), times.map(|(a, b)| (show_time(a), show_time(b))));
     if json {
@@ -185,15 +208,18 @@ pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
             "backup": location.display().to_string(), "cluster_name": history.name,
             "origin_id": format!("{:032x}", history.origin), "generation": history.generation, "files": files,
             "first_seq": records.start, "next_seq": records.end, "gaps": gaps_json(&gaps),
+            "streams": streams_json(&streams), "stream_gaps": stream_gaps_json(&stream_gaps),
             "first_time": times.as_ref().map(|times| &times.0), "last_time": times.as_ref().map(|times| &times.1),
         });
         return Ok(output::line(value.to_string())?);
     }
     let when = times.map_or(String::new(), |(first, last)| format!(", from {first} to {last}"));
-    let (path, records, files) = (location.display(), describe(&records), count_files(files));
+    let (path, records, files) =
+        (location.display(), describe_all(&records, &streams), count(files, "file"));
     output::text(format!("{path}: a backup of {history}: {records} in {files}{when}"))?;
-    for gap in &gaps {
-        output::text(format!("{path}: it lacks {}, which a trim deleted first", describe(gap)))?;
+    let of_streams = stream_gaps.into_iter().map(|gap| describe_gaps(&vec![gap]));
+    for gap in gaps.iter().map(describe).chain(of_streams) {
+        output::text(format!("{path}: it lacks {gap}, which a trim deleted first"))?;
     }
     Ok(())
 }

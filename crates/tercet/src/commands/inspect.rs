@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
 
+use super::stored_streams::{describe_named, describe_stream, streams_json};
 use anyhow::Context as _;
+use bytes::Bytes;
 use serde_json::json;
+use std::ops::Range;
 use tercet_raft::SlotState;
 use tercet_replica::{
-    Identity, Member, Migration, RESTORED_FILE, Restored, Roster, check_known, escape_value,
-    lines_from, migrated_entry, records_of,
+    Identity, Member, Migration, RESTORED_FILE, Replay, Restored, Roster, StreamInfo, batches_of,
+    check_known, copied_values, escape_value, first_seq_after, lines_from, migrated_entry,
+    records_of,
 };
 use tercet_wal::inspect::{InspectedItem, walk};
 use tercet_wal::{Entry, EntryHeader, HardState};
@@ -39,6 +43,10 @@ struct Summary {
     faults: Vec<String>,
     /// Why each entry cannot be applied that is intact, by index.
     unreadable: BTreeMap<u64, String>,
+    /// Whether an entry is of a kind that streams add.
+    has_streams: bool,
+    /// The streams, as far as the entries are intact.
+    streams: Vec<StreamInfo>,
 }
 
 impl Summary {
@@ -118,6 +126,7 @@ fn read(dir: &Path, mut each: impl FnMut(&Entry)) -> anyhow::Result<Summary> {
                     entry.clone()
                 });
                 let header = &entry.header;
+                summary.has_streams |= matches!(kind(header), "catalog" | "append" | "relocate");
                 summary.entries.insert(header.index, (header.term, header.crc));
                 each(&entry);
             }
@@ -136,6 +145,36 @@ fn read(dir: &Path, mut each: impl FnMut(&Entry)) -> anyhow::Result<Summary> {
     Ok(summary)
 }
 
+/// Reads a log with streams again, now that it is known which entries stay. Adds the streams to the
+/// summary, and a fault for each one that lacks a record. Returns the copies of the records of `default`
+/// whose own entries are trimmed, or `None` if some may be missing.
+fn read_streams(dir: &Path, summary: &mut Summary) -> anyhow::Result<Option<BTreeMap<u64, Bytes>>> {
+    let mut replay = summary.head.as_ref().map(Replay::after).unwrap_or_default();
+    let (mut next, mut copies) = (summary.trimmed + 1, BTreeMap::new());
+    if !summary.has_streams && replay.catalog_index().is_none() {
+        return Ok(Some(copies));
+    }
+    read(dir, |entry| {
+        let EntryHeader { index, term, crc, .. } = entry.header;
+        if index == next && summary.entries.get(&index) == Some(&(term, crc)) {
+            replay.take(entry);
+            copies.extend(copied_values(entry));
+            next += 1;
+        }
+    })?;
+    summary.streams = replay.streams();
+    if next <= summary.last_index() || !replay.is_complete() {
+        return Ok(None);
+    }
+    let missing = replay.missing().into_iter();
+    summary.unreadable.extend(
+        missing
+            .take(1)
+            .map(|(name, seq)| (next, format!("no entry has record {seq} of stream {name}"))),
+    );
+    Ok(Some(copies))
+}
+
 /// Compares `values.log` with the lines that follow from the log, which begins with the record
 /// `first_seq`. Returns the number of lines from there on, or an error that names the first line that
 /// differs. Lines may be missing at the end. If the log has corrupt entries, `is_all` is false and
@@ -151,6 +190,12 @@ fn check_values(dir: &Path, first_seq: u64, lines: &[u8], is_all: bool) -> Resul
     let same = split(values).zip(split(lines)).take_while(|(a, b)| a == b).count();
     let line = count_lines(&file[..file.len() - values.len()]) + same + 1;
     Err(format!("{}:{line}: this line does not match the records in wal/", path.display()))
+}
+
+fn render(value: &[u8], lines: &mut Vec<u8>) {
+    lines.extend_from_slice(b"write ");
+    escape_value(value, lines);
+    lines.push(b'\n');
 }
 
 /// Counts lines with the standard library's search, which is optimised even if this crate is not.
@@ -187,7 +232,7 @@ pub(crate) fn verify(locations: &[PathBuf], json: bool) -> anyhow::Result<u8> {
         let identity = identity_of(dir);
         let mut rendered: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
         let mut first_seq = 1;
-        let summary = read(dir, |entry| {
+        let mut summary = read(dir, |entry| {
             if rendered.last_key_value().is_some_and(|(last, _)| *last >= entry.header.index) {
                 rendered.split_off(&entry.header.index);
             }
@@ -198,14 +243,11 @@ pub(crate) fn verify(locations: &[PathBuf], json: bool) -> anyhow::Result<u8> {
             if entry.header.record_count > 0
                 && let Ok(records) = records_of(entry)
             {
-                for value in records.values {
-                    lines.extend_from_slice(b"write ");
-                    escape_value(&value, &mut lines);
-                    lines.push(b'\n');
-                }
+                records.values.iter().for_each(|value| render(value, &mut lines));
             }
             rendered.insert(entry.header.index, lines);
         })?;
+        let copies = read_streams(dir, &mut summary)?;
         let shown = dir.display();
         faults.extend(summary.faults.iter().map(|fault| format!("{shown}/wal/{fault}")));
         faults.extend(summary.damaged_words().iter().map(|fault| format!("{shown}: {fault}")));
@@ -215,6 +257,11 @@ pub(crate) fn verify(locations: &[PathBuf], json: bool) -> anyhow::Result<u8> {
             rendered.split_off(&first);
         }
         let mut lines = Vec::new();
+        let kept = summary.head.as_ref().and_then(first_seq_after).filter(|kept| *kept < first_seq);
+        if let Some((kept, copies)) = kept.zip(copies) {
+            copies.range(kept..first_seq).for_each(|(_, value)| render(value, &mut lines));
+            first_seq = kept;
+        }
         rendered.into_values().for_each(|more| lines.extend_from_slice(&more));
         let values = match check_values(dir, first_seq, &lines, first_damaged.is_none()) {
             // The node writes the file when it starts.
@@ -245,7 +292,7 @@ pub(crate) fn verify(locations: &[PathBuf], json: bool) -> anyhow::Result<u8> {
                 "dir": dir.display().to_string(), "segments": summary.segments, "frames": summary.frames,
                 "last_index": summary.last_index(), "values": summary.records,
                 "torn_tail": summary.torn, "faults": summary.all_faults(),
-                "damaged": summary.damaged_json(), "format": summary.format,
+                "damaged": summary.damaged_json(), "format": summary.format, "streams": streams_json(&summary.streams),
             })
             .to_string()
         } else {
@@ -253,9 +300,11 @@ pub(crate) fn verify(locations: &[PathBuf], json: bool) -> anyhow::Result<u8> {
                 .torn
                 .as_ref()
                 .map_or(String::new(), |at| format!(", a torn tail in {at} (never acknowledged)"));
+            let named = describe_named(&summary.streams)
+                .map_or(String::new(), |named| format!(", {named}"));
             let old = summary.format.filter(|format| *format <= 2).map_or("", |_| OLD_FORMAT);
             format!(
-                "{}: {} entries in {} segments, {} values{torn}{old}",
+                "{}: {} entries in {} segments, {} values{named}{torn}{old}",
                 dir.display(),
                 summary.last_index() - summary.trimmed,
                 summary.segments,
@@ -329,8 +378,9 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
     let identity = identity_of(dir)?.with_context(|| {
         format!("{}: it is restored, and belongs to no node before its first start. `tercet verify` checks it", dir.display())
     })?;
+    let batch_json = |(id, seqs): (u64, Range<u64>)| json!({ "stream_id": id, "first_seq": seqs.start, "next_seq": seqs.end });
     let (mut listed, mut marks) = (Vec::new(), BTreeMap::new());
-    let summary = read(dir, |entry| {
+    let mut summary = read(dir, |entry| {
         // Trims and sessions are many, and change neither members nor names.
         if matches!(kind(&entry.header), "readmit" | "member" | "revoke") {
             marks.insert(entry.header.index, entry.clone());
@@ -342,9 +392,11 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
                 "index": header.index, "term": header.term, "kind": kind(&header), "first_seq": header.first_seq,
                 "records": header.record_count, "bytes": entry.frame.len(), "time_ms": header.time_ms,
                 "client": client.filter(|client| !client.is_empty()),
+                "batches": batches_of(entry).into_iter().map(batch_json).collect::<Vec<_>>(),
             }));
         }
     })?;
+    read_streams(dir, &mut summary)?;
     let stays = |entry: &&Entry| {
         summary.entries.get(&entry.header.index) == Some(&(entry.header.term, entry.header.crc))
     };
@@ -364,6 +416,7 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
                 "faults": summary.all_faults(), "damaged": summary.damaged_json(), "entries": listed,
                 "first_index": summary.trimmed + 1, "revoked": revoked,
                 "format": identity.format(), "cluster_version": identity.version,
+                "streams": streams_json(&summary.streams),
                 "members": members.iter().map(member_json).collect::<Vec<_>>(),
             })
             .to_string(),
@@ -409,10 +462,22 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
     if let Some(torn) = &summary.torn {
         output::line(format!("torn tail    {torn}: cut short by a crash, never acknowledged"))?;
     }
+    for stream in &summary.streams {
+        output::line(format!("stream       {}", describe_stream(stream)))?;
+    }
     for entry in listed {
+        let batches = entry["batches"].as_array().map_or(&[][..], Vec::as_slice);
+        let held = match batches {
+            [] => String::new(),
+            [one] => format!(
+                ", has {} up to before {} of stream id {}",
+                one["first_seq"], one["next_seq"], one["stream_id"]
+            ),
+            _ => format!(", has {} batches", batches.len()),
+        };
         let by = entry["client"].as_str().map_or(String::new(), |name| format!(", by {name}"));
         output::line(format!(
-            "  {:>8}@{:<5} {:<8} {} records from {}, {} bytes{by}",
+            "  {:>8}@{:<5} {:<8} {} records from {}, {} bytes{held}{by}",
             entry["index"],
             entry["term"],
             entry["kind"].as_str().unwrap_or(""),
@@ -437,6 +502,9 @@ fn kind(header: &EntryHeader) -> &'static str {
         4 => "member",
         5 => "trim",
         6 => "revoke",
+        7 => "catalog",
+        8 => "append",
+        9 => "relocate",
         _ => "unknown",
     }
 }

@@ -22,6 +22,7 @@ mod sheet;
 mod sim;
 mod simulator;
 mod status;
+mod stored_streams;
 mod submit_lines;
 mod token;
 mod trace;

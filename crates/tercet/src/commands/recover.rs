@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde_json::json;
+use tercet_backup::describe as describe_records;
 use tercet_raft::{Incarnation, NodeId, NodeSet, SlotState};
-use tercet_replica::{Identity, IdentityState, RecoverError, Survey, recover_without, survey};
+use tercet_replica::{
+    Identity, IdentityState, RecoverError, StreamLoss, Survey, recover_without, survey,
+};
 use tercet_wal::{FileDisk, WalOptions};
 
 use super::inspect::describe_members;
@@ -62,7 +65,16 @@ pub(crate) fn run(
             "node": identity.node.slot(), "cluster_name": identity.cluster_name,
             "generation": number, "origin_id": format!("{id:032x}"),
         });
-        if let Some(Survey { hard_state, last, last_seq, committed_seq, members, .. }) = found {
+        if let Some(Survey { hard_state, last, last_seq, committed_seq, members, losses, .. }) =
+            found
+        {
+            let loss = |StreamLoss { stream, had, kept }: &StreamLoss| {
+                json!({
+                    "stream": stream.as_str(), "had_first_seq": had.start, "had_next_seq": had.end,
+                    "first_seq": kept.start, "next_seq": kept.end,
+                })
+            };
+            value["stream_losses"] = losses.iter().map(loss).collect();
             value["term"] = hard_state.term.into();
             value["last_index"] = last.index.0.into();
             value["last_seq"] = last_seq.into();
@@ -99,7 +111,16 @@ fn open(from: &Path) -> anyhow::Result<FileDisk> {
 
 /// Describes the contents of the directory, and the consequences of a recovery from it.
 fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
-    let Survey { identity, hard_state, last, last_seq, committed_seq, members, .. } = found;
+    let Survey {
+        identity,
+        hard_state,
+        last,
+        last_seq,
+        committed_seq,
+        members,
+        has_streams,
+        losses,
+    } = found;
     let (node, number) = (identity.node, identity.generation.number.max(1));
     let vote = hard_state.vote.map_or("nobody".to_owned(), |vote| format!("n{vote}"));
     let others =
@@ -132,6 +153,25 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
         "- whatever was acknowledged after record {last_seq} is gone for good, and its numbers are \
          given to other records;"
     ));
+    if *has_streams {
+        lines.push(format!(
+            "- so is what named streams and positions got after entry {}; tercet inspect lists what they have;",
+            last.index
+        ));
+    }
+    if !losses.is_empty() {
+        lines.push(
+            "- OLD records are gone, too, because this node was still receiving their copies. Another \
+             directory or a backup may have them:".to_owned(),
+        );
+    }
+    lines.extend(losses.iter().map(|StreamLoss { stream, had, kept }| {
+        format!(
+            "    stream {stream} had {}, and keeps {}",
+            describe_records(had),
+            describe_records(kept)
+        )
+    }));
     if !others.is_empty() {
         lines.push(format!( "- the others ({}) take part as new nodes: what their directories hold is moved to lost/, unless it is more \
          than what is here. Such a node waits until you have moved its directory away. If a majority \

@@ -1,0 +1,68 @@
+//! Which records of each stream some entries hold, in whatever order they come.
+
+use std::collections::BTreeMap;
+
+use tercet_wal::Entry;
+
+use super::batch::Span;
+use super::entry::Body;
+
+/// Consecutive batches of a stream.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Run {
+    pub(super) first: Span,
+    pub(super) next_seq: u64,
+    pub(super) bytes_after: u64,
+}
+
+/// The runs of each stream, by their first record.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Runs(BTreeMap<u64, BTreeMap<u64, Run>>);
+
+impl Runs {
+    /// Adds the batches of an entry that are wanted. A plain record has the size `plain_bytes`.
+    pub(super) fn note(
+        &mut self,
+        entry: &Entry,
+        plain_bytes: u64,
+        is_wanted: impl Fn(&Span) -> bool,
+    ) {
+        let body = Body::of(entry);
+        let plain = Some(Span::plain(&entry.header, plain_bytes))
+            .filter(|span| body.is_none() && span.count > 0);
+        let plain = plain.map(|span| (span, span.next_seq().saturating_mul(plain_bytes)));
+        let batches =
+            body.into_iter().flat_map(Body::batches).map(|batch| (batch.span, batch.bytes_after()));
+        for (first, bytes_after) in batches.chain(plain).filter(|(span, _)| is_wanted(span)) {
+            self.add(Run { first, next_seq: first.next_seq(), bytes_after });
+        }
+    }
+
+    fn add(&mut self, mut run: Run) {
+        let runs = self.0.entry(run.first.stream).or_default();
+        // Join the runs that touch this one.
+        while let Some((first, other)) =
+            runs.range(..=run.next_seq).next_back().map(|(seq, run)| (*seq, *run))
+            && other.next_seq >= run.first.first_seq
+        {
+            runs.remove(&first);
+            if other.next_seq > run.next_seq {
+                (run.next_seq, run.bytes_after) = (other.next_seq, other.bytes_after);
+            }
+            if first < run.first.first_seq {
+                run.first = other.first;
+            }
+        }
+        runs.insert(run.first.first_seq, run);
+    }
+
+    pub(super) fn last(&self, stream: u64) -> Option<Run> {
+        self.0.get(&stream)?.values().next_back().copied()
+    }
+
+    /// Returns the first record from `seq` on that no run has.
+    pub(super) fn first_missing(&self, stream: u64, seq: u64) -> u64 {
+        let run = self.0.get(&stream).and_then(|runs| runs.range(..=seq).next_back());
+        run.map_or(seq, |(_, run)| run.next_seq.max(seq))
+    }
+}

@@ -1,0 +1,46 @@
+//! Descriptions of the streams in a directory or a backup.
+
+use serde_json::{Value, json};
+use tercet_replica::StreamInfo;
+
+/// Returns a number with its noun.
+pub(super) fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Sums up the streams other than `default`. Returns `None` if there are none.
+pub(super) fn describe_named(streams: &[StreamInfo]) -> Option<String> {
+    let named = || streams.iter().filter(|stream| !stream.name.is_default());
+    let records = named().map(|stream| stream.next_seq - stream.first_seq).sum();
+    named().next().map(|_| {
+        format!(
+            "{} with {}",
+            count(named().count() as u64, "named stream"),
+            count(records, "record")
+        )
+    })
+}
+
+/// Describes one stream in one line.
+pub(super) fn describe_stream(stream: &StreamInfo) -> String {
+    let records = tercet_backup::describe(&(stream.first_seq..stream.next_seq));
+    let consumers = stream
+        .consumers
+        .iter()
+        .map(|(name, position)| format!(", {name} at {}", position.next_seq));
+    format!("{} (id {}): {records}{}", stream.name, stream.id, consumers.collect::<String>())
+}
+
+pub(super) fn streams_json(streams: &[StreamInfo]) -> Value {
+    let one = |stream: &StreamInfo| {
+        let consumers = stream.consumers.iter();
+        let consumers = consumers.map(
+            |(name, position)| json!({ "name": name.as_str(), "next_seq": position.next_seq }),
+        );
+        json!({
+            "name": stream.name.as_str(), "id": stream.id, "first_seq": stream.first_seq,
+            "next_seq": stream.next_seq, "bytes": stream.bytes, "consumers": consumers.collect::<Value>(),
+        })
+    };
+    streams.iter().map(one).collect()
+}
