@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -14,7 +14,9 @@ use tonic::{Request, Status};
 
 use crate::access::{Access, Channel, ClusterUrl};
 use crate::connection::{SubmitStream, log_client};
-use crate::error::{ApiError, Outcome, Reason};
+#[cfg(doc)]
+use crate::error::Outcome;
+use crate::error::{ApiError, Reason};
 use crate::explain::Report;
 use crate::pin::Pin;
 use crate::retry::plain;
@@ -24,7 +26,7 @@ use crate::v1;
 use crate::v1::cluster_client::ClusterClient;
 
 /// A longer time limit counts as this one, which an `Instant` can hold.
-const TIMEOUT_MAX: Duration = Duration::from_hours(24 * 365 * 100);
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_hours(24 * 365 * 100);
 /// The time limit for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -39,6 +41,13 @@ pub struct Submitted {
     pub duplicate: bool,
     /// The complete answer of the node.
     pub response: v1::SubmitResponse,
+}
+
+impl Submitted {
+    pub(crate) const fn of(response: v1::SubmitResponse) -> Self {
+        let v1::SubmitResponse { first_seq, last_seq, duplicate, .. } = response;
+        Self { first_seq, last_seq, duplicate, response }
+    }
 }
 
 /// Options of a submit.
@@ -59,6 +68,12 @@ pub struct SubmitOptions {
 impl Default for SubmitOptions {
     fn default() -> Self {
         Self { key: None, expect_next: None, wait_all: false, timeout: Duration::from_secs(10) }
+    }
+}
+
+impl SubmitOptions {
+    pub(crate) const fn wait(&self) -> v1::Wait {
+        if self.wait_all { v1::Wait::All } else { v1::Wait::Quorum }
     }
 }
 
@@ -93,14 +108,21 @@ pub struct Client {
     /// One session for requests that wait for a majority, and one for those that wait for every
     /// member. The latter may wait long. In a shared session they would keep the log from
     /// forgetting the answered requests.
-    sessions: Arc<[Sessions; 2]>,
+    pub(crate) sessions: Arc<[Sessions; 2]>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) address: String,
     pub(crate) channel: Channel,
-    submits: SubmitStream,
+    pub(crate) pipelines: Arc<Pipelines>,
+}
+
+/// The shared streams of requests to a node.
+#[derive(Debug)]
+pub(crate) struct Pipelines {
+    pub(crate) submits: SubmitStream<v1::SubmitRequest>,
+    pub(crate) appends: SubmitStream<v1::AppendRequest>,
 }
 
 pub(crate) fn channel(address: &str, access: Option<&Access>) -> Result<Channel, String> {
@@ -148,8 +170,11 @@ impl Client {
             let address = address.as_ref().trim().to_owned();
             let channel =
                 channel(&address, access).map_err(|why| ApiError::new(Reason::Invalid, why))?;
-            let submits = SubmitStream::new(channel.clone(), Arc::clone(&pin));
-            nodes.push(Node { address, channel, submits });
+            let pipelines = Arc::new(Pipelines {
+                submits: SubmitStream::new(channel.clone(), Arc::clone(&pin)),
+                appends: SubmitStream::new(channel.clone(), Arc::clone(&pin)),
+            });
+            nodes.push(Node { address, channel, pipelines });
         }
         if nodes.is_empty() {
             return Err(ApiError::new(Reason::Invalid, "a client needs one address at least"));
@@ -197,81 +222,13 @@ impl Client {
         records: impl IntoIterator<Item = V>,
         options: SubmitOptions,
     ) -> Result<Submitted, ApiError> {
-        let SubmitOptions { key, expect_next, wait_all, timeout } = options;
-        // On the wire, an empty key means that the request has no key.
-        if key.as_deref() == Some("") {
-            return Err(ApiError::new(Reason::Invalid, "the key is empty: give one, or none"));
-        }
-        let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
-        let mut request = v1::SubmitRequest {
+        let request = v1::SubmitRequest {
             records: records.into_iter().map(Into::into).collect(),
-            key: key.unwrap_or_default(),
-            expect_next,
-            wait: if wait_all { v1::Wait::All } else { v1::Wait::Quorum }.into(),
+            expect_next: options.expect_next,
+            wait: options.wait().into(),
             ..v1::SubmitRequest::default()
         };
-        if !request.key.is_empty() {
-            return self.submit_request(&request, deadline, &mut false).await;
-        }
-        let sessions = &self.sessions[usize::from(wait_all)];
-        loop {
-            let numbered = sessions.next(async || self.open_session(deadline).await).await?;
-            request.in_session = Some(v1::SessionRequest {
-                session: Bytes::copy_from_slice(&numbered.session().to_be_bytes()),
-                number: numbered.number(),
-                answered_below: numbered.answered_below(),
-            });
-            let mut maybe_appended = false;
-            match self.submit_request(&request, deadline, &mut maybe_appended).await {
-                // The client was idle for so long that the log has forgotten its session. Open
-                // another one.
-                Err(error) if error.reason == Reason::KeyExpired && !maybe_appended => {
-                    sessions.forget(&numbered);
-                }
-                result => return result,
-            }
-        }
-    }
-
-    /// Submits a request with an id and repeats it until it is answered or the deadline passes.
-    /// Sets `maybe_appended` if an attempt may have appended the records.
-    async fn submit_request(
-        &self,
-        request: &v1::SubmitRequest,
-        deadline: Instant,
-        maybe_appended: &mut bool,
-    ) -> Result<Submitted, ApiError> {
-        let submit = |node: Node, left| {
-            let request = request.clone();
-            async move { node.submits.submit(request, left).await }
-        };
-        let left = deadline.saturating_duration_since(Instant::now());
-        match self.retry(left, submit, maybe_appended).await {
-            Ok(response) => Ok(Submitted {
-                first_seq: response.first_seq,
-                last_seq: response.last_seq,
-                duplicate: response.duplicate,
-                response,
-            }),
-            Err(mut error) => {
-                if *maybe_appended {
-                    error.outcome = Outcome::Unknown;
-                }
-                Err(error)
-            }
-        }
-    }
-
-    async fn open_session(&self, deadline: Instant) -> Result<u128, ApiError> {
-        let open =
-            |node: Node, call| async move { log_client(&node.channel).open_session(call).await };
-        let left = deadline.saturating_duration_since(Instant::now());
-        let opened = self.call_within(left, v1::OpenSessionRequest {}, open).await?;
-        let id = <[u8; 16]>::try_from(&opened.session[..]).map_err(|_| {
-            ApiError::new(Reason::Internal, "a session's id has 16 bytes")
-                .with_outcome(Outcome::NotAppended)
-        })?;
-        Ok(u128::from_be_bytes(id))
+        self.write(request, options).await.map(Submitted::of)
     }
 
     /// Returns at most `limit` records from `from_seq` on. The result includes every record that

@@ -8,18 +8,17 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::{self, Endpoint};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::access::Channel;
 use crate::pin::Pin;
 use crate::status::{from_detail, to_status};
 use crate::v1;
 use crate::v1::log_client::LogClient;
-use crate::v1::submit_stream_response::Result as Answer;
+use crate::v1::streams_client::StreamsClient;
 
 /// The number of bytes of one answer that may arrive before they are read.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -54,30 +53,97 @@ pub(crate) fn log_client(channel: &Channel) -> LogClient<Channel> {
     LogClient::new(channel.clone()).max_decoding_message_size(usize::MAX)
 }
 
-/// The submits to one node, which share a stream. The stream is opened by the first submit.
-#[derive(Clone, Debug)]
-pub(crate) struct SubmitStream {
+pub(crate) fn streams_client(channel: &Channel) -> StreamsClient<Channel> {
+    StreamsClient::new(channel.clone()).max_decoding_message_size(usize::MAX)
+}
+
+/// A type of request that has two calls: one for a single request, and one for a stream of them.
+pub(crate) trait Pipelined: prost::Message + Sized + 'static {
+    /// The result of a request that succeeds.
+    type Done: std::fmt::Debug + Send;
+    /// A message in the stream of answers.
+    type Answer: Send;
+
+    /// Returns whether the request names a record. Another generation has other records there.
+    fn has_position(&self) -> bool;
+
+    /// Sets the fields that take the place of a call's headers in a stream.
+    fn set_id(&mut self, id: u64, timeout_ms: u32);
+
+    fn call_one(
+        channel: &Channel,
+        request: Request<Self>,
+    ) -> impl Future<Output = Result<Response<Self::Done>, Status>> + Send;
+
+    fn call_many(
+        channel: &Channel,
+        requests: Request<UnboundedReceiverStream<Self>>,
+    ) -> impl Future<Output = Result<Response<Streaming<Self::Answer>>, Status>> + Send;
+
+    /// Returns the id of the request that is answered, and its result.
+    fn result_of(answer: Self::Answer) -> (u64, Option<Result<Self::Done, v1::ErrorDetail>>);
+}
+
+impl Pipelined for v1::SubmitRequest {
+    type Done = v1::SubmitResponse;
+    type Answer = v1::SubmitStreamResponse;
+
+    fn has_position(&self) -> bool {
+        self.expect_next.is_some()
+    }
+
+    fn set_id(&mut self, id: u64, timeout_ms: u32) {
+        (self.id, self.timeout_ms) = (id, timeout_ms);
+    }
+
+    async fn call_one(
+        channel: &Channel,
+        request: Request<Self>,
+    ) -> Result<Response<Self::Done>, Status> {
+        log_client(channel).submit(request).await
+    }
+
+    async fn call_many(
+        channel: &Channel,
+        requests: Request<UnboundedReceiverStream<Self>>,
+    ) -> Result<Response<Streaming<Self::Answer>>, Status> {
+        log_client(channel).submit_stream(requests).await
+    }
+
+    fn result_of(answer: Self::Answer) -> (u64, Option<Result<Self::Done, v1::ErrorDetail>>) {
+        let result = match answer.result {
+            Some(v1::submit_stream_response::Result::Done(done)) => Some(Ok(done)),
+            Some(v1::submit_stream_response::Result::Error(detail)) => Some(Err(detail)),
+            None => None,
+        };
+        (answer.id, result)
+    }
+}
+
+/// The submits of one type to one node, which share a stream. The first submit opens it.
+#[derive(Debug)]
+pub(crate) struct SubmitStream<R: Pipelined> {
     channel: Channel,
     pin: Arc<Pin>,
-    stream: Arc<Mutex<Option<OpenStream>>>,
+    stream: Arc<Shared<R>>,
 }
 
 /// An open stream and the tasks that wait for its answers.
 #[derive(Debug)]
-struct OpenStream {
-    requests: mpsc::UnboundedSender<v1::SubmitRequest>,
+struct OpenStream<R: Pipelined> {
+    requests: mpsc::UnboundedSender<R>,
     /// The id of the last request.
     last_id: u64,
-    waiting: HashMap<u64, oneshot::Sender<Result<v1::SubmitResponse, Status>>>,
+    waiting: HashMap<u64, oneshot::Sender<Result<R::Done, Status>>>,
 }
 
-type Shared = Mutex<Option<OpenStream>>;
+type Shared<R> = Mutex<Option<OpenStream<R>>>;
 
-fn lock(stream: &Shared) -> MutexGuard<'_, Option<OpenStream>> {
+fn lock<R: Pipelined>(stream: &Shared<R>) -> MutexGuard<'_, Option<OpenStream<R>>> {
     stream.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl SubmitStream {
+impl<R: Pipelined> SubmitStream<R> {
     pub(crate) fn new(channel: Channel, pin: Arc<Pin>) -> Self {
         Self { channel, pin, stream: Arc::default() }
     }
@@ -85,26 +151,26 @@ impl SubmitStream {
     /// Submits and waits for the answer. `timeout` is the time limit for the node.
     pub(crate) async fn submit(
         &self,
-        mut request: v1::SubmitRequest,
+        mut request: R,
         timeout: Duration,
-    ) -> Result<Response<v1::SubmitResponse>, Status> {
+    ) -> Result<Response<R::Done>, Status> {
         // Only a separate call has headers of its own, by which the client learns its cluster or
         // names its generation.
-        let has_position = request.expect_next.is_some();
+        let has_position = request.has_position();
         if request.encoded_len() > STREAMED_BYTES_MAX || has_position || !self.pin.is_settled() {
             let mut request = Request::new(request);
             self.pin.add_to(request.metadata_mut(), has_position);
             request.set_timeout(timeout);
-            return log_client(&self.channel).submit(request).await;
+            return R::call_one(&self.channel, request).await;
         }
-        request.timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
+        let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
         let (waits, answer) = oneshot::channel();
         {
             let mut stream = lock(&self.stream);
             let open = stream.get_or_insert_with(|| self.open());
             open.last_id += 1;
-            request.id = open.last_id;
-            open.waiting.insert(request.id, waits);
+            request.set_id(open.last_id, timeout_ms);
+            open.waiting.insert(open.last_id, waits);
             // If the stream has just ended, its reader answers all waiting tasks with an error.
             let _ = open.requests.send(request);
         }
@@ -114,7 +180,7 @@ impl SubmitStream {
             .map(Response::new)
     }
 
-    fn open(&self) -> OpenStream {
+    fn open(&self) -> OpenStream<R> {
         let (requests, taken) = mpsc::unbounded_channel();
         let (channel, stream) = (self.channel.clone(), Arc::downgrade(&self.stream));
         let mut call = Request::new(UnboundedReceiverStream::new(taken));
@@ -132,28 +198,27 @@ impl SubmitStream {
 }
 
 /// Passes the answers of a stream to the waiting tasks. Returns the reason why the stream ended.
-async fn read_answers(
+async fn read_answers<R: Pipelined>(
     channel: &Channel,
-    requests: Request<UnboundedReceiverStream<v1::SubmitRequest>>,
-    stream: &Weak<Shared>,
+    requests: Request<UnboundedReceiverStream<R>>,
+    stream: &Weak<Shared<R>>,
 ) -> Status {
-    let mut answers = match log_client(channel).submit_stream(requests).await {
+    let mut answers = match R::call_many(channel, requests).await {
         Ok(response) => response.into_inner(),
         Err(status) => return status,
     };
     loop {
-        let answer = match answers.message().await {
-            Ok(Some(answer)) => answer,
+        let (id, result) = match answers.message().await {
+            Ok(Some(answer)) => R::result_of(answer),
             Ok(None) => return Status::unavailable("the node is shutting down"),
             // Ignore the code of the error: it is about the stream, not about a single request.
             Err(status) => return Status::unavailable(status.message()),
         };
         let Some(stream) = stream.upgrade() else { return Status::cancelled("nobody waits") };
-        let waits = lock(&stream).as_mut().and_then(|open| open.waiting.remove(&answer.id));
+        let waits = lock(&stream).as_mut().and_then(|open| open.waiting.remove(&id));
         if let Some(waits) = waits {
-            let _ = waits.send(match answer.result {
-                Some(Answer::Done(done)) => Ok(done),
-                Some(Answer::Error(detail)) => Err(to_status(&from_detail(detail))),
+            let _ = waits.send(match result {
+                Some(result) => result.map_err(|detail| to_status(&from_detail(detail))),
                 None => Err(Status::internal("an answer without a result")),
             });
         }

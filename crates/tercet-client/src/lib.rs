@@ -1,8 +1,9 @@
 //! The wire schema of Tercet, a replicated log, and its Rust client.
 //!
-//! Most programs need only [`Client`]. [`Replicated`] keeps state that is computed from the log,
-//! such as a key-value store. [`v1`] has the messages and services of the schema, for programs that
-//! call them directly. [`ApiError`] is the error type that all protocols share.
+//! Most programs need only [`Client`], and a [`StreamHandle`] for each named stream. [`Replicated`]
+//! keeps state that is computed from a stream, such as a key-value store. [`v1`] has the messages and
+//! services of the schema, for programs that call them directly. [`ApiError`] is the error type that all
+//! protocols share.
 //!
 //! # Example
 //! ```no_run
@@ -23,7 +24,9 @@ mod replicated;
 mod retry;
 mod session;
 mod status;
+mod streams;
 mod submitter;
+mod write;
 
 pub use access::{Access, Channel, ClusterUrl, any_node, fingerprint, tls_provider};
 pub use client::{Client, SubmitOptions, Submitted};
@@ -37,10 +40,13 @@ pub use error::{ApiError, Outcome, Reason};
 pub use operate::Entries;
 pub use pin::{CLUSTER_HEADER, GENERATION_HEADER};
 pub use pki::{Pki, host_name, tls_advice, tls_error};
-pub use replicated::{Apply, Replicated};
+pub use replicated::{Apply, ApplyRecord, Load, Replicated, Save, Snapshot};
 pub use retry::random_u64;
 pub use session::{NumberedRequest, Sessions};
 pub use status::{code_of, from_detail, from_status, to_detail, to_status};
+pub use streams::{
+    AtomicRequest, DEFAULT_STREAM, ListOptions, Position, ReadOptions, Reader, Start, StreamHandle,
+};
 pub use submitter::{Submission, Submitter, SubmitterOptions};
 
 /// The wire schema, generated from `proto/tercet/v1/tercet.proto`.

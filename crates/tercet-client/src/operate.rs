@@ -23,7 +23,7 @@ impl Repeatable for v1::ReadEntriesRequest {
 }
 
 /// Gives a reason and a sentence to the answer of a node that does not know a call.
-fn explain_older(status: Status, reason: Reason, why: String) -> Status {
+pub(crate) fn explain_older(status: Status, reason: Reason, why: String) -> Status {
     if status.code() == Code::Unimplemented {
         to_status(&ApiError::new(reason, why))
     } else {

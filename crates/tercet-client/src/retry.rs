@@ -14,7 +14,8 @@ use crate::status::from_status;
 use crate::v1;
 
 /// The first and the longest pause between two attempts.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+pub(crate) const PAUSE: (Duration, Duration) =
+    (Duration::from_millis(2), Duration::from_millis(100));
 /// The time limit for one attempt, if there are other nodes to ask. A node that is paused or cut
 /// off must not hold up its clients.
 const ATTEMPT: Duration = Duration::from_millis(1500);
@@ -128,6 +129,13 @@ impl Client {
         Box::pin(self.surveyed.get_or_try_init(survey)).await.copied()
     }
 
+    /// Lets the next request begin at the node after the one with this address.
+    pub(crate) fn avoid(&self, address: &str) {
+        if let Some(at) = self.nodes.iter().position(|node| node.address == address) {
+            self.preferred.store((at + 1) % self.nodes.len(), Ordering::Relaxed);
+        }
+    }
+
     /// Asks one node after the other until one succeeds, an error is final, or the time is up.
     pub(crate) async fn retry<T, F>(
         &self,
@@ -180,11 +188,12 @@ impl Client {
             *maybe_appended |=
                 error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
             let is_over = Instant::now() + pause + LEAST_TIME >= deadline;
-            // Another address may still lead to the right cluster.
-            foreign += usize::from(error.reason == Reason::WrongCluster);
+            // Another address may still lead to the right cluster, or to a newer program.
+            let is_foreign = matches!(error.reason, Reason::WrongCluster | Reason::UpgradeNeeded);
+            foreign += usize::from(is_foreign);
             let retryable = error.is_retryable()
                 || error.reason == Reason::Deadline
-                || error.reason == Reason::WrongCluster && foreign < self.nodes.len();
+                || is_foreign && foreign < self.nodes.len();
             if !retryable || is_over {
                 return Err(error);
             }
@@ -242,7 +251,7 @@ pub fn random_u64() -> u64 {
 
 /// Returns a random time between half of the pause and all of it, so that clients do not retry at
 /// the same time.
-fn jittered(pause: Duration) -> Duration {
+pub(crate) fn jittered(pause: Duration) -> Duration {
     let percent = u32::try_from(random_u64() % 50).expect("below 50");
     pause / 2 + pause * percent / 100
 }

@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::client::{Client, SubmitOptions};
 use crate::error::{ApiError, Outcome, Reason};
+use crate::streams::StreamHandle;
 
 /// The maximum number of values in one request.
 const BATCH_VALUES_MAX: usize = 10_000;
@@ -42,8 +43,8 @@ impl Default for SubmitterOptions {
     }
 }
 
-/// A queue that submits values in order without waiting for each. [`Client::submitter`] creates it.
-/// Clones are cheap and share one order.
+/// A queue that submits values in order without waiting for each. [`Client::submitter`] and
+/// [`StreamHandle::submitter`] create it. Clones are cheap and share one order.
 ///
 /// The log gets the values in the order in which they were submitted, each once, even if the leader
 /// changes. If a value fails, later values may still be appended.
@@ -110,13 +111,38 @@ impl Client {
     /// # Panics
     /// Panics outside of a Tokio runtime.
     pub fn submitter_with(&self, options: SubmitterOptions) -> Submitter {
+        Submitter::start(self.clone(), None, &options)
+    }
+}
+
+impl StreamHandle {
+    /// Creates a [`Submitter`], which is faster than [`Self::append`] for many single values.
+    ///
+    /// # Panics
+    /// Panics outside of a Tokio runtime.
+    pub fn submitter(&self) -> Submitter {
+        self.submitter_with(SubmitterOptions::default())
+    }
+
+    /// Creates a [`Submitter`] with options.
+    ///
+    /// # Panics
+    /// Panics outside of a Tokio runtime.
+    pub fn submitter_with(&self, options: SubmitterOptions) -> Submitter {
+        Submitter::start(self.client().clone(), Some(self.clone()), &options)
+    }
+}
+
+impl Submitter {
+    fn start(client: Client, stream: Option<StreamHandle>, options: &SubmitterOptions) -> Self {
         let room_max = u32::try_from(options.buffer_bytes).unwrap_or(u32::MAX).max(1);
         let room_max = room_max.min(u32::try_from(Semaphore::MAX_PERMITS).unwrap_or(u32::MAX));
         let (values, inbox) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(room_max as usize));
         let timeout = options.timeout;
         let sender = Sender {
-            client: self.clone(),
+            client,
+            stream,
             inbox,
             waiting: VecDeque::new(),
             room: Arc::clone(&room),
@@ -124,11 +150,9 @@ impl Client {
             batch_max: BATCH_VALUES_MAX,
         };
         tokio::spawn(sender.run());
-        Submitter { values, room, room_max, timeout }
+        Self { values, room, room_max, timeout }
     }
-}
 
-impl Submitter {
     /// Submits a value after all values that were submitted before. Waits only while the buffer is
     /// full. The returned [`Submission`] has the result.
     ///
@@ -156,6 +180,8 @@ impl Submitter {
 /// The task that sends one request after the other.
 struct Sender {
     client: Client,
+    /// The stream that gets the values, if it is given by name.
+    stream: Option<StreamHandle>,
     inbox: mpsc::UnboundedReceiver<Value>,
     waiting: VecDeque<Value>,
     room: Arc<Semaphore>,
@@ -220,7 +246,10 @@ impl Sender {
             ..SubmitOptions::default()
         };
         let records = batch.iter().map(|value| value.bytes.clone());
-        let result = self.client.submit_with(records, options).await;
+        let result = match &self.stream {
+            Some(stream) => stream.append_with(records, options).await,
+            None => self.client.submit_with(records, options).await,
+        };
         if let Err(error) = &result
             && error.reason == Reason::TooLarge
             && batch.len() > 1

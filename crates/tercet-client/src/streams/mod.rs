@@ -1,0 +1,320 @@
+//! Named streams: the calls of the service `Streams`. `atomic` builds the requests that append, trim
+//! and store positions, and `reader` reads across failures of nodes.
+
+mod atomic;
+mod reader;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tonic::{Request, Response, Status};
+
+pub use atomic::{AtomicRequest, Position};
+pub use reader::{ReadOptions, Reader, Start};
+
+use crate::client::{Client, Node, SubmitOptions, Submitted};
+use crate::connection::streams_client;
+use crate::error::{ApiError, Reason};
+use crate::operate::explain_older;
+use crate::retry::Repeatable;
+use crate::v1;
+use crate::v1::change_stream_request::Change;
+use crate::write::Write;
+
+/// The name of the stream that [`Client::submit`] appends to.
+pub const DEFAULT_STREAM: &str = "default";
+
+/// A stream of a cluster, which need not exist yet. [`Client::stream`] returns it. Clones are cheap.
+///
+/// Every call that changes something is retried as [`Client::submit`] is, and takes effect once. If it
+/// fails, [`ApiError::outcome`] says whether it may have taken effect.
+///
+/// ```no_run
+/// # async fn example(client: tercet_client::Client) -> Result<(), tercet_client::ApiError> {
+/// use tercet_client::{Start, v1::NewRecord};
+///
+/// let orders = client.stream("orders");
+/// orders.append(["placed"]).await?;
+/// orders.append([NewRecord::new("paid").with_key("4711").with_header("by", "card")]).await?;
+/// let mut reader = orders.read(Start::First).await?;
+/// while let Some(record) = reader.next().await? {
+///     println!("{}: {:?}", record.seq, record.value);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct StreamHandle {
+    client: Client,
+    name: Arc<str>,
+    /// The id that the stream must have.
+    id: Option<u64>,
+}
+
+/// Options of [`Client::streams_with`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ListOptions {
+    /// The beginning of the names to list.
+    pub prefix: String,
+    /// Whether a node answers from its own state, which may be behind.
+    pub local: bool,
+}
+
+impl Client {
+    /// Returns the stream with this name, without a request. An empty name means [`DEFAULT_STREAM`].
+    pub fn stream(&self, name: impl AsRef<str>) -> StreamHandle {
+        let name = Some(name.as_ref()).filter(|name| !name.is_empty()).unwrap_or(DEFAULT_STREAM);
+        StreamHandle { client: self.clone(), name: name.into(), id: None }
+    }
+
+    /// Lists all streams that the client may read, by name. A long list takes several requests, so it
+    /// is not the state of one moment.
+    ///
+    /// # Errors
+    /// [`ApiError::reason`] is the reason of the failure.
+    pub async fn streams(&self) -> Result<Vec<v1::StreamInfo>, ApiError> {
+        self.streams_with(ListOptions::default()).await
+    }
+
+    /// Lists streams as [`Self::streams`] does, with options.
+    ///
+    /// # Errors
+    /// [`ApiError::reason`] is the reason of the failure.
+    pub async fn streams_with(
+        &self,
+        options: ListOptions,
+    ) -> Result<Vec<v1::StreamInfo>, ApiError> {
+        let mut streams: Vec<v1::StreamInfo> = Vec::new();
+        loop {
+            let request = v1::ListStreamsRequest {
+                prefix: options.prefix.clone(),
+                after: streams.last().map(|last| last.name.clone()).unwrap_or_default(),
+                limit: 0,
+                consistency: consistency(options.local),
+            };
+            let page = self.call(request, |node, call| async move {
+                let listed = streams_client(&node.channel).list_streams(call).await;
+                listed.map_err(|status| explain_no_streams(status, &node))
+            });
+            let page = page.await?;
+            let is_last = !page.more || page.streams.is_empty();
+            streams.extend(page.streams);
+            if is_last {
+                return Ok(streams);
+            }
+        }
+    }
+}
+
+impl StreamHandle {
+    /// Returns the name of the stream.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the client that makes the requests.
+    pub const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns the id that the stream must have, if [`Self::with_id`] has set one.
+    pub const fn id(&self) -> Option<u64> {
+        self.id
+    }
+
+    /// Returns a handle whose calls fail with [`Reason::Recreated`] if the stream has another id. Use
+    /// it with every sequence number that you keep: a stream that is deleted and created again has
+    /// other records under the same numbers.
+    #[must_use]
+    pub fn with_id(&self, id: u64) -> Self {
+        Self { id: Some(id), ..self.clone() }
+    }
+
+    /// Appends all of these values or [records](v1::NewRecord) or none, with consecutive sequence
+    /// numbers. Returns when a majority has them on disk. The first append creates the stream.
+    ///
+    /// # Errors
+    /// [`ApiError::outcome`] says whether the records may have been appended.
+    pub async fn append<R: Into<v1::NewRecord>>(
+        &self,
+        records: impl IntoIterator<Item = R>,
+    ) -> Result<Submitted, ApiError> {
+        self.append_with(records, SubmitOptions::default()).await
+    }
+
+    /// Appends records as [`Self::append`] does, with options.
+    ///
+    /// # Errors
+    /// [`ApiError::outcome`] says whether the records may have been appended.
+    pub async fn append_with<R: Into<v1::NewRecord>>(
+        &self,
+        records: impl IntoIterator<Item = R>,
+        options: SubmitOptions,
+    ) -> Result<Submitted, ApiError> {
+        let expect_next = options.expect_next;
+        let request = AtomicRequest::new(&self.client, options).push(self, expect_next, records);
+        let done = request.send().await?;
+        let appended = done.appends.first().ok_or_else(incomplete_answer)?;
+        Ok(Submitted::of(v1::SubmitResponse {
+            first_seq: appended.first_seq,
+            last_seq: appended.last_seq,
+            term: done.term,
+            index: done.index,
+            duplicate: done.duplicate,
+            durable_on: done.durable_on,
+            key_held_s: done.key_held_s,
+        }))
+    }
+
+    /// Removes the oldest records. Returns the sequence number of the first one that is left.
+    ///
+    /// # Errors
+    /// [`ApiError::outcome`] says whether the records may have been removed.
+    pub async fn trim(&self, what: v1::Trim) -> Result<u64, ApiError> {
+        let done = self.client.atomic().trim(self, what).send().await?;
+        Ok(done.trims.first().ok_or_else(incomplete_answer)?.first_seq)
+    }
+
+    /// Returns the stream's id, bounds, limits and consumers.
+    ///
+    /// # Errors
+    /// [`Reason::NotFound`] if there is no such stream.
+    pub async fn info(&self) -> Result<v1::StreamInfo, ApiError> {
+        self.describe(false).await
+    }
+
+    /// Returns what one node knows of the stream, which may be behind. It needs no leader.
+    ///
+    /// # Errors
+    /// [`Reason::NotFound`] if the node knows no such stream.
+    pub async fn local_info(&self) -> Result<v1::StreamInfo, ApiError> {
+        self.describe(true).await
+    }
+
+    async fn describe(&self, local: bool) -> Result<v1::StreamInfo, ApiError> {
+        let request = v1::GetStreamRequest {
+            stream: self.name().to_owned(),
+            consistency: consistency(local),
+        };
+        let info = self.client.call(request, |node, call| async move {
+            let described = streams_client(&node.channel).get_stream(call).await;
+            described.map_err(|status| explain_no_streams(status, &node))
+        });
+        let info = info.await?;
+        if self.id.is_some_and(|id| id != info.id) {
+            let why = format!("the stream {} was deleted and created again", self.name);
+            return Err(ApiError::new(Reason::Recreated, why).with_stream(&self.name, None));
+        }
+        Ok(info)
+    }
+
+    /// Stores the sequence number of the next record that a consumer reads. For a condition or a
+    /// note, use [`AtomicRequest::position`].
+    ///
+    /// # Errors
+    /// [`ApiError::outcome`] says whether the position may have been stored.
+    pub async fn set_position(&self, consumer: &str, next_seq: u64) -> Result<(), ApiError> {
+        self.client.atomic().position(self, Position::at(consumer, next_seq)).send().await.map(drop)
+    }
+
+    /// Deletes the position of a consumer.
+    ///
+    /// # Errors
+    /// [`ApiError::outcome`] says whether the position may have been deleted.
+    pub async fn delete_position(&self, consumer: &str) -> Result<(), ApiError> {
+        self.client.atomic().position(self, Position::deleted(consumer)).send().await.map(drop)
+    }
+
+    /// Creates the stream with these limits, and returns its id. It also succeeds if the stream
+    /// exists with the same limits.
+    ///
+    /// # Errors
+    /// [`Reason::Exists`] if it exists with other limits.
+    pub async fn create(&self, retention: v1::Retention) -> Result<u64, ApiError> {
+        self.change(Change::Create(retention), None).await
+    }
+
+    /// Changes the limits that are set in `retention`. A value of 0 removes a limit.
+    ///
+    /// # Errors
+    /// [`Reason::NotFound`] if there is no such stream.
+    pub async fn configure(&self, retention: v1::Retention) -> Result<(), ApiError> {
+        self.change(Change::Configure(retention), self.id).await.map(drop)
+    }
+
+    /// Deletes the stream with its records and positions.
+    ///
+    /// # Errors
+    /// [`Reason::NotFound`] if there is no such stream.
+    pub async fn delete(&self) -> Result<(), ApiError> {
+        self.change(Change::Delete(true), self.id).await.map(drop)
+    }
+
+    async fn change(&self, change: Change, stream_id: Option<u64>) -> Result<u64, ApiError> {
+        let request = v1::ChangeStreamRequest {
+            stream: self.name().to_owned(),
+            change: Some(change),
+            stream_id,
+            ..v1::ChangeStreamRequest::default()
+        };
+        Ok(self.client.write(request, SubmitOptions::default()).await?.stream_id)
+    }
+}
+
+impl v1::StreamInfo {
+    /// Returns the next record that a consumer reads, if it has stored a position.
+    pub fn position(&self, consumer: &str) -> Option<u64> {
+        self.consumers.iter().find(|known| known.name == consumer).map(|known| known.next_seq)
+    }
+}
+
+impl Repeatable for v1::ListStreamsRequest {
+    const CHANGES: bool = false;
+}
+
+impl Repeatable for v1::GetStreamRequest {
+    const CHANGES: bool = false;
+}
+
+/// Without an id, a repeated deletion could hit a stream that was created in between.
+impl Write for v1::ChangeStreamRequest {
+    type Done = v1::ChangeStreamResponse;
+
+    fn id_fields(&mut self) -> (&mut String, &mut Option<v1::SessionRequest>) {
+        (&mut self.key, &mut self.in_session)
+    }
+
+    async fn send(
+        self,
+        client: &Client,
+        node: Node,
+        timeout: Duration,
+    ) -> Result<Response<Self::Done>, Status> {
+        // Another generation may give an id to another stream.
+        let has_position = self.stream_id.is_some();
+        let mut call = Request::new(self);
+        call.set_timeout(timeout);
+        client.pin.add_to(call.metadata_mut(), has_position);
+        let changed = streams_client(&node.channel).change_stream(call).await;
+        changed.map_err(|status| explain_no_streams(status, &node))
+    }
+}
+
+fn consistency(local: bool) -> i32 {
+    if local { v1::Consistency::Local } else { v1::Consistency::Linearizable }.into()
+}
+
+fn incomplete_answer() -> ApiError {
+    ApiError::new(Reason::Internal, "the node's answer lacks a part of the request")
+}
+
+/// Explains the answer of a node whose program does not have the service.
+fn explain_no_streams(status: Status, node: &Node) -> Status {
+    let why = format!(
+        "the program at {} is too old for streams: install a newer one on all nodes, and run \
+         `tercet upgrade`",
+        node.address
+    );
+    explain_older(status, Reason::UpgradeNeeded, why)
+}

@@ -1,0 +1,272 @@
+//! A read of a stream that outlives the node that serves it.
+//!
+//! The first answer fixes the stream's id and turns the start into a sequence number. When a call
+//! breaks, the reader sends both to the next node. So it skips nothing, repeats nothing, and never goes
+//! on in a stream that was created again.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{StreamHandle, consistency, explain_no_streams};
+use crate::client::Node;
+use crate::connection::streams_client;
+use crate::error::{ApiError, Outcome, Reason};
+use crate::retry::{PAUSE, Repeatable, jittered};
+use crate::status::from_status;
+use crate::v1;
+use crate::v1::read_records_request::Start as WireStart;
+
+/// How many calls in a row may break without a record before the caller gets the error.
+const BREAKS_MAX: u32 = 30;
+/// How long a follower's call must last to count as a success without a record.
+const STABLE: Duration = Duration::from_secs(1);
+
+/// The place where a read begins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum Start {
+    /// The first record that is kept.
+    #[default]
+    First,
+    /// The record with this sequence number.
+    Seq(u64),
+    /// The first record whose time is this or later, in milliseconds since 1970.
+    SinceMs(u64),
+    /// The last so many records.
+    Last(u64),
+    /// The next record that is appended.
+    End,
+}
+
+/// Options of [`StreamHandle::read_with`].
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ReadOptions {
+    /// The maximum number of records.
+    pub limit: Option<u64>,
+    /// Whether to wait for new records at the end of the stream.
+    pub follow: bool,
+    /// Whether a node answers from its own state, which may be behind.
+    pub local: bool,
+}
+
+/// The records of a stream, in order and without gaps. If its node fails or is repairing the stream,
+/// it goes on at another one. The memory use does not grow with the number of records.
+///
+/// Its calls can be cancelled, as in `select!`, and can be repeated after an error: no record is lost.
+#[derive(Debug)]
+pub struct Reader {
+    /// The stream, with its id.
+    stream: StreamHandle,
+    options: ReadOptions,
+    /// The records that have arrived and were not returned yet. They end before `resume_seq`.
+    arrived: VecDeque<v1::StreamRecord>,
+    resume_seq: u64,
+    /// The sequence number before which the read ends.
+    end_seq: u64,
+    call: Option<Call>,
+    /// The number of calls in a row that broke without a record.
+    breaks: u32,
+}
+
+#[derive(Debug)]
+struct Call {
+    address: String,
+    begun: Instant,
+    pages: Streaming<v1::ReadRecordsResponse>,
+}
+
+impl StreamHandle {
+    /// Begins a read that ends where the stream ends now. It sees every record that was acknowledged
+    /// before the call.
+    ///
+    /// # Errors
+    /// [`Reason::NotFound`] if there is no such stream. [`Reason::Trimmed`] or [`Reason::Future`] if
+    /// it does not have the start.
+    pub async fn read(&self, start: Start) -> Result<Reader, ApiError> {
+        self.read_with(start, ReadOptions::default()).await
+    }
+
+    /// Begins a read that goes on with new records as they are committed.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub async fn follow(&self, start: Start) -> Result<Reader, ApiError> {
+        self.read_with(start, ReadOptions { follow: true, ..ReadOptions::default() }).await
+    }
+
+    /// Begins a read with options.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub async fn read_with(&self, start: Start, options: ReadOptions) -> Result<Reader, ApiError> {
+        let (call, page) = self.begin(start, options).await?;
+        let first_seq = page.records.first().map_or(page.resume_seq, |record| record.seq);
+        let stream_end = if options.follow { u64::MAX } else { page.next_seq };
+        let mut reader = Reader {
+            stream: self.with_id(page.stream_id),
+            options,
+            arrived: VecDeque::new(),
+            resume_seq: first_seq,
+            end_seq: first_seq.saturating_add(options.limit.unwrap_or(u64::MAX)).min(stream_end),
+            call: Some(call),
+            breaks: 0,
+        };
+        reader.take(page)?;
+        Ok(reader)
+    }
+
+    /// Returns a call of a node that has sent its first page. As an `async fn`, it and the decoder of
+    /// the records would be compiled in the caller's crate, which may not be optimised.
+    #[inline(never)]
+    fn begin(
+        &self,
+        start: Start,
+        options: ReadOptions,
+    ) -> BoxFuture<'_, Result<(Call, v1::ReadRecordsResponse), ApiError>> {
+        let request = v1::ReadRecordsRequest {
+            stream: self.name().to_owned(),
+            start: match start {
+                Start::First => None,
+                Start::Seq(seq) => Some(WireStart::FromSeq(seq)),
+                Start::SinceMs(time) => Some(WireStart::SinceMs(time)),
+                Start::Last(count) => Some(WireStart::Last(count)),
+                Start::End => Some(WireStart::Last(0)),
+            },
+            // On the wire, 0 means no limit.
+            limit: options.limit.map_or(0, |limit| limit.max(1)),
+            max_bytes: 0,
+            follow: options.follow,
+            consistency: consistency(options.local),
+            stream_id: self.id(),
+        };
+        Box::pin(self.client().call(request, attempt))
+    }
+}
+
+/// Asks one node. The first page is part of the attempt, so that its error leads to another node.
+async fn attempt(
+    node: Node,
+    request: Request<v1::ReadRecordsRequest>,
+) -> Result<Response<(Call, v1::ReadRecordsResponse)>, Status> {
+    let begun = streams_client(&node.channel).read_records(request).await;
+    let (headers, mut pages, extensions) =
+        begun.map_err(|status| explain_no_streams(status, &node))?.into_parts();
+    let first = pages.message().await?.ok_or_else(ended_early)?;
+    let call = Call { address: node.address, begun: Instant::now(), pages };
+    Ok(Response::from_parts(headers, (call, first), extensions))
+}
+
+fn ended_early() -> Status {
+    Status::unavailable("the node ended the read before its last record")
+}
+
+impl Reader {
+    /// Returns the stream, [with the id](StreamHandle::with_id) that it had when the read began.
+    pub const fn stream(&self) -> &StreamHandle {
+        &self.stream
+    }
+
+    /// Returns the sequence number of the next record that the reader returns.
+    pub fn position(&self) -> u64 {
+        self.resume_seq - self.arrived.len() as u64
+    }
+
+    /// Returns the sequence number before which the read ends. For a follower without a limit, it is
+    /// `u64::MAX`.
+    pub const fn end(&self) -> u64 {
+        self.end_seq
+    }
+
+    /// Returns the next record, or `None` at the end of the read.
+    ///
+    /// # Errors
+    /// [`Reason::Trimmed`] if a trim has overtaken the reader. [`Reason::NotFound`] or
+    /// [`Reason::Recreated`] if the stream was deleted. If no node serves it for ten seconds, the error
+    /// is that of the last attempt.
+    pub async fn next(&mut self) -> Result<Option<v1::StreamRecord>, ApiError> {
+        self.fill().await?;
+        Ok(self.arrived.pop_front())
+    }
+
+    /// Returns the records that have arrived together, at least one, or `None` at the end of the read.
+    ///
+    /// # Errors
+    /// As [`Self::next`].
+    pub async fn next_page(&mut self) -> Result<Option<Vec<v1::StreamRecord>>, ApiError> {
+        self.fill().await?;
+        Ok(Some(Vec::from(std::mem::take(&mut self.arrived))).filter(|page| !page.is_empty()))
+    }
+
+    /// Waits until a record has arrived, or the read has ended.
+    async fn fill(&mut self) -> Result<(), ApiError> {
+        while self.arrived.is_empty() && self.resume_seq < self.end_seq {
+            let Some(call) = &mut self.call else {
+                self.resume().await?;
+                continue;
+            };
+            match call.pages.message().await.and_then(|page| page.ok_or_else(ended_early)) {
+                Ok(page) => self.take(page)?,
+                Err(status) => self.note_break(&status)?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn resume(&mut self) -> Result<(), ApiError> {
+        if self.breaks > 1 {
+            tokio::time::sleep(jittered(PAUSE.1)).await;
+        }
+        let limit = Some(self.end_seq - self.resume_seq).filter(|_| self.end_seq < u64::MAX);
+        let options = ReadOptions { limit, ..self.options };
+        let (call, page) = self.stream.begin(Start::Seq(self.resume_seq), options).await?;
+        self.call = Some(call);
+        self.take(page)
+    }
+
+    /// Gives up the call. Returns its error if another call would not help.
+    fn note_break(&mut self, status: &Status) -> Result<(), ApiError> {
+        let call = self.call.take().expect("only a call can break");
+        let error = from_status(status).with_outcome(Outcome::NotAppended);
+        if matches!(error.reason, Reason::Trimmed | Reason::NotFound | Reason::Recreated) {
+            return Err(error);
+        }
+        self.stream.client().avoid(&call.address);
+        let was_stable = self.options.follow && call.begun.elapsed() >= STABLE;
+        self.breaks = if was_stable { 1 } else { self.breaks + 1 };
+        if self.breaks > BREAKS_MAX {
+            self.breaks = 0;
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, mut page: v1::ReadRecordsResponse) -> Result<(), ApiError> {
+        page.records.retain(|record| record.seq < self.end_seq);
+        if !page.records.iter().zip(self.resume_seq..).all(|(record, seq)| record.seq == seq) {
+            self.call = None;
+            let why = format!("the node's records do not go on with {}", self.resume_seq);
+            return Err(ApiError::new(Reason::Internal, why).with_outcome(Outcome::NotAppended));
+        }
+        if !page.records.is_empty() {
+            self.breaks = 0;
+        }
+        self.resume_seq += page.records.len() as u64;
+        self.arrived = page.records.into();
+        if self.resume_seq >= self.end_seq {
+            self.call = None;
+        }
+        Ok(())
+    }
+}
+
+impl Repeatable for v1::ReadRecordsRequest {
+    const CHANGES: bool = false;
+
+    fn has_position(&self) -> bool {
+        matches!(self.start, Some(WireStart::FromSeq(2..))) || self.stream_id.is_some()
+    }
+}
