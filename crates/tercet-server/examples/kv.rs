@@ -13,7 +13,9 @@
 //! nodes. Every process applies them in this order, so all maps are the same.
 //!
 //! The answer `ok` means that the command is on disk on two of the three nodes. Kill any process
-//! with `kill -9`, and the other two go on. Start it again, and its map is made again from the log.
+//! with `kill -9`, and the other two go on. Start it again, and its map is made again from the
+//! latest snapshot and the commands after it. Every hundredth `set` writes a snapshot, which is stored
+//! in the cluster, too. `trim` writes one at once, and deletes the commands that it contains.
 //!
 //! A `get` sees every `set` that was answered before, in whichever terminal. A majority confirms to
 //! the node where the log ends, and the map is read when it has all commands up to there.
@@ -24,6 +26,9 @@ use std::error::Error;
 
 use tercet_client::{Replicated, v1::Record};
 use tercet_server::{Node, ServerConfig};
+
+/// The number of commands from one snapshot to the next.
+const SNAPSHOT_EVERY: u64 = 100;
 
 /// Carries out a command of the log. The result depends on the map and the command alone.
 fn apply(map: &mut BTreeMap<String, String>, record: &Record) {
@@ -44,18 +49,27 @@ pub async fn main() -> Result<(), Box<dyn Error>> {
     let nodes = [(1, port + 3), (2, port + 4), (3, port + 5)];
     let nodes = nodes.map(|(id, port)| (id, format!("127.0.0.1:{port}")));
     let node = Node::start(ServerConfig::new(id, nodes, format!("kv-data/n{id}"), clients)).await?;
-    let map = Replicated::new(node.client(), BTreeMap::new(), apply);
+    let map = Replicated::new(node.client(), BTreeMap::new(), apply).with_snapshots(
+        |map| serde_json::to_vec(map).expect("the keys are strings"),
+        |bytes| Ok(serde_json::from_slice(bytes)?),
+    );
 
     for line in std::io::stdin().lines() {
         let line = line?;
         let answer = match line.split_once(' ') {
             Some(("set", command)) if command.contains(' ') => {
-                node.client().submit([command.to_owned()]).await.map(|_| "ok".to_owned())
+                let done = node.client().submit([command.to_owned()]).await;
+                if done.as_ref().is_ok_and(|done| done.first_seq % SNAPSHOT_EVERY == 0) {
+                    // If this fails, the older snapshot stays.
+                    let _ = map.snapshot().await;
+                }
+                done.map(|_| "ok".to_owned())
             }
             Some(("get", key)) => {
                 map.read(|map| map.get(key).cloned().unwrap_or("no value".to_owned())).await
             }
-            _ => Ok("set KEY VALUE, or get KEY".to_owned()),
+            None if line == "trim" => map.snapshot_and_trim().await.map(|_| "ok".to_owned()),
+            _ => Ok("set KEY VALUE, get KEY, or trim".to_owned()),
         };
         println!("{}", answer.unwrap_or_else(|error| format!("error: {error}")));
     }

@@ -1,5 +1,6 @@
 //! Runs the key-value store of `examples/kv.rs` on three processes, and kills them under load. No
-//! acknowledged value may be lost, and the reads must be linearizable.
+//! acknowledged value may be lost, and the reads must be linearizable. The store must also start again
+//! after its log was trimmed.
 //!
 //! The three processes are this program itself, with the arguments of the example. This is why it
 //! has a `main` of its own instead of Rust's test harness.
@@ -10,17 +11,21 @@
 mod kv;
 
 use std::collections::HashMap;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, ExitCode, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Command, ExitCode, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use tercet_client::Client;
 
-const NAME: &str = "no_value_is_lost_when_processes_are_killed";
+const TESTS: [(&str, fn()); 3] = [
+    ("the_checker_finds_what_is_wrong", the_checker_finds_what_is_wrong),
+    ("no_value_is_lost_when_processes_are_killed", no_value_is_lost_when_processes_are_killed),
+    ("the_store_starts_again_after_trims", the_store_starts_again_after_trims),
+];
 /// How many processes are killed, and how many commands are answered before each kill.
 const KILLS: usize = 12;
 const COMMANDS: usize = 100;
@@ -39,10 +44,11 @@ fn main() -> ExitCode {
         };
     }
     // As in other tests, the first word chooses among the tests.
-    if first.starts_with('-') || NAME.contains(&first) {
-        the_checker_finds_what_is_wrong();
-        no_value_is_lost_when_processes_are_killed();
-        println!("test {NAME} ... ok");
+    for (name, test) in TESTS {
+        if first.starts_with('-') || name.contains(&first) {
+            test();
+            println!("test {name} ... ok");
+        }
     }
     ExitCode::SUCCESS
 }
@@ -218,6 +224,95 @@ fn use_store(
         let mut process = process.lock().expect("the other threads did not panic");
         process.wait().expect("a child");
         *process = restart();
+    }
+}
+
+/// In each round, two processes write a snapshot and trim at the same time, and one of them is killed
+/// meanwhile. The third has read nothing since the round before, so the trim overtakes it.
+fn the_store_starts_again_after_trims() {
+    let temporary = tempfile::tempdir().expect("a directory");
+    let (dir, port) = (temporary.path(), six_free_ports());
+    let open = |id| Terminal::of(start(dir, id, port));
+    let mut terminals = [1, 2, 3].map(open);
+    // The snapshot soon needs several records.
+    let value = |key: usize| format!("{key}-{}", "v".repeat(50_000));
+    let has_all = |terminal: &mut Terminal, keys: usize| {
+        for key in 0..keys {
+            assert!(terminal.insist(&format!("get {key}")) == value(key), "key {key} of {keys}");
+        }
+    };
+    let mut keys = 0;
+    for round in 0..6_u8 {
+        let [victim, rival, idle] = [0, 1, 2].map(|n| usize::from((round + n) % 3));
+        for _ in 0..5 {
+            assert_eq!(terminals[victim].insist(&format!("set {keys} {}", value(keys))), "ok");
+            keys += 1;
+        }
+        terminals[victim].send("trim");
+        terminals[rival].send("trim");
+        // This only varies the moment of the kill.
+        std::thread::sleep(Duration::from_millis(10) * u32::from(round));
+        terminals[victim].kill();
+        if terminals[rival].answer() != "ok" {
+            assert_eq!(terminals[rival].insist("trim"), "ok");
+        }
+        terminals[victim] = open(round % 3 + 1);
+        has_all(&mut terminals[victim], keys);
+        has_all(&mut terminals[idle], keys);
+    }
+
+    terminals.iter_mut().for_each(Terminal::kill);
+    let mut terminals = [1, 2, 3].map(open);
+    terminals.iter_mut().for_each(|terminal| has_all(terminal, keys));
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let tail = runtime.block_on(async {
+        let client = Client::new([format!("127.0.0.1:{port}")]).expect("it is an address");
+        client.tail(false).await.expect("all nodes are up")
+    });
+    assert!(tail.first_seq > keys as u64, "the values are in the snapshot alone: {tail:?}");
+}
+
+/// A process of the store, which is killed when this is dropped.
+struct Terminal {
+    process: Child,
+    answers: Lines<BufReader<ChildStdout>>,
+}
+
+impl Terminal {
+    fn of(mut process: Child) -> Self {
+        Self { answers: BufReader::new(process.stdout.take().expect("a pipe")).lines(), process }
+    }
+
+    fn send(&mut self, command: &str) {
+        let input = self.process.stdin.as_mut().expect("a pipe");
+        input.write_all(format!("{command}\n").as_bytes()).expect("the process runs");
+    }
+
+    fn answer(&mut self) -> String {
+        self.answers.next().expect("the process runs").expect("its answer is text")
+    }
+
+    /// Repeats a command until its answer is no error.
+    fn insist(&mut self, command: &str) -> String {
+        let begun = Instant::now();
+        loop {
+            self.send(command);
+            let answer = self.answer();
+            if !answer.starts_with("error: ") {
+                return answer;
+            }
+            assert!(begun.elapsed() < PATIENCE, "{answer}");
+        }
+    }
+
+    fn kill(&mut self) {
+        self.process.kill().and_then(|()| self.process.wait()).expect("it is a child");
+    }
+}
+
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        self.kill();
     }
 }
 

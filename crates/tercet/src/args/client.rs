@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use clap::Args as ClapArgs;
 use clap::builder::NonEmptyStringValueParser;
+use tercet_client::v1;
 
+use super::streams::{parse_header, parse_since};
 use crate::config::parse_timeout;
 use crate::discovery::{NODES, resolve_address};
 
@@ -31,6 +33,15 @@ pub(crate) struct SubmitArgs {
     /// after `--`
     #[arg(required = true, allow_negative_numbers = true)]
     pub(crate) values: Vec<String>,
+    /// Name of the stream, which the first submit creates [default: default]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) stream: Option<String>,
+    /// Record key of each value, which only readers interpret
+    #[arg(long, value_name = "KEY")]
+    pub(crate) record_key: Option<String>,
+    /// Header of each value; can be repeated
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
+    pub(crate) headers: Vec<v1::Header>,
     /// Wait until the values are on disk on a quorum, or on all nodes
     #[arg(long, default_value = "quorum", value_parser = ["quorum", "all"])]
     pub(crate) wait: String,
@@ -53,9 +64,23 @@ pub(crate) struct SubmitArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct ReadArgs {
+    /// Name of the stream [default: default]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) stream: Option<String>,
     /// First sequence number [default: the first that is left]
     #[arg(long)]
     pub(crate) from: Option<u64>,
+    /// Begin with the first value of this time or later, such as 2026-12-24T18:00Z, or 15m for 15
+    /// minutes ago
+    #[arg(long, value_name = "TIME", value_parser = parse_since, conflicts_with = "from")]
+    pub(crate) since: Option<u64>,
+    /// Begin with the last so many values
+    #[arg(long, value_name = "N", conflicts_with_all = ["from", "since"])]
+    pub(crate) last: Option<u64>,
+    /// Begin at the stored position of this consumer, or else with the first value, and move the
+    /// position past what is printed
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["from", "since", "last", "local"])]
+    pub(crate) consumer: Option<String>,
     /// Maximum number of values [default: all]
     #[arg(long)]
     pub(crate) limit: Option<u64>,
@@ -71,6 +96,9 @@ pub(crate) struct ReadArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct TailArgs {
+    /// Name of the stream [default: default]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) stream: Option<String>,
     /// Keep printing new values as they come
     #[arg(short, long)]
     pub(crate) follow: bool,
@@ -80,6 +108,10 @@ pub(crate) struct TailArgs {
     /// Begin with this sequence number instead
     #[arg(long, value_name = "SEQ", conflicts_with = "lines")]
     pub(crate) from: Option<u64>,
+    /// Begin at the stored position of this consumer, or else with the first value, and move the
+    /// position past what is printed
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["from", "lines"])]
+    pub(crate) consumer: Option<String>,
     /// Escape line breaks, backslashes and bytes that are not text, as always on a terminal
     #[arg(long)]
     pub(crate) escaped: bool,

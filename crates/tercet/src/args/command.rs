@@ -6,10 +6,10 @@ use clap::Subcommand;
 use clap_complete::Shell;
 
 use super::{
-    BackupArgs, BenchArgs, ClusterPageArgs, ConfigCommand, DevArgs, DoArgs, InitArgs, LabCommand,
-    MemberCommand, MembersArgs, NodeArgs, Nodes, PageArgs, ProgramArgs, ReadArgs, RestoreArgs,
-    ServeArgs, ShArgs, StatusArgs, SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransferArgs,
-    TrimArgs, UpgradeArgs,
+    BackupArgs, BenchArgs, ClusterPageArgs, ConfigCommand, ConsumerCommand, DevArgs, DoArgs,
+    InitArgs, LabCommand, MemberCommand, MembersArgs, NodeArgs, Nodes, PageArgs, ProgramArgs,
+    ReadArgs, RestoreArgs, ServeArgs, ShArgs, StatusArgs, StreamCommand, StreamsArgs, SubmitArgs,
+    SwarmArgs, TailArgs, TokenArgs, TransferArgs, TrimArgs, UpgradeArgs,
 };
 
 #[derive(Subcommand, Debug)]
@@ -64,20 +64,33 @@ export TERCET_NODES=10.0.0.1:7101,10.0.0.2:7101,10.0.0.3:7101 TERCET_LAB_TOKEN=o
     #[command(
         after_help = "Examples:\n  tercet submit 1\n  tercet submit a b c          (all or none, next to each other)\n  \
 seq 1000 | tercet submit -   (one value per line)\n  tercet submit paid --key order-4711\n  \
+tercet submit paid --stream orders --record-key 4711 --header by=card\n  \
 tercet submit -- -x --y      (values that begin with a hyphen)"
     )]
     Submit(SubmitArgs),
     /// Print committed values, one on each line
     #[command(after_help = "Examples:\n  tercet read --from 58 | jq .event\n  \
+tercet read --stream orders --since 15m\n  tercet read --stream orders --consumer billing   (what is new since its last run)\n  \
 tercet read --escaped > backup.txt\n  tercet submit --escaped - < backup.txt   (the same values, whatever is in them)\n\n\
-With --json, each line is an object with `seq` and `value`. A value that is not UTF-8 is an object \
+With --json, each line is an object with `seq` and `value`, and with --stream also `time_ms`, `key` and `headers`. \
+A value that is not UTF-8 is an object \
 with `base64` and `escaped`.")]
     Read(ReadArgs),
     /// Print the last values, and with -f the new ones as they come
     #[command(
-        after_help = "Example:\n  tercet tail -f --from 58   (all values from the 58th on, and the new ones)"
+        after_help = "Examples:\n  tercet tail -f --from 58   (all values from the 58th on, and the new ones)\n  \
+tercet tail -f --stream orders --consumer billing"
     )]
     Tail(TailArgs),
+    /// List the streams with their records, sizes, limits and consumers
+    #[command(after_help = "Examples:\n  tercet streams\n  tercet streams orders")]
+    Streams(StreamsArgs),
+    /// Create, configure or delete a stream
+    #[command(subcommand)]
+    Stream(StreamCommand),
+    /// Set or delete the position of a consumer
+    #[command(subcommand)]
+    Consumer(ConsumerCommand),
     /// Show the status of all nodes; works without a leader
     Status(StatusArgs),
     /// Describe the state of the cluster in words, and what to do about problems
@@ -99,7 +112,7 @@ Everybody on this machine can open the page, and do there what --may or the toke
     /// Delete the oldest values from all nodes
     #[command(
         after_help = "Examples:\n  tercet trim --before 901   (the first value that is left is the 901st)\n  \
-tercet trim --keep 1000\n  tercet trim --older-than 7d\n\n\
+tercet trim --keep 1000\n  tercet trim --older-than 7d --stream clicks\n\n\
 Only a backup brings deleted values back: run `tercet backup` first.\n\
 With age, size or records under [retention] in the configuration file, the leader does it by itself."
     )]

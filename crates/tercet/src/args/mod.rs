@@ -15,6 +15,7 @@ mod operator;
 #[cfg(test)]
 mod reference;
 mod serve;
+mod streams;
 #[cfg(test)]
 mod tests;
 
@@ -37,6 +38,7 @@ pub(crate) use operator::{
     StatusArgs, TokenArgs, TokenCommand, TransferArgs, TrimArgs, UpgradeArgs,
 };
 pub(crate) use serve::ServeArgs;
+pub(crate) use streams::{ConsumerCommand, Place, StreamCommand, StreamLimits, StreamsArgs};
 
 /// A replicated log on Raft
 #[derive(Parser, Debug)]

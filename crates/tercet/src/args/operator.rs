@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args as ClapArgs, Subcommand};
 use tercet_server::{ClientName, Right};
 use tercet_text::parse_duration;
@@ -137,6 +138,9 @@ pub(crate) struct UpgradeArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct TrimArgs {
+    /// Name of the stream [default: default]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) stream: Option<String>,
     /// First sequence number to keep; the next one that will be given deletes all values
     #[arg(long, value_name = "SEQ", required_unless_present_any = ["keep", "older_than"])]
     pub(crate) before: Option<u64>,

@@ -12,10 +12,11 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use serde_json::json;
 use tercet_client::v1::{self, Trim};
-use tercet_client::{Client, Outcome, Reason, SubmitOptions};
+use tercet_client::{ApiError, Client, Outcome, Reason, Start, SubmitOptions, Submitted};
 use tercet_replica::unescape_value;
 use tokio_stream::StreamExt as _;
 
+use super::stream_records::{self, Selection};
 use crate::args::{Nodes, ReadArgs, SubmitArgs, TailArgs, TransferArgs, TrimArgs};
 use crate::output::{self, Failure, api_failure, change_failure, shown};
 
@@ -76,8 +77,33 @@ pub(crate) fn open(nodes: &Nodes) -> anyhow::Result<Client> {
         .map_err(|error| Failure::new(2, format!("--node: {}", error.message)).into())
 }
 
+/// The stream that a submit appends to, and what each record gets beside its value.
+pub(super) struct Target {
+    client: Client,
+    stream: Option<String>,
+    template: v1::NewRecord,
+}
+
+impl Target {
+    pub(super) async fn submit(
+        &self,
+        values: Vec<Bytes>,
+        options: SubmitOptions,
+    ) -> Result<Submitted, ApiError> {
+        // Nodes of every release take this request.
+        if self.stream.is_none() && self.template == v1::NewRecord::default() {
+            return self.client.submit_with(values, options).await;
+        }
+        let record = |value| v1::NewRecord { value: Some(value), ..self.template.clone() };
+        let stream = self.client.stream(self.stream.as_deref().unwrap_or_default());
+        stream.append_with(values.into_iter().map(record), options).await
+    }
+}
+
 pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
-    let client = open(&args.nodes)?;
+    let key = args.record_key.map(Bytes::from);
+    let template = v1::NewRecord { key, headers: args.headers, ..v1::NewRecord::default() };
+    let target = Target { client: open(&args.nodes)?, stream: args.stream, template };
     let options = SubmitOptions {
         key: args.key,
         expect_next: args.expect,
@@ -92,11 +118,11 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
             )
             .into());
         }
-        return super::submit_lines::run(&client, options, args.escaped, json).await;
+        return super::submit_lines::run(&target, options, args.escaped, json).await;
     }
     let value = |text: String| value_of(text.into_bytes(), args.escaped);
     let values = args.values.into_iter().map(value).collect::<Result<_, _>>()?;
-    submit_values(&client, values, options, json).await
+    submit_values(&target, values, options, json).await
 }
 
 /// Returns the value that a text stands for.
@@ -114,12 +140,12 @@ pub(super) fn value_of(text: Vec<u8>, is_escaped: bool) -> anyhow::Result<Bytes>
 
 /// Submits values in one request, and prints their sequence numbers.
 async fn submit_values(
-    client: &Client,
+    target: &Target,
     values: Vec<Bytes>,
     options: SubmitOptions,
     json: bool,
 ) -> anyhow::Result<u8> {
-    let done = client.submit_with(values, options).await.map_err(|error| api_failure(&error))?;
+    let done = target.submit(values, options).await.map_err(|error| api_failure(&error))?;
     if json {
         output::line(serde_json::to_string(&done.response)?)?;
     } else {
@@ -146,15 +172,26 @@ pub(crate) fn submit_sentence(done: &v1::SubmitResponse) -> String {
 
 pub(crate) async fn read(args: ReadArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
-    let limit = args.limit.unwrap_or(u64::MAX);
     let mut format = Format::new(json, args.escaped);
-    print_values(&client, args.from.unwrap_or(0), limit, args.local, &mut format).await?;
+    let ReadArgs { stream, consumer, from, since, last, limit, local, .. } = args;
+    if stream.is_some() || consumer.is_some() || since.is_some() || last.is_some() {
+        let start = from.map(start_at).or(since.map(Start::SinceMs)).or(last.map(Start::Last));
+        let start = start.unwrap_or_default();
+        let what = Selection { stream, consumer, start, limit, follow: false, local };
+        return stream_records::print(&client, what, format).await;
+    }
+    print_values(&client, from.unwrap_or(0), limit.unwrap_or(u64::MAX), local, &mut format).await?;
     Ok(0)
+}
+
+/// Returns the start that `--from` names. 0 is the first value that is left.
+const fn start_at(from: u64) -> Start {
+    if from == 0 { Start::First } else { Start::Seq(from) }
 }
 
 /// The form in which values are printed, one on each line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Format {
+pub(super) enum Format {
     /// A JSON object with the sequence number and the value.
     Json,
     /// Escaped as in `values.log`, so that a value cannot control the terminal.
@@ -176,7 +213,25 @@ impl Format {
 
     /// Returns a record as a line of output.
     fn line(&mut self, record: &v1::Record) -> Vec<u8> {
-        let v1::Record { seq, value } = record;
+        self.value_line(record.seq, &record.value)
+    }
+
+    /// Returns a record of a stream as a line of output. With `is_whole`, JSON has all its parts.
+    pub(super) fn stream_line(&mut self, record: &v1::StreamRecord, is_whole: bool) -> Vec<u8> {
+        if *self != Self::Json || !is_whole {
+            return self.value_line(record.seq, record.value());
+        }
+        let v1::StreamRecord { seq, time_ms, key, headers, value } = record;
+        let or_null =
+            |bytes: &Option<Bytes>| bytes.as_deref().map(value_to_json).unwrap_or_default();
+        let header = |it: &v1::Header| json!({ "name": it.name, "value": or_null(&it.value) });
+        let headers = serde_json::Value::Array(headers.iter().map(header).collect());
+        let (key, value) = (or_null(key), or_null(value));
+        let fields = format!(r#""time_ms":{time_ms},"key":{key},"headers":{headers}"#);
+        format!("{{\"seq\":{seq},{fields},\"value\":{value}}}\n").into_bytes()
+    }
+
+    fn value_line(&mut self, seq: u64, value: &[u8]) -> Vec<u8> {
         let mut line = match self {
             Self::Json => {
                 // `json!` would build a map for each record, and this crate is not optimised.
@@ -206,11 +261,7 @@ async fn print_values(
     format: &mut Format,
 ) -> anyhow::Result<()> {
     let there = committed(client, from, limit, local).await?;
-    let bar = if output::goes_to_a_file() {
-        output::progress(there.end - there.start, "reading")
-    } else {
-        indicatif::ProgressBar::hidden()
-    };
+    let bar = progress_of_read(Some(there.end - there.start));
     let (mut out, first) =
         (BufWriter::with_capacity(1 << 16, std::io::stdout().lock()), there.start);
     let mut print = |record: &v1::Record| {
@@ -223,6 +274,14 @@ async fn print_values(
     };
     read_each(client, there, local, &mut print).await?;
     Ok(out.flush()?)
+}
+
+/// Returns a progress bar, which is hidden unless a known number of values goes to a file.
+pub(super) fn progress_of_read(count: Option<u64>) -> indicatif::ProgressBar {
+    match count.filter(|_| output::goes_to_a_file()) {
+        Some(count) => output::progress(count, "reading"),
+        None => indicatif::ProgressBar::hidden(),
+    }
 }
 
 /// Returns the sequence numbers of the committed values from `from` on, at most `limit` of them. 0
@@ -296,10 +355,16 @@ pub(crate) fn value_to_json(value: &[u8]) -> serde_json::Value {
 
 pub(crate) async fn tail(args: TailArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
+    let mut format = Format::new(json, args.escaped);
+    if args.stream.is_some() || args.consumer.is_some() {
+        let TailArgs { stream, consumer, from, lines, follow, .. } = args;
+        let start = from.map_or(Start::Last(lines), start_at);
+        let what = Selection { stream, consumer, start, limit: None, follow, local: false };
+        return stream_records::print(&client, what, format).await;
+    }
     let tail = client.tail(false).await.map_err(|error| api_failure(&error))?;
     let last = tail.next_seq.saturating_sub(args.lines).max(tail.first_seq);
     let from = args.from.unwrap_or(last);
-    let mut format = Format::new(json, args.escaped);
     if !args.follow {
         let limit = args.from.map_or(args.lines, |_| u64::MAX);
         print_values(&client, from, limit, false, &mut format).await?;
@@ -313,26 +378,48 @@ pub(crate) async fn tail(args: TailArgs, json: bool) -> anyhow::Result<u8> {
 
 /// Prints records as they come, until an error is final or no node runs.
 async fn follow(client: &Client, mut from: u64, mut format: Format) -> anyhow::Result<u8> {
-    let mut is_waiting = false;
+    let mut waiting = Waiting::default();
     loop {
         let mut records = match client.follow(from).await {
             Ok(records) => records,
-            Err(error) if error.is_retryable() || error.reason == Reason::Deadline => {
-                let next_step = format!("start a node, and go on with `tail -f --from {from}`");
-                check_reachable(client.addresses(), &next_step)?;
-                if !std::mem::replace(&mut is_waiting, true) {
-                    output::note(&format!("waiting for the cluster: {}", error.message));
-                }
-                continue;
-            }
+            Err(error) if waiting.after(&error, client, &format!("--from {from}"))? => continue,
             Err(error) => return Err(api_failure(&error)),
         };
-        is_waiting = false;
+        waiting.end();
         // After an error, the next request goes on at another node, or fails for the same reason.
         while let Some(Ok(record)) = records.next().await {
             std::io::stdout().write_all(&format.line(&record))?;
             from = record.seq + 1;
         }
+    }
+}
+
+/// Whether a follower has said that it waits for the cluster.
+#[derive(Default)]
+pub(super) struct Waiting(bool);
+
+impl Waiting {
+    /// Returns whether to try again after an error. Fails if no node runs; `options` are those with
+    /// which the user can go on then.
+    pub(super) fn after(
+        &mut self,
+        error: &ApiError,
+        client: &Client,
+        options: &str,
+    ) -> anyhow::Result<bool> {
+        if !error.is_retryable() && error.reason != Reason::Deadline {
+            return Ok(false);
+        }
+        let next_step = format!("start a node, and go on with `tail -f {options}`");
+        check_reachable(client.addresses(), &next_step)?;
+        if !std::mem::replace(&mut self.0, true) {
+            output::note(&format!("waiting for the cluster: {}", error.message));
+        }
+        Ok(true)
+    }
+
+    pub(super) const fn end(&mut self) {
+        self.0 = false;
     }
 }
 
@@ -346,11 +433,16 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
             Trim::OlderThanMs(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
         }
     };
-    let first = client.trim(what).await.map_err(|error| change_failure(&error))?;
+    let first = match &args.stream {
+        Some(name) => client.stream(name).trim(what).await,
+        None => client.trim(what).await,
+    };
+    let first = first.map_err(|error| change_failure(&error))?;
     if json {
         output::line(json!({ "first_seq": first }).to_string())?;
     } else {
-        output::line(format!("the log begins with record {first}"))?;
+        let name = args.stream.as_deref().unwrap_or("the log");
+        output::line(format!("{name} begins with record {first}"))?;
     }
     Ok(0)
 }

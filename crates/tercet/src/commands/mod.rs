@@ -22,6 +22,8 @@ mod sheet;
 mod sim;
 mod simulator;
 mod status;
+mod stream_records;
+mod streams;
 mod submit_lines;
 mod token;
 mod trace;
@@ -69,6 +71,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Submit(submit) => block_on(client::submit(submit, json)),
         Command::Read(read) => block_on(client::read(read, json)),
         Command::Tail(tail) => block_on(client::tail(tail, json)),
+        Command::Streams(args) => block_on(streams::show(args, json)),
+        Command::Stream(change) => block_on(streams::change(change, json)),
+        Command::Consumer(change) => block_on(streams::change_consumer(change, json)),
         Command::Status(status) => block_on(status::status(status, json)),
         Command::Explain(nodes) => block_on(status::explain(nodes, json)),
         Command::Page(page) => block_on(page::serve_cluster(&page)),

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
-use tercet_client::{Client, Outcome, Reason, SubmitOptions};
+use tercet_client::{Outcome, Reason, SubmitOptions};
 use tercet_text::{BOM, LineError, Lines};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-use super::client::value_of;
+use super::client::{Target, value_of};
 use crate::output::{self, Failure, api_failure};
 
 /// The most values, and the most bytes, in one request.
@@ -26,7 +26,7 @@ const VALUE_BYTES_MAX: usize = 16 << 20;
 
 /// Runs the command, and returns the exit code.
 pub(super) async fn run(
-    client: &Client,
+    target: &Target,
     options: SubmitOptions,
     is_escaped: bool,
     json: bool,
@@ -35,7 +35,7 @@ pub(super) async fn run(
         let why = "--key and --expect are for one request, not for lines of input";
         return Err(Failure::new(2, why).into());
     }
-    let mut sender = Sender { client, options, count: 0, first_seq: None, last_seq: 0 };
+    let mut sender = Sender { target, options, count: 0, first_seq: None, last_seq: 0 };
     let result = sender.send_all(Input::new(is_escaped)).await;
     let Sender { count, first_seq, last_seq, .. } = sender;
     if json {
@@ -62,7 +62,7 @@ pub(super) async fn run(
 
 /// The lines that were acknowledged.
 struct Sender<'a> {
-    client: &'a Client,
+    target: &'a Target,
     options: SubmitOptions,
     count: usize,
     first_seq: Option<u64>,
@@ -123,7 +123,7 @@ impl Sender<'_> {
         let mut most = values.len();
         while !values.is_empty() {
             let (now, later) = values.split_at(most.min(values.len()));
-            match self.client.submit_with(now.to_vec(), self.options.clone()).await {
+            match self.target.submit(now.to_vec(), self.options.clone()).await {
                 Ok(done) => {
                     self.count += now.len();
                     self.first_seq.get_or_insert(done.first_seq);

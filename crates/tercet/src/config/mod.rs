@@ -19,8 +19,8 @@ use crate::own_address::{instead_of, may_resolve_later, members_here};
 use crate::toml_file::{self, Report};
 use file::{ClusterSection, File, Member, Ports};
 pub(crate) use values::{
-    parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_node, parse_range,
-    parse_retention_age, parse_retention_records, parse_retention_size, parse_segment,
+    parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_node, parse_number,
+    parse_range, parse_retention_age, parse_retention_records, parse_retention_size, parse_segment,
     parse_timeout,
 };
 

@@ -104,6 +104,6 @@ pub(crate) fn parse_retention_records(text: &str) -> Result<u64, String> {
     retention(parse_number(text)?)
 }
 
-pub(super) fn parse_number(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_number(text: &str) -> Result<u64, String> {
     text.trim().parse().map_err(|_| format!("\"{text}\" is not a whole number"))
 }

@@ -1,0 +1,186 @@
+//! The options of the commands that list and change streams and consumers, and the parsers of the
+//! options that `submit`, `read` and `tail` have for streams.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args as ClapArgs, Subcommand};
+use tercet_client::v1;
+use tercet_text::{parse_duration, parse_size, parse_time};
+
+use super::Nodes;
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct StreamsArgs {
+    /// Show only this stream, with all its consumers
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) name: Option<String>,
+    /// List only the streams whose names begin with this
+    #[arg(long, value_name = "TEXT", conflicts_with = "name")]
+    pub(crate) prefix: Option<String>,
+    /// Show what one node knows; works without a leader
+    #[arg(long)]
+    pub(crate) local: bool,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum StreamCommand {
+    /// Create a stream; the first submit does that, too, without limits
+    #[command(after_help = "Example:\n  tercet stream create clicks --retention-age 7d\n\n\
+It also succeeds if the stream exists with the same limits.")]
+    Create(StreamLimits),
+    /// Change the limits of a stream; those that are not named stay
+    #[command(
+        group = ArgGroup::new("limits").args(["age_ms", "bytes", "records"]).required(true).multiple(true),
+        after_help = "Example:\n  tercet stream set clicks --retention-size 10GiB --retention-age none"
+    )]
+    Set(StreamLimits),
+    /// Delete a stream with its records and the positions of its consumers
+    #[command(after_help = "Only a backup brings it back: run `tercet backup` first.")]
+    Delete {
+        /// Name of the stream
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        name: String,
+        #[command(flatten)]
+        nodes: Nodes,
+    },
+}
+
+/// A stream and its limits. As on the wire, 0 stands for no limit.
+#[derive(ClapArgs, Debug)]
+pub(crate) struct StreamLimits {
+    /// Name of the stream: up to 249 letters, digits, dots, underscores and hyphens
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) name: String,
+    /// Age from which records are deleted, such as 7d, or none
+    #[arg(long = "retention-age", value_name = "TIME", value_parser = parse_age_limit)]
+    pub(crate) age_ms: Option<u64>,
+    /// Size above which the oldest records are deleted, such as 10GiB, or none
+    #[arg(long = "retention-size", value_name = "SIZE", value_parser = parse_size_limit)]
+    pub(crate) bytes: Option<u64>,
+    /// Number of the latest records to keep, or none
+    #[arg(long = "retention-records", value_name = "N", value_parser = parse_count_limit)]
+    pub(crate) records: Option<u64>,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum ConsumerCommand {
+    /// Set the next record that a consumer reads
+    #[command(after_help = "Examples:\n  tercet consumer set billing 58 --stream orders\n  \
+tercet consumer set billing end --stream orders   (skips all that is there)")]
+    Set {
+        #[command(flatten)]
+        consumer: ConsumerOf,
+        /// Sequence number, or first, or end
+        #[arg(value_parser = parse_place)]
+        position: Place,
+    },
+    /// Delete the position of a consumer; it then begins with the first record that is left
+    Delete(ConsumerOf),
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct ConsumerOf {
+    /// Name of the consumer
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) name: String,
+    /// Name of its stream
+    #[arg(long, value_name = "NAME", default_value = "default", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) stream: String,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+/// A position as a user names it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Place {
+    First,
+    Seq(u64),
+    End,
+}
+
+fn parse_place(text: &str) -> Result<Place, String> {
+    match (text, text.parse()) {
+        ("first", _) => Ok(Place::First),
+        ("end", _) => Ok(Place::End),
+        (_, Ok(seq @ 1..)) => Ok(Place::Seq(seq)),
+        _ => Err("a position is a sequence number from 1, or first, or end".to_owned()),
+    }
+}
+
+fn parse_limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<u64, String> {
+    if text == "none" {
+        return Ok(0);
+    }
+    match parse(text)? {
+        0 => Err("0 would delete all records: none stands for no limit".to_owned()),
+        limit => Ok(limit),
+    }
+}
+
+fn parse_age_limit(text: &str) -> Result<u64, String> {
+    parse_limit(text, |text| {
+        Ok(u64::try_from(parse_duration(text)?.as_millis()).unwrap_or(u64::MAX))
+    })
+}
+
+fn parse_size_limit(text: &str) -> Result<u64, String> {
+    parse_limit(text, parse_size)
+}
+
+fn parse_count_limit(text: &str) -> Result<u64, String> {
+    parse_limit(text, crate::config::parse_number)
+}
+
+/// Parses `NAME=VALUE`.
+pub(super) fn parse_header(text: &str) -> Result<v1::Header, String> {
+    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    let (name, value) = parts.ok_or("a header is NAME=VALUE, such as type=refund")?;
+    Ok(v1::Header { name: name.to_owned(), value: Some(value.to_owned().into()) })
+}
+
+/// Parses a time, or a duration before now. Returns the milliseconds since 1970.
+pub(super) fn parse_since(text: &str) -> Result<u64, String> {
+    parse_time(text).or_else(|why| {
+        let age = parse_duration(text).map_err(|_| format!("{why}, nor an age such as 15m"))?;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(u64::try_from(now.saturating_sub(age).as_millis()).unwrap_or(u64::MAX))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_word_none_removes_a_limit() {
+        for parse in [parse_age_limit, parse_size_limit, parse_count_limit] {
+            assert_eq!(parse("none"), Ok(0));
+            assert!(["0", "", "-1", "never"].into_iter().all(|text| parse(text).is_err()));
+        }
+        assert!(parse_age_limit("10us").is_err());
+        assert_eq!((parse_age_limit("2s"), parse_size_limit("1KiB")), (Ok(2000), Ok(1024)));
+    }
+
+    #[test]
+    fn a_header_is_split_at_its_first_equals_sign() {
+        let header = parse_header("query=a=ü").unwrap();
+        assert_eq!((header.name.as_str(), header.value()), ("query", "a=ü".as_bytes()));
+        assert_eq!(parse_header("empty=").unwrap().value.as_deref(), Some(&b""[..]));
+        assert!(parse_header("plain").is_err() && parse_header("=value").is_err());
+    }
+
+    #[test]
+    fn since_is_a_time_or_an_age() {
+        assert_eq!(parse_since("1970-01-01T00:00:01Z"), Ok(1000));
+        assert!(parse_since("2h").unwrap() + 3_600_000 <= parse_since("1h").unwrap());
+        assert_eq!(parse_since("500years"), Ok(0));
+        for text in ["2026-12-24", "2026-12-24T18:00", "58", ""] {
+            assert!(parse_since(text).unwrap_err().contains("with its zone"), "{text}");
+        }
+    }
+}

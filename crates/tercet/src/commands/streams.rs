@@ -1,0 +1,162 @@
+//! `tercet streams`, `tercet stream` and `tercet consumer`.
+
+use std::time::Duration;
+
+use comfy_table::{Table, presets};
+use serde_json::json;
+use tercet_client::{ListOptions, Position, v1};
+use tercet_text::{show_duration, show_size, visible};
+
+use super::client::open;
+use crate::args::{ConsumerCommand, Place, StreamCommand, StreamLimits, StreamsArgs};
+use crate::output::{self, api_failure, change_failure};
+
+/// The most consumers that a row of the list names.
+const CONSUMERS_SHOWN: usize = 3;
+
+/// Prints all streams, or one with its consumers.
+pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
+    let client = open(&args.nodes)?;
+    let Some(name) = args.name else {
+        let mut options = ListOptions::default();
+        (options.prefix, options.local) = (args.prefix.unwrap_or_default(), args.local);
+        let streams = client.streams_with(options).await.map_err(|error| api_failure(&error))?;
+        if json {
+            output::line(format!(r#"{{"streams":{}}}"#, serde_json::to_string(&streams)?))?;
+        } else {
+            output::text(streams_table(&streams))?;
+        }
+        return Ok(0);
+    };
+    let stream = client.stream(name);
+    let info = if args.local { stream.local_info().await } else { stream.info().await };
+    let info = info.map_err(|error| api_failure(&error))?;
+    if json {
+        output::line(serde_json::to_string(&info)?)?;
+        return Ok(0);
+    }
+    output::text(streams_table(std::slice::from_ref(&info)))?;
+    if !info.consumers.is_empty() {
+        output::text(format!("\n{}", consumers_table(&info)))?;
+    }
+    Ok(0)
+}
+
+fn streams_table(streams: &[v1::StreamInfo]) -> String {
+    let row = |info: &v1::StreamInfo| {
+        [
+            info.name.clone(),
+            (info.next_seq - info.first_seq).to_string(),
+            info.first_seq.to_string(),
+            info.next_seq.to_string(),
+            show_size(info.bytes),
+            retention_text(info.retention.unwrap_or_default()),
+            consumers_text(&info.consumers),
+        ]
+    };
+    let header = ["stream", "records", "first", "next", "size", "retention", "consumers"];
+    table(header, streams.iter().map(row))
+}
+
+fn consumers_table(info: &v1::StreamInfo) -> String {
+    let row = |consumer: &v1::ConsumerInfo| {
+        let trimmed = if consumer.next_seq < info.first_seq { " (trimmed)" } else { "" };
+        [
+            consumer.name.clone(),
+            format!("{}{trimmed}", consumer.next_seq),
+            consumer.lag.to_string(),
+            visible(&consumer.note).into_owned(),
+        ]
+    };
+    table(["consumer", "next", "lag", "note"], info.consumers.iter().map(row))
+}
+
+fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    table.set_header(header).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
+    }
+    table.trim_fmt()
+}
+
+fn retention_text(retention: v1::Retention) -> String {
+    let limits = [
+        retention.age_ms.map(|age| show_duration(Duration::from_millis(age))),
+        retention.bytes.map(show_size),
+        retention.records.map(|count| format!("{count} records")),
+    ];
+    let limits: Vec<String> = limits.into_iter().flatten().collect();
+    if limits.is_empty() { "no limit".to_owned() } else { limits.join(", ") }
+}
+
+/// Names the consumers that are furthest behind.
+fn consumers_text(consumers: &[v1::ConsumerInfo]) -> String {
+    let mut by_lag: Vec<&v1::ConsumerInfo> = consumers.iter().collect();
+    by_lag.sort_by_key(|consumer| std::cmp::Reverse(consumer.lag));
+    let shown = by_lag.iter().take(CONSUMERS_SHOWN);
+    let mut parts: Vec<String> = shown.map(|it| format!("{} (lag {})", it.name, it.lag)).collect();
+    if consumers.len() > CONSUMERS_SHOWN {
+        parts.push(format!("and {} more", consumers.len() - CONSUMERS_SHOWN));
+    }
+    if parts.is_empty() { "-".to_owned() } else { parts.join(", ") }
+}
+
+/// Creates, configures or deletes a stream.
+pub(crate) async fn change(command: StreamCommand, json: bool) -> anyhow::Result<u8> {
+    let (object, sentence) = match command {
+        StreamCommand::Create(StreamLimits { name, age_ms, bytes, records, nodes }) => {
+            let [age_ms, bytes, records] =
+                [age_ms, bytes, records].map(|limit| limit.filter(|limit| *limit > 0));
+            let retention = v1::Retention { age_ms, bytes, records };
+            let created = open(&nodes)?.stream(&name).create(retention).await;
+            let id = created.map_err(|error| change_failure(&error))?;
+            (
+                json!({ "stream": name, "stream_id": id }),
+                format!("the stream {name} exists (retention: {})", retention_text(retention)),
+            )
+        }
+        StreamCommand::Set(StreamLimits { name, age_ms, bytes, records, nodes }) => {
+            let stream = open(&nodes)?.stream(&name);
+            let changed = stream.configure(v1::Retention { age_ms, bytes, records }).await;
+            changed.map_err(|error| change_failure(&error))?;
+            (json!({ "stream": name }), format!("the limits of {name} are set"))
+        }
+        StreamCommand::Delete { name, nodes } => {
+            let deleted = open(&nodes)?.stream(&name).delete().await;
+            deleted.map_err(|error| change_failure(&error))?;
+            (json!({ "stream": name }), format!("the stream {name} is deleted"))
+        }
+    };
+    output::text(if json { object.to_string() } else { sentence })?;
+    Ok(0)
+}
+
+/// Sets or deletes the position of a consumer.
+pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> anyhow::Result<u8> {
+    let (consumer, place) = match command {
+        ConsumerCommand::Set { consumer, position } => (consumer, Some(position)),
+        ConsumerCommand::Delete(consumer) => (consumer, None),
+    };
+    let (client, name) = (open(&consumer.nodes)?, consumer.name);
+    let stream = client.stream(&consumer.stream);
+    let info = stream.info().await.map_err(|error| api_failure(&error))?;
+    let next_seq = place.map(|place| match place {
+        Place::First => info.first_seq,
+        Place::Seq(seq) => seq,
+        Place::End => info.next_seq,
+    });
+    let position = next_seq.map_or(Position::deleted(&name), |seq| Position::at(&name, seq));
+    let request = client.atomic().position(&stream.with_id(info.id), position);
+    request.send().await.map_err(|error| change_failure(&error))?;
+    let stream = info.name;
+    output::text(match next_seq {
+        _ if json => {
+            json!({ "stream": stream, "consumer": name, "next_seq": next_seq }).to_string()
+        }
+        Some(seq) => format!("{name} goes on with record {seq} of {stream}"),
+        None => format!("{name} has no position in {stream}"),
+    })?;
+    Ok(0)
+}
