@@ -24,7 +24,7 @@ fn with_secret(program: &Path, dir: &Path) -> anyhow::Result<String> {
     Ok(format!("--config={}", dir.join("bench.toml").display()))
 }
 
-fn started_with(program: &Path, arguments: &[&str]) -> anyhow::Result<Cluster> {
+pub(crate) fn started_with(program: &Path, arguments: &[&str]) -> anyhow::Result<Cluster> {
     let arguments = arguments.iter().map(ToString::to_string).collect();
     Cluster::started(
         program,

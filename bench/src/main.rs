@@ -18,6 +18,7 @@ mod output;
 mod pulse;
 mod reads;
 mod relay;
+mod streams;
 mod tails;
 
 use std::fs::{self, File};
@@ -104,6 +105,15 @@ enum Figure {
     FullDisks,
     /// Latency of one client and failover, next to those of the program in `--against`
     Against,
+    /// Throughput of submits to `default` next to that of the program in `--against`, and of appends to
+    /// 1,000 streams next to that of one
+    Streams,
+    /// Time to read a stream that is 0.1 % of the log, before and after the others grow tenfold
+    SparseRead,
+    /// Memory and the time of a start with 30,000 streams
+    ManyStreams,
+    /// The size of a log in which a quiet stream is kept beside a busy one, next to the live bytes
+    Cleaning,
 }
 
 impl Figure {
@@ -159,6 +169,10 @@ fn main() -> anyhow::Result<()> {
             Figure::ThinLink => bad_days::thin_link(&program)?,
             Figure::StalledLeader => bad_days::stalled_leader(&program)?,
             Figure::FullDisks => bad_days::full_disks(&program)?,
+            Figure::Streams => streams::throughput(&program, &settings)?,
+            Figure::SparseRead => streams::sparse_read(&program, &settings)?,
+            Figure::ManyStreams => streams::many(&program)?,
+            Figure::Cleaning => streams::cleaning(&program, &settings)?,
             Figure::Against => against::against(&program, &settings)?,
         }
     }

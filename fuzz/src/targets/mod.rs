@@ -8,6 +8,7 @@ mod entries;
 mod identity;
 mod lab;
 mod peers;
+mod streams;
 mod text;
 mod wal;
 
@@ -29,6 +30,7 @@ pub const TARGETS: &[Target] = &[
     identity::FILE,
     directory::IMAGE,
     backup::FILE,
+    streams::ENTRIES,
     lab::SCRIPT,
     class::ANSWER,
     text::TEXT,

@@ -292,6 +292,18 @@ fn everybody_crashes() {
     }
 }
 
+/// The caller checks `expect_next` of a proposal as if the earlier ones of its input were appended.
+#[test]
+fn no_proposal_is_accepted_after_a_refused_one() {
+    let mut net = Net::new(3, Modern);
+    net.uncommitted_bytes_max = 1000;
+    net.crash(1);
+    net.restart(1);
+    net.elect(1);
+    net.propose_sizes(1, vec![600, 600, 100]);
+    assert_eq!(net.nodes[&node(1)].refused.len(), 2);
+}
+
 /// Both the uncommitted entries and the entries in flight to a peer are limited.
 #[test]
 fn back_pressure() {

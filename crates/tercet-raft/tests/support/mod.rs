@@ -665,11 +665,14 @@ impl Net {
 
     /// Proposes several payloads of 100 bytes in one input, without delivering messages.
     pub(crate) fn propose_batch(&mut self, slot: u8, count: u64) {
-        let payloads = self.next_payload..self.next_payload + count;
+        self.propose_sizes(slot, (0..count).map(|_| 100).collect());
+    }
+
+    pub(crate) fn propose_sizes(&mut self, slot: u8, sizes: Vec<u64>) {
+        let payloads = self.next_payload..self.next_payload + sizes.len() as u64;
         self.next_payload = payloads.end;
         let proposer = self.nodes.get_mut(&node(slot)).unwrap();
         proposer.incoming.clear();
-        let sizes = payloads.clone().map(|_| 100).collect();
         proposer.proposed.extend(payloads);
         self.step(slot, Input::Propose { sizes });
     }

@@ -92,7 +92,7 @@ fn a_backup_needs_the_right_to_operate() {
             (&*with("read", "upgrade"), "FORBIDDEN"),
             (&*with("operate", "backup b"), "backed up record 1"),
             ("tercet backup c --config n1.toml", "backed up record 1"),
-            ("tercet upgrade --config n1.toml", "version 2 already"),
+            ("tercet upgrade --config n1.toml", "version 3 already"),
         ];
         expect_of(cluster, &cases)
     });

@@ -16,6 +16,7 @@ mod addresses;
 mod backups;
 mod bench;
 mod classic;
+mod cleaning;
 mod clients;
 mod compat;
 mod dev;

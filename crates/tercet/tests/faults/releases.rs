@@ -47,7 +47,9 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
             ("tercet submit --key order-4711 other", "KEY_REUSED"),
             (&format!("tercet submit --key {UUID} shipped"), again),
             ("tercet submit next", "ok: 9 ("),
-            ("tercet status", "cluster version 1, which `tercet upgrade` raises to 2"),
+            ("tercet submit --stream orders early", "tercet upgrade"),
+            ("tercet streams", "default"),
+            ("tercet status", "cluster version 1, which `tercet upgrade` raises to 3"),
         ],
     )?;
     cluster.kill(2)?;
@@ -59,9 +61,17 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
     )?;
     cluster.start_all()?;
     cluster.await_healed()?;
-    for (id, said) in [(2, "version 2: older programs are refused"), (3, "version 2 already")] {
+    for (id, said) in [(2, "version 3: older programs are refused"), (3, "version 3 already")] {
         expect(cluster.dir(), &[cluster.address(id)], &[("tercet upgrade", said)])?;
     }
+    expect_of(
+        cluster,
+        &[
+            ("tercet submit --stream orders placed", "ok: 1 ("),
+            ("tercet submit --key order-4711 paid", again),
+            ("tercet read --stream default --last 2", "müller\nnext\n"),
+        ],
+    )?;
     cluster.stop_all()?;
     for id in 1..=3 {
         // The released programs refuse this format, and leave the directory alone.
@@ -70,7 +80,7 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
     expect(cluster.dir(), &[], &[("tercet verify n1 n2 n3", "ok: ")])?;
     expect_of(
         cluster,
-        &[("tercet tail -n 2", "müller\nnext\n"), ("tercet status", "cluster version 2")],
+        &[("tercet tail -n 2", "müller\nnext\n"), ("tercet status", "cluster version 3")],
     )
 }
 

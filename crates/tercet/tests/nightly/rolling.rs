@@ -84,7 +84,7 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
         }
     }
     let (code, said) = operate(cluster, config, &["upgrade"])?;
-    ensure!(code == 0 && said.contains("version 2"), "{said}");
+    ensure!(code == 0 && said.contains("version 3"), "{said}");
 
     cluster.stop(3)?;
     let before = files(&cluster.data(3))?;

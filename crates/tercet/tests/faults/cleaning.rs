@@ -1,0 +1,376 @@
+//! Cleaning on real processes: a busy stream with a small limit beside two that keep everything, while
+//! nodes are killed, wiped, full or without their index. Also the backups and the recovery of such a log.
+
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use tercet_client::{ApiError, Client, Position, ReadOptions, Reason, Start, v1};
+use tercet_testkit::Cluster;
+
+use crate::disks::SmallDisk;
+use crate::foreign::{expect, expect_of};
+use crate::{not_run, on_three_with};
+
+const SMALL: [&str; 2] = ["--segment=1MiB", "--disk-reserve=2MiB"];
+const BUSY_BYTES: u64 = 2 << 20;
+/// The bound of docs/retention.md for these streams, with a reserve of five segments.
+const LOG_BYTES_MAX: u64 = 5 * BUSY_BYTES / 2 + (8 << 20);
+const STREAMS: [&str; 3] = ["busy", "quiet", "default"];
+
+/// Returns the value of a record, which depends only on its place.
+fn value(stream: &str, seq: u64) -> Bytes {
+    let width = if stream == "busy" { 48 << 10 } else { 0 };
+    format!("{stream} {seq} {}", "x".repeat(width)).into()
+}
+
+/// Appends the record `seq` to each stream, and moves a position there, in one request.
+async fn append_all(client: &Client, seq: u64) -> Result<(), ApiError> {
+    let mut request = client.atomic();
+    for name in STREAMS {
+        request = request.append_at(&client.stream(name), seq, [value(name, seq)]);
+    }
+    request.position(&client.stream("quiet"), Position::at("writer", seq)).send().await.map(drop)
+}
+
+/// A client that appends until it is dropped.
+struct Writer {
+    /// The last acknowledged number.
+    last: Arc<AtomicU64>,
+    stop: Arc<AtomicBool>,
+    task: Option<tokio::task::JoinHandle<()>>,
+}
+
+impl Writer {
+    fn start(cluster: &Cluster) -> Self {
+        let (last, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+        let (client, acknowledged, stops) =
+            (cluster.client().clone(), Arc::clone(&last), Arc::clone(&stop));
+        let task = cluster.spawn(async move {
+            let mut seq = 1;
+            while !stops.load(SeqCst) {
+                match append_all(&client, seq).await {
+                    Ok(()) => seq = acknowledged.fetch_max(seq, SeqCst).max(seq) + 1,
+                    Err(error) => seq = error.next_seq.unwrap_or(seq),
+                }
+            }
+        });
+        Self { last, stop, task: Some(task) }
+    }
+
+    fn await_records(&self, cluster: &Cluster, count: u64) -> anyhow::Result<()> {
+        let wanted = self.last.load(SeqCst) + count;
+        // Each wait has its own timeout, so a slow machine does no harm.
+        while let last = self.last.load(SeqCst)
+            && last < wanted
+        {
+            cluster.await_statuses("appends go on", |_| {
+                self.last.load(SeqCst) >= wanted.min(last + 20)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Stops, and returns the last acknowledged number.
+    fn finish(mut self, cluster: &Cluster) -> anyhow::Result<u64> {
+        self.stop.store(true, SeqCst);
+        cluster.run(self.task.take().context("it runs")?)?;
+        Ok(self.last.load(SeqCst))
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.stop.store(true, SeqCst);
+    }
+}
+
+/// Starts the nodes, and gives `default` a record from before the streams.
+fn begin(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cluster.start_all()?;
+    let client = cluster.client();
+    cluster.run(async {
+        client.submit([value("default", 1)]).await?;
+        let limit = v1::Retention { bytes: Some(BUSY_BYTES), ..v1::Retention::default() };
+        client.stream("busy").create(limit).await?;
+        for name in ["busy", "quiet"] {
+            client.stream(name).append([value(name, 1)]).await?;
+        }
+        Ok(())
+    })
+}
+
+/// Reads a whole stream from one node, checks its values, and returns the number after the last.
+async fn read_at(address: String, name: &str) -> anyhow::Result<u64> {
+    let stream = Client::new([address])?.stream(name);
+    let mut options = ReadOptions::default();
+    options.local = true;
+    let mut reader = stream.read_with(Start::First, options).await?;
+    let mut next = if name == "busy" { reader.position() } else { 1 };
+    while let Some(record) = reader.next().await? {
+        ensure!((record.seq, record.value) == (next, Some(value(name, next))), "{name} {next}");
+        next += 1;
+    }
+    Ok(next)
+}
+
+/// Checks that each node has every acknowledged request, and whole requests only.
+fn check(cluster: &Cluster, acknowledged: u64) -> anyhow::Result<()> {
+    cluster.await_healed()?;
+    let quiet = cluster.run(cluster.client().stream("quiet").info())?;
+    let next = quiet.next_seq;
+    ensure!(next > acknowledged && quiet.position("writer") == Some(next - 1), "{quiet:?}");
+    let lines: String = (1..next).map(|seq| format!("write default {seq} \n")).collect();
+    for id in 1..=cluster.count() {
+        for name in STREAMS {
+            let mut found = Ok(0);
+            let waited = cluster.await_statuses("the node has the stream", |_| {
+                found = cluster.run(read_at(cluster.address(id), name));
+                found.as_ref().is_ok_and(|found| *found == next)
+            });
+            waited.with_context(|| format!("n{id}, {name} up to {next}: {found:?}"))?;
+        }
+        let path = cluster.data(id).join("values.log");
+        let has_lines = |_: &[_]| fs::read(&path).is_ok_and(|file| file == lines.as_bytes());
+        cluster.await_statuses("values.log has all of default", has_lines)?;
+    }
+    Ok(())
+}
+
+fn await_cleaned(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.await_statuses("the logs are within their bound", |statuses| {
+        statuses
+            .iter()
+            .all(|status| status.as_ref().is_some_and(|status| status.log_bytes <= LOG_BYTES_MAX))
+    })
+}
+
+fn index_files(data: &Path) -> Vec<PathBuf> {
+    fs::read_dir(data.join("streams"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|file| file.path())
+        .collect()
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn faults_during_cleaning() {
+    on_three_with("faults_during_cleaning", 24, &SMALL, |cluster, run| {
+        begin(cluster)?;
+        let writer = Writer::start(cluster);
+        run.variants(6);
+        while run.again() {
+            writer.await_records(cluster, 150 + run.random.below(100))?;
+            let id =
+                if run.random.below(2) == 0 { cluster.await_leader()? } else { run.random.node(3) };
+            match run.begun % 6 {
+                0 => (1..=3).try_for_each(|id| cluster.kill(id))?,
+                1 => cluster.kill(id)?,
+                2 => cluster.kill(id).and_then(|()| cluster.wipe(id))?,
+                3 => {
+                    cluster.kill(id)?;
+                    fs::remove_dir_all(cluster.data(id).join("streams"))?;
+                }
+                fault => {
+                    // The node may remove a file meanwhile.
+                    for file in index_files(&cluster.data(id)) {
+                        let _ = match fault {
+                            4 => fs::remove_file(file),
+                            _ => fs::File::options()
+                                .write(true)
+                                .open(file)
+                                .and_then(|file| file.write_all_at(b"corrupt", 70)),
+                        };
+                    }
+                    // The read finds the damage, and the client asks until it is repaired.
+                    cluster.run(read_at(cluster.address(id), "quiet"))?;
+                }
+            }
+            if run.begun % 6 != 0 {
+                writer.await_records(cluster, 250)?;
+            }
+            cluster.start_all()?;
+            cluster.await_statuses("all nodes vote", |statuses| {
+                statuses
+                    .iter()
+                    .flatten()
+                    .filter(|status| matches!(&*status.role, "leader" | "follower"))
+                    .count()
+                    == 3
+            })?;
+        }
+        let acknowledged = writer.finish(cluster)?;
+        await_cleaned(cluster)?;
+        check(cluster, acknowledged)?;
+        cluster.stop_all()?;
+        expect(
+            cluster.dir(),
+            &[],
+            &[
+                ("tercet verify n1 n2 n3", "ok: "),
+                ("tercet verify n1", "2 named streams with "),
+                ("tercet inspect n1", "stream       quiet (id 2): records 1 to "),
+                ("tercet inspect n1 --entries", " relocate "),
+                // The first line is of a record that only a copy holds.
+                (
+                    "sed -i.old 1s/1/2/ n1/values.log; tercet verify n1",
+                    "values.log:1: this line does not match",
+                ),
+            ],
+        )
+    });
+}
+
+/// Full disks refuse records and lose none. A deletion frees them, though the oldest segment is live.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn cleaning_frees_full_disks() {
+    const NAME: &str = "cleaning_frees_full_disks";
+    let probe = tempfile::tempdir().expect("a directory");
+    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
+        return not_run(NAME, &format!("it needs root with the right to mount: {error:#}"));
+    }
+    on_three_with(NAME, 4, &SMALL, |cluster, run| {
+        let _disks = (1..=3)
+            .map(|id| SmallDisk::mount(&cluster.data(id), 40 << 20))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        begin(cluster)?;
+        let (client, mut seq) = (cluster.client().clone(), 2);
+        let ballast = client.stream("ballast");
+        run.variants(2);
+        while run.again() {
+            let refusal = cluster.run(async {
+                loop {
+                    let request = client.atomic().append(&ballast, [vec![b'x'; 200 << 10]]);
+                    let done = request.timeout(Duration::from_secs(2)).send().await.map(drop);
+                    match done {
+                        Err(error) if error.reason == Reason::DiskFull => return error,
+                        Err(_) => {}
+                        Ok(()) => seq += u64::from(append_all(&client, seq).await.is_ok()),
+                    }
+                }
+            });
+            ensure!(refusal.message.contains("disk is full"), "{refusal}");
+            let kept = cluster.run(ballast.info())?;
+            ensure!(
+                kept.first_seq == 1 && kept.bytes > 10 << 20,
+                "a full disk deletes nothing: {kept:?}"
+            );
+            cluster.run(ballast.set_position("reader", 2))?;
+            cluster.run(ballast.delete())?;
+            if run.begun % 2 == 0 {
+                let leader = cluster.await_leader()?;
+                cluster.kill(leader)?;
+                cluster.start(leader)?;
+            }
+            await_cleaned(cluster)?;
+            seq = cluster.run(client.stream("quiet").info())?.next_seq;
+            cluster.run(append_all(&client, seq))?;
+            check(cluster, seq)?;
+            seq += 1;
+        }
+        cluster.stop_all()
+    });
+}
+
+fn restore_all(cluster: &mut Cluster, flags: &str, said: &str) -> anyhow::Result<()> {
+    cluster.stop_all()?;
+    for id in 1..=3 {
+        fs::remove_dir_all(cluster.data(id))?;
+        expect(
+            cluster.dir(),
+            &[],
+            &[(&format!("tercet restore backup --data n{id} {flags}"), said)],
+        )?;
+    }
+    cluster.start_all()
+}
+
+/// A backup that cleaning has overtaken still has all that the streams keep.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_cleaned_log_is_backed_up_and_recovered() {
+    on_three_with("a_cleaned_log_is_backed_up_and_recovered", 1, &SMALL, |cluster, _| {
+        begin(cluster)?;
+        let first = "backed up record 1 of default, and 2 records of named streams";
+        expect_of(cluster, &[("tercet backup backup", first)])?;
+        let writer = Writer::start(cluster);
+        writer.await_records(cluster, 400)?;
+        let acknowledged = writer.finish(cluster)?;
+        await_cleaned(cluster)?;
+        expect_of(
+            cluster,
+            &[
+                (
+                    "tercet backup backup >/dev/null 2>said; echo $? $(cat said)",
+                    "5 warning: the backup has a gap",
+                ),
+                ("tercet backup backup >/dev/null; echo $?", "0\n"),
+                ("tercet verify backup", "it lacks records 2 to "),
+                ("tercet verify backup | grep -c 'lacks\\|of stream busy'", "1\n"),
+            ],
+        )?;
+        let before = cluster.run(cluster.client().streams())?;
+        restore_all(cluster, "", "of default and 2 named streams with ")?;
+        let client = cluster.run(async { Client::new(cluster.addresses()) })?;
+        ensure!(
+            cluster.run(client.streams())? == before,
+            "ids, numbers, limits and positions stay"
+        );
+        cluster.use_access(None)?;
+        check(cluster, acknowledged)?;
+
+        cluster.stop_all()?;
+        (2..=3).try_for_each(|id| cluster.wipe(id))?;
+        expect(
+            cluster.dir(),
+            &[],
+            &[("tercet recover --from n1 --accept-loss --yes", "named streams and positions")],
+        )?;
+        cluster.start_all()?;
+        cluster.use_access(None)?;
+        check(cluster, acknowledged)
+    });
+}
+
+/// A restore undoes the trims and the deletion of streams.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn mistakes_with_streams_are_undone() {
+    on_three_with("mistakes_with_streams_are_undone", 1, &SMALL, |cluster, _| {
+        expect_of(
+            cluster,
+            &[
+                ("tercet submit a; tercet submit b; tercet backup backup", "records 1 to 2"),
+                ("tercet trim --before 2; tercet backup backup", "begins with record 2"),
+                (
+                    "tercet submit --stream orders 1 2 3; tercet submit --stream gone x; tercet submit c",
+                    "ok: 3 (",
+                ),
+                ("tercet trim --keep 1", "begins with record 3"),
+                (
+                    "tercet stream set orders --retention-records 9; tercet trim --stream orders --keep 1",
+                    "record 3",
+                ),
+                ("tercet stream delete gone; tercet backup backup", "4 records of named streams"),
+            ],
+        )?;
+        let read = "(tercet read; tercet read --stream orders; tercet read --stream gone) 2>/dev/null | tr -d '\\n'; echo .";
+        for (flags, said, records) in [
+            ("", "record 3 of default and 1 named stream with 1 record", "c3."),
+            ("--until 3 --generation 3", "2 named streams with 4 records", "bc123x."),
+            ("--keep-trimmed --generation 4", "no stream has a limit any more", "abc123."),
+        ] {
+            restore_all(cluster, flags, said)?;
+            expect_of(cluster, &[(&format!("echo :$({read})"), &format!(":{records}"))])?;
+        }
+        Ok(())
+    });
+}

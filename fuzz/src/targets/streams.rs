@@ -1,0 +1,162 @@
+//! A log with the entries of streams, as a backup or a peer could bring it.
+//!
+//! An input is consecutive entries, whose lengths and checksums are corrected. If the first one is a trim,
+//! the log begins after it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tercet_raft::{NodeId, Time};
+use tercet_replica::{
+    Action, ClientName, Header, Name, NewRecord, Operation, Reading, Replica, ReplicaConfig,
+    RestoreError, Restoring, Retention, Start, Submit, TrimTo, VERSION_MAX, first_seq_after,
+};
+use tercet_wal::{Entry, MemDisk, Wal, WalOptions};
+
+use super::{KIB, MIB, no_words};
+use crate::Target;
+use crate::bytes_of::mend_entries;
+
+pub(super) const ENTRIES: Target = Target {
+    name: "stream_entries",
+    about: "a log with streams: refused, or a node starts from it, reads its streams and takes an append",
+    run,
+    seeds,
+    words: no_words,
+    bytes_max: 16 * KIB,
+    memory_max: 32 * MIB,
+};
+
+const OPTIONS: WalOptions =
+    WalOptions { segment_bytes: 16 << 10, log_id: 0, reserve_bytes: 0, tail_bytes: 0 };
+
+/// A cluster of one node.
+struct Node {
+    replica: Replica<MemDisk>,
+    now: Time,
+    requests: u128,
+}
+
+impl Node {
+    fn start(disk: MemDisk) -> Self {
+        let node = NodeId::new(1).expect("a slot");
+        let config = ReplicaConfig {
+            wal: OPTIONS,
+            ..ReplicaConfig::new(node, vec![node], "fuzz".to_owned())
+        };
+        let replica =
+            Replica::open(disk, config, None, &mut || 9, Time(0)).expect("the disk is well");
+        let mut node = Self { replica, now: Time(0), requests: 0 };
+        (0..3).for_each(|_| node.settle());
+        node
+    }
+
+    /// Lets some time pass, and does all that is due.
+    fn settle(&mut self) {
+        self.now = self.now.after(Duration::from_millis(300));
+        self.replica.tick(self.now).expect("the disk is well");
+        for _ in 0..2 {
+            self.replica.flush(self.now).expect("the disk is well");
+            self.replica.run_jobs(self.now).expect("the disk is well");
+        }
+        while self.replica.poll_effect().is_some() {}
+    }
+
+    fn submit(&mut self, records: Vec<Bytes>, operations: Vec<Operation>) {
+        self.requests += 1;
+        let (client, request) = (ClientName::ANONYMOUS, self.requests.into());
+        let submit = Submit {
+            tag: 1,
+            records,
+            operations,
+            client,
+            request,
+            expect_next: None,
+            wait_all: false,
+        };
+        self.replica.submit(self.now, 1000, vec![submit]).expect("the disk is well");
+        self.settle();
+    }
+
+    fn change(&mut self, stream: &str, action: Action) {
+        self.submit(Vec::new(), vec![Operation::new(stream.parse().expect("a name"), action)]);
+    }
+}
+
+fn append(record: NewRecord) -> Action {
+    Action::Append { records: vec![record], expect_next: None }
+}
+
+fn run(input: &[u8]) {
+    let mut bytes = input.to_vec();
+    mend_entries(&mut bytes, 64);
+    let disk = MemDisk::new();
+    match restore(&disk, bytes.into()) {
+        Ok(()) => {}
+        Err(RestoreError::Entry(_)) => return,
+        Err(error) => panic!("the disk is well, but: {error}"),
+    }
+    let mut node = Node::start(disk);
+    let names: Vec<Name> =
+        node.replica.streams("").into_iter().flatten().map(|info| info.name).take(4).collect();
+    for name in names {
+        for start in [Start::First, Start::Since(1000), Start::Last(1)] {
+            let page = node.replica.read_page(Reading::of(name.clone(), None, start, 100, MIB));
+            let records = page.map(|page| page.records).unwrap_or_default();
+            assert!(records.is_sorted_by(|a, b| a.seq + 1 == b.seq), "a read has no holes");
+        }
+        node.change(name.as_str(), append(NewRecord::default()));
+        node.change(name.as_str(), Action::Trim(TrimTo::Keep(1)));
+    }
+}
+
+fn restore(disk: &MemDisk, mut frames: Bytes) -> Result<(), RestoreError> {
+    let mut log = Restoring::begin(disk.clone(), OPTIONS)?;
+    let mut entries = std::iter::from_fn(|| Entry::split_first(&mut frames).ok()).peekable();
+    if let Some(head) = entries.next_if(|entry| first_seq_after(entry).is_some()) {
+        log.begin_after(&head)?;
+    }
+    entries.try_for_each(|entry| log.append(entry))?;
+    log.finish(1, 2, VERSION_MAX).map(drop)
+}
+
+/// Returns the head and the entries of a directory.
+fn log_of(disk: &MemDisk) -> Vec<u8> {
+    let (wal, _) =
+        Wal::open(&mut disk.after_crash(tercet_wal::CrashSurvival::All), OPTIONS).expect("a log");
+    let read = |index| wal.read(index, index, 0).expect("the disk is well").remove(0).frame;
+    let head = wal.head().map(|head| head.content.clone());
+    head.into_iter().chain((wal.first_index()..=wal.last_index()).map(read)).flatten().collect()
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let disk = MemDisk::new();
+    let mut node = Node::start(disk.clone());
+    let bytes = |text: &'static str| Some(Bytes::from(text));
+    let headers = vec![
+        Header { name: "h".to_owned(), value: bytes("v") },
+        Header { name: "h".to_owned(), value: None },
+    ];
+    node.submit(vec!["plain".into()], Vec::new());
+    node.change(
+        "a",
+        append(NewRecord { value: bytes("1"), key: bytes("k"), headers, time_ms: Some(7) }),
+    );
+    node.submit(vec!["default".into()], Vec::new());
+    node.change("b", Action::Create(Retention { records: Some(1), ..Retention::default() }));
+    let consumer = "c".parse().expect("a name");
+    node.change(
+        "a",
+        Action::Position { consumer, next_seq: Some(2), expect_seq: None, note: "n".to_owned() },
+    );
+    let young = log_of(&disk);
+    for _ in 0..200 {
+        if node.replica.cleaning().relocated_bytes > 0 {
+            break;
+        }
+        node.change("b", append(Bytes::from(vec![b'x'; 4 * KIB]).into()));
+    }
+    node.change("b", Action::Delete);
+    (0..10).for_each(|_| node.settle());
+    vec![young, log_of(&disk)]
+}
