@@ -413,7 +413,7 @@ mod tests {
             let client = "c".repeat(64).parse().unwrap();
             frame::encode(
                 Kind::Forward,
-                &encode_submit(u64::MAX, &client, &submit),
+                &encode_submit(u64::MAX, &client, &submit.into()),
                 &[],
                 &mut Vec::new(),
             );

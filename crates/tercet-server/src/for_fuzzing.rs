@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tercet_client::{ApiError, Reason, v1};
 use tercet_raft::{Incarnation, NodeId};
-use tercet_replica::{PeerMessage, Record, Submitted};
+use tercet_replica::{Name, PeerMessage, Position, StreamInfo, Submitted};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tower::ServiceExt as _;
@@ -27,7 +27,7 @@ use crate::api;
 use crate::config::Limits;
 use crate::forward;
 use crate::lab::LabAccess;
-use crate::node::{Command, NodeHandle, Page, Progress, Range};
+use crate::node::{Command, NodeHandle, Page, Progress, Proposal, Query};
 use crate::peer::frame::{self, Kind};
 use crate::peer::hello::{Channel, Local};
 use crate::peer::link::{self, Body as LinkBody, LinkEvent};
@@ -178,6 +178,7 @@ pub(crate) fn answer(command: Command) {
                     index: 9,
                     duplicate: submit.records.len().is_multiple_of(2),
                     key_held_ms: Some(600_000),
+                    results: vec![NEXT_SEQ; submit.operations.len()],
                     durable_on: [1, 2].into_iter().filter_map(NodeId::new).collect(),
                 }),
             };
@@ -186,18 +187,31 @@ pub(crate) fn answer(command: Command) {
         Command::Audit { .. } => {}
         Command::FirstSince { reply, .. } => drop(reply.send(Ok(1))),
         Command::Barrier { reply } => drop(reply.send(Ok(()))),
-        Command::Read { range: Range { from_seq, limit, .. }, reply, .. } => {
-            let values: [&'static [u8]; 3] = [b"44", b"\xff\0", "ä\n<&>]]>\u{1}".as_bytes()];
-            let record = |(value, seq): (&'static [u8], u64)| Record {
-                seq,
-                value: Bytes::from_static(value),
+        Command::Read { range, reply, .. } => {
+            let value = |seq| match seq {
+                1 => Bytes::from_static(b"44"),
+                2 => Bytes::from_static(b"\xff\0"),
+                _ => Bytes::from_static("ä\n<&>]]>\u{1}".as_bytes()),
             };
-            let records = values.into_iter().zip(1..).map(record);
-            let wanted = records.filter(|record| record.seq >= from_seq);
-            let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-            let records = wanted.take(limit).collect();
-            reply.send(Ok(Page::new(records, NEXT_SEQ)));
+            reply.send(Ok(Page::of_stand_in(&range, NEXT_SEQ, value)));
         }
+        Command::Describe { query, reply, .. } => {
+            let name = match query {
+                Query::One(name) => name,
+                Query::List { .. } => Name::default_stream(),
+            };
+            let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned() };
+            let _ = reply.send(Ok(vec![StreamInfo {
+                id: u64::from(!name.is_default()),
+                name,
+                first_seq: 1,
+                next_seq: NEXT_SEQ,
+                bytes: 300,
+                retention: crate::Retention::default(),
+                consumers: vec![("c".parse().expect("it is a name"), position)],
+            }]));
+        }
+        Command::WatchEnd { reply, .. } => drop(reply.send(None)),
         Command::Status { reply } => {
             let status = v1::StatusResponse {
                 node: 1,
@@ -312,6 +326,16 @@ pub fn decode_peer(bytes: &[u8]) -> Result<Vec<PeerMessage>, String> {
     }
 }
 
+/// Returns a frame with operations that node 2 forwards.
+pub fn peer_operations() -> Vec<u8> {
+    let submit = Proposal {
+        operations: crate::operations::of_each_kind(),
+        request: Some(7.into()),
+        ..Proposal::empty(std::time::Instant::now())
+    };
+    frame_of(Kind::Forward, &forward::encode_submit(1, &crate::ClientName::ANONYMOUS, &submit))
+}
+
 /// Returns a frame with a submit that node 2 forwards, and one with an answer.
 pub fn peer_forwards() -> [Vec<u8>; 2] {
     let submit = crate::node::Submit {
@@ -324,7 +348,10 @@ pub fn peer_forwards() -> [Vec<u8>; 2] {
     };
     let error = ApiError::new(Reason::Conflict, "no").with_leader(Some("h3:8".to_owned()));
     [
-        frame_of(Kind::Forward, &forward::encode_submit(1, &crate::ClientName::ANONYMOUS, &submit)),
+        frame_of(
+            Kind::Forward,
+            &forward::encode_submit(1, &crate::ClientName::ANONYMOUS, &submit.into()),
+        ),
         frame_of(Kind::ForwardReply, &forward::encode_reply(1, &Err(error))),
     ]
 }

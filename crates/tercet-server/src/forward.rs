@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message as _;
+use tercet_client::v1::SubmitResponse;
 use tercet_client::v1::submit_stream_response::Result as Answer;
-use tercet_client::v1::{SubmitResponse, SubmitStreamResponse};
 use tercet_client::{ApiError, from_detail, to_detail};
 use tercet_raft::NodeId;
-use tercet_replica::{ClientName, RequestId, Submitted};
+use tercet_replica::{ClientName, OPERATIONS_MAX, RequestId, Submitted};
 
-use crate::node::Submit;
+use crate::node::Proposal;
+use crate::operations::Step;
 
 /// A forwarded submit on the wire.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -34,6 +35,26 @@ pub(crate) struct WireSubmit {
     /// The name of the client; empty if it is anonymous.
     #[prost(string, tag = "7")]
     client: String,
+    /// A program that does not know this field finds no records, and refuses the submit.
+    #[prost(message, repeated, tag = "8")]
+    operations: Vec<WireOperation>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireOperation {
+    #[prost(oneof = "Step", tags = "1, 2, 3, 4")]
+    step: Option<Step>,
+}
+
+/// The answer on the wire: a `SubmitStreamResponse`, with the results of the operations.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct WireReply {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(oneof = "Answer", tags = "2, 3")]
+    result: Option<Answer>,
+    #[prost(uint64, repeated, tag = "15")]
+    results: Vec<u64>,
 }
 
 /// The answer to a forwarded submit. `id` is the number that this node gave it.
@@ -43,12 +64,17 @@ pub(crate) struct ForwardReply {
     pub(crate) result: Result<Submitted, ApiError>,
 }
 
-pub(crate) fn encode_submit(id: u64, client: &ClientName, submit: &Submit) -> WireSubmit {
+pub(crate) fn encode_submit(id: u64, client: &ClientName, submit: &Proposal) -> WireSubmit {
     let left = submit.deadline.saturating_duration_since(Instant::now());
     WireSubmit {
         id,
         client: client.to_string(),
         records: submit.records.clone(),
+        operations: submit
+            .operations
+            .iter()
+            .map(|operation| WireOperation { step: Some(operation.into()) })
+            .collect(),
         request: submit.request.as_ref().expect("a node names what it forwards").to_bytes(),
         expect_next: submit.expect_next,
         wait_all: submit.wait_all,
@@ -56,7 +82,7 @@ pub(crate) fn encode_submit(id: u64, client: &ClientName, submit: &Submit) -> Wi
     }
 }
 
-pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, ClientName, Submit), String> {
+pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, ClientName, Proposal), String> {
     let wire = WireSubmit::decode(message).map_err(|error| error.to_string())?;
     let request = RequestId::from_bytes(&wire.request).ok_or("its name cannot be read")?;
     let client = match &*wire.client {
@@ -64,10 +90,20 @@ pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, ClientName, Submit),
         name => ClientName::new(name).ok_or("the name of its client is not valid")?,
     };
     let needs_records = matches!(request, RequestId::Numbered(_) | RequestId::Key(_));
-    if wire.records.is_empty() && needs_records && !wire.wait_all {
-        return Err("it has no records".to_owned());
+    if wire.operations.is_empty() {
+        if wire.records.is_empty() && needs_records && !wire.wait_all {
+            return Err("it has no records".to_owned());
+        }
+    } else if !needs_records || !wire.records.is_empty() || wire.expect_next.is_some() {
+        return Err("it has operations, and is another request as well".to_owned());
+    } else if wire.operations.len() > OPERATIONS_MAX {
+        return Err("it has too many operations".to_owned());
     }
-    let submit = Submit {
+    let operation = |WireOperation { step }| {
+        step.ok_or("an operation is unknown")?.into_operation().map_err(|error| error.message)
+    };
+    let submit = Proposal {
+        operations: wire.operations.into_iter().map(operation).collect::<Result<_, String>>()?,
         records: wire.records,
         request: Some(request),
         expect_next: wire.expect_next,
@@ -78,13 +114,16 @@ pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, ClientName, Submit),
     Ok((wire.id, client, submit))
 }
 
-/// Returns the answer as clients of a stream get it, too.
-pub(crate) fn encode_reply(id: u64, result: &Result<Submitted, ApiError>) -> SubmitStreamResponse {
-    let result = Some(match result {
+pub(crate) fn encode_reply(id: u64, result: &Result<Submitted, ApiError>) -> WireReply {
+    let answer = Some(match result {
         Ok(done) => Answer::Done(response_of(done)),
         Err(error) => Answer::Error(to_detail(error)),
     });
-    SubmitStreamResponse { id, result }
+    WireReply {
+        id,
+        result: answer,
+        results: result.as_ref().map(|done| done.results.clone()).unwrap_or_default(),
+    }
 }
 
 /// Returns the message for clients.
@@ -101,7 +140,7 @@ pub(crate) fn response_of(done: &Submitted) -> SubmitResponse {
 }
 
 pub(crate) fn decode_reply(message: Bytes) -> Result<ForwardReply, String> {
-    let wire = SubmitStreamResponse::decode(message).map_err(|error| error.to_string())?;
+    let wire = WireReply::decode(message).map_err(|error| error.to_string())?;
     let node = |slot: u32| u8::try_from(slot).ok().and_then(NodeId::new);
     let result = match wire.result.ok_or("the answer is empty")? {
         Answer::Done(done) => Ok(Submitted {
@@ -112,6 +151,7 @@ pub(crate) fn decode_reply(message: Bytes) -> Result<ForwardReply, String> {
             duplicate: done.duplicate,
             key_held_ms: done.key_held_s.map(|s| s.saturating_mul(1000)),
             durable_on: done.durable_on.into_iter().filter_map(node).collect(),
+            results: wire.results,
         }),
         Answer::Error(detail) => Err(from_detail(detail)),
     };
@@ -134,6 +174,7 @@ mod tests {
             duplicate: true,
             key_held_ms: Some(600_000),
             durable_on: [1, 3].into_iter().filter_map(NodeId::new).collect(),
+            results: vec![3, 0, u64::MAX],
         };
         let mut error = ApiError::new(Reason::Conflict, "no");
         error.next_seq = Some(7);
@@ -147,8 +188,23 @@ mod tests {
     }
 
     #[test]
+    fn operations_come_back_and_have_no_records_for_an_older_program() {
+        let submit = Proposal {
+            operations: crate::operations::of_each_kind(),
+            request: Some(RequestId::from(77)),
+            ..Proposal::empty(Instant::now())
+        };
+        let mut wire = encode_submit(8, &ClientName::ANONYMOUS, &submit);
+        let (_, _, back) = decode_submit(wire.encode_to_vec().into()).unwrap();
+        assert_eq!(back.operations, submit.operations);
+        wire.operations.clear();
+        assert_eq!(decode_submit(wire.encode_to_vec().into()).unwrap_err(), "it has no records");
+    }
+
+    #[test]
     fn a_submit_comes_back_and_is_never_forwarded_again() {
-        let submit = Submit {
+        let submit = Proposal {
+            operations: Vec::new(),
             records: vec![Bytes::from_static(b"a"), Bytes::new()],
             request: Some(RequestId::from(77)),
             expect_next: Some(3),

@@ -13,7 +13,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use tercet_client::ApiError;
 use tercet_raft::Event;
-use tercet_replica::{Alarms, MemoryUse, Submitted};
+use tercet_replica::{Alarms, CleaningStatus, MemoryUse, Submitted};
 
 use crate::budget::Budget;
 
@@ -100,6 +100,7 @@ pub struct Metrics {
     cluster_version: Gauge<i64, AtomicI64>,
     cluster_version_max: Gauge<i64, AtomicI64>,
     memory: Memory,
+    space: Space,
     latest_syncs: Mutex<Ring>,
     /// When the running write was begun. The driver may be blocked by its disk, so the time is
     /// computed by whoever reads the metrics.
@@ -150,6 +151,7 @@ impl Default for Metrics {
             cluster_version: Gauge::default(),
             cluster_version_max: Gauge::default(),
             memory: Memory::default(),
+            space: Space::default(),
             latest_syncs: Mutex::new(Ring::default()),
             flush_began: Mutex::new(None),
             registry: Registry::default(),
@@ -218,6 +220,7 @@ impl Default for Metrics {
         );
         metrics.register_alarms(&mut registry);
         metrics.memory.register(&mut registry);
+        metrics.space.register(&mut registry);
         Self { registry, ..metrics }
     }
 }
@@ -269,6 +272,33 @@ impl Memory {
             "The remembered requests, and about as many keys as there is still room for",
             self.requests_max.clone(),
         );
+    }
+}
+
+/// The use of the disk, in bytes.
+#[derive(Debug, Default)]
+struct Space {
+    free: Gauge<u64, AtomicU64>,
+    used: Gauge<u64, AtomicU64>,
+    live: Gauge<u64, AtomicU64>,
+    index: Gauge<u64, AtomicU64>,
+    reserve: Gauge<u64, AtomicU64>,
+    relocated: Counter,
+}
+
+impl Space {
+    fn register(&self, registry: &mut Registry) {
+        for (name, help, gauge) in [
+            ("disk_free", "Free space on the disk with the data directory", &self.free),
+            ("log_used", "What the log takes on the disk", &self.used),
+            ("log_live", "The part of the log with records that streams keep", &self.live),
+            ("stream_index", "What the index of the streams takes", &self.index),
+            ("cleaning_reserve", "Free space that only log cleaning may use", &self.reserve),
+        ] {
+            registry.register_with_unit(name, help, Unit::Bytes, gauge.clone());
+        }
+        let help = "What log cleaning has copied";
+        registry.register_with_unit("relocated", help, Unit::Bytes, self.relocated.clone());
     }
 }
 
@@ -347,10 +377,9 @@ impl Metrics {
         out
     }
 
-    /// Returns the metrics in the text format of Prometheus, which the library does not write. It has the
+    /// Converts OpenMetrics to the text format of Prometheus, which the library does not write. It has the
     /// same samples. A counter is described under the name of its sample, and there are no units.
-    pub(crate) fn encode_for_prometheus(&self) -> String {
-        let text = self.encode();
+    pub(crate) fn for_prometheus(text: &str) -> String {
         let mut out = String::with_capacity(text.len());
         let mut help = "";
         for line in text.lines() {
@@ -423,11 +452,11 @@ impl Metrics {
         u64::from(*values.select_nth_unstable(at).1)
     }
 
-    pub(crate) fn count_submit(&self, result: &Result<Submitted, ApiError>) {
+    pub(crate) fn count_submit(&self, result: &Result<Submitted, ApiError>, records: usize) {
         match result {
             Ok(done) => {
                 if !done.duplicate {
-                    self.records.inc_by(done.last_seq + 1 - done.first_seq);
+                    self.records.inc_by(records as u64);
                 }
                 self.submits_ok.inc();
             }
@@ -485,6 +514,23 @@ impl Metrics {
         let room = used.request_bytes_max.saturating_sub(used.request_bytes) / KEY_BYTES;
         self.memory.requests.set(count as u64);
         self.memory.requests_max.set((count + room) as u64);
+    }
+
+    /// Notes the use of the disk. `relocated_before` is what the same replica reported last.
+    pub(crate) fn note_space(
+        &self,
+        free: Option<u64>,
+        cleaning: &CleaningStatus,
+        relocated_before: u64,
+    ) {
+        if let Some(free) = free {
+            self.space.free.set(free);
+        }
+        self.space.used.set(cleaning.used_bytes);
+        self.space.live.set(cleaning.live_bytes);
+        self.space.index.set(cleaning.index_bytes);
+        self.space.reserve.set(cleaning.reserve_bytes);
+        self.space.relocated.inc_by(cleaning.relocated_bytes.saturating_sub(relocated_before));
     }
 
     /// Counts the events that no other metric covers.

@@ -5,13 +5,16 @@
 //! another node, are handled by `submit.rs`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tercet_client::v1;
 use tercet_client::{ApiError, Outcome, Reason, Sessions};
-use tercet_replica::{ClientName, MemberRequest, Record, RequestId, Submitted, Upgrade};
+use tercet_replica::{
+    ClientName, MemberRequest, Name, Operation, Record, RecordPage, RequestId, Start, StreamInfo,
+    StreamRecord, Submitted, Upgrade,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::api::Origins;
@@ -47,6 +50,48 @@ pub struct Submit {
     pub deadline: Instant,
 }
 
+/// A submit inside the node: a [`Submit`], or operations on streams in place of its records.
+#[derive(Clone, Debug)]
+pub(crate) struct Proposal {
+    /// The values for `default`. There are none if there are operations.
+    pub(crate) records: Vec<Bytes>,
+    /// The steps of an atomic request, in order.
+    pub(crate) operations: Vec<Operation>,
+    pub(crate) request: Option<RequestId>,
+    pub(crate) expect_next: Option<u64>,
+    pub(crate) wait_all: bool,
+    pub(crate) never_forward: bool,
+    pub(crate) deadline: Instant,
+}
+
+impl Proposal {
+    /// Returns a proposal without a name, records and operations.
+    pub(crate) const fn empty(deadline: Instant) -> Self {
+        Self {
+            records: Vec::new(),
+            operations: Vec::new(),
+            request: None,
+            expect_next: None,
+            wait_all: false,
+            never_forward: false,
+            deadline,
+        }
+    }
+
+    /// Returns how many records it appends, to all streams.
+    pub(crate) fn record_count(&self) -> usize {
+        let of_operations = self.operations.iter().map(|operation| operation.records().len());
+        self.records.len() + of_operations.sum::<usize>()
+    }
+}
+
+impl From<Submit> for Proposal {
+    fn from(submit: Submit) -> Self {
+        let Submit { records, request, expect_next, wait_all, never_forward, deadline } = submit;
+        Self { records, request, expect_next, wait_all, never_forward, ..Self::empty(deadline) }
+    }
+}
+
 /// The driver's answer to a submit.
 #[derive(Debug)]
 pub(crate) struct Answered {
@@ -61,21 +106,59 @@ impl From<Result<Submitted, ApiError>> for Answered {
     }
 }
 
-/// Committed records, and where the log ended when they were read.
+/// The id of the stream `default`.
+const DEFAULT_ID: u64 = 0;
+
+/// Committed records of a stream, and its bounds when they were read.
 #[derive(Debug)]
 pub(crate) struct Page {
-    pub(crate) records: Vec<Record>,
-    /// The sequence number after the last applied record of the node, which may be beyond this
-    /// page.
+    pub(crate) records: Vec<StreamRecord>,
+    pub(crate) stream_id: u64,
+    /// The first record that the stream keeps.
+    pub(crate) first_seq: u64,
+    /// The sequence number after the stream's last applied record, which may be beyond this page.
     pub(crate) next_seq: u64,
+    /// The sequence number after this page. It exceeds `next_seq` if the read began beyond the end.
+    pub(crate) resume_seq: u64,
     /// The budget that the records use, from when they were read; `None` until [`ReadReply::send`]
     /// sets it.
     pub(crate) taken: Option<Reservation>,
 }
 
+impl From<RecordPage> for Page {
+    fn from(page: RecordPage) -> Self {
+        let RecordPage { stream_id, first_seq, next_seq, resume_seq, records } = page;
+        Self { records, stream_id, first_seq, next_seq, resume_seq, taken: None }
+    }
+}
+
+#[cfg(any(test, feature = "fuzzing"))]
 impl Page {
-    pub(crate) const fn new(records: Vec<Record>, next_seq: u64) -> Self {
-        Self { records, next_seq, taken: None }
+    /// Returns the answer of a stand-in whose stream has these values, from 1 to before `next_seq`.
+    pub(crate) fn of_stand_in(range: &Range, next_seq: u64, value: impl Fn(u64) -> Bytes) -> Self {
+        let from = match range.start {
+            Start::First | Start::Since(_) => 1,
+            Start::Seq(seq) => seq,
+            Start::Last(count) => next_seq.saturating_sub(count).max(1),
+        };
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        for seq in from..next_seq.min(from.saturating_add(range.limit)) {
+            if bytes >= range.bytes_max {
+                break;
+            }
+            let value = value(seq);
+            bytes += value.len() as u64;
+            records.push(StreamRecord {
+                seq,
+                time_ms: 7,
+                value: Some(value),
+                key: None,
+                headers: Vec::new(),
+            });
+        }
+        let (stream_id, resume_seq) =
+            (u64::from(!range.source.name.is_default()), from + records.len() as u64);
+        Self { records, stream_id, first_seq: 1, next_seq, resume_seq, taken: None }
     }
 }
 
@@ -99,7 +182,7 @@ impl ReadReply {
     /// Reserves room for the records in the budget and sends them to the reader.
     pub(crate) fn send(self, page: Result<Page, ApiError>) {
         let counted = page.map(|mut page| {
-            let bytes = page.records.iter().map(|record| record.value.len() + RECORD_BYTES).sum();
+            let bytes = page.records.iter().map(|record| record.bytes() + RECORD_BYTES).sum();
             page.taken = Some(self.budget.take(bytes).ok()?);
             Some(page)
         });
@@ -108,14 +191,52 @@ impl ReadReply {
     }
 }
 
+/// The stream that a read is for.
+#[derive(Clone, Debug)]
+pub(crate) struct Source {
+    pub(crate) name: Name,
+    /// If set, the stream must have this id.
+    pub(crate) id: Option<u64>,
+}
+
+impl Default for Source {
+    fn default() -> Self {
+        static NAME: LazyLock<Name> = LazyLock::new(Name::default_stream);
+        Self { name: NAME.clone(), id: None }
+    }
+}
+
 /// The records that a read asks for.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Range {
-    pub(crate) from_seq: u64,
+    pub(crate) source: Source,
+    pub(crate) start: Start,
     pub(crate) limit: u64,
-    /// The most bytes of values to return, approximately. At least one record is returned.
+    /// The most bytes of records to return, approximately. At least one record is returned.
     pub(crate) bytes_max: u64,
 }
+
+impl Range {
+    pub(crate) fn of_default(from_seq: u64, limit: u64, bytes_max: u64) -> Self {
+        Self { source: Source::default(), start: Start::Seq(from_seq.max(1)), limit, bytes_max }
+    }
+}
+
+/// The streams to describe.
+#[derive(Clone, Debug)]
+pub(crate) enum Query {
+    One(Name),
+    /// The first `limit` streams after the name `after` that have one of the prefixes. These are
+    /// sorted, and none begins with another.
+    List {
+        prefixes: Vec<String>,
+        after: String,
+        limit: usize,
+    },
+}
+
+/// The channel on which a caller waits for the streams that it asked about.
+pub(crate) type DescribeReply = oneshot::Sender<Result<Vec<StreamInfo>, ApiError>>;
 
 /// A summary of a node's state, published whenever it changes. Readers that wait for records watch
 /// it, and so do submits that wait for a leader.
@@ -142,16 +263,20 @@ pub(crate) enum Command {
     /// Append records, if this node leads. `handed_over` is when the command was sent.
     Submit {
         client: ClientName,
-        submit: Submit,
+        submit: Proposal,
         handed_over: Instant,
         reply: oneshot::Sender<Answered>,
     },
     /// Forward a submit to this peer, which is believed to lead.
-    Forward { to: u8, client: ClientName, submit: Submit, reply: oneshot::Sender<Answered> },
+    Forward { to: u8, client: ClientName, submit: Proposal, reply: oneshot::Sender<Answered> },
     /// Answer as soon as a read of the applied records is linearizable.
     Barrier { reply: oneshot::Sender<Result<(), ApiError>> },
     /// Read committed records, after a read barrier if the read is to be linearizable.
     Read { range: Range, linearizable: bool, reply: ReadReply },
+    /// Describe streams, after a read barrier if the answer is to be linearizable.
+    Describe { query: Query, linearizable: bool, reply: DescribeReply },
+    /// Publish the next sequence number of a named stream, for as long as the stream exists.
+    WatchEnd { stream_id: u64, reply: oneshot::Sender<Option<watch::Receiver<u64>>> },
     /// Find the first applied record that is not older than this, in the log's own time.
     FirstSince { age: Duration, reply: oneshot::Sender<Result<u64, ApiError>> },
     /// Find applied entries from this index on.
@@ -216,18 +341,17 @@ impl NodeHandle {
         progress: watch::Receiver<Progress>,
     ) -> Self {
         // A handle takes a closed channel for the end of its node.
-        static STAND_IN: std::sync::LazyLock<watch::Sender<Condition>> =
-            std::sync::LazyLock::new(|| {
-                let at = Instant::now() + Duration::from_hours(24);
-                watch::Sender::new(Condition {
-                    unready: None,
-                    origin: Some(1),
-                    generation: 1,
-                    knows_revocations: true,
-                    at,
-                    ..Condition::starting()
-                })
-            });
+        static STAND_IN: LazyLock<watch::Sender<Condition>> = LazyLock::new(|| {
+            let at = Instant::now() + Duration::from_hours(24);
+            watch::Sender::new(Condition {
+                unready: None,
+                origin: Some(1),
+                generation: 1,
+                knows_revocations: true,
+                at,
+                ..Condition::starting()
+            })
+        });
         let metrics = Arc::<Metrics>::default();
         Self {
             commands,
@@ -314,7 +438,7 @@ impl NodeHandle {
     /// Every [`ApiError`] says whether the records were certainly not appended or whether that is
     /// unknown.
     pub async fn submit(&self, submit: Submit) -> Result<Submitted, ApiError> {
-        crate::submit::run(self, submit, Instant::now(), &mut None).await
+        crate::submit::run(self, submit.into(), Instant::now(), &mut None).await
     }
 
     /// Opens a session of the log and returns its id.
@@ -334,12 +458,8 @@ impl NodeHandle {
     ///   requests of the last ten minutes: try again later.
     /// - `NO_LEADER`, `LEADERSHIP_LOST` or `DEADLINE` if no leader did it in time.
     pub async fn trim(&self, what: v1::Trim, deadline: Instant) -> Result<u64, ApiError> {
-        let which = match what {
-            v1::Trim::Before(seq) => format!("the records before {seq}"),
-            v1::Trim::Keep(count) => format!("all records but {count}"),
-            v1::Trim::OlderThanMs(ms) => format!("the records that are older than {} s", ms / 1000),
-        };
-        self.operate(format!("delete {which}"), crate::submit::trim(self, what, deadline)).await
+        let trim = crate::submit::trim(self, what, false, deadline);
+        Ok(self.operate(format!("delete {}", which_records(what)), trim).await?.first_seq)
     }
 
     /// Returns a handle to the same node for a stream of reads that are answered in order.
@@ -398,8 +518,38 @@ impl NodeHandle {
         limit: u64,
         bytes_max: u64,
     ) -> Result<Vec<Record>, ApiError> {
-        let range = Range { from_seq, limit, bytes_max };
-        Ok(self.read_local(range).await?.records)
+        let page = self.read_local(Range::of_default(from_seq, limit, bytes_max)).await?;
+        Ok(page.records.into_iter().map(Record::from).collect())
+    }
+
+    /// Describes streams.
+    pub(crate) async fn describe(
+        &self,
+        query: Query,
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<Vec<StreamInfo>, ApiError> {
+        let command = |reply| Command::Describe { query: query.clone(), linearizable, reply };
+        let streams = self.ask_again(deadline, command).await?;
+        self.check_reader().map(|()| streams)
+    }
+
+    /// Completes when this node has the record `seq` of a stream, or no longer knows the stream. Other
+    /// streams do not wake the caller.
+    pub(crate) async fn wait_for_record(&self, stream_id: u64, seq: u64) {
+        let has_record = if stream_id == DEFAULT_ID {
+            self.progress().wait_for(|now| now.next_seq > seq).await.is_ok()
+        } else {
+            let deadline = Instant::now() + Duration::from_secs(30);
+            match self.ask(deadline, |reply| Command::WatchEnd { stream_id, reply }).await {
+                Ok(Some(mut end)) => end.wait_for(|next_seq| *next_seq > seq).await.is_ok(),
+                Ok(None) | Err(_) => false,
+            }
+        };
+        if !has_record {
+            // The next read should fail. If it does not, the caller must not spin.
+            tokio::time::sleep(LEAST_TIME).await;
+        }
     }
 
     /// Reads applied records of this node, without a read barrier. Fails if that takes 30 seconds.
@@ -427,7 +577,7 @@ impl NodeHandle {
     ) -> Result<Page, ApiError> {
         let read = |reply| {
             let reply = ReadReply { reply, budget: self.budget.clone() };
-            Command::Read { range, linearizable, reply }
+            Command::Read { range: range.clone(), linearizable, reply }
         };
         loop {
             if let Some(page) = self.ask_again(deadline, read).await? {
@@ -522,6 +672,15 @@ impl NodeHandle {
             Err(_) => Err(ApiError::new(Reason::Deadline, "no answer before the deadline")
                 .with_outcome(Outcome::Unknown)),
         }
+    }
+}
+
+/// Names the records that a trim removes, for its audit event.
+pub(crate) fn which_records(what: v1::Trim) -> String {
+    match what {
+        v1::Trim::Before(seq) => format!("the records before {seq}"),
+        v1::Trim::Keep(count) => format!("all records but {count}"),
+        v1::Trim::OlderThanMs(ms) => format!("the records that are older than {} s", ms / 1000),
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::budget::Reservation;
 use crate::metrics::Stage;
-use crate::node::{Answered, Command, LEAST_TIME, NodeHandle, Progress, Submit};
+use crate::node::{Answered, Command, LEAST_TIME, NodeHandle, Progress, Proposal};
 
 /// How long to wait before the next attempt if the node's progress does not change.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -27,7 +27,7 @@ const HEAR_VOTERS: Duration = Duration::from_secs(1);
 /// committed.
 pub(crate) async fn run(
     node: &NodeHandle,
-    mut submit: Submit,
+    mut submit: Proposal,
     begun: Instant,
     taken: &mut Option<Reservation>,
 ) -> Result<Submitted, ApiError> {
@@ -59,7 +59,7 @@ pub(crate) async fn run(
 /// records.
 async fn run_named(
     node: &NodeHandle,
-    mut submit: Submit,
+    mut submit: Proposal,
     begun: Instant,
     taken: &mut Option<Reservation>,
     maybe_appended: &mut bool,
@@ -72,25 +72,20 @@ async fn run_named(
         return Ok(committed);
     }
     *maybe_appended = true;
-    let asks_after = Submit { records: Vec::new(), wait_all, ..submit };
+    let asks_after = Proposal { records: Vec::new(), operations: Vec::new(), wait_all, ..submit };
     // Boxed, because this case is rare and would make the future of every submit larger.
     match Box::pin(repeat(node, &asks_after, Instant::now(), maybe_appended)).await {
-        Ok(on_all) => Ok(Submitted { duplicate: committed.duplicate, ..on_all }),
+        Ok(on_all) => {
+            Ok(Submitted { duplicate: committed.duplicate, results: committed.results, ..on_all })
+        }
         // The records are appended, whatever went wrong after that.
         Err(error) => Err(error.with_outcome(Outcome::Unknown)),
     }
 }
 
 /// Returns a request that changes the log, but appends no records.
-const fn without_records(request: RequestId, deadline: Instant) -> Submit {
-    Submit {
-        records: Vec::new(),
-        request: Some(request),
-        expect_next: None,
-        wait_all: false,
-        never_forward: false,
-        deadline,
-    }
+fn without_records(request: RequestId, deadline: Instant) -> Proposal {
+    Proposal { request: Some(request), ..Proposal::empty(deadline) }
 }
 
 /// Revokes the name of a client.
@@ -114,12 +109,13 @@ pub(crate) async fn open_session(node: &NodeHandle, deadline: Instant) -> Result
     }
 }
 
-/// Trims the log. Returns the sequence number of the first record that is left.
+/// Trims `default`. The answer has the first record that is left in `first_seq`.
 pub(crate) async fn trim(
     node: &NodeHandle,
     what: Trim,
+    never_forward: bool,
     deadline: Instant,
-) -> Result<u64, ApiError> {
+) -> Result<Submitted, ApiError> {
     let before = match what {
         Trim::Before(before) => before,
         Trim::Keep(count) => {
@@ -132,14 +128,14 @@ pub(crate) async fn trim(
             node.ask(deadline, |reply| Command::FirstSince { age, reply }).await??
         }
     };
-    let submit = without_records(RequestId::Trim { before }, deadline);
+    let submit =
+        Proposal { never_forward, ..without_records(RequestId::Trim { before }, deadline) };
     match repeat(node, &submit, Instant::now(), &mut false).await {
-        Ok(done) => Ok(done.first_seq),
         Err(mut error) if error.reason == Reason::Conflict => {
             error.reason = Reason::Future;
             Err(error)
         }
-        Err(error) => Err(error),
+        result => result,
     }
 }
 
@@ -178,13 +174,14 @@ pub(crate) async fn change_member(
 /// Tries a submit again and again until an attempt is answered or the deadline passes.
 async fn repeat(
     node: &NodeHandle,
-    submit: &Submit,
+    submit: &Proposal,
     begun: Instant,
     maybe_appended: &mut bool,
 ) -> Result<Submitted, ApiError> {
     let mut handed_over = begun;
     let mut waits_for: Option<watch::Receiver<Progress>> = None;
     let deadline = submit.deadline;
+    let mut may_miss_upgrade = true;
     loop {
         // Subscribe to changes only after a failed attempt. Most submits succeed at the first one.
         let leader = match &mut waits_for {
@@ -223,7 +220,15 @@ async fn repeat(
         };
         // An attempt that fails with `KEY_EXPIRED` appended nothing. Only an earlier one may have.
         *maybe_appended |= error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
-        let waits = matches!(error.reason, Reason::NoLeader | Reason::Quarantined);
+        // A follower learns of an upgrade later than the operator who made it.
+        if error.reason == Reason::UpgradeNeeded
+            && std::mem::take(&mut may_miss_upgrade)
+            && Box::pin(node.read_barrier(deadline)).await.is_ok()
+        {
+            continue;
+        }
+        let waits =
+            matches!(error.reason, Reason::NoLeader | Reason::Quarantined | Reason::Repairing);
         // A caller that declines forwarding looks for the next leader itself.
         let moved = matches!(error.reason, Reason::LeadershipLost | Reason::NotLeader);
         let retry = waits || (moved && !submit.never_forward);
@@ -257,6 +262,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     use super::*;
+    use crate::node::Submit;
 
     /// Returns a node whose driver answers at once that no leader is known.
     fn without_a_leader() -> (NodeHandle, watch::Sender<Progress>) {

@@ -119,6 +119,25 @@ fn request_seeds() -> Vec<Vec<u8>> {
         "POST /v1/records\nexpect-next: 5\ncontent-length: 99999999999\n\nx",
         "POST /v1/records?lines\n\na\r\n\nb",
         "GET /v1/tail\n\n",
+        "GET /v1/streams?prefix=a.&after=a.b&limit=5&consistency=local\n\n",
+        "GET /v1/streams/a.b\n\n",
+        "PUT /v1/streams/a.b?retention_age=7d&retention_size=1GiB&retention_records=none\n\n",
+        "PATCH /v1/streams/a.b?retention_records=5&stream_id=1\n\n",
+        "DELETE /v1/streams/a.b\nidempotency-key: k\n\n",
+        "GET /v1/streams/a.b/records?since=2026-12-24T18:00:00Z&stream_id=1\n\n",
+        "GET /v1/streams/default/records?last=2\naccept: text/event-stream\n\n",
+        "POST /v1/streams/a.b/records?lines&record_key=k\nexpect-next: 4\n\na\nb",
+        "DELETE /v1/streams/default/records?keep=1\n\n",
+        "GET /v1/streams/a.b/consumers/c\n\n",
+        "PUT /v1/streams/a.b/consumers/c?next_seq=2&expect_seq=0&note=%C3%A4\n\n",
+        "DELETE /v1/streams/a.b/consumers/c\n\n",
+        concat!(
+            "POST /v1/append?wait=all\ncontent-type: application/json\n\n",
+            r#"{"appends":[{"stream":"a","expect_next":4,"records":[{"json":{"a":[1]},"time_ms":5},"#,
+            r#"{"value":{"base64":"/w=="},"key":"k","headers":[{"name":"h","value":null}]}]}],"#,
+            r#""positions":[{"stream":"a","consumer":"c","next_seq":2,"expect_seq":0,"note":"n"}],"#,
+            r#""trims":[{"stream":"a","older_than_ms":9,"stream_id":1}]}"#,
+        ),
         "GET /v1/status\n\n",
         "GET /v1/explain\n\n",
         "GET /v1/events\n\n",
@@ -150,6 +169,15 @@ fn request_seeds() -> Vec<Vec<u8>> {
     seeds.push(grpc("tercet.v1.Log/Read", "", b"\x08\x01\x10\x02\x18\x01"));
     seeds.push(grpc("tercet.v1.Log/ReadStream", "", b"\x08\x01\x10\x02"));
     seeds.push(grpc("tercet.v1.Log/Tail", "", b""));
+    // A record with a key and a header, a position and a trim, all in the stream "a".
+    let append = b"\x0a\x10\x0a\x01a\x12\x0b\x0a\x01v\x12\x01k\x1a\x03\x0a\x01h\
+                   \x12\x08\x0a\x01a\x12\x01c\x18\x02\x1a\x05\x0a\x01a\x18\x01";
+    seeds.push(grpc("tercet.v1.Streams/Append", "", append));
+    seeds.push(grpc("tercet.v1.Streams/AppendMany", "", append));
+    seeds.push(grpc("tercet.v1.Streams/ReadRecords", "", b"\x0a\x01a\x20\x02\x38\x01"));
+    seeds.push(grpc("tercet.v1.Streams/ListStreams", "", b"\x0a\x01a\x18\x01"));
+    seeds.push(grpc("tercet.v1.Streams/GetStream", "", b"\x0a\x01a"));
+    seeds.push(grpc("tercet.v1.Streams/ChangeStream", "", b"\x0a\x01a\x12\x02\x18\x05"));
     seeds.push(grpc("tercet.v1.Cluster/Status", "", b""));
     seeds.push(grpc("tercet.v1.Cluster/Explain", "\ngrpc-encoding: gzip", b""));
     seeds.push(grpc("tercet.v1.Cluster/TransferLeadership", "", b"\x08\x02"));
@@ -177,6 +205,8 @@ fn request_seeds() -> Vec<Vec<u8>> {
 fn request_words() -> Vec<String> {
     let words = "GET POST HEAD PUT OPTIONS /v1/records /v1/tail /v1/status /v1/explain /v1/events \
                  /metrics /RPC2 /livez /readyz /tercet.v1.Log/ /tercet.v1.Cluster/ /tercet.v1.Lab/ \
+                 PATCH DELETE /v1/streams/ /records /consumers/ /v1/append /tercet.v1.Streams/ default \
+                 since= last= stream_id= next_seq= \"stream\": \"value\": \"json\": \"keep\": null \
                  Submit Read Tail Interfere Look ?from= ?limit= &limit= &wait= consistency= \
                  linearizable local quorum all timeout= ms idempotency-key:\u{20} expect-next:\u{20} \
                  forward:\u{20}never content-type:\u{20} application/json application/x-ndjson text/plain text/xml \

@@ -138,8 +138,13 @@ impl Connection {
     ) -> hyper::Request<RequestBody> {
         self.note_move();
         // By convention, a gRPC method that takes a stream of messages has a name that ends in
-        // `Stream`.
-        let messages = request.uri().path().ends_with("Stream").then(Messages::default);
+        // `Stream`. In the service `Streams`, that word means a stream of records.
+        let path = request.uri().path();
+        let takes_many = match path.strip_prefix("/tercet.v1.Streams/") {
+            Some(method) => method == "AppendMany",
+            None => path.starts_with("/tercet.") && path.ends_with("Stream"),
+        };
+        let messages = takes_many.then(Messages::default);
         let (connection, bytes, taken) = (Arc::clone(self), 0, None);
         request.map(|body| RequestBody { body, connection, bytes, taken, awaited: None, messages })
     }

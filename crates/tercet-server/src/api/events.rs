@@ -9,11 +9,13 @@ use axum::response::Response;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::Record;
+use tercet_replica::{ReadError, Start, StreamRecord};
 
+use super::Context;
+use super::cursor::Cursor;
 use super::http::{status_of, streamed};
-use super::{Context, json};
-use crate::node::{Page, Range};
+use super::json::{self, Fields};
+use crate::driver::read_error;
 
 /// The content type of the stream.
 pub(super) const CONTENT_TYPE: &str = "text/event-stream";
@@ -21,31 +23,39 @@ pub(super) const CONTENT_TYPE: &str = "text/event-stream";
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// A comment, which shows that the connection is alive.
 pub(super) const COMMENT: &str = ":\n\n";
+/// How long the status of a new stream waits for a read barrier.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Begins a stream at `from`, or at the first record that is kept. Only an error that a reconnection
+/// Begins a stream at a cursor. Only an error that a reconnection
 /// would not cure is a status: a browser gives up on any other status than 200.
 ///
 /// # Errors
-/// `TRIMMED` or `WRONG_CLUSTER` if the records from there on are gone.
-pub(super) fn follow(
+/// `TRIMMED`, `WRONG_CLUSTER`, `NOT_FOUND` or `RECREATED` if the records from there on are gone, and
+/// `UPGRADE_NEEDED`.
+pub(super) async fn follow(
     context: Context,
-    from: Option<u64>,
+    cursor: Cursor,
+    fields: Fields,
     is_local: bool,
 ) -> Result<Response, ApiError> {
-    match context.node.check_reader() {
-        Err(error) if error.reason == Reason::WrongCluster => return Err(error),
-        Err(_) => {}
-        Ok(()) => {
-            let first_seq = context.node.progress.borrow().first_seq;
-            if from.is_some_and(|from| from < first_seq) {
-                let why = format!("the log was trimmed, and begins with record {first_seq}");
-                let mut error = ApiError::new(Reason::Trimmed, why);
-                error.first_seq = Some(first_seq);
-                return Err(error);
-            }
-        }
+    let mut follower = Follower { context, cursor, fields, is_local, ended: None };
+    if let Err(error) = follower.context.node.check_reader()
+        && error.reason == Reason::WrongCluster
+    {
+        return Err(error);
     }
-    let follower = Follower { context, from, is_local, ended: None };
+    let checked = match fields {
+        Fields::Values => follower.check_first(),
+        Fields::All => follower.open(Instant::now() + STATUS_TIMEOUT).await,
+    };
+    if let Err(error) = checked
+        && matches!(
+            error.reason,
+            Reason::Trimmed | Reason::NotFound | Reason::Recreated | Reason::UpgradeNeeded
+        )
+    {
+        return Err(error);
+    }
     let events = stream::unfold(Some(follower), |follower| async {
         let mut follower = follower?;
         Some(match follower.next().await {
@@ -65,40 +75,49 @@ pub(super) fn error_event(error: &ApiError) -> String {
 
 struct Follower {
     context: Context,
-    from: Option<u64>,
+    cursor: Cursor,
+    fields: Fields,
     is_local: bool,
-    /// Completes when the stream must end; `None` before the first events.
+    /// Completes when the stream must end; `None` until the cursor is open.
     ended: Option<BoxFuture<'static, ApiError>>,
 }
 
 impl Follower {
+    /// Checks that `default` still has the first wanted record. That needs no leader.
+    fn check_first(&self) -> Result<(), ApiError> {
+        let node = &self.context.node;
+        node.check_reader()?;
+        let first_seq = node.progress.borrow().first_seq;
+        if matches!(self.cursor.start(), Start::Seq(from) if from < first_seq) {
+            return Err(read_error(ReadError::Trimmed { first_seq }));
+        }
+        Ok(())
+    }
+
+    async fn open(&mut self, deadline: Instant) -> Result<(), ApiError> {
+        self.cursor.open((!self.is_local).then_some(deadline)).await?;
+        let ended = self.context.freshness.end_of_stream(self.cursor.node(), self.is_local);
+        self.ended = Some(Box::pin(ended));
+        Ok(())
+    }
+
     /// Waits for the next records, and returns them as events.
     async fn next(&mut self) -> Result<String, ApiError> {
-        let Context { node, intake, freshness, .. } = &mut self.context;
-        if self.ended.is_none() && !self.is_local {
-            node.read_barrier(intake.deadline(Instant::now(), None)).await?;
+        if self.ended.is_none() {
+            self.open(self.context.intake.deadline(Instant::now(), None)).await?;
         }
-        if node.generation.is_none() {
-            *node = node.clone().in_this_generation();
-        }
-        let ended = self
-            .ended
-            .get_or_insert_with(|| Box::pin(freshness.end_of_stream(node, self.is_local)));
-        let mut progress = node.progress();
-        let from = *self.from.get_or_insert_with(|| progress.borrow().first_seq);
-        let has_more = async { progress.wait_for(|now| now.next_seq > from).await.is_ok() };
         tokio::select! {
             biased;
-            error = ended => return Err(error),
-            true = has_more => {}
+            error = self.ended.as_mut().expect("the cursor is open") => return Err(error),
+            () = self.cursor.wait() => {}
             () = tokio::time::sleep(SILENCE_MAX) => return Ok(COMMENT.to_owned()),
         }
-        let range = Range { from_seq: from, limit: 256, bytes_max: 256 << 10 };
-        let Page { records, .. } = node.read_local(range).await?;
-        let Some(last) = records.last() else { return Ok(COMMENT.to_owned()) };
-        self.from = Some(last.seq + 1);
-        let event = |record: &Record| {
-            format!("id: {}\ndata: {}\n\n", record.seq, json::record_to_json(record))
+        let records = self.cursor.read(256, 256 << 10, None).await?.records;
+        if records.is_empty() {
+            return Ok(COMMENT.to_owned());
+        }
+        let event = |record: &StreamRecord| {
+            format!("id: {}\ndata: {}\n\n", record.seq, json::record_to_json(record, self.fields))
         };
         Ok(records.iter().map(event).collect())
     }

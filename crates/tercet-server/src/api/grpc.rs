@@ -14,15 +14,17 @@ use tercet_raft::NodeId;
 use tercet_replica::{ADDRESS_BYTES_MAX, MemberRequest, Numbered, Record, RequestId};
 use tokio::sync::{oneshot, watch};
 use tokio_stream::Stream;
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Context;
+use super::cursor::future;
 use super::http::{headers, invalid};
 use super::intake::key;
 use super::tail::{TailBroadcaster, TailPosition};
 use crate::config::is_peer_address;
 use crate::forward::response_of;
-use crate::node::{NodeHandle, Page, Range, Submit, stopping};
+use crate::node::{NodeHandle, Page, Proposal, Range, stopping};
 use crate::watch::{client_behind, reports};
 
 /// How many requests of one stream are handled at the same time.
@@ -60,8 +62,12 @@ fn duration_of(text: &str) -> Option<Duration> {
 }
 
 /// Checks the number of an enum. The generated accessors would take an unknown one for the default.
-fn known<E: TryFrom<i32>>(field: &str, number: i32) -> Result<E, ApiError> {
+pub(super) fn known<E: TryFrom<i32>>(field: &str, number: i32) -> Result<E, ApiError> {
     E::try_from(number).map_err(|_| invalid(format!("the field {field} has no value {number}")))
+}
+
+pub(super) fn is_linearizable(consistency: i32) -> Result<bool, ApiError> {
+    Ok(known::<v1::Consistency>("consistency", consistency)? == v1::Consistency::Linearizable)
 }
 
 /// Gives a reason and an outcome to the status with which the library refuses a message that is too long.
@@ -77,11 +83,14 @@ pub(super) fn explain_refusal(response: axum::response::Response) -> axum::respo
 }
 
 /// Returns the name that the client gave its request, if it gave one.
-fn request_of(request: &v1::SubmitRequest) -> Result<Option<RequestId>, ApiError> {
-    let Some(v1::SessionRequest { session, number, answered_below }) = &request.in_session else {
-        return if request.key.is_empty() { Ok(None) } else { key(&request.key).map(Some) };
+pub(super) fn request_of(
+    given_key: &str,
+    in_session: Option<&v1::SessionRequest>,
+) -> Result<Option<RequestId>, ApiError> {
+    let Some(v1::SessionRequest { session, number, answered_below }) = in_session else {
+        return if given_key.is_empty() { Ok(None) } else { key(given_key).map(Some) };
     };
-    if !request.key.is_empty() {
+    if !given_key.is_empty() {
         return Err(ApiError::new(Reason::Invalid, "a request has a key or a place in a session"));
     }
     let session = <[u8; 16]>::try_from(&session[..])
@@ -91,9 +100,56 @@ fn request_of(request: &v1::SubmitRequest) -> Result<Option<RequestId>, ApiError
     Ok(Some(RequestId::Numbered(Numbered { session, number, answered_below })))
 }
 
-fn submit_of(request: v1::SubmitRequest, deadline: Instant) -> Result<Submit, ApiError> {
-    Ok(Submit {
-        request: request_of(&request)?,
+/// Gives a request without a name the key in its metadata.
+pub(super) fn take_key(
+    metadata: &MetadataMap,
+    key: &mut String,
+    is_in_session: bool,
+) -> Result<(), ApiError> {
+    headers::absent(metadata.as_ref(), "Expect-Next")?;
+    if key.is_empty() && !is_in_session {
+        *key = headers::one(metadata.as_ref(), "Idempotency-Key")?.unwrap_or_default().into_owned();
+    }
+    Ok(())
+}
+
+/// Answers a stream of submits, each as soon as it is done. `answer` gets the request, the time of its
+/// arrival and its deadline.
+pub(super) fn pipeline<
+    R: Send + 'static,
+    A: Send + 'static,
+    F: Future<Output = A> + Send + 'static,
+>(
+    shared: &Context,
+    request: Request<Streaming<R>>,
+    timeout_ms: fn(&R) -> u32,
+    answer: impl Fn(Context, R, Instant, Instant) -> F + Copy + Send + 'static,
+) -> Result<Response<BoxStream<A>>, Status> {
+    let of_stream = timeout_of(&request)?;
+    for name in ["Idempotency-Key", "Expect-Next"] {
+        headers::absent(request.metadata().as_ref(), name).map_err(status)?;
+    }
+    let context = shared.of(request.extensions());
+    let submit = move |request: Result<R, Status>| {
+        let context = context.clone();
+        async move {
+            // This ends the stream, while earlier requests may be in flight.
+            let ends = |error| status(from_status(&error).with_outcome(Outcome::Unknown));
+            let (begun, request) = (Instant::now(), request.map_err(ends)?);
+            let own = Duration::from_millis(timeout_ms(&request).into());
+            let timeout = Some(own).filter(|own| !own.is_zero()).or(of_stream);
+            let deadline = context.intake.deadline(begun, timeout);
+            Ok(answer(context, request, begun, deadline).await)
+        }
+    };
+    let (requests, end) = until_stop(&shared.node, request.into_inner());
+    Ok(Response::new(up_to_error(requests.map(submit).buffer_unordered(STREAM_WINDOW).chain(end))))
+}
+
+fn submit_of(request: v1::SubmitRequest, deadline: Instant) -> Result<Proposal, ApiError> {
+    Ok(Proposal {
+        request: request_of(&request.key, request.in_session.as_ref())?,
+        operations: Vec::new(),
         wait_all: known::<v1::Wait>("wait", request.wait)? == v1::Wait::All,
         records: request.records,
         expect_next: request.expect_next,
@@ -133,12 +189,7 @@ impl v1::log_server::Log for LogService {
         let begun = Instant::now();
         let deadline = intake.deadline(begun, timeout_of(&request)?);
         let (metadata, _, mut request) = request.into_parts();
-        let metadata = metadata.into_headers();
-        headers::absent(&metadata, "Expect-Next").map_err(status)?;
-        if request.key.is_empty() && request.in_session.is_none() {
-            let key = headers::one(&metadata, "Idempotency-Key").map_err(status)?;
-            request.key = key.unwrap_or_default().into_owned();
-        }
+        take_key(&metadata, &mut request.key, request.in_session.is_some()).map_err(status)?;
         let submit = submit_of(request, deadline).map_err(status)?;
         let done = intake.submit(node, submit, begun).await.map_err(status)?;
         Ok(Response::new(response_of(&done)))
@@ -161,20 +212,12 @@ impl v1::log_server::Log for LogService {
         &self,
         request: Request<Streaming<v1::SubmitRequest>>,
     ) -> Result<Response<Self::SubmitStreamStream>, Status> {
-        let of_stream = timeout_of(&request)?;
-        for name in ["Idempotency-Key", "Expect-Next"] {
-            headers::absent(request.metadata().as_ref(), name).map_err(status)?;
-        }
-        let context = self.context.of(request.extensions());
-        let submit = move |request: Result<v1::SubmitRequest, Status>| {
-            let context = context.clone();
-            async move {
-                // This ends the stream, while earlier requests may be in flight.
-                let ends = |error| status(from_status(&error).with_outcome(Outcome::Unknown));
-                let (begun, request) = (Instant::now(), request.map_err(ends)?);
-                let own = Duration::from_millis(request.timeout_ms.into());
-                let timeout = Some(own).filter(|own| !own.is_zero()).or(of_stream);
-                let deadline = context.intake.deadline(begun, timeout);
+        let timeout_ms = |request: &v1::SubmitRequest| request.timeout_ms;
+        pipeline(
+            &self.context,
+            request,
+            timeout_ms,
+            |context, request, begun, deadline| async move {
                 let id = request.id;
                 let done = async {
                     let submit = submit_of(request, deadline)?;
@@ -184,13 +227,9 @@ impl v1::log_server::Log for LogService {
                     Ok(done) => Answer::Done(response_of(&done)),
                     Err(error) => Answer::Error(to_detail(&error)),
                 });
-                Ok(v1::SubmitStreamResponse { id, result })
-            }
-        };
-        let (requests, end) = until_stop(&self.context.node, request.into_inner());
-        Ok(Response::new(up_to_error(
-            requests.map(submit).buffer_unordered(STREAM_WINDOW).chain(end),
-        )))
+                v1::SubmitStreamResponse { id, result }
+            },
+        )
     }
 
     type ReadStream = BoxStream<v1::ReadResponse>;
@@ -251,8 +290,7 @@ impl v1::log_server::Log for LogService {
     ) -> Result<Response<v1::TailResponse>, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
-        let consistency = known("consistency", request.into_inner().consistency).map_err(status)?;
-        if v1::Consistency::Linearizable == consistency {
+        if is_linearizable(request.into_inner().consistency).map_err(status)? {
             node.read_barrier(deadline).await.map_err(status)?;
         }
         node.check_reader().map_err(status)?;
@@ -330,11 +368,24 @@ fn until_stop<R: Send + 'static, A: Send + 'static>(
     (Box::pin(requests.take_until(stop).chain(stream::empty())), Box::pin(end))
 }
 
-/// Returns the records to read for one message, from `from_seq` on. If `bytes_max` is 0, the
-/// message has the default size.
+/// Returns the most records and bytes to read for one message. If `bytes_max` is 0, the message has the
+/// default size.
+pub(super) fn page_size(limit: u64, bytes_max: u64) -> (u64, u64) {
+    (limit.min(READ_RECORDS), if bytes_max == 0 { READ_BYTES } else { bytes_max.min(READ_BYTES) })
+}
+
+/// Returns the records of `default` to read for one message, from `from_seq` on.
 pub(super) fn page_range(from_seq: u64, limit: u64, bytes_max: u64) -> Range {
-    let bytes_max = if bytes_max == 0 { READ_BYTES } else { bytes_max.min(READ_BYTES) };
-    Range { from_seq, limit: limit.min(READ_RECORDS), bytes_max }
+    let (limit, bytes_max) = page_size(limit, bytes_max);
+    Range::of_default(from_seq, limit, bytes_max)
+}
+
+/// Returns the error for a read that does not find the records that were there when it began.
+pub(super) fn lost_state() -> ApiError {
+    ApiError::new(
+        Reason::Quarantined,
+        "this node has lost its state during the read: go on at another",
+    )
 }
 
 /// The progress of a client's read. It ends at its limit or at the end of the log. A read that
@@ -378,17 +429,13 @@ impl Reading {
     /// `FUTURE` if the read begins after the end of the log and does not follow it, and the errors
     /// of a read.
     async fn first(&self, node: &NodeHandle, deadline: Instant) -> Result<Page, ApiError> {
-        let consistency: v1::Consistency = known("consistency", self.request.consistency)?;
-        let page = if consistency == v1::Consistency::Linearizable {
+        let page = if is_linearizable(self.request.consistency)? {
             node.read_linearizable(self.range(), deadline).await?
         } else {
             node.read_local(self.range()).await?
         };
         if self.from > page.next_seq && !self.request.follow {
-            let why = format!("the next sequence number is {}", page.next_seq);
-            let mut error = ApiError::new(Reason::Future, why);
-            error.next_seq = Some(page.next_seq);
-            return Err(error);
+            return Err(future(page.next_seq));
         }
         Ok(page)
     }
@@ -405,7 +452,7 @@ impl Reading {
             self.left = 0;
         }
         let record = |Record { seq, value }| v1::Record { seq, value };
-        let records = records.into_iter().map(record).collect();
+        let records = records.into_iter().map(Record::from).map(record).collect();
         (got > 0 || !self.request.follow).then_some(v1::ReadResponse::new(records, next_seq))
     }
 
@@ -420,8 +467,7 @@ impl Reading {
             let mut reading = reading.filter(|reading| !reading.is_done())?;
             match node.read_local(reading.range()).await {
                 Ok(page) if page.records.is_empty() => {
-                    let why = "this node has lost its state during the read: go on at another";
-                    Some((Err(status(ApiError::new(Reason::Quarantined, why))), (None, node)))
+                    Some((Err(status(lost_state())), (None, node)))
                 }
                 Ok(page) => reading.take(page).map(|answer| (Ok(answer), (Some(reading), node))),
                 Err(error) => Some((Err(status(error)), (None, node))),
@@ -601,6 +647,7 @@ pub(super) async fn report_health(
         if reported.replace(status) != Some(status) {
             reporter.set_service_status("", status).await;
             reporter.set_service_status("tercet.v1.Log", status).await;
+            reporter.set_service_status("tercet.v1.Streams", status).await;
         }
         // A driver that is stuck announces nothing.
         if let Ok(Err(_)) = tokio::time::timeout(Duration::from_secs(1), changes.changed()).await {

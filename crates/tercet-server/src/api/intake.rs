@@ -7,15 +7,20 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{KEY_BYTES_MAX, RequestId, Submitted};
+use tercet_replica::{KEY_BYTES_MAX, NewRecord, Operation, RequestId, Submitted};
 
 use crate::budget::{Budget, Reservation};
 use crate::config::Limits;
 use crate::metrics::Metrics;
-use crate::node::{NodeHandle, Submit};
+use crate::node::{NodeHandle, Proposal};
+use crate::operations::of_stream;
 
 /// The memory that a request uses in addition to its values, in bytes.
 const REQUEST_BYTES: usize = 256;
+/// The most bytes that an operation, a record and a header add to their content in a frame or an entry.
+const FRAMING_BYTES: (usize, usize, usize) = (1024, 32, 8);
+/// The most bytes of operations with their framing. They then fit into a frame, whatever the limits are.
+const FRAMED_BYTES_MAX: usize = 15 << 20;
 
 /// The limits on requests.
 #[derive(Debug)]
@@ -45,45 +50,82 @@ impl Intake {
 
     /// Checks records against the limits. Returns the sum of their lengths in bytes.
     fn check(&self, records: &[Bytes]) -> Result<usize, ApiError> {
+        let mut total = (0, 0);
+        self.add(&mut total, "value", records.iter().map(Bytes::len))?;
+        Ok(total.1)
+    }
+
+    /// Checks operations against the limits. Returns their size with their framing, in bytes.
+    fn check_operations(&self, operations: &[Operation]) -> Result<usize, ApiError> {
+        let (of_operation, of_record, of_header) = FRAMING_BYTES;
+        let (mut total, mut framing) = ((0, 0), 0);
+        for operation in operations {
+            let (records, name) =
+                (operation.records(), |error| of_stream(&operation.stream, error));
+            self.add(&mut total, "record", records.iter().map(NewRecord::bytes)).map_err(name)?;
+            let framed = |record: &NewRecord| of_record + of_header * record.headers.len();
+            framing += of_operation + records.iter().map(framed).sum::<usize>();
+            if total.1 + framing > FRAMED_BYTES_MAX {
+                let why = format!(
+                    "with its framing, the request exceeds {FRAMED_BYTES_MAX} bytes: send less"
+                );
+                return Err(name(ApiError::new(Reason::TooLarge, why)));
+            }
+        }
+        Ok(total.1 + framing)
+    }
+
+    /// Adds records of these sizes to the count and the bytes of a request, within the limits.
+    fn add(
+        &self,
+        (count, bytes): &mut (usize, usize),
+        kind: &str,
+        sizes: impl ExactSizeIterator<Item = usize>,
+    ) -> Result<(), ApiError> {
         let Limits { value_bytes_max, request_bytes_max, request_records_max, .. } = self.limits;
-        if records.len() > request_records_max {
-            let why = format!(
-                "{} records in one request; {request_records_max} are allowed",
-                records.len()
-            );
-            return Err(ApiError::new(Reason::TooLarge, why));
+        let too_large = |why: String| Err(ApiError::new(Reason::TooLarge, why));
+        *count += sizes.len();
+        if *count > request_records_max {
+            return too_large(format!(
+                "{count} records in one request; {request_records_max} are allowed"
+            ));
         }
-        if let Some(value) = records.iter().find(|value| value.len() > value_bytes_max) {
-            let why = format!("a value of {} bytes; {value_bytes_max} are allowed", value.len());
-            return Err(ApiError::new(Reason::TooLarge, why));
+        for size in sizes {
+            if size > value_bytes_max {
+                return too_large(format!(
+                    "a {kind} of {size} bytes; {value_bytes_max} are allowed"
+                ));
+            }
+            *bytes += size;
         }
-        let bytes: usize = records.iter().map(Bytes::len).sum();
-        if bytes > request_bytes_max {
-            let why = format!("a request of {bytes} bytes; {request_bytes_max} are allowed");
-            return Err(ApiError::new(Reason::TooLarge, why));
+        if *bytes > request_bytes_max {
+            return too_large(format!(
+                "a request of {bytes} bytes; {request_bytes_max} are allowed"
+            ));
         }
-        Ok(bytes)
+        Ok(())
     }
 
     /// Checks records against the limits, and reserves room for them until the result is dropped.
     ///
     /// # Errors
     /// `TOO_LARGE` if a limit is exceeded, `OVERLOADED` if the budget has no room.
-    pub(crate) fn take(&self, budget: &Budget, records: &[Bytes]) -> Result<Reservation, ApiError> {
-        budget.take(self.check(records)? + REQUEST_BYTES)
+    pub(crate) fn take(&self, budget: &Budget, submit: &Proposal) -> Result<Reservation, ApiError> {
+        let bytes = self.check(&submit.records)? + self.check_operations(&submit.operations)?;
+        budget.take(bytes + REQUEST_BYTES)
     }
 
     /// Checks a submit that arrived at `begun`, and carries it out.
     pub(crate) async fn submit(
         &self,
         node: &NodeHandle,
-        submit: Submit,
+        submit: Proposal,
         begun: Instant,
     ) -> Result<Submitted, ApiError> {
-        if submit.records.is_empty() {
+        if submit.records.is_empty() && submit.operations.is_empty() {
             return Err(ApiError::new(Reason::Invalid, "a submit has one record at least"));
         }
-        let mut taken = Some(self.take(&node.budget, &submit.records)?);
+        let mut taken = Some(self.take(&node.budget, &submit)?);
         let result = crate::submit::run(node, submit, begun, &mut taken).await;
         self.metrics.observe_submit(begun.elapsed());
         result
@@ -112,6 +154,7 @@ pub(crate) fn key(key: &str) -> Result<RequestId, ApiError> {
 #[cfg(test)]
 mod tests {
     use tercet_client::Outcome;
+    use tercet_replica::{Action, ClientName, Header};
 
     use super::*;
 
@@ -122,6 +165,65 @@ mod tests {
         assert!(long('a') == long('a') && long('a') != long('b'));
         assert_eq!(key(&format!("\"{:64}\"", 1)).unwrap(), key(&format!("{:64}", 1)).unwrap());
         assert!(key("").is_err() && key("\"\"").is_err() && key(&"k".repeat(65)).is_err());
+    }
+
+    fn append(stream: &str, records: Vec<NewRecord>) -> Operation {
+        Operation::new(stream.parse().unwrap(), Action::Append { records, expect_next: None })
+    }
+
+    #[test]
+    fn keys_and_headers_count_and_the_stream_is_named() {
+        let limits = Limits {
+            value_bytes_max: 12,
+            request_bytes_max: 20,
+            request_records_max: 3,
+            ..Limits::default()
+        };
+        let intake = Intake::new(limits, Arc::default());
+        let record = |key_bytes| NewRecord {
+            key: Some(vec![0; key_bytes].into()),
+            headers: vec![Header { name: "h".to_owned(), value: None }],
+            ..NewRecord::from(Bytes::from_static(b"v"))
+        };
+        let check = |b| intake.check_operations(&[append("a", vec![record(0)]), append("b", b)]);
+        assert!(check(vec![record(0), NewRecord::default()]).is_ok());
+        for (records, says) in [
+            (vec![record(3)], "stream b: a record of 13 bytes"),
+            (vec![record(1)], "stream b: a request of 21 bytes"),
+            (vec![NewRecord::default(); 3], "stream b: 4 records"),
+        ] {
+            let error = check(records).unwrap_err();
+            assert_eq!((error.reason, error.stream()), (Reason::TooLarge, Some("b")));
+            assert!(error.message.starts_with(says), "{error}");
+        }
+    }
+
+    /// A node must be able to forward every request that it accepts.
+    #[test]
+    fn the_framing_is_not_underestimated() {
+        let intake = Intake::new(Limits::default(), Arc::default());
+        let long = || Some(Bytes::from(vec![0; 20_000]));
+        let headers = vec![Header { name: "h".repeat(20_000), value: long() }; 20];
+        let record = NewRecord { value: long(), key: long(), headers, time_ms: Some(u64::MAX) };
+        let small =
+            NewRecord { time_ms: Some(u64::MAX), key: Some(Bytes::new()), ..Bytes::new().into() };
+        let name = "n".repeat(249);
+        let (next_seq, expect_seq, note) = (Some(u64::MAX), Some(u64::MAX), "n".repeat(255));
+        let position =
+            Action::Position { consumer: name.parse().unwrap(), next_seq, expect_seq, note };
+        for operation in [
+            append(&name, vec![record; 9]),
+            append(&name, vec![small; 10_000]),
+            Operation::new(name.parse().unwrap(), position),
+        ] {
+            let (operations, request) = (vec![operation], Some(RequestId::from(1)));
+            let submit = Proposal { operations, request, ..Proposal::empty(Instant::now()) };
+            let wire = crate::forward::encode_submit(1, &ClientName::ANONYMOUS, &submit);
+            assert!(
+                prost::Message::encoded_len(&wire)
+                    <= intake.check_operations(&submit.operations).unwrap()
+            );
+        }
     }
 
     #[test]

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tercet_client::{ApiError, Reason};
-use tercet_replica::Record;
+use tercet_replica::{Header, StreamRecord};
+
+use crate::node::Page;
 
 /// The deepest document that an answer has in the field `json`. A page adds three levels, and jq and
 /// serde_json read 127.
@@ -35,22 +37,102 @@ struct RecordJson<'a> {
     json: Option<Box<RawValue>>,
 }
 
+/// Consecutive records of a stream.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct StreamPage<'a> {
+    /// The sequence number after the page, at which the next read goes on.
+    next_seq: u64,
+    records: Vec<StreamRecordJson<'a>>,
+    /// The id of the stream. Send it with the next read.
+    stream_id: u64,
+    /// The first record that the stream keeps.
+    first_seq: u64,
+    /// The sequence number after the last record of the stream.
+    end_seq: u64,
+}
+
+/// A record of a stream.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = StreamRecord))]
+struct StreamRecordJson<'a> {
+    /// The sequence number in the stream, from 1, without gaps.
+    seq: u64,
+    /// It is null if the record has no value.
+    #[cfg_attr(test, schema(required))]
+    value: Option<RecordValue<'a>>,
+    /// The value once more, if it is a JSON object or list of at most 124 levels.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<serde_json::Value>))]
+    json: Option<Box<RawValue>>,
+    /// The writer's time or else the leader's, in milliseconds since 1970.
+    time_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<RecordValue<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schema(required = false))]
+    headers: Vec<HeaderJson<'a>>,
+}
+
+/// A header of a record.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Header))]
+struct HeaderJson<'a> {
+    name: &'a str,
+    #[cfg_attr(test, schema(required))]
+    value: Option<RecordValue<'a>>,
+}
+
+/// The fields of records and pages in an answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Fields {
+    /// Those of `/v1/records`, where an absent value is empty.
+    Values,
+    /// Those of `/v1/streams/{name}/records`.
+    All,
+}
+
 /// The exact bytes of a record: a string if they are UTF-8.
 #[derive(Serialize)]
 #[serde(untagged)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-enum RecordValue<'a> {
+pub(super) enum RecordValue<'a> {
     Text(&'a str),
     Bytes { base64: String },
 }
 
+impl<'a> RecordValue<'a> {
+    fn of(bytes: &'a [u8]) -> Self {
+        match std::str::from_utf8(bytes) {
+            Ok(text) => Self::Text(text),
+            Err(_) => Self::Bytes { base64: BASE64.encode(bytes) },
+        }
+    }
+}
+
 impl<'a> RecordJson<'a> {
-    fn of(Record { seq, value }: &'a Record) -> Self {
-        let (value, json) = match std::str::from_utf8(value) {
-            Ok(text) => (RecordValue::Text(text), embedded(text)),
-            Err(_) => (RecordValue::Bytes { base64: BASE64.encode(value) }, None),
+    fn of(record: &'a StreamRecord) -> Self {
+        let value = RecordValue::of(record.value.as_deref().unwrap_or_default());
+        let json = if let RecordValue::Text(text) = value { embedded(text) } else { None };
+        Self { seq: record.seq, value, json }
+    }
+}
+
+impl<'a> StreamRecordJson<'a> {
+    fn of(record: &'a StreamRecord) -> Self {
+        let RecordJson { seq, value, json } = RecordJson::of(record);
+        let header = |Header { name, value }: &'a Header| HeaderJson {
+            name,
+            value: value.as_deref().map(RecordValue::of),
         };
-        Self { seq: *seq, value, json }
+        Self {
+            seq,
+            value: record.value.is_some().then_some(value),
+            json,
+            time_ms: record.time_ms,
+            key: record.key.as_deref().map(RecordValue::of),
+            headers: record.headers.iter().map(header).collect(),
+        }
     }
 }
 
@@ -121,19 +203,37 @@ fn to_json(value: &impl Serialize) -> String {
 }
 
 /// Returns a record as JSON on one line.
-pub(super) fn record_to_json(record: &Record) -> String {
-    to_json(&RecordJson::of(record))
+pub(super) fn record_to_json(record: &StreamRecord, fields: Fields) -> String {
+    match fields {
+        Fields::Values => to_json(&RecordJson::of(record)),
+        Fields::All => to_json(&StreamRecordJson::of(record)),
+    }
 }
 
-/// Returns a page of records as JSON. `next_seq` is the sequence number after the page.
-pub(super) fn records_to_json(records: &[Record], next_seq: u64) -> String {
-    to_json(&RecordPage { next_seq, records: records.iter().map(RecordJson::of).collect() })
+/// Returns a page of records as JSON.
+pub(super) fn page_to_json(page: &Page, fields: Fields) -> String {
+    let (next_seq, records) = (page.resume_seq, page.records.iter());
+    match fields {
+        Fields::Values => {
+            to_json(&RecordPage { next_seq, records: records.map(RecordJson::of).collect() })
+        }
+        Fields::All => to_json(&StreamPage {
+            next_seq,
+            records: records.map(StreamRecordJson::of).collect(),
+            stream_id: page.stream_id,
+            first_seq: page.first_seq,
+            end_seq: page.next_seq,
+        }),
+    }
 }
 
 /// An error, as `application/problem+json` (RFC 9457).
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Problem))]
 pub(super) struct ProblemJson<'a> {
+    /// The consumer whose position caused the error. With `CONFLICT`, `next_seq` is that position.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consumer: Option<&'a str>,
     /// A sentence for people. It may change.
     detail: &'a str,
     /// With `TRIMMED`: the first record that is kept.
@@ -155,6 +255,9 @@ pub(super) struct ProblemJson<'a> {
     retry_after_ms: Option<u64>,
     /// The HTTP status.
     status: u16,
+    /// The stream that caused the error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stream: Option<&'a str>,
     /// The same as `reason`.
     title: &'static str,
 }
@@ -162,6 +265,7 @@ pub(super) struct ProblemJson<'a> {
 /// Returns an error as JSON on one line.
 pub(super) fn problem(error: &ApiError, status: u16) -> String {
     to_json(&ProblemJson {
+        consumer: error.consumer(),
         detail: &error.message,
         first_seq: error.first_seq,
         leader: error.leader.as_deref(),
@@ -170,6 +274,7 @@ pub(super) fn problem(error: &ApiError, status: u16) -> String {
         reason: error.reason.as_str(),
         retry_after_ms: error.retry_after_ms,
         status,
+        stream: error.stream(),
         title: error.reason.as_str(),
     })
 }
@@ -181,6 +286,32 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::node::Range;
+
+    fn record(seq: u64, value: Bytes) -> StreamRecord {
+        StreamRecord { seq, time_ms: 9, value: Some(value), key: None, headers: Vec::new() }
+    }
+
+    #[test]
+    fn only_a_stream_shows_more_than_the_value() {
+        let header = |value| Header { name: "h".to_owned(), value };
+        let full = StreamRecord {
+            value: None,
+            key: Some(Bytes::from_static(b"\xff")),
+            headers: vec![header(Some(Bytes::new())), header(None)],
+            ..record(7, Bytes::new())
+        };
+        assert_eq!(record_to_json(&full, Fields::Values), r#"{"seq":7,"value":""}"#);
+        assert_eq!(
+            record_to_json(&full, Fields::All),
+            r#"{"seq":7,"value":null,"time_ms":9,"key":{"base64":"/w=="},"headers":[{"name":"h","value":""},{"name":"h","value":null}]}"#
+        );
+        let plain = record(7, Bytes::from_static(b"[1]"));
+        assert_eq!(
+            record_to_json(&plain, Fields::All),
+            r#"{"seq":7,"value":"[1]","json":[1],"time_ms":9}"#
+        );
+    }
 
     #[test]
     fn each_line_is_a_document() {
@@ -207,7 +338,7 @@ mod tests {
     #[test]
     fn documents_can_be_read_without_parsing_text() {
         let json = |value: &'static [u8]| {
-            let text = record_to_json(&Record { seq: 7, value: Bytes::from_static(value) });
+            let text = record_to_json(&record(7, Bytes::from_static(value)), Fields::Values);
             assert!(!text.contains('\n'), "an event of a stream is one line: {text}");
             serde_json::from_str::<Value>(&text).unwrap()
         };
@@ -240,7 +371,11 @@ mod tests {
         for depth in DEPTH_MAX..=127 {
             let document = r#"{"a":"#.repeat(depth) + "1" + &"}".repeat(depth);
             assert_eq!(check(document.as_bytes()), Ok(()));
-            let page = records_to_json(&[Record { seq: 1, value: document.clone().into() }], 2);
+            let range = Range::of_default(1, 1, 1);
+            let page = page_to_json(
+                &Page::of_stand_in(&range, 2, |_| document.clone().into()),
+                Fields::All,
+            );
             let record = &serde_json::from_str::<Value>(&page).unwrap()["records"][0];
             assert_eq!(record["value"], document);
             assert_eq!(record.get("json").is_some(), depth == DEPTH_MAX);

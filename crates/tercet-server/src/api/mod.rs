@@ -6,8 +6,10 @@
 pub(crate) mod admin;
 pub(crate) mod compat;
 mod connection;
+mod cursor;
 mod events;
 mod grpc;
+mod grpc_streams;
 mod http;
 mod intake;
 mod json;
@@ -17,6 +19,7 @@ mod origin;
 mod pin;
 mod places;
 mod rights;
+mod streams;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -40,6 +43,7 @@ use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use prometheus_client::metrics::gauge::Gauge;
 use tercet_client::v1::admin_server::AdminServer;
 use tercet_client::v1::cluster_server::ClusterServer;
+use tercet_client::v1::streams_server::StreamsServer;
 use tercet_client::{tls_advice, tls_error, v1};
 use tercet_replica::ClientName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -57,7 +61,7 @@ use crate::security::{Principal, Proof};
 use connection::Connection;
 pub use http::cluster::wanted;
 pub(crate) use http::headers::one as one_header;
-pub(crate) use http::streamed;
+pub(crate) use http::{quoted, streamed};
 pub(crate) use intake::Intake;
 pub(crate) use origin::Origins;
 #[cfg(feature = "page")]
@@ -94,8 +98,13 @@ const NO_TLS: &[u8] =
 const DRAIN: Duration = Duration::from_secs(3);
 
 /// The gRPC services of every node, besides reflection.
-const SERVICES: [&str; 4] =
-    ["tercet.v1.Log", "tercet.v1.Cluster", "tercet.v1.Admin", "grpc.health.v1.Health"];
+const SERVICES: [&str; 5] = [
+    "tercet.v1.Log",
+    "tercet.v1.Streams",
+    "tercet.v1.Cluster",
+    "tercet.v1.Admin",
+    "grpc.health.v1.Health",
+];
 
 /// The state that all request handlers share.
 #[derive(Clone, Debug)]
@@ -104,20 +113,23 @@ pub(crate) struct Context {
     pub(crate) intake: Arc<Intake>,
     feed: Arc<TailBroadcaster>,
     freshness: Freshness,
+    /// The client of the request; `None` in the context that all requests share.
+    principal: Option<Arc<Principal>>,
 }
 
 impl Context {
     fn new(node: NodeHandle, intake: Arc<Intake>) -> Self {
         let feed = TailBroadcaster::start(node.clone());
-        Self { freshness: Freshness::start(node.clone()), node, intake, feed }
+        Self { freshness: Freshness::start(node.clone()), node, intake, feed, principal: None }
     }
 
     /// Returns the context for the client of a request. A handler that asks the node for something
     /// must use it.
     pub(crate) fn of(&self, request: &Extensions) -> Self {
         let mut context = self.clone();
-        if let Some(Principal { name, .. }) = request.get() {
-            context.node = context.node.for_client(name);
+        if let Some(principal) = request.get::<Principal>() {
+            context.node = context.node.for_client(&principal.name);
+            context.principal = Some(Arc::new(principal.clone()));
         }
         context.node.generation = request.get().map(|pin::Generation(number)| *number);
         context
@@ -343,7 +355,11 @@ fn router(
     let routes = tonic::service::Routes::new(log);
     #[cfg(feature = "lab")]
     let routes = crate::lab::grpc::add_service(routes, context);
+    let streams = StreamsServer::new(grpc_streams::StreamsService(context.clone()))
+        .max_decoding_message_size(bytes_max)
+        .max_encoding_message_size(usize::MAX);
     let grpc = routes
+        .add_service(streams)
         .add_service(cluster(context))
         .add_service(
             AdminServer::new(admin::AdminService(context.clone()))

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use axum::http::Method;
 use serde_json::{Value, json};
 use tercet_client::Reason;
-use utoipa::OpenApi;
+use utoipa::{IntoParams, OpenApi};
 
-use super::http::{cluster, records, status_of};
+use super::http::{append, cluster, records, status_of, streams};
 use super::rights::{Need, need_of};
 use super::{compat, json, xmlrpc};
 
@@ -23,6 +23,15 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         records::read,
         records::trim,
         records::tail,
+        append::append,
+        streams::list,
+        streams::describe,
+        streams::create,
+        streams::configure,
+        streams::delete,
+        streams::position,
+        streams::store_position,
+        streams::delete_position,
         cluster::status,
         cluster::explain,
         cluster::members,
@@ -38,7 +47,7 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         xmlrpc::call,
         crate::page::file,
     ),
-    components(schemas(json::ProblemJson))
+    components(schemas(json::ProblemJson, json::StreamPage))
 )]
 struct Handlers;
 
@@ -59,7 +68,24 @@ const COMMON: [Reason; 9] = [
 fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
     use Reason as R;
     let of_change = |more: &[R]| [&[R::NotLeader, R::Deadline, R::DiskFull], more].concat();
+    let of_stream = [R::UpgradeNeeded, R::NotFound, R::Repairing];
+    let of_reading = |more: &[R]| [&[R::NotLeader, R::Deadline], &of_stream[..], more].concat();
+    let of_operation = |more: &[R]| {
+        of_change(&[&of_stream, &[R::Recreated, R::KeyReused, R::KeyExpired][..], more].concat())
+    };
     match operation {
+        "appendStreamRecords" => (of_operation(&[R::Conflict, R::TooLarge, R::TooMany]), &[415]),
+        "appendAtomically" => {
+            (of_operation(&[R::Conflict, R::Future, R::TooLarge, R::TooMany]), &[415])
+        }
+        "readStreamRecords" => (of_reading(&[R::Recreated, R::Future, R::Trimmed]), &[406]),
+        "trimStreamRecords" => (of_operation(&[R::Future]), &[]),
+        "listStreams" => (vec![R::NotLeader, R::Deadline, R::Repairing], &[]),
+        "getStream" | "getPosition" => (of_reading(&[]), &[]),
+        "createStream" => (of_operation(&[R::Exists, R::TooMany]), &[]),
+        "configureStream" | "deleteStream" => (of_operation(&[]), &[]),
+        "storePosition" => (of_operation(&[R::Conflict, R::Future, R::TooLarge, R::TooMany]), &[]),
+        "deletePosition" => (of_operation(&[R::Conflict]), &[]),
         "appendRecords" => {
             (of_change(&[R::Conflict, R::KeyReused, R::KeyExpired, R::TooLarge]), &[415])
         }
@@ -117,10 +143,54 @@ fn complete(method: &str, path: &str, operation: &mut Value) {
     operation["security"] = match need_of(&method, path).expect("it is routed") {
         Need::Nothing => json!([]),
         Need::Name => ways(&[]),
-        Need::Right(right) => ways(&[right.to_string()]),
+        Need::Right(right) | Need::OfStream(right) | Need::OfAny(right) => {
+            ways(&[right.to_string()])
+        }
     };
     // The tags would be the names of Rust's modules.
     operation.as_object_mut().unwrap().remove("tags");
+}
+
+/// Returns the operations of `/v1/streams/{name}/records`, which have the handlers of `/v1/records`.
+fn of_any_stream(mut operations: Value) -> Value {
+    for (method, id, params) in [
+        ("get", "readStreamRecords", records::StreamReadParams::into_params(|| None)),
+        ("post", "appendStreamRecords", records::StreamSubmitParams::into_params(|| None)),
+        ("delete", "trimStreamRecords", records::StreamTrimParams::into_params(|| None)),
+    ] {
+        let operation = &mut operations[method];
+        operation["operationId"] = id.into();
+        operation["summary"] =
+            format!("{}, in a stream", operation["summary"].as_str().unwrap()).into();
+        operation["parameters"]
+            .as_array_mut()
+            .unwrap()
+            .extend(params.iter().map(|param| json!(param)));
+    }
+    let page = &mut operations["get"]["responses"]["200"]["content"]["application/json"];
+    page["schema"]["$ref"] = "#/components/schemas/StreamPage".into();
+    operations
+}
+
+/// Adds the names in the path of a request about streams, and the headers of one that changes them.
+fn add_names(method: &str, path: &str, operation: &mut Value, of_append: &[Value]) {
+    let parameters = operation["parameters"].as_array_mut().unwrap();
+    for (name, of) in [("name", "stream"), ("consumer", "consumer")] {
+        if path.contains(&format!("{{{name}}}")) {
+            parameters.push(json!({
+                "name": name, "in": "path", "required": true,
+                "description": format!("The name of the {of}."),
+                "schema": {"type": "string", "pattern": "^[A-Za-z0-9._-]{1,249}$"},
+            }));
+        }
+    }
+    for header in of_append.iter().filter(|_| method != "get") {
+        if matches!(header["name"].as_str(), Some("Idempotency-Key" | "Forward"))
+            && !parameters.contains(header)
+        {
+            parameters.push(header.clone());
+        }
+    }
 }
 
 fn document() -> Value {
@@ -134,8 +204,16 @@ fn document() -> Value {
         "certificate": {"type": "mutualTLS", "description": "A certificate of your own PKI."},
     });
     let paths = document["paths"].as_object_mut().unwrap();
+    paths.insert(
+        "/v1/streams/{name}/records".to_owned(),
+        of_any_stream(paths["/v1/records"].clone()),
+    );
+    let of_append = paths["/v1/records"]["post"]["parameters"].as_array().unwrap().clone();
     for (path, operations) in paths.iter_mut() {
         for (method, operation) in operations.as_object_mut().unwrap() {
+            if path.starts_with("/v1/streams") || path == "/v1/append" {
+                add_names(method, path, operation, &of_append);
+            }
             complete(method, path, operation);
         }
     }

@@ -16,6 +16,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use tercet_client::{ApiError, Reason, to_status};
 
+use super::http::path::STREAMS;
 use super::http::{Problem, is_grpc};
 use crate::config::ServerConfig;
 use crate::node::NodeHandle;
@@ -67,6 +68,8 @@ pub(super) async fn check(
     let Some(origin) = origin else {
         return next.run(Request::from_parts(head, body)).await;
     };
+    let is_for_stream = head.uri.path().starts_with(STREAMS);
+    let methods = if is_for_stream { "GET, POST, PUT, PATCH, DELETE" } else { "GET, POST" };
     let mut response = if is_preflight {
         StatusCode::NO_CONTENT.into_response()
     } else {
@@ -74,7 +77,7 @@ pub(super) async fn check(
     };
     let mut say = |name: HeaderName, value| response.headers_mut().insert(name, value);
     say(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-    say(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST"));
+    say(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(methods));
     // The star does not stand for `authorization`.
     say(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("*, authorization"));
     say(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));

@@ -23,10 +23,10 @@ use tercet_replica::ClientName;
 
 use super::connection::Connection;
 use super::events;
-use super::http::{self, Problem, is_grpc};
-use crate::node::NodeHandle;
+use super::http::{self, Problem, is_grpc, path};
+use crate::node::{NodeHandle, Source};
 use crate::page;
-use crate::security::{Principal, Proof, Right, token_of};
+use crate::security::{Principal, Proof, Right, Scope, token_of};
 
 /// The requirement of a request on a port with TLS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,15 +35,24 @@ pub(super) enum Need {
     Nothing,
     /// A name. The handler asks for the right, because the path does not say what is called.
     Name,
+    /// A right that is not limited to prefixes.
     Right(Right),
+    /// A right for the stream in the path, or else for `default`.
+    OfStream(Right),
+    /// A right for any stream. If the request names streams, the handler checks each.
+    OfAny(Right),
 }
 
 const READ: Need = Need::Right(Right::Read);
-const APPEND: Need = Need::Right(Right::Append);
 const OPERATE: Need = Need::Right(Right::Operate);
+const READ_STREAM: Need = Need::OfStream(Right::Read);
+const APPEND_STREAM: Need = Need::OfStream(Right::Append);
+const OPERATE_STREAM: Need = Need::OfStream(Right::Operate);
+const READ_ANY: Need = Need::OfAny(Right::Read);
 
-/// All requests that have a handler, by method and path. The files of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 41] = [
+/// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
+/// of the page need the right to read.
+const ROUTES: [(&str, &str, Need); 59] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -51,11 +60,23 @@ const ROUTES: [(&str, &str, Need); 41] = [
     ("GET", "/livez", Need::Nothing),
     ("GET", "/readyz", Need::Nothing),
     ("GET", "/metrics", READ),
-    ("GET", "/openapi.json", READ),
-    ("GET", "/v1/records", READ),
-    ("POST", "/v1/records", APPEND),
-    ("DELETE", "/v1/records", OPERATE),
-    ("GET", "/v1/tail", READ),
+    ("GET", "/openapi.json", READ_ANY),
+    ("GET", "/v1/records", READ_STREAM),
+    ("POST", "/v1/records", APPEND_STREAM),
+    ("DELETE", "/v1/records", OPERATE_STREAM),
+    ("GET", "/v1/tail", READ_STREAM),
+    ("GET", "/v1/streams", READ_ANY),
+    ("GET", "/v1/streams/{name}", READ_STREAM),
+    ("PUT", "/v1/streams/{name}", OPERATE_STREAM),
+    ("PATCH", "/v1/streams/{name}", OPERATE_STREAM),
+    ("DELETE", "/v1/streams/{name}", OPERATE_STREAM),
+    ("GET", "/v1/streams/{name}/records", READ_STREAM),
+    ("POST", "/v1/streams/{name}/records", APPEND_STREAM),
+    ("DELETE", "/v1/streams/{name}/records", OPERATE_STREAM),
+    ("GET", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
+    ("PUT", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
+    ("DELETE", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
+    ("POST", "/v1/append", Need::Name),
     ("GET", "/v1/status", READ),
     ("GET", "/v1/explain", READ),
     ("GET", "/v1/members", READ),
@@ -64,13 +85,19 @@ const ROUTES: [(&str, &str, Need); 41] = [
     ("POST", "/v1/revoke", OPERATE),
     ("GET", "/v1/watch", READ),
     ("GET", "/v1/events", READ),
-    ("POST", "/tercet.v1.Log/Submit", APPEND),
-    ("POST", "/tercet.v1.Log/SubmitStream", APPEND),
-    ("POST", "/tercet.v1.Log/OpenSession", APPEND),
-    ("POST", "/tercet.v1.Log/Read", READ),
-    ("POST", "/tercet.v1.Log/ReadStream", READ),
-    ("POST", "/tercet.v1.Log/Tail", READ),
-    ("POST", "/tercet.v1.Log/Trim", OPERATE),
+    ("POST", "/tercet.v1.Log/Submit", APPEND_STREAM),
+    ("POST", "/tercet.v1.Log/SubmitStream", APPEND_STREAM),
+    ("POST", "/tercet.v1.Log/OpenSession", Need::OfAny(Right::Append)),
+    ("POST", "/tercet.v1.Log/Read", READ_STREAM),
+    ("POST", "/tercet.v1.Log/ReadStream", READ_STREAM),
+    ("POST", "/tercet.v1.Log/Tail", READ_STREAM),
+    ("POST", "/tercet.v1.Log/Trim", OPERATE_STREAM),
+    ("POST", "/tercet.v1.Streams/Append", Need::Name),
+    ("POST", "/tercet.v1.Streams/AppendMany", Need::Name),
+    ("POST", "/tercet.v1.Streams/ReadRecords", READ_ANY),
+    ("POST", "/tercet.v1.Streams/ListStreams", READ_ANY),
+    ("POST", "/tercet.v1.Streams/GetStream", READ_ANY),
+    ("POST", "/tercet.v1.Streams/ChangeStream", Need::OfAny(Right::Operate)),
     ("POST", "/tercet.v1.Cluster/Status", READ),
     ("POST", "/tercet.v1.Cluster/Explain", READ),
     ("POST", "/tercet.v1.Cluster/Watch", READ),
@@ -84,14 +111,14 @@ const ROUTES: [(&str, &str, Need); 41] = [
     ("POST", "/tercet.v1.Lab/Interfere", OPERATE),
     ("POST", "/grpc.health.v1.Health/Check", Need::Nothing),
     ("POST", "/grpc.health.v1.Health/Watch", Need::Nothing),
-    ("POST", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", READ),
-    ("POST", "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", READ),
+    ("POST", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", READ_ANY),
+    ("POST", "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", READ_ANY),
 ];
 
 /// Returns what a request needs, or `None` if it has no handler.
 pub(super) fn need_of(method: &Method, path: &str) -> Option<Need> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
-    let listed = ROUTES.iter().find(|(of, at, _)| *of == method && *at == path);
+    let listed = ROUTES.iter().find(|(of, at, _)| *of == method && path::fits(at, path));
     let is_file = || method == "GET" && page::find(path).is_some();
     listed.map(|(.., need)| *need).or_else(|| is_file().then_some(READ))
 }
@@ -177,13 +204,22 @@ fn admit(
         let why = &error.message;
         audit_refusal(node, &ClientName::ANONYMOUS, format_args!("{what} is refused: {why}"));
     })?;
-    if let Need::Right(right) = need {
-        allow(node, &principal, right, format_args!("{what}"))?;
+    let allow =
+        |right, scope: Scope<'_>| allow(node, &principal, right, scope, format_args!("{what}"));
+    match need {
+        Need::Nothing | Need::Name => {}
+        Need::Right(right) => allow(right, Scope::Cluster)?,
+        Need::OfAny(right) => allow(right, Scope::Any)?,
+        Need::OfStream(right) => match path::stream_in(request.uri().path())? {
+            Some(name) => allow(right, Scope::Stream(&name))
+                .map_err(|error| error.with_stream(name.as_str(), None))?,
+            None => allow(right, Scope::Stream(&Source::default().name))?,
+        },
     }
     if let Some(Arrival { connection, .. }) = arrival {
         connection.note_proof(proof.clone());
         // An operator must get in to revoke those who take all connections.
-        let as_operator = |full| principal.check(Right::Operate).map_err(|_| full);
+        let as_operator = |full| principal.check(Right::Operate, Scope::Cluster).map_err(|_| full);
         connection.assign(&principal.name).or_else(as_operator)?;
     }
     Ok(principal)
@@ -197,9 +233,10 @@ pub(super) fn allow(
     node: &NodeHandle,
     principal: &Principal,
     right: Right,
+    scope: Scope<'_>,
     what: fmt::Arguments<'_>,
 ) -> Result<(), ApiError> {
-    principal.check(right).inspect_err(|error| {
+    principal.check(right, scope).inspect_err(|error| {
         audit_refusal(node, &principal.name, format_args!("{what} is refused: {}", error.message));
     })
 }
@@ -275,7 +312,7 @@ pub(super) fn audit_refusal(node: &NodeHandle, client: &ClientName, what: fmt::A
 /// Answers a request that has no handler.
 fn without_handler(request: &Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
-    let others = ROUTES.iter().filter(|(_, at, _)| *at == path).map(|(of, ..)| *of);
+    let others = ROUTES.iter().filter(|(_, at, _)| path::fits(at, path)).map(|(of, ..)| *of);
     let others = others.collect::<Vec<_>>().join(", ");
     if others.is_empty() || is_grpc(request.headers()) {
         return http::nothing(method, path, request.headers());
@@ -358,25 +395,39 @@ mod tests {
         let token = |secret: &Secret, name: &str, right| {
             secret.token(&name.parse().unwrap(), &[right], None)
         };
+        let limited = |right, prefix: &str| {
+            secret.token_for_prefixes(
+                &"a".parse().unwrap(),
+                &[right],
+                &[prefix.parse().unwrap()],
+                None,
+            )
+        };
         let (open, named) = (Need::Nothing, Need::Name);
+        let enough = |kinds: &[fn(Right) -> Need], rights: &[Right]| -> Vec<Need> {
+            let needs = kinds.iter().flat_map(|kind| rights.iter().copied().map(kind));
+            needs.chain([open, named]).collect()
+        };
+        let all = [Need::OfAny, Need::OfStream, Need::Right];
         for (proof, token, enough_for) in [
             (Proof::Plain, token(&secret, "a", Right::Operate), vec![]),
             (Proof::Missing, String::new(), vec![open]),
             (Proof::Missing, token(&Secret::random(), "a", Right::Operate), vec![open]),
             (Proof::Missing, token(&secret, "gone", Right::Operate), vec![open]),
-            (Proof::Missing, token(&secret, "a", Right::Read), vec![open, named, READ]),
-            (Proof::Missing, token(&secret, "a", Right::Append), vec![open, named, APPEND]),
-            (
-                Proof::Missing,
-                token(&secret, "a", Right::Operate),
-                vec![open, named, READ, APPEND, OPERATE],
-            ),
+            (Proof::Missing, token(&secret, "a", Right::Read), enough(&all, &[Right::Read])),
+            (Proof::Missing, token(&secret, "a", Right::Append), enough(&all, &[Right::Append])),
+            (Proof::Missing, token(&secret, "a", Right::Operate), enough(&all, &Right::ALL)),
+            // The prefix covers both `default` and the stream in the paths.
+            (Proof::Missing, limited(Right::Read, "de"), enough(&all[..2], &[Right::Read])),
+            (Proof::Missing, limited(Right::Operate, "de"), enough(&all[..2], &Right::ALL)),
+            (Proof::Missing, limited(Right::Operate, "e"), enough(&all[..1], &Right::ALL)),
         ] {
             let arrival =
                 Arrival { connection: Arc::clone(&connection), from: [127, 0, 0, 1].into(), proof };
             for (method, path, need) in ROUTES {
+                let path = path.replace("{name}", "demo").replace("{consumer}", "e");
                 let request =
-                    Request::builder().method(method).uri(path).extension(arrival.clone());
+                    Request::builder().method(method).uri(&path).extension(arrival.clone());
                 let request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
                 let answer = router.clone().oneshot(request.body(Body::empty()).unwrap()).await;
                 let is_through = answer.unwrap().status() == StatusCode::IM_A_TEAPOT;
@@ -425,5 +476,10 @@ mod tests {
         assert_eq!(need_of(&Method::GET, "/app.js"), Some(READ));
         assert_eq!(need_of(&Method::HEAD, "/metrics"), Some(READ));
         assert_eq!(need_of(&Method::POST, "/v1/forgotten"), None);
+        for path in
+            ["/v1/streams/", "/v1/streams//records", "/v1/streams/a/", "/v1/streams/a/b/records"]
+        {
+            assert_eq!(need_of(&Method::GET, path), None, "{path}");
+        }
     }
 }

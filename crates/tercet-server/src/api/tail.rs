@@ -63,7 +63,7 @@ impl EncodedPage {
         let from_seq = records.first()?.seq;
         let mut message = BytesMut::new();
         let mut offsets = Vec::with_capacity(records.len());
-        for Record { seq, value } in records {
+        for Record { seq, value } in records.into_iter().map(Record::from) {
             offsets.push(u32::try_from(message.len()).expect("a page has few bytes"));
             let record = vec![v1::Record { seq, value }];
             v1::ReadResponse::new(record, 0).encode(&mut message).expect("the buffer grows");
@@ -230,6 +230,7 @@ mod tests {
 
     use tercet_client::v1::log_server::Log as _;
     use tercet_client::{ApiError, Reason};
+    use tercet_replica::Start;
     use tokio::sync::mpsc;
     use tokio_stream::StreamExt as _;
     use tonic::{Request, Status};
@@ -264,19 +265,17 @@ mod tests {
     }
 
     impl Owner {
-        fn read(&self, range: Range, next_seq: u64) -> Result<Page, ApiError> {
+        fn read(&self, range: &Range, next_seq: u64) -> Result<Page, ApiError> {
             if self.is_damaged.load(Ordering::Relaxed) {
                 return Err(ApiError::new(Reason::Overloaded, "an entry is damaged"));
             }
-            if range.from_seq < self.first_seq.load(Ordering::Relaxed) {
+            if matches!(range.start, Start::Seq(seq) if seq < self.first_seq.load(Ordering::Relaxed))
+            {
                 return Err(ApiError::new(Reason::Trimmed, "the record is trimmed"));
             }
-            let count = (range.bytes_max.div_ceil(VALUE_BYTES as u64)).min(range.limit);
-            let end = range.from_seq.saturating_add(count).min(next_seq);
-            let record = |seq| Record { seq, value: value(seq).into() };
-            let records: Vec<Record> = (range.from_seq..end).map(record).collect();
-            self.read.fetch_add(records.len() as u64, Ordering::Relaxed);
-            Ok(Page::new(records, next_seq))
+            let page = Page::of_stand_in(range, next_seq, |seq| value(seq).into());
+            self.read.fetch_add(page.records.len() as u64, Ordering::Relaxed);
+            Ok(page)
         }
     }
 
@@ -294,7 +293,7 @@ mod tests {
                     let Command::Read { range, reply, .. } = command else {
                         panic!("{command:?} is no read");
                     };
-                    reply.send(reads.read(range, seen.borrow().next_seq));
+                    reply.send(reads.read(&range, seen.borrow().next_seq));
                 }
             });
             let intake = Arc::new(Intake::new(Limits::default(), metrics));

@@ -27,7 +27,7 @@ use tower::{Service as _, ServiceExt as _};
 use super::Intake;
 use crate::config::Limits;
 use crate::history::{History, Reporter};
-use crate::node::{Answered, Command, NodeHandle, Page, Progress, Submit};
+use crate::node::{Answered, Command, NodeHandle, Page, Progress, Proposal};
 
 const MIB: usize = 1 << 20;
 /// How long to wait for an answer that must come.
@@ -89,7 +89,7 @@ impl Port {
         all_of(self.begin(&request).await).await
     }
 
-    async fn next_submit(&mut self) -> (Submit, oneshot::Sender<Answered>) {
+    async fn next_submit(&mut self) -> (Proposal, oneshot::Sender<Answered>) {
         let next = tokio::time::timeout(PATIENCE, self.submits.recv()).await;
         match next.expect("a submit in time") {
             Some(Command::Submit { submit, reply, .. }) => (submit, reply),
@@ -108,17 +108,16 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
     match command {
         Command::Barrier { reply } => drop(reply.send(Ok(()))),
         Command::Read { range, reply, .. } => {
-            let count = range.bytes_max.div_ceil(RECORD_BYTES as u64).min(range.limit);
-            let end = (range.from_seq + count).min(NEXT_SEQ);
-            let value = || Bytes::from(vec![b'x'; RECORD_BYTES]);
-            let records = (range.from_seq..end).map(|seq| Record { seq, value: value() });
-            reply.send(Ok(Page::new(records.collect(), NEXT_SEQ)));
+            reply
+                .send(Ok(Page::of_stand_in(&range, NEXT_SEQ, |_| vec![b'x'; RECORD_BYTES].into())));
         }
         Command::Status { reply } => drop(reply.send(v1::StatusResponse::default())),
         Command::Submit { .. } => drop(unanswered.send(command)),
         Command::Audit { .. } => {}
+        Command::Describe { reply, .. } => drop(reply.send(Ok(Vec::new()))),
         Command::Forward { .. }
         | Command::Members { .. }
+        | Command::WatchEnd { .. }
         | Command::FirstSince { .. }
         | Command::Look { .. }
         | Command::Interfere { .. }
@@ -296,6 +295,7 @@ async fn what_is_committed_is_not_in_flight() {
         index: 1,
         duplicate: false,
         key_held_ms: None,
+        results: Vec::new(),
         durable_on: [1, 2].into_iter().filter_map(NodeId::new).collect(),
     };
     let _ = reply.send(Ok(done).into());

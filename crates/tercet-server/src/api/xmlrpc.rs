@@ -25,8 +25,8 @@ use super::http::headers::{self, ContentType};
 use super::rights::allow;
 use super::{intake, xml};
 use crate::lab::xmlrpc as lab;
-use crate::node::Submit;
-use crate::security::{Principal, Right};
+use crate::node::{Source, Submit};
+use crate::security::{Principal, Right, Scope};
 
 /// The result of `SubmitValue`. Clients compare it letter by letter.
 const SUCCESS: &str = "Success: Value logged and distributed.";
@@ -219,7 +219,13 @@ fn called_method(
 ) -> Result<&'static Method, Fault> {
     let method = find(lab::methods(context), name)?;
     if !caller.name.is_anonymous() {
-        allow(&context.node, caller, method.right, format_args!("{name}"))
+        let default = Source::default().name;
+        let scope = match name {
+            "SubmitValue" | "GetLog" => Scope::Stream(&default),
+            _ if name.starts_with("system.") => Scope::Any,
+            _ => Scope::Cluster,
+        };
+        allow(&context.node, caller, method.right, scope, format_args!("{name}"))
             .map_err(|error| fault_of(&error))?;
         return Ok(method);
     }
@@ -249,7 +255,7 @@ async fn submit_value(context: Context, params: Vec<Value>) -> Result<Value, Fau
         never_forward: false,
         deadline: context.intake.deadline(begun, None),
     };
-    match context.intake.submit(&context.node, submit, begun).await {
+    match context.intake.submit(&context.node, submit.into(), begun).await {
         Ok(_) => Ok(Value::String(SUCCESS.to_owned())),
         Err(error) => Err(fault_of(&error)),
     }

@@ -61,7 +61,7 @@ impl Driver<'_> {
         self.local.introduction.replace(self.replica.introduction());
         let status = self.status();
         let (refuses_records, generation) = (status.refuses_records, status.generation);
-        let is_unwritable = status.unwritable;
+        let (is_unwritable, free_bytes) = (status.unwritable, status.free_bytes);
         let faults = lab_faults(status.node, &status.lab_faults, &status.lab_remedies);
         let said = explain(&[(self.local.node.to_string(), Ok(status))]);
         let (raft, is_stopping) = (self.replica.raft(), self.desk.progress.borrow().stopping);
@@ -80,6 +80,9 @@ impl Driver<'_> {
         let remembered = self.replica.status().remembered_requests;
         self.desk.metrics.note_requests(remembered, self.replica.memory());
         self.desk.metrics.note_versions(self.replica.versions());
+        let cleaning = self.replica.cleaning();
+        let before = std::mem::replace(&mut self.relocated_bytes, cleaning.relocated_bytes);
+        self.desk.metrics.note_space(free_bytes, &cleaning, before);
         self.desk.reporter.health(health(said, faults));
         let next = Condition {
             unready,

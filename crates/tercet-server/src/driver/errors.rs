@@ -2,7 +2,7 @@
 
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_raft::{NodeId, Profile, RoleKind, TransferError};
-use tercet_replica::{MemberError, ReadError, SubmitError};
+use tercet_replica::{MemberError, ReadError, StreamError, StreamRefusal, SubmitError};
 
 use super::{Driver, replica_config};
 
@@ -114,6 +114,14 @@ impl Driver<'_> {
                 "the session was not used for ten minutes, or this request of it was answered: read \
                  whether it was appended, and open another session",
             ),
+            SubmitError::Stream(error) => stream_error(&error),
+            SubmitError::UpgradeNeeded => upgrade_needed(),
+            SubmitError::CatchingUp => {
+                let why = "the leader is still reading its log: try again later";
+                let mut error = ApiError::new(Reason::Repairing, why);
+                error.retry_after_ms = Some(50);
+                error
+            }
             SubmitError::Member(error) => member_error(error),
             SubmitError::LeadershipLost => ApiError::new(
                 Reason::LeadershipLost,
@@ -202,9 +210,42 @@ MemberError::NoQuorumAfter { missing } => {
     ApiError::new(reason, why)
 }
 
+pub(super) fn upgrade_needed() -> ApiError {
+    let why = "the version of this cluster has no streams: install this program on all nodes, and run \
+               tercet upgrade";
+    ApiError::new(Reason::UpgradeNeeded, why)
+}
+
+fn stream_error(error: &StreamError) -> ApiError {
+    let (reason, next_seq, first_seq) = match error.why {
+        StreamRefusal::NotFound => (Reason::NotFound, None, None),
+        StreamRefusal::Recreated => (Reason::Recreated, None, None),
+        StreamRefusal::Exists => (Reason::Exists, None, None),
+        StreamRefusal::Conflict { next_seq } => (Reason::Conflict, Some(next_seq), None),
+        StreamRefusal::Moved { position, .. } => (Reason::Conflict, Some(position), None),
+        StreamRefusal::Future { next_seq } => (Reason::Future, Some(next_seq), None),
+        StreamRefusal::Trimmed { first_seq } => (Reason::Trimmed, None, Some(first_seq)),
+        StreamRefusal::TooManyStreams | StreamRefusal::TooManyPositions => {
+            (Reason::TooMany, None, None)
+        }
+        StreamRefusal::TooLarge { .. } => (Reason::TooLarge, None, None),
+        StreamRefusal::Invalid(_) => (Reason::Invalid, None, None),
+    };
+    let mut answer = ApiError::new(reason, error.to_string()).with_outcome(Outcome::NotAppended);
+    (answer.next_seq, answer.first_seq) = (next_seq, first_seq);
+    let consumer = if let StreamRefusal::Moved { consumer, .. } = &error.why {
+        Some(consumer.as_str())
+    } else {
+        None
+    };
+    answer.with_stream(error.stream.as_str(), consumer)
+}
+
 /// Returns the answer to a client whose read failed.
 pub(crate) fn read_error(error: ReadError) -> ApiError {
     let (reason, first_seq) = match error {
+        ReadError::Stream(error) => return stream_error(&error),
+        ReadError::Repairing => (Reason::Repairing, None),
         ReadError::Damaged { .. } => (Reason::Overloaded, None),
         ReadError::Trimmed { first_seq } => (Reason::Trimmed, Some(first_seq)),
         ReadError::Wal(_) | ReadError::Records(_) | ReadError::Unsupported(_) => {
@@ -213,6 +254,6 @@ pub(crate) fn read_error(error: ReadError) -> ApiError {
     };
     let mut answer = ApiError::new(reason, error.to_string());
     answer.first_seq = first_seq;
-    answer.retry_after_ms = (reason == Reason::Overloaded).then_some(50);
+    answer.retry_after_ms = matches!(reason, Reason::Overloaded | Reason::Repairing).then_some(50);
     answer.with_outcome(Outcome::NotAppended)
 }

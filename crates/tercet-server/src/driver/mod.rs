@@ -18,6 +18,7 @@ mod errors;
 mod notes;
 mod peers;
 mod reads;
+mod streams;
 mod transfers;
 mod upgrade;
 mod view;
@@ -43,6 +44,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(crate) use self::errors::read_error;
 use self::peers::{Forwarded, PeerLink};
 use self::reads::{BarrierWaiter, read_records};
+use self::streams::CatalogWaiters;
 use self::transfers::TransferWaiter;
 use self::view::role_name;
 use crate::api::Intake;
@@ -53,7 +55,7 @@ use crate::config::{ServerConfig, ServerOptions};
 use crate::history::Reporter;
 use crate::lab;
 use crate::metrics::Metrics;
-use crate::node::{Answered, Command, Progress, ReadReply, Submit};
+use crate::node::{Answered, Command, Progress, Proposal, ReadReply};
 use crate::peer::hello::Local;
 use crate::peer::link::{Links, Mailbox};
 use crate::security::Guard;
@@ -158,10 +160,13 @@ struct Driver<'a> {
     diagnosis_due: Option<Instant>,
     /// Whether the cluster fails to begin, although all nodes have met.
     standstill: diagnosis::Standstill,
-    /// The receivers of the answers to submits, by tag.
-    replies: BTreeMap<u64, ReplyTo>,
+    /// The receivers of the answers to submits, by tag, each with the number of its records.
+    replies: BTreeMap<u64, (ReplyTo, usize)>,
     /// The receivers of the answers to read barriers, by tag.
     barriers: BTreeMap<u64, BarrierWaiter>,
+    catalog: CatalogWaiters,
+    /// The bytes that the replica had relocated when the metrics were last updated.
+    relocated_bytes: u64,
     /// The callers that wait for a transfer of leadership to end.
     transfers: Vec<TransferWaiter>,
     /// The transfers that were forwarded and are not answered yet, by id, each with the leader.
@@ -257,6 +262,8 @@ pub(crate) async fn run(
         local,
         replies: BTreeMap::new(),
         barriers: BTreeMap::new(),
+        catalog: CatalogWaiters::default(),
+        relocated_bytes: 0,
         transfers: Vec::new(),
         forwarded: BTreeMap::new(),
         submits: Vec::new(),
@@ -424,6 +431,7 @@ impl Driver<'_> {
         let unreported = self.desk.reporter.due();
         lab.into_iter()
             .chain(unreported)
+            .chain(self.catalog.due())
             .chain(stop_at)
             .chain(self.values_due.filter(|_| self.job_began.is_none()))
             .fold(due, Instant::min)
@@ -498,12 +506,13 @@ impl Driver<'_> {
         self.next_tag
     }
 
-    fn enqueue(&mut self, client: ClientName, submit: Submit, reply: ReplyTo) {
+    fn enqueue(&mut self, client: ClientName, submit: Proposal, reply: ReplyTo) {
         let tag = self.tag();
-        self.replies.insert(tag, reply);
+        self.replies.insert(tag, (reply, submit.record_count()));
         self.submits.push(tercet_replica::Submit {
             tag,
             records: submit.records,
+            operations: submit.operations,
             client,
             request: submit.request.expect("a submit has a name when it reaches the driver"),
             expect_next: submit.expect_next,
@@ -527,6 +536,15 @@ impl Driver<'_> {
             }
             Command::Read { range, linearizable: false, reply } => {
                 self.read(range, reply);
+            }
+            Command::Describe { query, linearizable: true, reply } => {
+                self.read_barrier(BarrierWaiter::Describe(query, reply))?;
+            }
+            Command::Describe { query, linearizable: false, reply } => {
+                let _ = reply.send(self.describe(&query));
+            }
+            Command::WatchEnd { stream_id, reply } => {
+                let _ = reply.send(self.watch_end(stream_id));
             }
             Command::FirstSince { age, reply } => {
                 let _ = reply.send(self.replica.first_since(self.now(), age).map_err(read_error));
@@ -568,6 +586,7 @@ impl Driver<'_> {
         // Publish before the answers. A client that reads after its answer must find its records, if
         // this node has them on disk.
         self.publish();
+        self.follow_catalog();
         while let Some(unread) = self.replica.poll_unread() {
             self.reader.begin(unread);
         }
@@ -576,11 +595,11 @@ impl Driver<'_> {
                 Effect::Send { to, message } => self.desk.lab.send(&self.links, to, message),
                 Effect::SendOut { to, home, message } => self.links.send_to(to, home, &message),
                 Effect::Submitted { tag, result } => {
-                    let Some(reply) = self.replies.remove(&tag) else {
+                    let Some((reply, records)) = self.replies.remove(&tag) else {
                         continue;
                     };
                     let result = result.map_err(|error| self.submit_error(error));
-                    self.desk.metrics.count_submit(&result);
+                    self.desk.metrics.count_submit(&result, records);
                     match reply {
                         ReplyTo::Here(reply) => {
                             let at = self.timing.answered(tag, &self.desk.metrics);

@@ -7,10 +7,11 @@ use tercet_raft::{NodeId, Profile};
 use tercet_replica::{ClientName, Fatal, Submitted};
 use tokio::sync::oneshot;
 
+use super::errors::upgrade_needed;
 use super::view::profile_name;
 use super::{Driver, ReplyTo};
 use crate::forward::{self, ForwardReply};
-use crate::node::{Answered, Submit};
+use crate::node::{Answered, Proposal};
 use crate::peer::frame::{Frame, Kind};
 use crate::peer::hello::{Caller, Channel};
 use crate::peer::link::{Body, LinkEvent, ReceivedMessage};
@@ -92,16 +93,14 @@ impl Driver<'_> {
     fn on_forward(&mut self, from: NodeId, frame: Frame) -> Result<(), Fatal> {
         match frame.kind {
             Kind::Forward => match forward::decode_submit(frame.message) {
-                Ok((id, client, submit)) => match self
-                    .desk
-                    .intake
-                    .take(&self.desk.budget.share_of(&client), &submit.records)
-                {
-                    Ok(_taken) => {
-                        self.enqueue(client, submit, ReplyTo::Peer { node: from, id, _taken });
+                Ok((id, client, submit)) => {
+                    match self.desk.intake.take(&self.desk.budget.share_of(&client), &submit) {
+                        Ok(_taken) => {
+                            self.enqueue(client, submit, ReplyTo::Peer { node: from, id, _taken });
+                        }
+                        Err(error) => self.answer_forwarded(from, id, &Err(error)),
                     }
-                    Err(error) => self.answer_forwarded(from, id, &Err(error)),
-                },
+                }
                 Err(why) => {
                     self.warn(format!("a forwarded submit of {from} cannot be read: {why}"));
                 }
@@ -128,13 +127,18 @@ impl Driver<'_> {
         &mut self,
         to: u8,
         client: &ClientName,
-        submit: &Submit,
+        submit: &Proposal,
         reply: oneshot::Sender<Answered>,
     ) {
         let Some(peer) = NodeId::new(to).filter(|peer| self.peers.contains_key(peer)) else {
             let _ = reply.send(Err(self.no_leader()).into());
             return;
         };
+        // The leader may run a program that knows no operations.
+        if !submit.operations.is_empty() && !self.has_streams() {
+            let _ = reply.send(Err(upgrade_needed()).into());
+            return;
+        }
         let id = self.tag();
         let message = forward::encode_submit(id, client, submit);
         // Forwarded submits do not pass the lab's gate, so a cut link must be checked here.

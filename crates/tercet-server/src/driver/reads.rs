@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::{Driver, read_error};
 use crate::api::admin::EntriesPage;
-use crate::node::{Page, Range, ReadReply};
+use crate::node::{DescribeReply, Page, Query, Range, ReadReply};
 
 /// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
 /// are likely to be in the page cache, and reading them takes no longer than handing the read over.
@@ -21,6 +21,26 @@ pub(super) enum BarrierWaiter {
     Barrier(oneshot::Sender<Result<(), ApiError>>),
     /// A reader. Its records are read as soon as the barrier is confirmed.
     Read(Range, ReadReply),
+    /// A caller that asked about streams.
+    Describe(Query, DescribeReply),
+}
+
+impl BarrierWaiter {
+    fn needs_catalog(&self) -> bool {
+        match self {
+            Self::Barrier(_) => false,
+            Self::Read(range, _) => !range.source.name.is_default(),
+            Self::Describe(..) => true,
+        }
+    }
+
+    pub(super) fn fail(self, error: ApiError) {
+        match self {
+            Self::Barrier(reply) => drop(reply.send(Err(error))),
+            Self::Read(_, reply) => reply.send(Err(error)),
+            Self::Describe(_, reply) => drop(reply.send(Err(error))),
+        }
+    }
 }
 
 impl Driver<'_> {
@@ -39,12 +59,19 @@ impl Driver<'_> {
 
     /// Answers a caller whose read barrier was confirmed, or failed.
     pub(super) fn end_barrier(&mut self, waiter: BarrierWaiter, done: Result<(), ApiError>) {
-        match (waiter, done) {
-            (BarrierWaiter::Barrier(reply), done) => {
-                let _ = reply.send(done);
-            }
-            (BarrierWaiter::Read(range, reply), Ok(())) => self.read(range, reply),
-            (BarrierWaiter::Read(_, reply), Err(error)) => reply.send(Err(error)),
+        match done {
+            Ok(()) if waiter.needs_catalog() => self.await_catalog(waiter),
+            Ok(()) => self.serve_waiter(waiter),
+            Err(error) => waiter.fail(error),
+        }
+    }
+
+    /// Answers a caller from what this node has applied now.
+    pub(super) fn serve_waiter(&self, waiter: BarrierWaiter) {
+        match waiter {
+            BarrierWaiter::Barrier(reply) => drop(reply.send(Ok(()))),
+            BarrierWaiter::Read(range, reply) => self.read(range, reply),
+            BarrierWaiter::Describe(query, reply) => drop(reply.send(self.describe(&query))),
         }
     }
 
@@ -72,7 +99,13 @@ impl Driver<'_> {
     pub(super) fn read(&self, range: Range, reply: ReadReply) {
         let limit = usize::try_from(range.limit).unwrap_or(usize::MAX);
         let bytes_max = usize::try_from(range.bytes_max).unwrap_or(usize::MAX);
-        self.go_on_reading(Reading::new(range.from_seq.max(1), limit, bytes_max), reply);
+        let Range { source, start, .. } = range;
+        if !source.name.is_default()
+            && let Err(error) = self.check_streams()
+        {
+            return reply.send(Err(error));
+        }
+        self.go_on_reading(Reading::of(source.name, source.id, start, limit, bytes_max), reply);
     }
 
     /// Continues a read until it has enough records for an answer. Long reads from the disk are
@@ -92,10 +125,7 @@ impl Driver<'_> {
                 Err(error) => break Err(error),
             }
         };
-        reply.send(match records {
-            Ok(records) => Ok(Page::new(records, self.replica.next_seq())),
-            Err(error) => Err(read_error(error)),
-        });
+        reply.send(records.map(Page::from).map_err(read_error));
     }
 }
 

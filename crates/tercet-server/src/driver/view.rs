@@ -11,6 +11,7 @@ use tercet_replica::{IdentityState, Member, ReplicaStatus, SlowDisk, UNKNOWN_VAL
 
 use super::errors::MAKE_SPACE;
 use super::{Driver, PeerLink};
+use crate::operations::retention_message;
 
 /// The time that a peer has for its first answer on a new link.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
@@ -115,6 +116,7 @@ impl Driver<'_> {
             problems.push(format!("{}: the others take the records", self.full_disks()));
         }
         problems.extend(damage(&raft.faulty));
+        problems.extend(self.replica.streams_problem());
         if let Some(SlowDisk { usual, latest }) = status.slow_disk {
             problems.push(format!(
                 "the disk has become slow: a sync takes {latest:.1?}, usually {usual:.1?}"
@@ -231,15 +233,7 @@ impl Driver<'_> {
                 .and_then(|raft| raft.election_at)
                 .map(|at| at.since(self.now()))
                 .map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX)),
-            retention: Some(v1::Retention {
-                age_ms: self
-                    .config
-                    .retention
-                    .age
-                    .map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
-                bytes: self.config.retention.bytes,
-                records: self.config.retention.records,
-            }),
+            retention: Some(retention_message(self.config.retention)),
             uptime_ms: u64::try_from(self.desk.started.elapsed().as_millis()).unwrap_or(u64::MAX),
         }
     }

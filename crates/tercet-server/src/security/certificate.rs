@@ -56,6 +56,7 @@ impl Subject {
             return Ok(Principal {
                 name: ClientName::own("node"),
                 may: vec![Right::Operate],
+                prefixes: None,
                 expires,
             });
         }
@@ -69,7 +70,7 @@ impl Subject {
                  OU=tercet-append or OU=tercet-operate"
             ));
         }
-        Ok(Principal { name, may, expires })
+        Ok(Principal { name, may, prefixes: None, expires })
     }
 
     /// Checks that the certificate of this node is valid now.

@@ -127,7 +127,7 @@ impl ClientTrust {
                     .to_owned(),
             ),
             (Proof::Plain, _) => {
-                Ok(Principal { name: ClientName::ANONYMOUS, may: vec![Right::Operate], expires: None })
+                Ok(Principal { name: ClientName::ANONYMOUS, may: vec![Right::Operate], prefixes: None, expires: None })
             }
             (Proof::Token(token), _) => self.tokens.check(token),
             (Proof::Certificate(certificate), Some(verifier)) => certificate.owner(verifier),

@@ -21,8 +21,8 @@ use self::certificate::{Subject, verifier, verify};
 use self::clients::ClientTrust;
 pub(crate) use self::clients::Proof;
 pub use self::secret::Secret;
-pub use self::token::Right;
-pub(crate) use self::token::{Principal, token_of};
+pub use self::token::{Prefix, Right};
+pub(crate) use self::token::{Principal, Scope, token_of};
 use crate::config::ServerConfig;
 use crate::peer::transport::PeerTrust;
 

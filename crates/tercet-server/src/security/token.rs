@@ -14,7 +14,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use ring::hmac::{self, HMAC_SHA256};
 use serde::{Deserialize, Serialize};
 use tercet_client::{Access, ApiError, Reason};
-use tercet_replica::ClientName;
+use tercet_replica::{ClientName, NAME_BYTES_MAX, Name};
 
 use super::{Secret, since_1970};
 use crate::api::one_header;
@@ -61,11 +61,41 @@ impl FromStr for Right {
     }
 }
 
+/// The beginning of the names of streams, to which a token limits its rights.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Prefix(String);
+
+impl FromStr for Prefix {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.parse::<Name>().is_ok() || matches!(text, "." | "..") {
+            return Ok(Self(text.to_owned()));
+        }
+        Err(format!(
+            "a prefix is the beginning of a name, without a wildcard: 1 to {NAME_BYTES_MAX} of the \
+             characters A-Z, a-z, 0-9, '.', '_' and '-'"
+        ))
+    }
+}
+
+/// What a right is needed for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Scope<'a> {
+    /// The cluster. A right that is limited to prefixes is not enough.
+    Cluster,
+    Stream(&'a Name),
+    /// Any stream at all.
+    Any,
+}
+
 /// The client that makes a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Principal {
     pub(crate) name: ClientName,
     pub(super) may: Vec<Right>,
+    /// If set, the rights hold only for streams whose names begin with one of these.
+    pub(super) prefixes: Option<Vec<String>>,
     /// When its token or its certificate expires, since 1970.
     pub(super) expires: Option<Duration>,
 }
@@ -75,10 +105,22 @@ pub(crate) struct Principal {
 struct Claims {
     #[serde(rename = "sub")]
     name: String,
+    /// The rights for everything. A node of an older release reads only these, so a token with `limited`
+    /// has none.
     may: Vec<Right>,
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    limited: Option<Limited>,
     /// When the token expires, in seconds since 1970.
     #[serde(rename = "exp", skip_serializing_if = "Option::is_none", default)]
     expires: Option<u64>,
+}
+
+/// Rights for the streams whose names begin with one of the prefixes.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Limited {
+    may: Vec<Right>,
+    prefixes: Vec<String>,
 }
 
 impl Principal {
@@ -86,9 +128,9 @@ impl Principal {
     ///
     /// # Errors
     /// `FORBIDDEN` if it has not.
-    pub(crate) fn check(&self, right: Right) -> Result<(), ApiError> {
+    pub(crate) fn check(&self, right: Right, scope: Scope<'_>) -> Result<(), ApiError> {
         if self.may.contains(&right) || self.may.contains(&Right::Operate) {
-            return Ok(());
+            return self.check_scope(scope);
         }
         let may: Vec<&str> = self.may.iter().map(|right| right.as_str()).collect();
         let why = format!(
@@ -99,6 +141,40 @@ impl Principal {
         );
         Err(ApiError::new(Reason::Forbidden, why))
     }
+
+    fn check_scope(&self, scope: Scope<'_>) -> Result<(), ApiError> {
+        let Some(prefixes) = &self.prefixes else { return Ok(()) };
+        let needs = match scope {
+            Scope::Any => return Ok(()),
+            Scope::Stream(name)
+                if prefixes.iter().any(|prefix| name.as_str().starts_with(prefix)) =>
+            {
+                return Ok(());
+            }
+            Scope::Stream(name) => {
+                format!("the stream {name}: use a token with a --prefix of that name")
+            }
+            Scope::Cluster => "the whole cluster: use a token without --prefix".to_owned(),
+        };
+        let why = format!(
+            "\"{}\" may use only streams whose names begin with {}, but this is for {needs}",
+            self.name,
+            prefixes.join(" or "),
+        );
+        Err(ApiError::new(Reason::Forbidden, why))
+    }
+
+    /// Returns the prefixes of the names that begin with `wanted` and that the principal's rights hold
+    /// for. They are sorted, and none begins with another.
+    pub(crate) fn narrow(&self, wanted: &str) -> Vec<String> {
+        let Some(own) = &self.prefixes else { return vec![wanted.to_owned()] };
+        let related = own.iter().filter(|own| own.starts_with(wanted) || wanted.starts_with(*own));
+        let mut prefixes: Vec<String> =
+            related.map(|own| own.as_str().max(wanted).to_owned()).collect();
+        prefixes.sort();
+        prefixes.dedup_by(|later, earlier| later.starts_with(&*earlier));
+        prefixes
+    }
 }
 
 impl Secret {
@@ -108,8 +184,28 @@ impl Secret {
     /// # Panics
     /// If the time is beyond the reach of the system's clock.
     pub fn token(&self, name: &ClientName, may: &[Right], valid_for: Option<Duration>) -> String {
+        self.token_for_prefixes(name, may, &[], valid_for)
+    }
+
+    /// Makes a token as [`Self::token`] does. If there are prefixes, its rights hold only for the streams
+    /// whose names begin with one of them, and not for the cluster.
+    ///
+    /// # Panics
+    /// If the time is beyond the reach of the system's clock.
+    pub fn token_for_prefixes(
+        &self,
+        name: &ClientName,
+        may: &[Right],
+        prefixes: &[Prefix],
+        valid_for: Option<Duration>,
+    ) -> String {
         let expires = valid_for.map(|valid_for| since_1970().saturating_add(valid_for).as_secs());
-        let claims = Claims { name: name.to_string(), may: may.to_vec(), expires };
+        let mut claims =
+            Claims { name: name.to_string(), may: may.to_vec(), limited: None, expires };
+        if !prefixes.is_empty() {
+            let prefixes = prefixes.iter().map(|Prefix(text)| text.clone()).collect();
+            claims.limited = Some(Limited { may: std::mem::take(&mut claims.may), prefixes });
+        }
         install_hmac();
         let key = EncodingKey::from_secret(&self.token_key()).expect("the key is not empty");
         jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key)
@@ -156,10 +252,15 @@ impl Tokens {
                 }
                 Err(_) => return Err(refuse("this is no whole token")),
             };
+            let (may, prefixes) = match claims.limited {
+                Some(Limited { may, prefixes }) => (may, Some(prefixes)),
+                None => (claims.may, None),
+            };
             return Ok(Principal {
                 name: ClientName::new(&claims.name)
                     .ok_or_else(|| refuse("the token has no name"))?,
-                may: claims.may,
+                may,
+                prefixes,
                 expires: claims.expires.map(Duration::from_secs),
             });
         }
@@ -273,14 +374,55 @@ mod tests {
         for given in [format!("Bearer {token}"), format!("basic {password}")] {
             let principal = principal(&secret, &with(&given)).unwrap();
             assert_eq!(principal.name.as_str(), "billing");
-            assert_eq!(principal.check(Right::Append), Ok(()));
-            let refused = principal.check(Right::Read).unwrap_err();
+            assert_eq!(principal.check(Right::Append, Scope::Cluster), Ok(()));
+            let refused = principal.check(Right::Read, Scope::Cluster).unwrap_err();
             assert_eq!(refused.reason, Reason::Forbidden);
             assert!(refused.message.contains("\"billing\" may append"), "{refused}");
         }
         let operator = secret.token(&"ops".parse().unwrap(), &[Right::Operate], None);
         let operator = principal(&secret, &with(&format!("Bearer {operator}"))).unwrap();
-        assert_eq!(Right::ALL.map(|right| operator.check(right)), [Ok(()), Ok(()), Ok(())]);
+        assert_eq!(
+            Right::ALL.map(|right| operator.check(right, Scope::Cluster)),
+            [Ok(()), Ok(()), Ok(())]
+        );
+    }
+
+    fn limited(secret: &Secret, prefixes: &[&str]) -> String {
+        let prefixes: Vec<Prefix> = prefixes.iter().map(|text| text.parse().unwrap()).collect();
+        secret.token_for_prefixes(&"shop".parse().unwrap(), &[Right::Operate], &prefixes, None)
+    }
+
+    #[test]
+    fn a_limited_token_has_no_rights_in_the_claim_that_older_nodes_read() {
+        let token = limited(&Secret::random(), &["a."]);
+        let claims =
+            base64::prelude::BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap());
+        assert_eq!(
+            String::from_utf8(claims.unwrap()).unwrap(),
+            r#"{"sub":"shop","may":[],"limited":{"may":["operate"],"prefixes":["a."]}}"#
+        );
+        for bad in ["", "shop*", "a b", "ä", &"a".repeat(250)] {
+            assert!(bad.parse::<Prefix>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_list_is_narrowed_to_the_names_that_may_be_read() {
+        let secret = Secret::random();
+        let token = limited(&secret, &["b", "ab", "ba", "aab", "ab"]);
+        let principal = principal(&secret, &with(&format!("Bearer {token}"))).unwrap();
+        let words = ["", "a", "aa", "aab", "aaba", "ab", "abb", "b", "ba", "bb", "c"];
+        for wanted in words {
+            let prefixes = principal.narrow(wanted);
+            assert!(prefixes.is_sorted());
+            for word in &words[1..] {
+                let may =
+                    principal.check(Right::Read, Scope::Stream(&word.parse().unwrap())).is_ok();
+                let listed = prefixes.iter().filter(|prefix| word.starts_with(*prefix)).count();
+                assert_eq!(listed, usize::from(may && word.starts_with(wanted)), "{wanted} {word}");
+            }
+        }
+        assert_eq!(principal.narrow(""), ["aab", "ab", "b"]);
     }
 
     #[test]
@@ -316,7 +458,8 @@ mod tests {
         ] {
             refused(&with(&format!("Bearer {forged}")));
         }
-        let past = Claims { name: "x".into(), may: vec![Right::Read], expires: Some(1) };
+        let past =
+            Claims { name: "x".into(), may: vec![Right::Read], limited: None, expires: Some(1) };
         let key = EncodingKey::from_secret(&secret.token_key()).unwrap();
         let past = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &past, &key).unwrap();
         assert!(refused(&with(&format!("Bearer {past}"))).contains("has expired"));

@@ -30,6 +30,7 @@ Anyone who has the file can act as any of the nodes.")]
     /// as one string, which the client needs in TERCET_URL
     #[command(
         after_help = "Examples:\n  tercet token --config demo.toml --name billing --may append,read\n  \
+tercet token --config demo.toml --name shop --may append,read --prefix shop.\n  \
 TERCET_URL=tercet://… tercet submit paid   (on any machine)\n\n\
 Anyone who has the token can use it. The file is needed only here: all nodes with the same secret accept the token."
     )]

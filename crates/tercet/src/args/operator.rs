@@ -35,6 +35,10 @@ pub(crate) struct TokenArgs {
     /// Rights of the client: read, append, or operate, which is everything
     #[arg(long, required = true, value_delimiter = ',', value_name = "RIGHT,…")]
     pub(crate) may: Vec<Right>,
+    /// Limit the rights to streams whose names begin with this; can be repeated. Such a token has no
+    /// rights for the cluster itself, such as its status
+    #[arg(long = "prefix", value_name = "PREFIX")]
+    pub(crate) prefixes: Vec<tercet_server::Prefix>,
     /// Time after which the token is not valid any more, such as 90days [default: never]
     #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
     pub(crate) valid_for: Option<Duration>,

@@ -17,7 +17,7 @@ pub(crate) fn token(args: &TokenArgs, json: bool) -> anyhow::Result<u8> {
     }
     let (config, name) = args.config.as_ref().zip(args.name.as_ref()).expect("both are required");
     let (secrets, addresses) = secrets_of(config)?;
-    let token = secrets[0].token(name, &args.may, args.valid_for);
+    let token = secrets[0].token_for_prefixes(name, &args.may, &args.prefixes, args.valid_for);
     let authority = secrets[0].fingerprint();
     let url = ClusterUrl { addresses, token: token.clone(), authority }.to_string();
     output::line(match (json, args.bearer) {

@@ -212,7 +212,7 @@ fn is_utf16(charset: &str) -> bool {
 }
 
 /// Returns text in UTF-8, without a byte order mark.
-fn as_utf8(body: &Bytes, charset: Option<&str>) -> Result<Bytes, Problem> {
+pub(super) fn as_utf8(body: &Bytes, charset: Option<&str>) -> Result<Bytes, Problem> {
     match tercet_text::decode_as(body, charset) {
         Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text.as_bytes())),
         Ok(Cow::Owned(text)) => Ok(text.into_bytes().into_boxed_slice().into()),

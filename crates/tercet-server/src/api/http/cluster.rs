@@ -18,7 +18,9 @@ use super::{Problem, headers, invalid, quoted};
 use crate::api::Context;
 use crate::api::grpc::{explained, member_request};
 use crate::history::is_kind;
+use crate::metrics::Metrics;
 use crate::node::NodeHandle;
+use crate::stream_metrics::StreamMetrics;
 use crate::watch;
 
 /// Get the state of this node
@@ -315,12 +317,18 @@ pub(in crate::api) async fn metrics(
     const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     let metrics = context.node.metrics();
-    if context.node.condition.borrow().stuck().is_some() {
+    let is_stuck = context.node.condition.borrow().stuck().is_some();
+    if is_stuck {
         metrics.note_health(NO_QUORUM, false);
     }
+    let mut text = metrics.encode();
+    // A node that cannot tell of its streams still has the other metrics.
+    if !is_stuck && let Ok(streams) = StreamMetrics::collect(&context.node).await {
+        text = text.trim_end_matches("# EOF\n").to_owned() + &streams.encode();
+    }
     let (kind, text) = match headers::negotiate(&headers, &[PROMETHEUS, OPEN_METRICS])? {
-        Some(PROMETHEUS) => (PROMETHEUS, metrics.encode_for_prometheus()),
-        Some(_) | None => (OPEN_METRICS, metrics.encode()),
+        Some(PROMETHEUS) => (PROMETHEUS, Metrics::for_prometheus(&text)),
+        Some(_) | None => (OPEN_METRICS, text),
     };
     Ok(([(header::CONTENT_TYPE, kind), (header::VARY, "Accept")], text).into_response())
 }

@@ -1,14 +1,17 @@
 //! The HTTP API: its routes, and the answer to a request that has none.
 //!
-//! `params`, `headers` and `body` turn a whole request into types before a handler acts on it. A part that
-//! they cannot read is an error, never a default. `records` and `cluster` have the handlers.
+//! `path`, `params`, `headers` and `body` turn a whole request into types before a handler acts on it. A part that
+//! they cannot read is an error, never a default. The other modules have the handlers.
 
+pub(super) mod append;
 pub(super) mod body;
 pub(super) mod cluster;
 pub(super) mod headers;
 pub(super) mod params;
+pub(super) mod path;
 mod problem;
 pub(super) mod records;
+pub(super) mod streams;
 #[cfg(test)]
 mod tests;
 
@@ -24,11 +27,23 @@ use crate::page;
 pub(super) use problem::{Problem, status_of};
 
 pub(super) fn router(context: Context) -> Router {
+    let records = get(records::read).post(records::submit).delete(records::trim);
+    let stream = get(streams::describe)
+        .put(streams::create)
+        .patch(streams::configure)
+        .delete(streams::delete);
+    let position =
+        get(streams::position).put(streams::store_position).delete(streams::delete_position);
     Router::new()
         .route("/", get(page::file).post(xmlrpc::call))
         .route("/RPC2", post(xmlrpc::call))
         .route("/openapi.json", get(cluster::openapi))
-        .route("/v1/records", get(records::read).post(records::submit).delete(records::trim))
+        .route("/v1/records", records.clone())
+        .route("/v1/streams", get(streams::list))
+        .route("/v1/streams/{name}", stream)
+        .route("/v1/streams/{name}/records", records)
+        .route("/v1/streams/{name}/consumers/{consumer}", position)
+        .route("/v1/append", post(append::append))
         .route("/v1/tail", get(records::tail))
         .route("/v1/members", get(cluster::members).post(cluster::change_member))
         .route("/v1/transfer", post(cluster::transfer))
@@ -101,7 +116,7 @@ pub(super) fn invalid(why: impl Into<String>) -> ApiError {
 }
 
 /// Returns a part of a request for an error message: in quotes, short, and on one line.
-fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     let end = text.char_indices().nth(80).map_or(text.len(), |(end, _)| end);
     format!("\"{}{}\"", tercet_text::visible(&text[..end]), if end < text.len() { "…" } else { "" })
 }

@@ -11,8 +11,10 @@ use serde::de::value::{Error, MapDeserializer};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use tercet_client::ApiError;
-use tercet_text::parse_duration;
+use tercet_replica::Name;
+use tercet_text::{parse_duration, parse_size, parse_time};
 
+use super::path::stream_in;
 use super::{Problem, invalid, quoted};
 
 /// Extracts the parameters. `T` must deny unknown fields.
@@ -22,10 +24,42 @@ impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Params<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let Query(pairs) =
-            Query::try_from_uri(&request.uri).map_err(|error| invalid(error.body_text()))?;
-        Ok(Self(parse(pairs)?))
+        Ok(Self(parse(pairs_of(request)?)?))
     }
+}
+
+/// The parameters that a route of records takes only if its path names a stream.
+pub(in crate::api) trait OfStream: DeserializeOwned {
+    const NAMES: &[&str];
+}
+
+/// Extracts the parameters `T` of a route of records. If the path names a stream, it also extracts that,
+/// with the parameters `X`.
+pub(in crate::api) struct RecordParams<T, X>(pub(super) T, pub(super) Option<(Name, X)>);
+
+impl<T: DeserializeOwned, X: OfStream, S: Sync> FromRequestParts<S> for RecordParams<T, X> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let pairs = pairs_of(request)?;
+        let Some(name) = stream_in(request.uri.path())? else {
+            return Ok(Self(parse(pairs)?, None));
+        };
+        let (own, shared) = pairs.into_iter().partition(|(name, _)| X::NAMES.contains(&&**name));
+        let shared = parse(shared).map_err(|mut error| {
+            if error.message.starts_with("unknown parameter") {
+                error.message.extend(X::NAMES.iter().map(|name| format!(", \"{name}\"")));
+            }
+            error
+        })?;
+        Ok(Self(shared, Some((name, parse(own)?))))
+    }
+}
+
+fn pairs_of(request: &Parts) -> Result<Vec<(String, String)>, ApiError> {
+    let Query(pairs) =
+        Query::try_from_uri(&request.uri).map_err(|error| invalid(error.body_text()))?;
+    Ok(pairs)
 }
 
 /// The parameters of a request that takes none.
@@ -78,7 +112,11 @@ pub(super) fn text<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>,
 }
 
 pub(super) fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    with(from, |text| text.parse().map_err(|_| format!("{} is not a number", quoted(text))))
+    with(from, parse_number)
+}
+
+fn parse_number(text: &str) -> Result<u64, String> {
+    text.parse().map_err(|_| format!("{} is not a number", quoted(text)))
 }
 
 /// Reads a flag as JavaScript, Python and PHP write it.
@@ -111,6 +149,37 @@ pub(super) fn slot<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u8>, D::
 /// Reads a duration that must have a unit, because records are deleted by it.
 pub(super) fn age<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
     with(from, parse_duration)
+}
+
+/// Reads a time of RFC 3339, or milliseconds since 1970.
+pub(super) fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    with(from, |text| text.parse().or_else(|_| parse_time(text)))
+}
+
+/// Reads a limit of retention. The result is 0 for `none`. The number 0 is refused, because it could mean
+/// that all is kept, or nothing.
+fn limit<'de, D: Deserializer<'de>>(
+    from: D,
+    parse: impl FnOnce(&str) -> Result<u64, String>,
+) -> Result<Option<u64>, D::Error> {
+    with(from, |text| match text {
+        "none" => Ok(0),
+        _ => Some(parse(text)?)
+            .filter(|limit| *limit > 0)
+            .ok_or_else(|| "a limit is more than 0: say none to keep everything".to_owned()),
+    })
+}
+
+pub(super) fn age_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    limit(from, |text| parse_duration(text).map(crate::operations::millis))
+}
+
+pub(super) fn size_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    limit(from, parse_size)
+}
+
+pub(super) fn count_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    limit(from, parse_number)
 }
 
 /// Reads how long to wait. A number without a unit means seconds.

@@ -1,5 +1,5 @@
-//! The handlers that append, read and delete records. Their comments and types are the source of
-//! `openapi.json`.
+//! The handlers that append, read and delete records: those of `default` at `/v1/records`, and those of
+//! any stream at `/v1/streams/{name}/records`. Their comments and types are the source of `openapi.json`.
 
 use std::time::{Duration, Instant};
 
@@ -7,17 +7,23 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
 use hyper::body::Body as _;
 use serde::{Deserialize, Serialize};
-use tercet_client::{ApiError, Reason, v1};
+use tercet_client::{ApiError, v1};
+use tercet_replica::{Action, NewRecord, Operation, Start, TrimTo};
 
 use super::body::{Format, whole_body};
-use super::params::{self, NoBody, NoParams, Params};
+use super::params::{self, NoBody, NoParams, OfStream, Params, RecordParams};
 use super::{Problem, headers, invalid};
+use crate::api::cursor::Cursor;
 use crate::api::intake::key;
-use crate::api::{Context, events, json};
+use crate::api::json::{self, Fields};
+use crate::api::streams::trim_of;
+use crate::api::{Context, events};
 use crate::forward::response_of;
-use crate::node::{Page, Range, Submit};
+use crate::node::{Proposal, Source};
+use crate::operations::{millis, of_stream};
 
 /// How many records a read returns if the client gives no limit.
 const LIMIT_DEFAULT: u64 = 1000;
@@ -47,10 +53,38 @@ pub(in crate::api) struct SubmitParams {
 #[derive(Deserialize, Default, PartialEq)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-enum Wait {
+pub(super) enum Wait {
     #[default]
     Quorum,
     All,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(in crate::api) struct StreamSubmitParams {
+    /// The record key of all records of the request.
+    #[serde(default, deserialize_with = "params::text")]
+    record_key: Option<String>,
+    /// The request fails unless the stream exists with this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
+}
+
+impl OfStream for StreamSubmitParams {
+    const NAMES: &[&str] = &["record_key", "stream_id"];
+}
+
+/// Returns an empty proposal with the key in the headers, and their rule for forwarding.
+pub(super) fn proposal_of(headers: &HeaderMap, deadline: Instant) -> Result<Proposal, ApiError> {
+    let name = |text: &str| {
+        key(text).map_err(|error| invalid(format!("the header Idempotency-Key: {}", error.message)))
+    };
+    let is_never = |text: &str| text.eq_ignore_ascii_case("never").then_some(());
+    Ok(Proposal {
+        request: headers::one(headers, "Idempotency-Key")?.as_deref().map(name).transpose()?,
+        never_forward: headers::parsed(headers, "Forward", "\"never\"", is_never)?.is_some(),
+        ..Proposal::empty(deadline)
+    })
 }
 
 /// Append records
@@ -79,28 +113,36 @@ enum Wait {
 ))]
 pub(in crate::api) async fn submit(
     context: Context,
-    Params(params): Params<SubmitParams>,
+    RecordParams(params, named): RecordParams<SubmitParams, StreamSubmitParams>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<v1::SubmitResponse>, Problem> {
     let Context { node, intake, .. } = &context;
     let body = whole_body(&context, &headers, body).await?;
-    let name = |text: &str| {
-        key(text).map_err(|error| invalid(format!("the header Idempotency-Key: {}", error.message)))
-    };
-    let is_never = |text: &str| text.eq_ignore_ascii_case("never").then_some(());
     let begun = Instant::now();
     let format = Format::of(&headers, params.lines, intake.unpacks_json)?;
-    let submit = Submit {
-        records: format.records(body, intake.limits.request_records_max)?,
-        request: headers::one(&headers, "Idempotency-Key")?.as_deref().map(name).transpose()?,
-        expect_next: headers::number(&headers, "Expect-Next")?,
-        wait_all: params.wait == Wait::All,
-        never_forward: headers::parsed(&headers, "Forward", "\"never\"", is_never)?.is_some(),
-        deadline: intake.deadline(begun, params.timeout),
+    let values = format.records(body, intake.limits.request_records_max)?;
+    let mut proposal = proposal_of(&headers, intake.deadline(begun, params.timeout))?;
+    proposal.wait_all = params.wait == Wait::All;
+    let expect_next = headers::number(&headers, "Expect-Next")?;
+    let Some((stream, StreamSubmitParams { record_key, stream_id })) = named else {
+        (proposal.records, proposal.expect_next) = (values, expect_next);
+        return Ok(Json(response_of(&intake.submit(node, proposal, begun).await?)));
     };
-    let done = intake.submit(node, submit, begun).await?;
-    Ok(Json(response_of(&done)))
+    if values.is_empty() {
+        return Err(of_stream(&stream, invalid("an append has one record at least")).into());
+    }
+    let (key, count) = (record_key.map(Bytes::from), values.len() as u64);
+    let record = |value| NewRecord { key: key.clone(), ..NewRecord::from(value) };
+    let action = Action::Append { records: values.into_iter().map(record).collect(), expect_next };
+    proposal.operations.push(Operation { stream, stream_id, action });
+    let done = context.propose(proposal, begun).await?;
+    let first_seq = done.results[0];
+    Ok(Json(v1::SubmitResponse {
+        first_seq,
+        last_seq: first_seq + count - 1,
+        ..response_of(&done)
+    }))
 }
 
 #[derive(Deserialize)]
@@ -129,10 +171,29 @@ pub(in crate::api) struct ReadParams {
 #[derive(Deserialize, Default, PartialEq)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-enum Consistency {
+pub(super) enum Consistency {
     #[default]
     Linearizable,
     Local,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(in crate::api) struct StreamReadParams {
+    /// Begins at the first record whose time is this or later: RFC 3339, or milliseconds since 1970.
+    #[serde(default, deserialize_with = "params::time")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "2026-01-31T12:00:00Z"))]
+    since: Option<u64>,
+    /// Begins at the last so many records. 0 means the end.
+    #[serde(default, deserialize_with = "params::number")]
+    last: Option<u64>,
+    /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
+}
+
+impl OfStream for StreamReadParams {
+    const NAMES: &[&str] = &["since", "last", "stream_id"];
 }
 
 /// Read records
@@ -154,7 +215,7 @@ enum Consistency {
 ))]
 pub(in crate::api) async fn read(
     mut context: Context,
-    Params(params): Params<ReadParams>,
+    RecordParams(params, named): RecordParams<ReadParams, StreamReadParams>,
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Response, Problem> {
@@ -172,67 +233,67 @@ pub(in crate::api) async fn read(
     // Some clients send an empty id before the first event.
     let id = |text: &str| if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) };
     let last: Option<u64> = headers::parsed(&headers, "Last-Event-ID", "a number", id)?.flatten();
-    let from = last.map(|last| last.saturating_add(1)).or(params.from).map(|from| from.max(1));
+    let (source, since, latest, fields) = match named {
+        None => (Source::default(), None, None, Fields::Values),
+        Some((name, StreamReadParams { since, last, stream_id })) => {
+            (Source { name, id: stream_id }, since, last, Fields::All)
+        }
+    };
+    let start = match (params.from, since, latest) {
+        (None, None, None) => Start::First,
+        (Some(from), None, None) => Start::Seq(from.max(1)),
+        (None, Some(time_ms), None) => Start::Since(time_ms),
+        (None, None, Some(count)) => Start::Last(count),
+        _ => return Err(invalid("a read begins at one of from, since and last").into()),
+    };
+    let start = last.map_or(start, |last| Start::Seq(last.saturating_add(1)));
+    let cursor = Cursor::new(context.node.clone(), source, start);
     let mut response = if kind != events::CONTENT_TYPE {
-        page(context, from, &params, kind == "text/plain").await?
+        page(&context, cursor, &params, (kind != "text/plain").then_some(fields)).await?
     } else if params.limit.is_some() {
         let why = "a stream of events has no end: leave out the parameter limit, or accept JSON";
         return Err(invalid(why).into());
     } else {
-        events::follow(context, from, params.consistency == Consistency::Local)?
+        events::follow(context, cursor, fields, params.consistency == Consistency::Local).await?
     };
     response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept"));
     Ok(response)
 }
 
-/// Answers with the records that are there, or that come while the request waits.
+/// Answers with the records that are there, or that come while the request waits. Without `fields`, the
+/// answer is text.
 async fn page(
-    context: Context,
-    from: Option<u64>,
+    context: &Context,
+    mut cursor: Cursor,
     params: &ReadParams,
-    is_text: bool,
+    fields: Option<Fields>,
 ) -> Result<Response, ApiError> {
     let deadline = Instant::now() + params.wait.unwrap_or_default().min(WAIT_MAX);
     let is_local = params.consistency == Consistency::Local;
-    if !is_local {
-        context.node.read_barrier(context.intake.deadline(Instant::now(), None)).await?;
-    }
-    let node = context.node.in_this_generation();
-    node.check_reader()?;
-    let from = from.unwrap_or_else(|| node.progress.borrow().first_seq).max(1);
-    let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
-    let mut progress = node.progress();
-    if from >= progress.borrow().next_seq && Instant::now() < deadline {
+    cursor.open((!is_local).then(|| context.intake.deadline(Instant::now(), None))).await?;
+    if cursor.is_at_end() && Instant::now() < deadline {
         tokio::select! {
-            _ = progress.wait_for(|now| now.next_seq > from) => {}
+            () = cursor.wait() => {}
             () = tokio::time::sleep_until(deadline.into()) => {}
-            error = context.freshness.end_of_stream(&node, is_local) => return Err(error),
+            error = context.freshness.end_of_stream(cursor.node(), is_local) => return Err(error),
         }
     }
-    let next_seq = progress.borrow().next_seq;
-    if from > next_seq {
-        let mut error =
-            ApiError::new(Reason::Future, format!("the next sequence number is {next_seq}"));
-        error.next_seq = Some(next_seq);
-        return Err(error);
-    }
-    let range = Range { from_seq: from, limit, bytes_max: READ_BYTES };
-    let Page { records, taken, .. } = node.read_local(range).await?;
-    let end = records.last().map_or(from, |record| record.seq + 1);
-    let response = if is_text {
+    let page = cursor.read(params.limit.unwrap_or(LIMIT_DEFAULT), READ_BYTES, None).await?;
+    cursor.check_start(&page)?;
+    let response = if let Some(fields) = fields {
+        let json = json::page_to_json(&page, fields);
+        ([(header::CONTENT_TYPE, "application/json")], json).into_response()
+    } else {
         let mut text = Vec::new();
-        for record in &records {
-            tercet_replica::escape_line(&record.value, &mut text);
+        for record in &page.records {
+            tercet_replica::escape_line(record.value.as_deref().unwrap_or_default(), &mut text);
             text.push(b'\n');
         }
         ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], text).into_response()
-    } else {
-        let json = json::records_to_json(&records, end);
-        ([(header::CONTENT_TYPE, "application/json")], json).into_response()
     };
     // Values may be longer as text than as bytes. Check that there is room for the answer.
     let bytes = usize::try_from(response.body().size_hint().lower()).unwrap_or(usize::MAX);
-    taken.map_or(Ok(()), |mut taken| taken.resize(bytes))?;
+    page.taken.map_or(Ok(()), |mut taken| taken.resize(bytes))?;
     Ok(response)
 }
 
@@ -256,11 +317,24 @@ pub(in crate::api) struct TrimParams {
     timeout: Option<Duration>,
 }
 
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(in crate::api) struct StreamTrimParams {
+    /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
+}
+
+impl OfStream for StreamTrimParams {
+    const NAMES: &[&str] = &["stream_id"];
+}
+
 /// The result of a trim.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(in crate::api) struct Trimmed {
-    /// The first record that is left. It may be lower than `before`, because a request is deleted whole.
+    /// The first record that is left. In `default` it may be lower than `before`, because a request is
+    /// deleted whole.
     first_seq: u64,
 }
 
@@ -273,24 +347,30 @@ pub(in crate::api) struct Trimmed {
 ))]
 pub(in crate::api) async fn trim(
     context: Context,
-    Params(params): Params<TrimParams>,
+    RecordParams(params, named): RecordParams<TrimParams, StreamTrimParams>,
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Trimmed>, Problem> {
     headers::absent(&headers, "Expect-Next")?;
-    let age_ms = params.older_than.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
-    let what = match (params.before, params.keep, age_ms) {
-        (Some(before), None, None) => v1::Trim::Before(before),
-        (None, Some(count), None) => v1::Trim::Keep(count),
-        (None, None, Some(age_ms)) => v1::Trim::OlderThanMs(age_ms),
+    let to = match (params.before, params.keep, params.older_than) {
+        (Some(before), None, None) => TrimTo::Before(before),
+        (None, Some(count), None) => TrimTo::Keep(count),
+        // A forwarded request has whole milliseconds, and its repetition must be the same.
+        (None, None, Some(age)) => TrimTo::OlderThan(Duration::from_millis(millis(age))),
         _ => {
             let why =
                 "say which records go, with one of ?before=901, ?keep=1000 and ?older-than=7d";
             return Err(invalid(why).into());
         }
     };
-    let deadline = context.intake.deadline(Instant::now(), params.timeout);
-    Ok(Json(Trimmed { first_seq: context.node.trim(what, deadline).await? }))
+    let begun = Instant::now();
+    let deadline = context.intake.deadline(begun, params.timeout);
+    let Some((stream, StreamTrimParams { stream_id })) = named else {
+        return Ok(Json(Trimmed { first_seq: context.node.trim(trim_of(to), deadline).await? }));
+    };
+    let mut proposal = proposal_of(&headers, deadline)?;
+    proposal.operations.push(Operation { stream, stream_id, action: Action::Trim(to) });
+    Ok(Json(Trimmed { first_seq: context.change(proposal, begun).await? }))
 }
 
 /// Get the beginning and the end of the log

@@ -1,0 +1,203 @@
+//! The gRPC service `tercet.v1.Streams`.
+
+use std::time::Instant;
+
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
+use tercet_client::v1::append_many_response::Result as Answer;
+use tercet_client::v1::read_records_request::Start as WantedStart;
+use tercet_client::{ApiError, to_detail, v1};
+use tercet_replica::{Start, StreamRecord};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::Context;
+use super::cursor::Cursor;
+use super::grpc::{
+    BoxStream, is_linearizable, known, lost_state, page_size, pipeline, request_of, status,
+    take_key, timeout_of,
+};
+use super::streams::operations_of;
+use crate::node::{Page, Proposal, Source};
+use crate::operations::{Step, header_message, stream_name};
+use crate::security::Right;
+
+#[derive(Clone, Debug)]
+pub(super) struct StreamsService(pub(super) Context);
+
+fn proposal_of(request: v1::AppendRequest, deadline: Instant) -> Result<Proposal, ApiError> {
+    Ok(Proposal {
+        request: request_of(&request.key, request.in_session.as_ref())?,
+        wait_all: known::<v1::Wait>("wait", request.wait)? == v1::Wait::All,
+        never_forward: request.never_forward,
+        operations: operations_of(request.appends, request.positions, request.trims)?,
+        ..Proposal::empty(deadline)
+    })
+}
+
+#[tonic::async_trait]
+impl v1::streams_server::Streams for StreamsService {
+    async fn append(
+        &self,
+        request: Request<v1::AppendRequest>,
+    ) -> Result<Response<v1::AppendResponse>, Status> {
+        let (context, begun) = (self.0.of(request.extensions()), Instant::now());
+        let deadline = context.intake.deadline(begun, timeout_of(&request)?);
+        let (metadata, _, mut request) = request.into_parts();
+        take_key(&metadata, &mut request.key, request.in_session.is_some()).map_err(status)?;
+        let proposal = proposal_of(request, deadline).map_err(status)?;
+        context.append(proposal, begun).await.map(Response::new).map_err(status)
+    }
+
+    type AppendManyStream = BoxStream<v1::AppendManyResponse>;
+
+    async fn append_many(
+        &self,
+        request: Request<Streaming<v1::AppendRequest>>,
+    ) -> Result<Response<Self::AppendManyStream>, Status> {
+        let timeout_ms = |request: &v1::AppendRequest| request.timeout_ms;
+        pipeline(&self.0, request, timeout_ms, |context, request, begun, deadline| async move {
+            let id = request.id;
+            let done = async { context.append(proposal_of(request, deadline)?, begun).await };
+            let result = Some(match done.await {
+                Ok(done) => Answer::Done(done),
+                Err(error) => Answer::Error(to_detail(&error)),
+            });
+            v1::AppendManyResponse { id, result }
+        })
+    }
+
+    type ReadRecordsStream = BoxStream<v1::ReadRecordsResponse>;
+
+    async fn read_records(
+        &self,
+        request: Request<v1::ReadRecordsRequest>,
+    ) -> Result<Response<Self::ReadRecordsStream>, Status> {
+        let context = self.0.of(request.extensions());
+        let deadline = context.intake.deadline(Instant::now(), timeout_of(&request)?);
+        let (first, reader) =
+            Reader::begin(context, request.into_inner(), deadline).await.map_err(status)?;
+        // Each page is read when the previous one is in flight.
+        let rest = stream::unfold(Some(reader), async |reader| {
+            let mut reader = reader?;
+            Some(match reader.next().await.transpose()? {
+                Ok(answer) => (Ok(answer), Some(reader)),
+                Err(error) => (Err(status(error)), None),
+            })
+        });
+        Ok(Response::new(Box::pin(stream::iter([Ok(first)]).chain(rest))))
+    }
+
+    async fn list_streams(
+        &self,
+        request: Request<v1::ListStreamsRequest>,
+    ) -> Result<Response<v1::ListStreamsResponse>, Status> {
+        let context = self.0.of(request.extensions());
+        let deadline = context.intake.deadline(Instant::now(), timeout_of(&request)?);
+        context.streams(request.into_inner(), deadline).await.map(Response::new).map_err(status)
+    }
+
+    async fn get_stream(
+        &self,
+        request: Request<v1::GetStreamRequest>,
+    ) -> Result<Response<v1::StreamInfo>, Status> {
+        let context = self.0.of(request.extensions());
+        let deadline = context.intake.deadline(Instant::now(), timeout_of(&request)?);
+        let name = stream_name(&request.get_ref().stream).map_err(status)?;
+        let linearizable = is_linearizable(request.get_ref().consistency).map_err(status)?;
+        context.stream(name, linearizable, deadline).await.map(Response::new).map_err(status)
+    }
+
+    async fn change_stream(
+        &self,
+        request: Request<v1::ChangeStreamRequest>,
+    ) -> Result<Response<v1::ChangeStreamResponse>, Status> {
+        let (context, begun) = (self.0.of(request.extensions()), Instant::now());
+        let deadline = context.intake.deadline(begun, timeout_of(&request)?);
+        let (metadata, _, mut request) = request.into_parts();
+        take_key(&metadata, &mut request.key, request.in_session.is_some()).map_err(status)?;
+        let proposal = Proposal {
+            request: request_of(&request.key, request.in_session.as_ref()).map_err(status)?,
+            operations: vec![Step::Change(request).into_operation().map_err(status)?],
+            ..Proposal::empty(deadline)
+        };
+        let stream_id = context.change(proposal, begun).await.map_err(status)?;
+        Ok(Response::new(v1::ChangeStreamResponse { stream_id }))
+    }
+}
+
+/// A client's read after its first message.
+struct Reader {
+    cursor: Cursor,
+    /// How many more records the client wants.
+    left: u64,
+    max_bytes: u64,
+    /// If the read follows its stream: completes when it must end.
+    ended: Option<BoxFuture<'static, ApiError>>,
+}
+
+impl Reader {
+    async fn begin(
+        context: Context,
+        request: v1::ReadRecordsRequest,
+        deadline: Instant,
+    ) -> Result<(v1::ReadRecordsResponse, Self), ApiError> {
+        let v1::ReadRecordsRequest { limit, max_bytes, follow, .. } = request;
+        let source = Source { name: stream_name(&request.stream)?, id: request.stream_id };
+        context.allow(Right::Read, &source.name)?;
+        let linearizable = is_linearizable(request.consistency)?;
+        let start = match request.start {
+            None | Some(WantedStart::FromSeq(0)) => Start::First,
+            Some(WantedStart::FromSeq(seq)) => Start::Seq(seq),
+            Some(WantedStart::SinceMs(time_ms)) => Start::Since(time_ms),
+            Some(WantedStart::Last(count)) => Start::Last(count),
+        };
+        let mut cursor = Cursor::new(context.node, source, start);
+        let mut left = if limit == 0 { u64::MAX } else { limit };
+        let (limit, bytes_max) = page_size(left, max_bytes);
+        let page = cursor.read(limit, bytes_max, linearizable.then_some(deadline)).await?;
+        left -= page.records.len() as u64;
+        let mut ended = None;
+        if follow {
+            ended =
+                Some(Box::pin(context.freshness.end_of_stream(cursor.node(), !linearizable)) as _);
+        } else {
+            cursor.check_start(&page)?;
+            // The read ends where the stream ended when it began.
+            left = left.min(page.next_seq - page.resume_seq);
+        }
+        Ok((message_of(page), Self { cursor, left, max_bytes, ended }))
+    }
+
+    /// Waits for the next message. Returns `None` when the read is done.
+    async fn next(&mut self) -> Result<Option<v1::ReadRecordsResponse>, ApiError> {
+        while self.left > 0 {
+            if let Some(ended) = &mut self.ended {
+                tokio::select! {
+                    biased;
+                    error = ended => return Err(error),
+                    () = self.cursor.wait() => {}
+                }
+            }
+            let (limit, bytes_max) = page_size(self.left, self.max_bytes);
+            let page = self.cursor.read(limit, bytes_max, None).await?;
+            if !page.records.is_empty() {
+                self.left -= page.records.len() as u64;
+                return Ok(Some(message_of(page)));
+            }
+            if self.ended.is_none() {
+                return Err(lost_state());
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn message_of(page: Page) -> v1::ReadRecordsResponse {
+    let Page { records, resume_seq, stream_id, first_seq, next_seq, .. } = page;
+    let record = |StreamRecord { seq, time_ms, value, key, headers }| {
+        let headers = headers.into_iter().map(header_message).collect();
+        v1::StreamRecord { seq, value, key, headers, time_ms }
+    };
+    let records = records.into_iter().map(record).collect();
+    v1::ReadRecordsResponse { records, resume_seq, stream_id, first_seq, next_seq }
+}

@@ -1,0 +1,118 @@
+//! Questions about the catalog of streams, and the readers that wait for it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use tercet_client::ApiError;
+use tercet_replica::{ReadError, StreamInfo, VERSION_STREAMS};
+use tokio::sync::watch;
+
+use super::errors::upgrade_needed;
+use super::reads::BarrierWaiter;
+use super::{Driver, read_error};
+use crate::node::Query;
+
+/// How long a linearizable request waits for the catalog after its barrier.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Those who wait for the catalog to change.
+#[derive(Debug, Default)]
+pub(super) struct CatalogWaiters {
+    /// Requests whose barrier is confirmed, each with the index that the catalog must reach and its
+    /// deadline. Both rise from front to back.
+    requests: VecDeque<(u64, Instant, BarrierWaiter)>,
+    /// The next sequence number of each stream that has followers, by its id.
+    ends: BTreeMap<u64, watch::Sender<u64>>,
+    /// The catalog index as of which `ends` are published.
+    published: u64,
+}
+
+impl CatalogWaiters {
+    /// Returns when the oldest request must be refused.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.requests.front().map(|(_, deadline, _)| *deadline)
+    }
+}
+
+impl Driver<'_> {
+    pub(super) fn has_streams(&self) -> bool {
+        self.replica.versions().cluster >= VERSION_STREAMS
+    }
+
+    /// Checks that this node can know of streams other than `default`.
+    pub(super) fn check_streams(&self) -> Result<(), ApiError> {
+        match self.replica.raft() {
+            None => Err(self.no_leader()),
+            Some(_) if self.has_streams() => Ok(()),
+            Some(_) => Err(upgrade_needed()),
+        }
+    }
+
+    /// Serves a request whose barrier is confirmed, as soon as the catalog shows all that is applied now.
+    pub(super) fn await_catalog(&mut self, waiter: BarrierWaiter) {
+        let applied = self.replica.applied_index();
+        if !self.has_streams() || self.replica.catalog_index() >= applied {
+            self.serve_waiter(waiter);
+        } else {
+            self.catalog.requests.push_back((applied, Instant::now() + CATALOG_TIMEOUT, waiter));
+        }
+    }
+
+    /// Serves the requests that the catalog has caught up with, and wakes the followers of the streams
+    /// that have changed.
+    pub(super) fn follow_catalog(&mut self) {
+        let index = self.replica.catalog_index();
+        while let Some((needed, _, waiter)) = (self.catalog.requests)
+            .pop_front_if(|(needed, deadline, _)| *needed <= index || *deadline <= Instant::now())
+        {
+            if needed <= index {
+                self.serve_waiter(waiter);
+            } else {
+                waiter.fail(read_error(ReadError::Repairing));
+            }
+        }
+        if std::mem::replace(&mut self.catalog.published, index) == index {
+            return;
+        }
+        let replica = &self.replica;
+        self.catalog.ends.retain(|id, end| {
+            let Some(next_seq) = replica.next_seq_of(*id) else { return false };
+            end.send_if_modified(|known| std::mem::replace(known, next_seq) != next_seq);
+            !end.is_closed()
+        });
+    }
+
+    /// Returns the next sequence number of a stream as it changes, or `None` if there is no such stream.
+    /// The channel is closed when the stream is deleted.
+    pub(super) fn watch_end(&mut self, stream_id: u64) -> Option<watch::Receiver<u64>> {
+        let next_seq = self.replica.next_seq_of(stream_id)?;
+        let end =
+            self.catalog.ends.entry(stream_id).or_insert_with(|| watch::Sender::new(next_seq));
+        Some(end.subscribe())
+    }
+
+    pub(super) fn describe(&self, query: &Query) -> Result<Vec<StreamInfo>, ApiError> {
+        let mut found = Vec::new();
+        match query {
+            Query::One(name) => {
+                if !name.is_default() {
+                    self.check_streams()?;
+                }
+                found.push(self.replica.stream(name).map_err(read_error)?);
+            }
+            Query::List { prefixes, after, limit } => {
+                for prefix in prefixes {
+                    let streams = self.replica.streams(prefix.max(after)).map_err(read_error)?;
+                    let streams = streams
+                        .skip_while(|stream| stream.name.as_str() == after)
+                        .take_while(|stream| stream.name.as_str().starts_with(prefix));
+                    found.extend(streams.take(limit - found.len()));
+                }
+            }
+        }
+        if let Some(default) = found.iter_mut().find(|stream| stream.name.is_default()) {
+            default.retention = self.config.retention;
+        }
+        Ok(found)
+    }
+}

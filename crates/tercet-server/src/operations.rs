@@ -1,0 +1,200 @@
+//! Turns the messages of the service `Streams` into operations, and back. Clients and forwarding peers
+//! send the same messages, so both get the same checks.
+
+use std::time::Duration;
+
+use tercet_client::v1::change_stream_request::Change;
+use tercet_client::v1::stream_trim::What;
+use tercet_client::{ApiError, Reason, v1};
+use tercet_replica::{
+    Action, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, Operation, Retention, TrimTo,
+};
+
+/// An operation, as a client words it.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub(crate) enum Step {
+    #[prost(message, tag = "1")]
+    Append(v1::StreamAppend),
+    #[prost(message, tag = "2")]
+    Position(v1::PositionChange),
+    #[prost(message, tag = "3")]
+    Trim(v1::StreamTrim),
+    #[prost(message, tag = "4")]
+    Change(v1::ChangeStreamRequest),
+}
+
+impl Step {
+    /// Checks the step.
+    ///
+    /// # Errors
+    /// `INVALID` or `TOO_LARGE`, with the stream.
+    pub(crate) fn into_operation(self) -> Result<Operation, ApiError> {
+        let (stream, stream_id) = match &self {
+            Self::Append(append) => (&append.stream, append.stream_id),
+            Self::Position(position) => (&position.stream, position.stream_id),
+            Self::Trim(trim) => (&trim.stream, trim.stream_id),
+            Self::Change(change) => (&change.stream, change.stream_id),
+        };
+        let stream = stream_name(stream)?;
+        let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
+        Ok(Operation { stream, stream_id, action })
+    }
+
+    fn into_action(self) -> Result<Action, ApiError> {
+        let invalid = |why: &str| ApiError::new(Reason::Invalid, why);
+        Ok(match self {
+            Self::Append(v1::StreamAppend { records, expect_next, .. }) => {
+                if records.is_empty() {
+                    return Err(invalid("an append has one record at least"));
+                }
+                Action::Append {
+                    records: records.into_iter().map(record_of).collect(),
+                    expect_next,
+                }
+            }
+            Self::Position(v1::PositionChange { consumer, next_seq, expect_seq, note, .. }) => {
+                if note.len() > NOTE_BYTES_MAX {
+                    let why =
+                        format!("a note of {} bytes; {NOTE_BYTES_MAX} are allowed", note.len());
+                    return Err(ApiError::new(Reason::TooLarge, why));
+                }
+                Action::Position {
+                    consumer: name_of("consumer", &consumer)?,
+                    next_seq,
+                    expect_seq,
+                    note,
+                }
+            }
+            Self::Trim(trim) => Action::Trim(match trim.what {
+                Some(What::Before(seq)) => TrimTo::Before(seq),
+                Some(What::Keep(count)) => TrimTo::Keep(count),
+                Some(What::OlderThanMs(ms)) => TrimTo::OlderThan(Duration::from_millis(ms)),
+                None => {
+                    return Err(invalid("a trim needs one of before, keep and older_than_ms"));
+                }
+            }),
+            Self::Change(request) => match request.change {
+                Some(Change::Create(limits)) => {
+                    let set = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
+                    Action::Create(retention_of(v1::Retention {
+                        age_ms: set(limits.age_ms),
+                        bytes: set(limits.bytes),
+                        records: set(limits.records),
+                    }))
+                }
+                Some(Change::Configure(limits)) => Action::Configure(retention_of(limits)),
+                Some(Change::Delete(true)) => Action::Delete,
+                Some(Change::Delete(false)) | None => {
+                    return Err(invalid("say what to change: create, configure or delete"));
+                }
+            },
+        })
+    }
+}
+
+impl From<&Operation> for Step {
+    fn from(operation: &Operation) -> Self {
+        let (stream, stream_id) = (operation.stream.to_string(), operation.stream_id);
+        let change = match &operation.action {
+            Action::Append { records, expect_next } => {
+                let record = |record: &NewRecord| v1::NewRecord {
+                    value: record.value.clone(),
+                    key: record.key.clone(),
+                    headers: record.headers.iter().cloned().map(header_message).collect(),
+                    time_ms: record.time_ms,
+                };
+                let (records, expect_next) = (records.iter().map(record).collect(), *expect_next);
+                return Self::Append(v1::StreamAppend { stream, records, expect_next, stream_id });
+            }
+            Action::Position { consumer, next_seq, expect_seq, note } => {
+                return Self::Position(v1::PositionChange {
+                    stream,
+                    consumer: consumer.to_string(),
+                    next_seq: *next_seq,
+                    expect_seq: *expect_seq,
+                    note: note.clone(),
+                    stream_id,
+                });
+            }
+            Action::Trim(to) => {
+                let what = Some(match *to {
+                    TrimTo::Before(seq) => What::Before(seq),
+                    TrimTo::Keep(count) => What::Keep(count),
+                    TrimTo::OlderThan(age) => What::OlderThanMs(millis(age)),
+                });
+                return Self::Trim(v1::StreamTrim { stream, stream_id, what });
+            }
+            Action::Create(limits) => Change::Create(retention_message(*limits)),
+            Action::Configure(limits) => Change::Configure(retention_message(*limits)),
+            Action::Delete => Change::Delete(true),
+        };
+        let change = Some(change);
+        Self::Change(v1::ChangeStreamRequest { stream, stream_id, change, ..Default::default() })
+    }
+}
+
+/// Checks the name of a stream. An empty one means `default`.
+pub(crate) fn stream_name(text: &str) -> Result<Name, ApiError> {
+    if text.is_empty() {
+        return Ok(Name::default_stream());
+    }
+    name_of("stream", text)
+        .map_err(|error| error.with_stream(&text[..text.floor_char_boundary(NAME_BYTES_MAX)], None))
+}
+
+/// Checks the name of a stream or a consumer, as `kind` says.
+pub(crate) fn name_of(kind: &str, text: &str) -> Result<Name, ApiError> {
+    let bad = |why| format!("{kind} {}: {why}", crate::api::quoted(text));
+    text.parse().map_err(|why: String| ApiError::new(Reason::Invalid, bad(why)))
+}
+
+/// Names the stream that caused an error, in its message and in its fields.
+pub(crate) fn of_stream(stream: &Name, mut error: ApiError) -> ApiError {
+    error.message = format!("stream {stream}: {}", error.message);
+    error.with_stream(stream.as_str(), None)
+}
+
+fn record_of(v1::NewRecord { value, key, headers, time_ms }: v1::NewRecord) -> NewRecord {
+    let header = |v1::Header { name, value }| Header { name, value };
+    NewRecord { value, key, headers: headers.into_iter().map(header).collect(), time_ms }
+}
+
+pub(crate) fn header_message(Header { name, value }: Header) -> v1::Header {
+    v1::Header { name, value }
+}
+
+fn retention_of(v1::Retention { age_ms, bytes, records }: v1::Retention) -> Retention {
+    Retention { age: age_ms.map(Duration::from_millis), bytes, records }
+}
+
+pub(crate) fn retention_message(Retention { age, bytes, records }: Retention) -> v1::Retention {
+    v1::Retention { age_ms: age.map(millis), bytes, records }
+}
+
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns an operation of each kind, with all of its fields set.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn of_each_kind() -> Vec<Operation> {
+    let name: Name = "a.b".parse().expect("it is a name");
+    let bytes = |text: &'static str| Some(text.into());
+    let header = |value| Header { name: "h".to_owned(), value };
+    let headers = vec![header(bytes("")), header(None)];
+    let full = NewRecord { value: bytes(""), key: bytes("k"), headers, time_ms: Some(0) };
+    let age = Duration::from_millis(1500);
+    let (consumer, note) = (name.clone(), "ä".to_owned());
+    [
+        Action::Trim(TrimTo::Before(2)),
+        Action::Trim(TrimTo::Keep(0)),
+        Action::Trim(TrimTo::OlderThan(age)),
+        Action::Append { records: vec![full, NewRecord::default()], expect_next: Some(3) },
+        Action::Position { consumer, next_seq: Some(4), expect_seq: Some(0), note },
+        Action::Create(Retention { age: Some(age), bytes: None, records: Some(5) }),
+        Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
+        Action::Delete,
+    ]
+    .map(|action| Operation { stream: name.clone(), stream_id: Some(6), action })
+    .into()
+}
