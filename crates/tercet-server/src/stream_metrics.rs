@@ -2,12 +2,8 @@
 //! at a time, so that the driver serves others in between.
 
 use std::cmp::Reverse;
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use tercet_client::ApiError;
 use tercet_replica::{Name, StreamInfo};
 
@@ -19,8 +15,6 @@ const SERIES_MAX: usize = 1000;
 const PAGE: usize = 500;
 /// How long a scrape waits for all pages.
 const TIMEOUT: Duration = Duration::from_secs(2);
-
-type Number = Gauge<u64, AtomicU64>;
 
 /// The largest streams, the consumers with the greatest lag, and the totals of all.
 #[derive(Debug, Default)]
@@ -66,40 +60,35 @@ impl StreamMetrics {
         self.lags.truncate(SERIES_MAX);
     }
 
-    /// Returns the metrics in the OpenMetrics text format.
+    /// Returns the metrics in the OpenMetrics text format. The library would leave out a metric that has
+    /// no series. Names need no escapes.
     pub(crate) fn encode(&self) -> String {
-        let mut registry = Registry::with_prefix("tercet");
-        let lag_max = self.lags.first().map_or(0, |(lag, ..)| *lag);
-        for (name, help, value) in [
-            ("streams", "Streams, including default", self.count),
-            ("streams_bytes", "Bytes that the records of all streams take in the log", self.bytes),
-            ("consumers", "Stored positions of consumers", self.consumers),
-            ("consumer_lag_max", "The greatest lag of a consumer, in records", lag_max),
-        ] {
-            let gauge = Number::default();
-            gauge.set(value);
-            registry.register(name, help, gauge);
-        }
-        let mut register = |name: &str, help: &str, value: fn(&StreamInfo) -> u64| {
-            let family = Family::<_, Number>::default();
-            for stream in &self.streams {
-                family.get_or_create(&[("stream", stream.name.to_string())]).set(value(stream));
-            }
-            registry.register(name, help, family);
+        let total = |value| vec![(String::new(), value)];
+        let by_stream = |value: fn(&StreamInfo) -> u64| {
+            let series = |of: &StreamInfo| (format!("{{stream=\"{}\"}}", of.name), value(of));
+            self.streams.iter().map(series).collect()
         };
-        register("stream_first_seq", "The first record that a stream keeps", |of| of.first_seq);
-        register("stream_next_seq", "The number of a stream's next record", |of| of.next_seq);
-        register("stream_bytes", "Bytes that a stream's records take in the log", |of| of.bytes);
-        let lags = Family::<_, Number>::default();
-        for (lag, stream, consumer) in &self.lags {
-            let labels = [("stream", stream.to_string()), ("consumer", consumer.to_string())];
-            lags.get_or_create(&labels).set(*lag);
-        }
-        registry.register("consumer_lag", "Records from a position to the end of its stream", lags);
+        let lags = self.lags.iter().map(|(lag, stream, consumer)| {
+            (format!("{{stream=\"{stream}\",consumer=\"{consumer}\"}}"), *lag)
+        });
+        let lag_max = self.lags.first().map_or(0, |(lag, ..)| *lag);
         let mut out = String::new();
-        prometheus_client::encoding::text::encode(&mut out, &registry)
-            .expect("a string takes everything");
-        out
+        for (name, help, series) in [
+            ("streams", "Streams, including default", total(self.count)),
+            ("streams_bytes", "What the records of all streams take", total(self.bytes)),
+            ("consumers", "Stored positions of consumers", total(self.consumers)),
+            ("consumer_lag_max", "The greatest lag of a consumer", total(lag_max)),
+            ("stream_first_seq", "The first record that is kept", by_stream(|of| of.first_seq)),
+            ("stream_next_seq", "The number of the next record", by_stream(|of| of.next_seq)),
+            ("stream_bytes", "What the records of a stream take", by_stream(|of| of.bytes)),
+            ("consumer_lag", "Records from a position to the end of its stream", lags.collect()),
+        ] {
+            out += &format!("# HELP tercet_{name} {help}.\n# TYPE tercet_{name} gauge\n");
+            out.extend(
+                series.iter().map(|(labels, value)| format!("tercet_{name}{labels} {value}\n")),
+            );
+        }
+        out + "# EOF\n"
     }
 }
 

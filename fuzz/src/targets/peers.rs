@@ -15,6 +15,7 @@ use tercet_replica::{
 };
 use tercet_server::for_fuzzing::{
     PEER_INCARNATION, Said, accept, dial, peer_forwards, peer_frame, peer_hello, peer_hello_reply,
+    peer_operations,
 };
 use tercet_wal::{CrashSurvival, Entry, EntryHeader, HardState, MemDisk, WalOptions};
 
@@ -230,6 +231,7 @@ fn frame_seeds() -> Vec<Vec<u8>> {
     let mut seeds: Vec<Vec<u8>> =
         frames.iter().map(|frame| link_input(std::slice::from_ref(frame))).collect();
     seeds.push(link_input(&peer_forwards()));
+    seeds.push(link_input(&[peer_operations()]));
     seeds.push([&b"!"[..], &frames.concat()].concat());
     seeds
 }

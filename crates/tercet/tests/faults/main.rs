@@ -50,6 +50,8 @@ mod secrets;
 mod sheet;
 mod shell;
 mod stdin;
+mod streams_http;
+mod streams_rights;
 mod submitters;
 mod trim;
 mod watch;

@@ -26,7 +26,7 @@ fn unpack(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn install(cluster: &Cluster, release: &str) -> anyhow::Result<()> {
+pub(crate) fn install(cluster: &Cluster, release: &str) -> anyhow::Result<()> {
     let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories").join(release);
     (1..=3).try_for_each(|id| unpack(&from.join(format!("n{id}")), &cluster.data(id)))
 }
