@@ -12,7 +12,7 @@ use tercet_client::{Reason, from_status, v1};
 use tercet_testkit::Cluster;
 
 use crate::operator::{Running, says, soon};
-use crate::{PATIENCE, has, metric, not_run, on_three, on_three_with};
+use crate::{PATIENCE, has, metric, not_run, on_three};
 
 /// The client port of a node, for curl.
 pub(crate) struct Port {
@@ -311,10 +311,9 @@ fn read_of(stream: &str, start: Option<Start>, follow: bool) -> v1::ReadRecordsR
 
 #[test]
 fn streams_work_with_the_generated_grpc_client() {
-    const COUNT: u64 = 200;
+    const COUNT: u64 = 30;
     let name = "streams_work_with_the_generated_grpc_client";
-    // One call sends more than the budget, which must count its messages one by one.
-    on_three_with(name, 1, &["--inflight=16MiB"], |cluster, _| {
+    on_three(name, 1, |cluster, _| {
         cluster.start_all()?;
         let url = format!("http://{}", cluster.address(cluster.await_leader()? % 3 + 1));
         let test = async {
@@ -323,9 +322,10 @@ fn streams_work_with_the_generated_grpc_client() {
             let (requests, sent) = tokio::sync::mpsc::channel(1);
             let sent = tokio_stream::wrappers::ReceiverStream::new(sent);
             let mut answers = client.append_many(sent).await?.into_inner();
-            for id in 0..=COUNT {
-                let stream = if id == 0 { "no/name" } else { "big" };
-                requests.send(append_of(stream, id, vec![b'x'; 100_000])).await?;
+            // The refused ones exceed `limits.inflight`, which must count the messages one by one.
+            for id in [0; 70].into_iter().chain(1..=COUNT) {
+                let (stream, bytes) = if id == 0 { ("no/name", 1 << 20) } else { ("big", 100_000) };
+                requests.send(append_of(stream, id, vec![b'x'; bytes])).await?;
                 let answer = answers.message().await?.context("an answer")?;
                 let is_right = match &answer.result {
                     Some(Answer::Done(done)) => done.appends[0].first_seq == id,

@@ -100,11 +100,8 @@ fn a_token_holds_only_for_its_prefixes() {
         let client = Client::with_access(cluster.addresses(), Some(&access))?;
         ensure!(cluster.run(client.submit(["in a session"]))?.first_seq == 1);
         let refusals = cluster.run(async {
-            let endpoint = tonic::transport::Endpoint::try_from(format!(
-                "https://{}",
-                cluster.address(follower)
-            ))?;
-            let mut client = StreamsClient::new(Channel::new(&endpoint, Some(&access), None)?);
+            let channel = Channel::new(&cluster.address(follower), Some(&access), |as_is| as_is);
+            let mut client = StreamsClient::new(channel.map_err(anyhow::Error::msg)?);
             let stream = || "pay.in".to_owned();
             let read = v1::ReadRecordsRequest { stream: stream(), ..Default::default() };
             let get = v1::GetStreamRequest { stream: stream(), ..Default::default() };
