@@ -13,7 +13,7 @@ use tercet_client::v1::cluster_client::ClusterClient;
 use tercet_client::v1::log_client::LogClient;
 use tercet_client::{Reason, connect_lazy, from_status, v1};
 use tercet_raft::NodeId;
-use tercet_replica::{Record, RequestId, Submitted};
+use tercet_replica::{RequestId, Submitted};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
