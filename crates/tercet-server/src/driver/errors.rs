@@ -116,6 +116,16 @@ impl Driver<'_> {
             ),
             SubmitError::Stream(error) => stream_error(&error),
             SubmitError::UpgradeNeeded => upgrade_needed(),
+            SubmitError::NoReserve { bytes } => {
+                let why = format!(
+                    "streams need {} MiB of free space above storage.disk_reserve on the leader, to \
+                     clean the log. {MAKE_SPACE}, or lower storage.segment",
+                    bytes.div_ceil(1 << 20)
+                );
+                let mut error = ApiError::new(Reason::DiskFull, why);
+                error.retry_after_ms = Some(1000);
+                error
+            }
             SubmitError::CatchingUp => {
                 let why = "the leader is still reading its log: try again later";
                 let mut error = ApiError::new(Reason::Repairing, why);
