@@ -579,8 +579,15 @@ impl NodeHandle {
             let reply = ReadReply { reply, budget: self.budget.clone() };
             Command::Read { range: range.clone(), linearizable, reply }
         };
+        // Released clients read `default`, and retry only for the reasons that they know.
+        let as_released = |mut error: ApiError| {
+            if error.reason == Reason::Repairing && range.source.name.is_default() {
+                error.reason = Reason::Overloaded;
+            }
+            error
+        };
         loop {
-            if let Some(page) = self.ask_again(deadline, read).await? {
+            if let Some(page) = self.ask_again(deadline, read).await.map_err(as_released)? {
                 // The check comes last, because the node may have got another log in the meantime.
                 return self.check_reader().map(|()| page);
             }

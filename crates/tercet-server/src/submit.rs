@@ -227,8 +227,7 @@ async fn repeat(
         {
             continue;
         }
-        let waits =
-            matches!(error.reason, Reason::NoLeader | Reason::Quarantined | Reason::Repairing);
+        let waits = matches!(error.reason, Reason::NoLeader | Reason::Quarantined);
         // A caller that declines forwarding looks for the next leader itself.
         let moved = matches!(error.reason, Reason::LeadershipLost | Reason::NotLeader);
         let retry = waits || (moved && !submit.never_forward);

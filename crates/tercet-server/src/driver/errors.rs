@@ -126,11 +126,9 @@ impl Driver<'_> {
                 error.retry_after_ms = Some(1000);
                 error
             }
+            // Released clients know this reason, and retry.
             SubmitError::CatchingUp => {
-                let why = "the leader is still reading its log: try again later";
-                let mut error = ApiError::new(Reason::Repairing, why);
-                error.retry_after_ms = Some(50);
-                error
+                ApiError::new(Reason::NoLeader, "the leader is still reading its log")
             }
             SubmitError::Member(error) => member_error(error),
             SubmitError::LeadershipLost => ApiError::new(

@@ -97,7 +97,8 @@ fn a_token_holds_only_for_its_prefixes() {
         ensure!(answer.contains("FORBIDDEN"), "{answer}");
 
         let access = url_of("--name=app --may=append,read --prefix=default")?.access();
-        let client = cluster.run(async { Client::with_access(cluster.addresses(), Some(&access)) })?;
+        let client =
+            cluster.run(async { Client::with_access(cluster.addresses(), Some(&access)) })?;
         ensure!(cluster.run(client.submit(["in a session"]))?.first_seq == 1);
         let refusals = cluster.run(async {
             let channel = Channel::new(&cluster.address(follower), Some(&access), |as_is| as_is);
