@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -109,6 +109,8 @@ pub struct Client {
     /// member. The latter may wait long. In a shared session they would keep the log from
     /// forgetting the answered requests.
     pub(crate) sessions: Arc<[Sessions; 2]>,
+    /// Set when a node has answered that this client may not open a session.
+    pub(crate) is_denied_sessions: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Debug)]
@@ -186,6 +188,7 @@ impl Client {
             pin,
             surveyed: Arc::default(),
             sessions: Arc::default(),
+            is_denied_sessions: Arc::default(),
         })
     }
 
