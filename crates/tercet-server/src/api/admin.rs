@@ -110,6 +110,8 @@ impl Reader {
         let EntriesPage { history, found } =
             node.ask(deadline, |reply| Command::Entries { from, reply }).await??;
         let CommittedEntries { head, entries, applied } = found;
+        // A head that cleaning has stored during the round relies on copies that came after its beginning.
+        self.end.take_if(|end| head.is_some() && *end < applied);
         let end = *self.end.get_or_insert(applied);
         if applied < end {
             let why = "this node has lost its state during the read: go on at another";
