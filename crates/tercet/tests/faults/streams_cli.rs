@@ -1,7 +1,7 @@
 //! Streams and consumers on the command line.
 
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::ensure;
 use tercet_testkit::Cluster;
@@ -185,9 +185,7 @@ fn each_command_needs_only_its_own_right() {
         soon(|| {
             let mut submit = Command::new(TERCET);
             submit.args(["submit", "--stream=s", "--key=k", "a", "b", &at(cluster, &[1, 2, 3])]);
-            ensure!(
-                submit.env("TERCET_URL", url("append")?).stdout(Stdio::null()).status()?.success()
-            );
+            ensure!(submit.env("TERCET_URL", url("append")?).output()?.status.success());
             Ok(())
         })?;
         expect(
