@@ -20,6 +20,8 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
         page::check()?;
         // So many seeds meet every fault and every rare state.
         step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))?;
+        let with_streams = ["sim", "--streams", "--seeds", "1..500"];
+        step("simulator, with streams", Command::new(program()?).args(with_streams))?;
         let ignored = |test| cargo(&["test", "--test", test, "--locked", "--", "--ignored"]);
         step("long searches", &mut ignored("tests"))?;
         faults(|| ignored("faults"))?;

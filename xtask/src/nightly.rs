@@ -591,11 +591,13 @@ fn swarm(seed: u64, ends: Instant, out: &mut Outcome) -> anyhow::Result<()> {
     out.asked = format!("seeds from {first} on");
     println!("   seeds from {first} on");
     let mut count = SEEDS_FIRST;
+    let mut kinds = [None, Some("--streams")].into_iter().cycle();
     while count > 0 {
         let seeds = format!("{next}..{}", next + count - 1);
         let (mut told, mut missing) = (Vec::new(), String::new());
         let mut command = swarm_command();
-        command.args(["--json", "--seeds", &seeds]);
+        let kind = kinds.next().flatten();
+        command.args(["--json", "--seeds", &seeds]).args(kind);
         let status = lines_of(&mut command, |line| {
             let value: Value = serde_json::from_str(line).unwrap_or_default();
             if let Some(again) = value["command"].as_str() {
@@ -610,7 +612,8 @@ fn swarm(seed: u64, ends: Instant, out: &mut Outcome) -> anyhow::Result<()> {
         })?;
         next += count;
         if !status.success() && told.is_empty() {
-            let repeat = format!("cargo run --release -- sim --seeds {seeds}");
+            let kind = kind.map_or(String::new(), |flag| format!(" {flag}"));
+            let repeat = format!("cargo run --release -- sim --seeds {seeds}{kind}");
             out.fail(format!("seeds {seeds}: never met: {missing} ({status})"), repeat);
         }
         for (what, again) in told {

@@ -181,7 +181,8 @@ enum Due {
     LinkBroken {
         peer: NodeId,
     },
-    Submit(Submit),
+    /// Requests that the node takes in one batch.
+    Submit(Vec<Submit>),
     Read {
         op: OpId,
         stale: bool,
@@ -453,6 +454,8 @@ impl World {
         config.election_timeout_max = self.config.election_timeout_max;
         config.seed = Some(self.config.seed);
         config.retention = self.config.retention;
+        config.message_bytes_max = self.config.message_bytes_max;
+        config.uncommitted_bytes_max = self.config.uncommitted_bytes_max;
         config.wal = self.config.wal();
         config
     }
@@ -699,11 +702,11 @@ impl World {
                     self.with_replica(to, |replica| replica.link_lost(now, peer));
                 }
             }
-            Due::Submit(submit) => {
+            Due::Submit(submits) => {
                 let clock = i64::try_from(now.0 / 1000).unwrap_or(i64::MAX);
                 let wall_ms = clock.saturating_add(node.clock_ms).max(0);
                 let wall_ms = u64::try_from(wall_ms).expect("not negative");
-                self.with_replica(to, |replica| replica.submit(now, wall_ms, vec![submit]));
+                self.with_replica(to, |replica| replica.submit(now, wall_ms, submits));
             }
             Due::Read { op, stale: true } => self.finish_read(op, true),
             Due::Read { op, stale: false } => {

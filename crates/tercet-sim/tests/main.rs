@@ -21,6 +21,7 @@ mod scrub;
 mod second_log;
 mod seeded;
 mod slow_disks;
+mod streams;
 mod support;
 mod swarm;
 mod tables;

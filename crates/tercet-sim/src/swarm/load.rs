@@ -131,7 +131,7 @@ impl Load {
         let mut random = Random::new(options.seed ^ 0x6c6f_6164);
         let nodes = options.world.node_ids();
         let mut clients = Vec::new();
-        for number in 0..options.clients {
+        for number in (0..options.clients).filter(|_| options.streams.is_none()) {
             clients.push(Client {
                 doing: Doing::Nothing,
                 request: None,

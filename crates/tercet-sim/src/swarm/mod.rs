@@ -25,6 +25,7 @@ mod reduce;
 mod roster;
 mod run;
 pub mod sometimes;
+mod streams;
 mod trials;
 mod watch;
 
@@ -35,6 +36,7 @@ pub use presets::Preset;
 pub use reduce::{Reduced, reduce};
 pub use run::{Failure, Found, Outcome, Told, run, run_told};
 pub use sometimes::Met;
+pub use streams::StreamOptions;
 pub use trials::Trial;
 pub use watch::Watch;
 pub(crate) use watch::identity;

@@ -10,6 +10,7 @@ use tercet_raft::{Profile, Random, Rules, quorum};
 
 use super::faults::Fault;
 use super::lasting::Condition;
+use super::streams::{self, StreamOptions};
 use super::trials::Trial;
 use crate::network::Link;
 use crate::world::WorldConfig;
@@ -36,6 +37,8 @@ pub struct Limits {
     pub clients: Option<usize>,
     /// The rules of Raft that are broken on purpose, to test that the checks notice.
     pub rules: Rules,
+    /// Whether the clients use named streams. Such runs are shorter and busier.
+    pub streams: bool,
 }
 
 impl Limits {
@@ -98,6 +101,8 @@ pub struct Options {
     /// One in this many commits of a leader is looked up on the disks; 0 looks up none.
     /// Acknowledged records are looked up in any case.
     pub lookups: u64,
+    /// The further decisions, if the clients use named streams.
+    pub streams: Option<StreamOptions>,
 }
 
 fn between(random: &mut Random, least: Duration, most: Duration) -> Duration {
@@ -160,7 +165,7 @@ impl Options {
         // A run whose members change has more nodes. It is shorter, so that it costs about the same.
         let length = limits.length.unwrap_or(if changes_members { length / 2 } else { length });
         let (bursts, plan) = Self::plan(Random::new(seed ^ 0x706c_616e), weights, length, limits);
-        Self {
+        let mut options = Self {
             seed,
             world,
             forms,
@@ -175,7 +180,12 @@ impl Options {
             weather: Link::default(),
             trial: condition.copied().map(Trial::Lasting),
             lookups: 0,
+            streams: None,
+        };
+        if limits.streams {
+            streams::add_to(&mut options, limits);
         }
+        options
     }
 
     /// Replaces the plan by those of the given faults that are within the limits.

@@ -30,6 +30,8 @@ pub enum Preset {
     TrimmedLogs,
     /// Members change while leaders fail, logs are trimmed, and nodes lose their disks.
     ChangingMembers,
+    /// Clients use named streams under all faults, as with `tercet sim --streams`.
+    Streams,
     /// A single disturbance of a healthy cluster, which must recover in bounded time.
     Peace(Trial),
 }
@@ -48,13 +50,16 @@ impl Preset {
             Self::TrimmedLogs,
             Self::ChangingMembers,
         ];
-        busy.into_iter().chain(Trial::all().map(Self::Peace))
+        busy.into_iter().chain(Trial::all().map(Self::Peace)).chain([Self::Streams])
     }
 
     /// Draws the decisions of a seed for a run of this kind.
     pub fn draw(self, seed: u64, limits: &Limits) -> Options {
         let mut random = Random::new(seed ^ 0x7072_6573);
         let mut limits = limits.clone();
+        if self == Self::Streams {
+            return Options::draw(seed, &Limits { streams: true, ..limits });
+        }
         let length = Duration::from_millis(2_000 + random.below(3_000));
         limits.length.get_or_insert(length);
         limits.nodes.get_or_insert(if random.chance(60) { 3 } else { 5 });
@@ -71,7 +76,8 @@ impl Preset {
             | Self::DeposedLeaders
             | Self::DamagedLogs
             | Self::LostMemories
-            | Self::TrimmedLogs => {}
+            | Self::TrimmedLogs
+            | Self::Streams => {}
         }
         let mut options = Options::draw(seed, &limits);
         options.forms = false;
@@ -81,7 +87,7 @@ impl Preset {
         options.bursts = vec![(Duration::ZERO, options.length)];
         options.lookups = 2;
         let plan = match self {
-            Self::Busy => busy(&mut random, &options),
+            Self::Busy | Self::Streams => busy(&mut random, &options),
             Self::LateMessages => {
                 let millis = Duration::from_millis;
                 options.weather = Link {
@@ -192,7 +198,7 @@ impl Preset {
 
 /// Draws faults of the given kinds by weight. Each begins at most `pace` milliseconds after the one
 /// before it, and lasts at most `lasts` milliseconds.
-fn plan(
+pub(super) fn plan(
     random: &mut Random,
     length: Duration,
     pace: u64,

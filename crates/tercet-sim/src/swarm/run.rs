@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Profile, RoleKind, Time, Violation, quorum};
 use tercet_replica::prepare::prepare;
-use tercet_replica::{IdentityState, LoggedContent};
+use tercet_replica::{IdentityState, LoggedContent, MessageKind, Replica, VERSION_STREAMS};
 use tercet_wal::{CrashSurvival, HardState};
 
 use super::check::check;
@@ -15,6 +15,7 @@ use super::faults::{Faults, leader};
 use super::load::Load;
 use super::options::Options;
 use super::sometimes::Met;
+use super::streams::{Clients, count_merges};
 use super::watch::Watch;
 use crate::network::{Link, MessageFaults, Said};
 use crate::world::{Answer, What, World, WorldEvent};
@@ -157,6 +158,8 @@ pub(super) struct SimulationRun<'a> {
     tell: &'a mut dyn FnMut(Told<'_>),
     pub(super) world: World,
     pub(super) load: Load,
+    /// The clients of named streams. The others then only send probes.
+    pub(super) streams: Option<Clients>,
     faults: Faults,
     pub(super) watch: Watch,
     begun: Time,
@@ -173,6 +176,7 @@ impl<'a> SimulationRun<'a> {
         let begun = world.now();
         Self {
             load: Load::new(options, begun),
+            streams: options.streams.map(|own| Clients::new(options, own, begun)),
             faults: Faults::new(options, begun),
             watch: Watch::new(options.lookups, options.changes_members),
             begun,
@@ -212,6 +216,9 @@ impl<'a> SimulationRun<'a> {
         self.watch.count("healed");
         self.recover()?;
         self.watch.look_for_silence()?;
+        if let Some(own) = self.options.streams {
+            return self.finish_with_streams(own);
+        }
         if self.options.bridge {
             self.bridge()?;
         }
@@ -244,7 +251,10 @@ impl<'a> SimulationRun<'a> {
     fn begin(&mut self) -> Found {
         if !self.options.forms {
             let wal = self.world.config().wal();
-            for identity in self.world.identities() {
+            for mut identity in self.world.identities() {
+                if self.options.streams.is_some_and(|own| own.upgrade_after.is_some()) {
+                    identity.version = VERSION_STREAMS - 1;
+                }
                 let disk = self.world.disk(identity.node);
                 let made = prepare(disk, &identity, HardState::default(), &[], wal.clone());
                 made.map_err(|error| Violation::new(Invariant::NodeState, error.to_string()))?;
@@ -291,7 +301,8 @@ impl<'a> SimulationRun<'a> {
     /// checked.
     pub(super) fn pass(&mut self, end: Time) -> Found {
         while self.world.now() < end {
-            let acts = [self.load.next_at(), self.faults.next_at()];
+            let streams = self.streams.as_ref().and_then(Clients::next_at);
+            let acts = [self.load.next_at(), streams, self.faults.next_at()];
             let next = acts.into_iter().flatten().min().map_or(end, |next| next.min(end));
             loop {
                 let went = self.world.step(next);
@@ -303,6 +314,9 @@ impl<'a> SimulationRun<'a> {
                 }
             }
             self.load.act(&mut self.world);
+            if let Some(clients) = &mut self.streams {
+                clients.act(&mut self.world, &mut self.watch)?;
+            }
             // The events are checked before a fault can crash the node that they are about.
             self.look()?;
             let tell = &mut *self.tell;
@@ -313,6 +327,9 @@ impl<'a> SimulationRun<'a> {
             self.actions += 1;
             if self.actions.is_multiple_of(COMPARED) {
                 self.watch.look_at_all(&self.world)?;
+                if self.streams.is_some() {
+                    count_merges(&mut self.world, &mut self.watch);
+                }
             }
         }
         Ok(())
@@ -340,9 +357,18 @@ impl<'a> SimulationRun<'a> {
         self.world.take_said(&mut said);
         for said in said.drain(..) {
             self.watch.hear(&mut self.world, &said)?;
+            if said.kind == MessageKind::Head
+                && self.world.replica(said.from).is_some_and(Replica::uses_streams)
+            {
+                self.watch.count("a head with a catalog sent");
+                self.faults.note_head(&self.world, said.to);
+            }
         }
         self.said = said;
         self.watch.look_up_committed(&mut self.world)?;
+        if let Some(clients) = &mut self.streams {
+            clients.look(&mut self.world, &self.load, &mut self.watch)?;
+        }
         self.load.listen(&mut self.world, &mut self.watch)
     }
 
@@ -380,6 +406,10 @@ impl<'a> SimulationRun<'a> {
             backoff += more;
             self.wait(more, "no leader", is_led)?;
         }
+        if self.streams.is_some() {
+            // These logs grow fast, and a leader of the paper's Raft may have to step back through one.
+            backoff += self.patience().saturating_sub(AGREE);
+        }
         let left = (self.timeouts(COMMIT_TIMEOUTS) + backoff)
             .saturating_sub(self.world.now().since(healed));
         self.commit(probe, left, "a leader, and no commit")?;
@@ -389,10 +419,16 @@ impl<'a> SimulationRun<'a> {
         self.agree()
     }
 
+    /// Stops all clients from starting new requests.
+    fn close(&mut self) {
+        self.load.close();
+        self.streams.iter_mut().for_each(Clients::close);
+    }
+
     /// Makes every machine a voter, so that the checks at the end apply to all of them.
     fn enlist_all(&mut self) -> Found {
         self.step("add all machines");
-        self.load.close();
+        self.close();
         let end = self.world.now().after(self.patience());
         while !self.faults.enlist_all(&mut self.world, &mut self.watch) {
             self.look()?;
@@ -439,11 +475,13 @@ impl<'a> SimulationRun<'a> {
     /// A new request comes now and then, because a leader of the paper's Raft commits the entries
     /// of earlier terms only together with a new one.
     pub(super) fn agree(&mut self) -> Found {
-        self.load.close();
+        self.close();
         self.load.come(self.world.now());
         let mut comes_at = self.world.now();
         let end = comes_at.after(self.patience());
-        while !(self.load.is_done() && has_converged(&self.world)) {
+        let is_done =
+            |life: &Self| life.load.is_done() && life.streams.iter().all(Clients::is_done);
+        while !(is_done(self) && has_converged(&self.world)) {
             let now = self.world.now();
             if now >= end {
                 let text = format!("they do not come to agree: {}", states(&self.world).join("; "));
@@ -482,7 +520,7 @@ impl<'a> SimulationRun<'a> {
                 | LoggedContent::Trim { .. }
                 | LoggedContent::Damaged => Vec::new(),
             });
-            let next_seq = self.world.replica(id).map(tercet_replica::Replica::next_seq);
+            let next_seq = self.world.replica(id).map(Replica::next_seq);
             if !records.eq(values.iter().cloned()) || next_seq != Some(values.len() as u64 + 1) {
                 let text = format!("{id} reads {} records, and its log has others", values.len());
                 return Err(Violation::new(Invariant::SameContent, text));

@@ -82,6 +82,33 @@ pub const RARE: &[&str] = &[
 pub const RARE_IN_SHORT_LIVES: &[&str] =
     &["a leader stepped down for its stalled disk", "a message again, a minute late or more"];
 
+/// The states that a large swarm with streams must reach.
+pub const RARE_WITH_STREAMS: &[&str] = &[
+    "a catalog begun",
+    "streams refused before the upgrade",
+    "an upgrade to streams",
+    "a refusal by a stream",
+    "a draft taken back",
+    "a read of a stream",
+    "a trim by retention",
+    "a relocation",
+    "a log cleaned",
+    "records from before the catalog relocated",
+    "a retry of a trimmed entry",
+    "a merged file of an index",
+    "a gap in an index",
+    "a head with a catalog sent",
+    "an incomplete node",
+    "a survivor that lacks old records",
+    "appends again after a deletion",
+];
+
+/// Returns the faults and states that never occurred in a large swarm with streams.
+pub fn missing_with_streams(met: &Met) -> Vec<&'static str> {
+    let faults = Fault::all().filter(|fault| !Fault::BREAKING.contains(fault)).map(Fault::name);
+    faults.chain(RARE_WITH_STREAMS.iter().copied()).filter(|name| !met.contains_key(name)).collect()
+}
+
 /// Returns the faults and states that never occurred in a large swarm of complete runs.
 pub fn missing_of_all(met: &Met) -> Vec<&'static str> {
     let mut missing = missing(met);

@@ -76,17 +76,30 @@ impl World {
         if matches!(request, RequestId::Trim { .. } | RequestId::Revoke(_) | RequestId::Member(_)) {
             self.changes.insert(id, request.clone());
         }
-        let submit = Submit {
-            operations: Vec::new(),
-            tag,
-            records,
-            client,
-            request,
-            expect_next,
-            wait_all: false,
-        };
-        self.happen(at, Due::Submit(submit));
+        let submit = Submit { tag, client, expect_next, ..Self::request(request, records) };
+        self.happen(at, Due::Submit(vec![submit]));
         id
+    }
+
+    /// Returns a plain request of an anonymous client, for [`Self::submit_all`].
+    pub const fn request(request: RequestId, records: Vec<Bytes>) -> Submit {
+        Submit {
+            tag: 0,
+            records,
+            operations: Vec::new(),
+            client: ClientName::ANONYMOUS,
+            request,
+            expect_next: None,
+            wait_all: false,
+        }
+    }
+
+    /// Gives a node requests in one batch, as a busy server does.
+    pub fn submit_all(&mut self, at: NodeId, mut submits: Vec<Submit>) -> Vec<OpId> {
+        submits.iter_mut().for_each(|submit| submit.tag = self.new_op(at, None).1);
+        let ops = submits.iter().map(|submit| OpId(submit.tag)).collect();
+        self.happen(at, Due::Submit(submits));
+        ops
     }
 
     /// Asks a node, as a client, to trim the log before the entry with this record, which the node
@@ -113,20 +126,10 @@ impl World {
     /// voters whether they are there, as the server does.
     pub fn change_member(&mut self, at: NodeId, request: MemberRequest) -> OpId {
         let (id, tag) = self.new_op(at, None);
-        let (records, client, request) =
-            (Vec::new(), ClientName::ANONYMOUS, RequestId::Member(request));
-        let submit = Submit {
-            operations: Vec::new(),
-            tag,
-            records,
-            client,
-            request,
-            expect_next: None,
-            wait_all: false,
-        };
+        let submit = Submit { tag, ..Self::request(RequestId::Member(request), Vec::new()) };
         self.changes.insert(id, submit.request.clone());
         self.ops.get_mut(&id).expect("it is new").repeated = Some(submit.clone());
-        self.happen(at, Due::Submit(submit));
+        self.happen(at, Due::Submit(vec![submit]));
         id
     }
 
@@ -215,7 +218,7 @@ impl World {
         if result == Err(SubmitError::Member(MemberError::Unconfirmed))
             && let Some(submit) = self.ops[&OpId(tag)].repeated.clone()
         {
-            return self.after(REPEAT_AFTER, at, Due::Submit(submit));
+            return self.after(REPEAT_AFTER, at, Due::Submit(vec![submit]));
         }
         let answer = match result {
             Ok(submitted) => Answer::Submitted(submitted),

@@ -40,6 +40,14 @@ pub struct WorldConfig {
     pub job: Duration,
     /// How much of its log a leader keeps.
     pub retention: Retention,
+    /// The size of a segment. With 0 it is as small as possible, so that even a short run fills several.
+    pub segment_bytes: u64,
+    /// The size of the latest entries that stay in memory.
+    pub tail_bytes: usize,
+    /// The maximum size of the entries in one message.
+    pub message_bytes_max: u64,
+    /// The maximum size of a leader's uncommitted entries.
+    pub uncommitted_bytes_max: u64,
 }
 
 impl WorldConfig {
@@ -70,6 +78,10 @@ impl WorldConfig {
             sync: Duration::from_micros(150),
             job: Duration::ZERO,
             retention: Retention { age: None, bytes: None, records: None },
+            segment_bytes: 0,
+            tail_bytes: 64 << 10,
+            message_bytes_max: 1 << 20,
+            uncommitted_bytes_max: 64 << 20,
         }
     }
 
@@ -85,14 +97,13 @@ impl WorldConfig {
         founders
     }
 
-    /// Returns the log options of every node. Segments are as small as possible, so that even a
-    /// short run fills several.
+    /// Returns the log options of every node.
     pub const fn wal(&self) -> WalOptions {
         WalOptions {
-            segment_bytes: 0,
+            segment_bytes: self.segment_bytes,
             log_id: 0,
             reserve_bytes: RESERVE_BYTES,
-            tail_bytes: 64 << 10,
+            tail_bytes: self.tail_bytes,
         }
     }
 }

@@ -147,6 +147,8 @@ pub(crate) fn wipe(world: &mut World, id: NodeId, what: Wipe) {
     }
     if what == Wipe::Directory {
         gone.extend(disk.list("lost").unwrap().into_iter().map(|name| format!("lost/{name}")));
+        let streams = disk.list("streams").unwrap();
+        gone.extend(streams.into_iter().map(|name| format!("streams/{name}")));
         gone.extend(disk.list("").unwrap());
     } else if what == Wipe::Identity {
         gone.push("identity".to_owned());

@@ -299,6 +299,9 @@ pub(crate) struct SwarmArgs {
     /// Variant of Raft; paper is Figure 2 only [default: the seed decides]
     #[arg(long, value_parser = ["modern", "paper"])]
     pub(crate) profile: Option<String>,
+    /// Let the clients use named streams, in short and busy runs with cleaning
+    #[arg(long)]
+    pub(crate) streams: bool,
     /// Inject only these kinds of faults; "none" injects no faults
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub(crate) faults: Option<Vec<String>>,

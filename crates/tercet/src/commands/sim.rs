@@ -59,7 +59,10 @@ pub(super) fn run(args: &SwarmArgs, json: bool) -> anyhow::Result<u8> {
     let swarm = live_all(seeds, count, threads, &limits);
     let took = begun.elapsed();
     let is_whole = args.faults.is_none() && args.only.is_none() && args.minutes.is_none();
-    let missing = sometimes::missing_of_all(&swarm.met);
+    let missing = match args.streams {
+        true => sometimes::missing_with_streams(&swarm.met),
+        false => sometimes::missing_of_all(&swarm.met),
+    };
     let has_missed = count >= ENOUGH && is_whole && limits.nodes.is_none() && !missing.is_empty();
     for (at, outcome) in swarm.failed.iter().enumerate() {
         let reduce = at < REDUCED && !args.no_reduce;
@@ -137,6 +140,7 @@ fn limits(args: &SwarmArgs) -> anyhow::Result<Limits> {
         changes_members: None,
         clients: args.clients,
         rules,
+        streams: args.streams,
     })
 }
 
@@ -231,6 +235,9 @@ fn command(seed: u64, limits: &Limits, args: &SwarmArgs) -> String {
     let list = |numbers: &BTreeSet<usize>| {
         numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     };
+    if limits.streams {
+        add("--streams".to_owned());
+    }
     if let Some(nodes) = limits.nodes {
         add(format!("--nodes {nodes}"));
     }
@@ -332,6 +339,7 @@ fn summary(swarm: &Swarm, count: u64, took: Duration, threads: usize) -> anyhow:
     let mut names: Vec<&str> = Fault::all().map(Fault::name).collect();
     names.extend(sometimes::RARE);
     names.extend(sometimes::RARE_IN_SHORT_LIVES);
+    names.extend(sometimes::RARE_WITH_STREAMS);
     let cells: Vec<[String; 2]> = names
         .iter()
         .filter_map(|name| Some([(*name).to_owned(), swarm.met.get(name)?.to_string()]))

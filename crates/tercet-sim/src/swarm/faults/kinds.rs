@@ -52,6 +52,8 @@ pub enum Fault {
     Remove,
     Replace,
     Move,
+    UnlinkIndex,
+    CorruptIndex,
     LyingSync,
     OldCopy,
     OldLog,
@@ -107,13 +109,15 @@ impl Fault {
     ];
     /// The changes of the members. A cluster must tolerate them, too. Only some runs have them.
     pub const MEMBERS: &[Self] = &[Self::Add, Self::Remove, Self::Replace, Self::Move];
+    /// The faults of the files in `streams/`. Only runs with streams have them.
+    pub const STREAMS: &[Self] = &[Self::UnlinkIndex, Self::CorruptIndex];
     /// The faults that break an assumption of the design, such as that a synced write is durable.
     /// The checks must notice when they cost data.
     pub const BREAKING: &[Self] = &[Self::LyingSync, Self::OldCopy, Self::OldLog];
 
     /// Returns all kinds.
     pub fn all() -> impl Iterator<Item = Self> {
-        Self::USUAL.iter().chain(Self::MEMBERS).chain(Self::BREAKING).copied()
+        Self::USUAL.iter().chain(Self::MEMBERS).chain(Self::STREAMS).chain(Self::BREAKING).copied()
     }
 
     /// Returns the name of the fault, as `--faults` takes it.
@@ -188,6 +192,12 @@ impl Fault {
             Self::Remove => ("remove", "an operator removes a member, which may be down or lead"),
             Self::Replace => ("replace", "a new machine replaces one that is dead, or alive"),
             Self::Move => ("move", "a machine gets another address"),
+            Self::UnlinkIndex => {
+                ("unlink-index", "one file in streams/ is deleted, or all of them")
+            }
+            Self::CorruptIndex => {
+                ("corrupt-index", "a file in streams/ is corrupt, unreadable or cut short")
+            }
             Self::LyingSync => {
                 ("lying-sync", "a disk forgets in a power cut what it had said to be synced")
             }
@@ -207,7 +217,7 @@ impl Fault {
         match self {
             Self::CrashAll | Self::Stall | Self::ReadOnly | Self::Storm | Self::Freeze => 1,
             Self::Crash | Self::CrashLeader | Self::Wipe | Self::Isolate | Self::Pause => 4,
-            Self::Add | Self::Remove => 6,
+            Self::Add | Self::Remove | Self::UnlinkIndex | Self::CorruptIndex => 6,
             _ => 2,
         }
     }

@@ -5,6 +5,7 @@
 //! Faults that break an assumption of the design ([`Fault::BREAKING`]) occur only if the caller
 //! asks for them.
 
+mod index;
 mod kinds;
 mod operator;
 
@@ -57,6 +58,8 @@ enum State {
     Request(MemberRequest, u64),
     /// At the end, an operator corrects the addresses of the members.
     Tend,
+    /// At the end, this node crashes. It has got a head, and may still lack the copies after it.
+    Filling(NodeId),
 }
 
 /// A fault that is active.
@@ -143,6 +146,7 @@ fn take_away(disk: &mut MemDisk, part: Part) {
     }
     if part == Part::Directory {
         gone.extend(list(disk, "lost").into_iter().map(|name| format!("lost/{name}")));
+        gone.extend(list(disk, "streams").into_iter().map(|name| format!("streams/{name}")));
         gone.extend(list(disk, ""));
     } else if part == Part::Identity {
         gone.push("identity".to_owned());
@@ -334,6 +338,7 @@ impl Faults {
                 operator::tend(world, watch);
                 self.stand(now, operator::TEND_INTERVAL, State::Tend);
             }
+            State::Filling(id) => self.interrupt(id, world, watch, tell),
             State::DeadDisk(id) => world.disk(id).crash_after(None),
             State::ClockRate(id) => world.set_clock_rate(id, 1000),
             State::Rollback(id, part, copy) => {
@@ -785,6 +790,7 @@ impl StartedFault<'_> {
             | Fault::Zeroed
             | Fault::ReadError => self.damage(fault)?,
             Fault::LostWrite | Fault::Misdirected => self.lose_write(fault)?,
+            Fault::UnlinkIndex | Fault::CorruptIndex => self.damage_index(fault)?,
             Fault::EditValues => self.edit_values()?,
             Fault::Jump => {
                 let (id, two_days_ms) = (self.any(), 172_800_000);
@@ -865,6 +871,9 @@ impl StartedFault<'_> {
         let found = survey(disk, options.clone()).ok()?;
         (found.last < LogPos { term: committed, index: raft.commit }).then_some(())?;
         self.watch.quarantine(id, Some(&found.identity));
+        if !found.losses.is_empty() {
+            self.watch.count("a survivor that lacks old records");
+        }
         let incarnation = Incarnation(u128::from(self.random.next()) << 64 | 0x5a1e);
         operator::update_file(world, id);
         let recovered = recover(world.disk(id), options, incarnation);
@@ -956,7 +965,7 @@ impl StartedFault<'_> {
     #[allow(clippy::wildcard_enum_match_arm, reason = "the caller has looked at the kind")]
     fn spoil(&mut self, fault: Fault, id: NodeId, name: &str) -> Option<()> {
         let disk = self.world.disk(id);
-        let bytes = disk.contents(name)?;
+        let bytes = disk.contents(name).filter(|bytes| !bytes.is_empty())?;
         let random = &mut self.random;
         let mut any = || usize::try_from(random.below(bytes.len() as u64)).expect("it fits");
         let at = (0..30).map(|_| any()).find(|at| bytes[*at] != 0)?;

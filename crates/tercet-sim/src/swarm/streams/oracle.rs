@@ -1,0 +1,546 @@
+//! Compares all that nodes and clients see with the model (`model.rs`).
+//!
+//! The log gives the oracle only the order of the requests, and their times. It carries them out
+//! itself, and keeps the state after each entry. An answer names its entry, so it has one right value.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use tercet_raft::{Invariant, LogPos, Message, NodeId, Violation};
+use tercet_replica::{
+    Action, Name, NewRecord, Operation, ReadError, RecordPage, Replica, RequestId, Retention,
+    Start, StreamError, StreamInfo, StreamRefusal, Submit, SubmitError, Submitted, TrimTo,
+    head_message, records_of,
+};
+use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
+
+use super::model::{List, Outcome, State, Stream};
+use crate::swarm::faults::Fault;
+use crate::swarm::load::Load;
+use crate::swarm::options::Options;
+use crate::swarm::run::Found;
+use crate::swarm::watch::Watch;
+use crate::world::World;
+
+/// The kind of the entry that begins the catalog (docs/data-format.md).
+const KIND_CATALOG: u8 = 7;
+
+fn ensure(holds: bool, invariant: Invariant, facts: impl FnOnce() -> String) -> Found {
+    if holds { Ok(()) } else { Err(Violation::new(invariant, facts())) }
+}
+
+/// How far a node is at one moment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Moment {
+    pub(super) catalog: u64,
+    pub(super) applied: u64,
+    pub(super) is_complete: bool,
+    pub(super) has_gap: bool,
+}
+
+impl Moment {
+    pub(super) fn of(replica: &Replica<MemDisk>) -> Self {
+        let (catalog, applied) = (replica.catalog_index(), replica.applied_index());
+        let has_gap = replica.streams_problem().is_some_and(|text| text.contains("is indexing"));
+        Self { catalog, applied, is_complete: replica.streams("").is_ok(), has_gap }
+    }
+}
+
+/// The arguments of a read.
+#[derive(Clone, Debug)]
+pub(super) struct Query {
+    pub(super) stream: Name,
+    pub(super) stream_id: Option<u64>,
+    pub(super) start: Start,
+    pub(super) limit: usize,
+    pub(super) bytes_max: usize,
+}
+
+/// An observation.
+#[derive(Debug)]
+pub(super) enum Seen {
+    Catalog(NodeId, Moment, Vec<StreamInfo>),
+    Answer(RequestId, Submitted),
+    /// A leader has refused a request while its log grew from this index to this position.
+    Refusal(RequestId, SubmitError, u64, LogPos),
+    /// A read with the moments of its beginning and its end.
+    Read(NodeId, Query, [Moment; 2], Result<RecordPage, ReadError>),
+}
+
+impl Seen {
+    /// Returns the index up to which the oracle must know the log.
+    const fn index(&self) -> u64 {
+        match self {
+            Self::Catalog(_, moment, _) | Self::Read(_, _, [_, moment], _) => moment.applied,
+            Self::Answer(_, done) => done.index,
+            Self::Refusal(.., last) => last.index.0,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Oracle {
+    /// The term, the log time and the state of each committed entry, by its index.
+    entries: Vec<(u64, u64, Rc<State>)>,
+    lists: Vec<List>,
+    /// The id that was seen for each list.
+    ids: BTreeMap<usize, u64>,
+    /// The first record that was seen for a list at an index.
+    firsts: BTreeMap<(usize, u64), u64>,
+    /// The index of the entry that begins the catalog, and the first record of `default` after it.
+    since: Option<(u64, u64)>,
+    requests: BTreeMap<RequestId, Submit>,
+    /// The index and the results of each committed request.
+    done: BTreeMap<RequestId, (u64, Vec<Outcome>)>,
+    /// The observations of entries that the oracle does not know yet.
+    early: Vec<Seen>,
+    default_limits: Retention,
+    /// Whether the times of day never fall. A search among records from before the catalog needs that.
+    has_true_clocks: bool,
+    /// Whether no fault corrupts an index. A read may be the first to notice that.
+    has_sound_indexes: bool,
+    /// Whether an operator has asked for a version with streams.
+    pub(super) is_upgraded: bool,
+}
+
+/// Returns a request as operations, also if it is a plain one.
+fn operations_of(submit: &Submit) -> Vec<Operation> {
+    if !submit.operations.is_empty() {
+        return submit.operations.clone();
+    }
+    let records = submit.records.iter().cloned().map(NewRecord::from).collect();
+    let append = Action::Append { records, expect_next: submit.expect_next };
+    vec![Operation::new(Name::default_stream(), append)]
+}
+
+impl Oracle {
+    pub(super) fn new(options: &Options, is_upgraded: bool) -> Self {
+        let lacks = |fault| options.plan.iter().all(|planned| planned.fault != fault);
+        let config = &options.world;
+        let bytes = config.retention.bytes.map(|bytes| bytes.max(config.segment_bytes));
+        Self {
+            entries: vec![(0, 0, Rc::new(State::new()))],
+            lists: vec![List::default()],
+            ids: [(0, 0)].into(),
+            firsts: BTreeMap::new(),
+            since: None,
+            requests: BTreeMap::new(),
+            done: BTreeMap::new(),
+            early: Vec::new(),
+            default_limits: Retention { bytes, ..config.retention },
+            has_true_clocks: [Fault::Jump, Fault::Freeze, Fault::Rate].into_iter().all(lacks),
+            has_sound_indexes: lacks(Fault::CorruptIndex),
+            is_upgraded,
+        }
+    }
+
+    /// Returns the last index that the oracle knows.
+    pub(super) const fn index(&self) -> u64 {
+        self.entries.len() as u64 - 1
+    }
+
+    fn entry(&self, index: u64) -> &(u64, u64, Rc<State>) {
+        &self.entries[usize::try_from(index).expect("the entries are in memory")]
+    }
+
+    fn state_at(&self, index: u64) -> &State {
+        &self.entry(index).2
+    }
+
+    pub(super) fn latest(&self) -> &State {
+        self.state_at(self.index())
+    }
+
+    pub(super) fn list(&self, stream: &Stream) -> &List {
+        &self.lists[stream.list]
+    }
+
+    /// Returns the id of a stream, if a node has shown it.
+    pub(super) fn id_of(&self, stream: &Stream) -> Option<u64> {
+        self.ids.get(&stream.list).copied()
+    }
+
+    pub(super) fn request(&self, name: &RequestId) -> &Submit {
+        &self.requests[name]
+    }
+
+    /// Records a request that is about to be sent for the first time.
+    pub(super) fn expect(&mut self, submit: Submit) {
+        self.requests.insert(submit.request.clone(), submit);
+    }
+
+    // --- the log ---
+
+    /// Carries out the entries that any node has applied since the last call.
+    pub(super) fn follow(&mut self, world: &World, load: &Load, watch: &mut Watch) -> Found {
+        let before = self.index();
+        for replica in world.node_ids().into_iter().filter_map(|id| world.replica(id)) {
+            while replica.applied_index() > self.index() {
+                // If the entry is corrupt here, another node will show it.
+                let found = replica.committed_entries(self.index() + 1).ok().flatten();
+                let found = found.filter(|found| found.head.is_none());
+                let Some(entries) = found.and_then(|found| found.entries.read().ok()) else {
+                    break;
+                };
+                entries.iter().try_for_each(|entry| self.apply(entry, load, watch))?;
+            }
+        }
+        if self.index() > before {
+            std::mem::take(&mut self.early).into_iter().try_for_each(|seen| self.check(seen))?;
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, entry: &Entry, load: &Load, watch: &mut Watch) -> Found {
+        let (header, mut state) = (entry.header, Rc::clone(&self.entry(self.index()).2));
+        let default = Name::default_stream();
+        if header.kind == KIND_CATALOG {
+            ensure(self.is_upgraded && self.since.is_none(), Invariant::NodeState, || {
+                format!("entry {} begins the catalog again, or before the upgrade", header.index)
+            })?;
+            let stream = Rc::make_mut(&mut state).streams.get_mut(&default).expect("it stays");
+            stream.first.0 = stream.first.1;
+            self.since = Some((header.index, stream.next));
+            watch.count("a catalog begun");
+        } else if header.kind == KIND_RELOCATE {
+            watch.count("a relocation");
+        } else if let Some(Message::Head { to, .. }) = head_message(entry) {
+            let gone = self.state_at(to.index.0).default_stream().next;
+            let stream = Rc::make_mut(&mut state).streams.get_mut(&default).expect("it stays");
+            match self.since {
+                // Each node acts on such a trim in its own time.
+                None => stream.first.1 = stream.first.1.max(gone),
+                Some((_, plain_end)) if stream.first.1 < plain_end.min(gone) => {
+                    watch.count("records from before the catalog relocated");
+                }
+                Some(_) => watch.count("a log cleaned"),
+            }
+        } else if header.kind == KIND_APPEND || header.kind == KIND_RECORDS {
+            self.apply_request(entry, Rc::make_mut(&mut state), load, watch)?;
+        }
+        ensure(state.default_stream().next == header.next_seq(), Invariant::SameContent, || {
+            format!("{header:?} does not count the records of default")
+        })?;
+        self.entries.push((header.term, header.time_ms, state));
+        Ok(())
+    }
+
+    fn apply_request(
+        &mut self,
+        entry: &Entry,
+        state: &mut State,
+        load: &Load,
+        watch: &mut Watch,
+    ) -> Found {
+        let (index, log_ms) = (entry.header.index, entry.header.time_ms);
+        let wrong =
+            |facts| Violation::new(Invariant::ExactlyOnce, format!("entry {index} {facts}"));
+        let logged = records_of(entry).map_err(|error| wrong(error.to_string()))?;
+        let name = logged.request;
+        let operations = match &name {
+            RequestId::OpenSession { .. } => return Ok(()),
+            RequestId::Trim { before: 0 } => {
+                watch.count("a trim by retention");
+                for stream in state.streams.values_mut() {
+                    stream.first.1 = stream.first.1.max(self.kept(stream, log_ms).1);
+                }
+                return Ok(());
+            }
+            RequestId::Trim { before } => {
+                vec![Operation::new(Name::default_stream(), Action::Trim(TrimTo::Before(*before)))]
+            }
+            _ if self.done.contains_key(&name) => return Err(wrong(format!("repeats {name:?}"))),
+            RequestId::Key(_)
+            | RequestId::Numbered(_)
+            | RequestId::Member(_)
+            | RequestId::Revoke(_) => {
+                let probe = || {
+                    let mut probes = load.requests.iter().rev();
+                    let probe = probes.find(|probe| probe.name.as_ref() == Some(&name))?;
+                    Some(operations_of(&World::request(name.clone(), probe.values.clone())))
+                };
+                let known = self.requests.get(&name).map(operations_of).or_else(probe);
+                known.ok_or_else(|| wrong(format!("has {name:?}, and nobody submitted it")))?
+            }
+        };
+        let outcomes = state
+            .execute(&operations, (&self.lists, &self.ids), log_ms)
+            .map_err(|error| wrong(format!("has {name:?}, which must fail: {error:?}")))?;
+        self.lists.resize_with(state.list_count, List::default);
+        for (operation, outcome) in operations.iter().zip(&outcomes) {
+            if let Outcome::Appended(list, _) = outcome {
+                let times = (log_ms, logged.time_of_day_ms);
+                self.lists[*list].push(operation.records(), times, self.since.is_none());
+            }
+        }
+        self.done.insert(name, (index, outcomes));
+        Ok(())
+    }
+
+    /// Returns the bounds of the first record that the limits of a stream keep at a log time.
+    fn kept(&self, stream: &Stream, log_ms: u64) -> (u64, u64) {
+        let limits = if stream.list == 0 { &self.default_limits } else { &stream.limits };
+        stream.kept_by(self.list(stream), limits, log_ms)
+    }
+
+    // --- observations ---
+
+    /// Checks an observation, as soon as its entry is known.
+    pub(super) fn check(&mut self, seen: Seen) -> Found {
+        if seen.index() > self.index() {
+            self.early.push(seen);
+            return Ok(());
+        }
+        match seen {
+            Seen::Catalog(id, moment, infos) => {
+                self.check_catalog(moment, &infos).map_err(|error| {
+                    let facts = format!("the streams of {id} at {moment:?}: {}", error.facts);
+                    Violation::new(error.invariant, facts)
+                })
+            }
+            Seen::Answer(name, done) => self.check_answer(&name, &done),
+            Seen::Refusal(name, why, from, last) => self.check_refusal(&name, why, from, last),
+            Seen::Read(id, query, moments, result) => {
+                self.check_read(&query, moments, result).map_err(|error| {
+                    let facts = format!("{query:?} at {id}, {moments:?}: {}", error.facts);
+                    Violation::new(error.invariant, facts)
+                })
+            }
+        }
+    }
+
+    /// Checks that the log has every request that was acknowledged.
+    pub(super) fn check_nothing_waits(&self) -> Found {
+        let lost = self.early.iter().find(|seen| !matches!(seen, Seen::Refusal(..)));
+        ensure(lost.is_none(), Invariant::Durability, || {
+            format!("the log ends at {}, and a node has shown {lost:?}", self.index())
+        })
+    }
+
+    /// Checks that retention has deleted all that it must, `idle_ms` after the last entry.
+    pub(super) fn check_expired(&self, infos: &[StreamInfo], idle_ms: u64) -> Found {
+        let log_ms = self.entry(self.index()).1 + idle_ms;
+        infos.iter().filter(|_| self.since.is_some()).try_for_each(|info| {
+            let least = self.kept(&self.latest().streams[&info.name], log_ms).0;
+            ensure(info.first_seq >= least, Invariant::Liveness, || {
+                format!("retention must delete all before {least}: {info:?}")
+            })
+        })
+    }
+
+    /// Checks that a list has one id, and that no other list has had it.
+    fn check_id(&mut self, list: usize, id: u64) -> Found {
+        let own = *self.ids.entry(list).or_insert(id);
+        let is_shared = self.ids.iter().any(|(other, its)| *other != list && *its == id);
+        ensure(own == id && !is_shared, Invariant::SameContent, || {
+            format!("stream number {list} has the id {id}, and the ids are {:?}", self.ids)
+        })
+    }
+
+    /// Checks that the first record is one that trims and limits allow, is the same on all nodes, and
+    /// never falls.
+    fn check_first(&mut self, stream: &Stream, index: u64, first: u64) -> Found {
+        let list = stream.list;
+        ensure((stream.first.0..=stream.first.1).contains(&first), Invariant::Durability, || {
+            format!("a stream begins with {first}, and must be {stream:?}")
+        })?;
+        let before = self.firsts.range((list, 0)..=(list, index)).next_back();
+        let after = self.firsts.range((list, index)..(list + 1, 0)).next();
+        let rises = before.is_none_or(|(_, seen)| *seen <= first)
+            && after.is_none_or(|(_, seen)| *seen >= first);
+        ensure(rises, Invariant::Monotonicity, || {
+            format!("a stream begins with {first} at {index}, between {before:?} and {after:?}")
+        })?;
+        self.firsts.insert((list, index), first);
+        Ok(())
+    }
+
+    fn has_catalog_at(&self, index: u64) -> bool {
+        self.since.is_some_and(|(since, _)| since <= index)
+    }
+
+    fn check_catalog(&mut self, moment: Moment, infos: &[StreamInfo]) -> Found {
+        let state = Rc::clone(&self.entry(moment.catalog).2);
+        let names = infos.iter().map(|info| &info.name);
+        ensure(names.eq(state.streams.keys()), Invariant::SameContent, || {
+            format!("{infos:?} must be {:?}", state.streams.keys())
+        })?;
+        if !self.has_catalog_at(moment.catalog) {
+            return Ok(());
+        }
+        for (info, stream) in infos.iter().zip(state.streams.values()) {
+            let consumers = info.consumers.iter().map(|(name, position)| (name, position));
+            let is_same = (info.next_seq, info.retention) == (stream.next, stream.limits)
+                && consumers.eq(&stream.consumers);
+            ensure(is_same, Invariant::SameContent, || format!("{info:?} must be {stream:?}"))?;
+            self.check_id(stream.list, info.id)?;
+            self.check_first(stream, moment.catalog, info.first_seq)?;
+            let (least, most) = self.list(stream).bytes(info.first_seq, info.next_seq);
+            ensure((least..=most).contains(&info.bytes), Invariant::SameContent, || {
+                format!("{info:?} must have {least} to {most} bytes")
+            })?;
+        }
+        Ok(())
+    }
+
+    fn check_answer(&mut self, name: &RequestId, done: &Submitted) -> Found {
+        let Some((index, outcomes)) = self.done.get(name).cloned() else {
+            let facts = format!("{name:?} was acknowledged as {done:?}, and is not in the log");
+            return Err(Violation::new(Invariant::Durability, facts));
+        };
+        let submit = self.request(name);
+        let mut is_right = index == done.index;
+        let results = if submit.operations.is_empty() {
+            is_right &= done.last_seq + 1 == done.first_seq + submit.records.len() as u64;
+            &[done.first_seq][..]
+        } else {
+            &done.results
+        };
+        is_right &= results.len() == outcomes.len();
+        for (outcome, result) in outcomes.iter().zip(results) {
+            match *outcome {
+                Outcome::Appended(_, first) => is_right &= *result == first,
+                Outcome::Trimmed(least, most) => is_right &= (least..=most).contains(result),
+                Outcome::Id(list) => self.check_id(list, *result)?,
+            }
+        }
+        ensure(is_right, Invariant::ExactlyOnce, || {
+            format!("{name:?} is entry {index} with {outcomes:?}, and the answer is {done:?}")
+        })
+    }
+
+    #[allow(clippy::wildcard_enum_match_arm, reason = "only two refusals have details to drop")]
+    fn check_refusal(&self, name: &RequestId, why: SubmitError, from: u64, last: LogPos) -> Found {
+        // A leader decides by its whole log, which may never be committed.
+        if self.entry(last.index.0).0 != last.term.0 {
+            return Ok(());
+        }
+        let refused = match why {
+            SubmitError::Stream(error) => error,
+            SubmitError::Conflict { next_seq } => StreamError {
+                stream: Name::default_stream(),
+                why: StreamRefusal::Conflict { next_seq },
+            },
+            _ => unreachable!("no other refusal depends on the streams"),
+        };
+        // The model has neither the texts nor the exact sizes.
+        let why = match refused.why {
+            StreamRefusal::Invalid(_) => StreamRefusal::Invalid(""),
+            StreamRefusal::TooLarge { limit, .. } => StreamRefusal::TooLarge { bytes: 0, limit },
+            why => why,
+        };
+        let (refused, operations) =
+            (StreamError { why, ..refused }, operations_of(self.request(name)));
+        let try_at = |index| {
+            let (_, log_ms, state) = self.entry(index);
+            State::clone(state).execute(&operations, (&self.lists, &self.ids), *log_ms).err()
+        };
+        let is_repeated = self.done.get(name).is_some_and(|(index, _)| *index <= from);
+        let is_true = (from..=last.index.0).any(|index| try_at(index).as_ref() == Some(&refused));
+        ensure(is_true && !is_repeated, Invariant::Linearizability, || {
+            let right = if is_repeated { None } else { try_at(from) };
+            format!("{name:?} was refused after entry {from} with {refused:?}, and not {right:?}")
+        })
+    }
+
+    fn check_read(
+        &mut self,
+        query: &Query,
+        [begun, ended]: [Moment; 2],
+        result: Result<RecordPage, ReadError>,
+    ) -> Found {
+        let wrong = |facts: String| Err(Violation::new(Invariant::Linearizability, facts));
+        let is_default = query.stream.is_default();
+        // The records of `default` follow the applied entries, and its beginning follows the catalog.
+        let view = |moment: Moment| {
+            let mut stream = self.state_at(moment.catalog).streams.get(&query.stream)?.clone();
+            if is_default {
+                stream.next = self.state_at(moment.applied).default_stream().next;
+            }
+            Some(stream)
+        };
+        let (before, stream) = (view(begun), view(ended));
+        let is_exact =
+            [begun, ended].iter().all(|at| at.is_complete && self.has_catalog_at(at.catalog));
+        let is_ready = is_exact && begun == ended && !ended.has_gap && self.has_sound_indexes;
+        let (stream, before) = match (&result, stream, before) {
+            (Err(ReadError::Repairing), ..) if is_ready => {
+                return wrong("the node lacks records, and counts as complete".to_owned());
+            }
+            (Err(ReadError::Repairing | ReadError::Damaged { .. } | ReadError::Wal(_)), ..)
+            | (Err(ReadError::Stream(StreamError { why: StreamRefusal::NotFound, .. })), None, _) =>
+            {
+                return Ok(());
+            }
+            (_, Some(stream), Some(before)) => (stream, before),
+            (_, stream, _) => {
+                let found = result.map(|page| page.stream_id);
+                return wrong(format!("{found:?}, and the stream is {stream:?}"));
+            }
+        };
+        let is_other = before.list != stream.list
+            || query.stream_id.is_some_and(|id| self.id_of(&stream) != Some(id));
+        let page = match result {
+            Err(ReadError::Stream(StreamError { why: StreamRefusal::Recreated, .. }))
+                if is_other =>
+            {
+                return Ok(());
+            }
+            Err(
+                ReadError::Trimmed { first_seq }
+                | ReadError::Stream(StreamError {
+                    why: StreamRefusal::Trimmed { first_seq }, ..
+                }),
+            ) if !is_other => {
+                let is_before = matches!(query.start, Start::Seq(seq) if seq < first_seq);
+                if is_exact && (is_before || begun != ended) {
+                    return self.check_first(&stream, ended.catalog, first_seq);
+                }
+                if !is_exact && first_seq <= self.latest().default_stream().first.1 {
+                    return Ok(());
+                }
+                return wrong(format!("trimmed before {first_seq}, and the stream is {stream:?}"));
+            }
+            Ok(page) if !is_other => page,
+            Ok(_) => return wrong("it has read another stream than the one it names".to_owned()),
+            Err(error) => return wrong(format!("{error:?}, and the stream is {stream:?}")),
+        };
+        self.check_id(stream.list, page.stream_id)?;
+        if is_exact {
+            self.check_first(&stream, ended.catalog, page.first_seq)?;
+        }
+        let RecordPage { first_seq, next_seq, resume_seq, ref records, .. } = page;
+        let start = resume_seq - records.len() as u64;
+        let left = self.list(&stream).between(start, stream.next);
+        let wanted = left.len().min(query.limit);
+        let least = if query.bytes_max == usize::MAX { wanted } else { wanted.min(1) };
+        let has_records = next_seq == stream.next
+            && (least..=wanted).contains(&records.len())
+            && left.starts_with(records);
+        // A trim during the read may have passed the records that it had found.
+        let oldest = if begun == ended { first_seq } else { before.first.0 };
+        let begins_right = match query.start {
+            Start::Seq(seq) => start == seq && (seq >= oldest || !is_exact),
+            _ if !is_exact => true,
+            Start::First => (oldest..=first_seq).contains(&start),
+            Start::Last(count) => {
+                let from = before.next.saturating_sub(count);
+                (from.max(oldest)..=from.max(first_seq)).contains(&start)
+            }
+            Start::Since(time_ms) => {
+                let has_plain = is_default && self.since.is_some_and(|(_, end)| oldest < end);
+                let skipped = self.list(&stream).between(first_seq, start);
+                let was_passed = begun != ended && start == first_seq && query.limit == 0;
+                (oldest..=next_seq).contains(&start)
+                    && left.first().is_none_or(|record| record.time_ms >= time_ms || was_passed)
+                    && (has_plain && !self.has_true_clocks
+                        || skipped.iter().all(|record| record.time_ms < time_ms))
+            }
+        };
+        if has_records && begins_right {
+            return Ok(());
+        }
+        let which = if has_records { "another start" } else { "other records" };
+        wrong(format!("{which}: {start}..{resume_seq} of {first_seq}..{next_seq} in {stream:?}"))
+    }
+}

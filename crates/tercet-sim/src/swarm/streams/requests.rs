@@ -1,0 +1,207 @@
+//! Draws what clients ask of streams. Most requests fit the latest state, and some just miss it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tercet_raft::Random;
+use tercet_replica::{
+    Action, Header, Name, NewRecord, Operation, RequestId, Retention, Start, Submit, TrimTo,
+};
+
+use super::model::Stream;
+use super::oracle::{Oracle, Query};
+use crate::world::World;
+
+/// The longest limit of age.
+pub(super) const AGE_MAX: Duration = Duration::from_secs(4);
+/// The streams that clients trim, limit and delete.
+const BUSY: [&str; 3] = ["a", "b", "c"];
+/// The stream that keeps all its records, so that cleaning must copy them.
+const KEPT: &str = "kept";
+
+pub(super) fn name(text: &str) -> Name {
+    text.parse().expect("it is a name")
+}
+
+/// Draws limits. An append is either far below a limit of size, or above it.
+pub(super) fn limits(random: &mut Random) -> Retention {
+    let mut limit = |least: u64, span: u64| match random.below(10) {
+        0 => Some(0),
+        1..=3 => Some(least + random.below(span)),
+        _ => None,
+    };
+    let age_max_ms = AGE_MAX.as_secs() * 1_000;
+    let age = limit(100, age_max_ms - 100).map(Duration::from_millis);
+    Retention { age, bytes: limit(14_000, 24_000), records: limit(1, 60) }
+}
+
+/// The habits of the clients of one run.
+#[derive(Debug)]
+pub(super) struct Requests {
+    pub(super) random: Random,
+    /// The most bytes of a usual value.
+    value_bytes: u64,
+    /// The percentage of the operations that are for the stream that keeps everything.
+    kept_percent: u64,
+    /// The percentage of the requests that are plain.
+    plain_percent: u64,
+    trims_default: bool,
+    values: u64,
+}
+
+impl Requests {
+    pub(super) fn new(mut random: Random) -> Self {
+        Self {
+            value_bytes: 1_000 + random.below(2_200),
+            kept_percent: 1 + random.below(12),
+            plain_percent: random.below(20),
+            trims_default: random.chance(60),
+            values: 0,
+            random,
+        }
+    }
+
+    fn any<T: Copy>(&mut self, all: &[T]) -> T {
+        all[usize::try_from(self.random.below(all.len() as u64)).expect("few")]
+    }
+
+    /// Returns a value of about this length that no other record has.
+    pub(super) fn value(&mut self, bytes: u64) -> Bytes {
+        self.values += 1;
+        let mut value = format!("v{}", self.values).into_bytes();
+        value.resize(value.len() + usize::try_from(bytes).expect("small"), b'x');
+        value.into()
+    }
+
+    fn values(&mut self) -> Vec<Bytes> {
+        let count = if self.random.chance(40) { 1 } else { 1 + self.random.below(4) };
+        let is_large = self.random.below(200) == 0;
+        let value = |_| {
+            let bytes = if is_large { 40_000 } else { self.random.below(self.value_bytes) };
+            self.value(bytes)
+        };
+        (0..count).map(value).collect()
+    }
+
+    fn record(&mut self, value: Bytes, now_ms: u64) -> NewRecord {
+        if self.random.chance(60) {
+            return value.into();
+        }
+        let part = |own: &mut Self| own.any(&[None, Some(""), Some("p\n")]).map(Bytes::from);
+        let header = |own: &mut Self| Header { name: own.any(&["", "h"]).into(), value: part(own) };
+        NewRecord {
+            value: if self.random.chance(70) { Some(value) } else { part(self) },
+            key: part(self),
+            headers: (0..self.random.below(3)).map(|_| header(self)).collect(),
+            time_ms: self.random.chance(40).then(|| self.random.below(now_ms + 500)),
+        }
+    }
+
+    fn stream(&mut self) -> Name {
+        match self.random.below(100) {
+            percent if percent < self.kept_percent => name(KEPT),
+            92.. => Name::default_stream(),
+            _ => name(self.any(&BUSY)),
+        }
+    }
+
+    /// Returns the number, and sometimes one of its neighbours.
+    fn about(&mut self, number: u64) -> u64 {
+        if self.random.chance(80) {
+            number
+        } else {
+            (number + self.random.below(3)).saturating_sub(1)
+        }
+    }
+
+    /// Returns a number from about the first record to about the next one.
+    fn seq_in(&mut self, stream: Option<&Stream>) -> u64 {
+        let (first, next) = stream.map_or((1, 1), |stream| (stream.first.0, stream.next));
+        let seq = first + self.random.below(next - first + 1);
+        self.about(seq)
+    }
+
+    /// Returns no id, that of the stream, or that of an earlier one.
+    fn id(&mut self, oracle: &Oracle, stream: Option<&Stream>) -> Option<u64> {
+        let stream = stream.filter(|_| self.random.chance(20))?;
+        let earlier = stream.list.saturating_sub(usize::from(self.random.chance(15)));
+        oracle.id_of(&Stream { list: earlier, ..stream.clone() })
+    }
+
+    fn operation(&mut self, oracle: &Oracle, now_ms: u64) -> Operation {
+        let stream = self.stream();
+        let found = oracle.latest().streams.get(&stream);
+        let is_kept = stream.as_str() == KEPT || stream.is_default() && !self.trims_default;
+        let action = match self.random.below(if is_kept { 80 } else { 100 }) {
+            0..70 => {
+                let values = self.values().into_iter();
+                let next = found.map_or(1, |found| found.next);
+                Action::Append {
+                    records: values.map(|value| self.record(value, now_ms)).collect(),
+                    expect_next: self.random.chance(15).then(|| self.about(next)),
+                }
+            }
+            70..80 => {
+                let consumer = name(self.any(&["x", "y"]));
+                let old = found.and_then(|found| found.consumers.get(&consumer));
+                let old = old.map_or(0, |old| old.next_seq);
+                Action::Position {
+                    consumer,
+                    next_seq: self.random.chance(85).then(|| self.seq_in(found)),
+                    expect_seq: self.random.chance(50).then(|| self.about(old)),
+                    note: self.any(&["", "a note"]).to_owned(),
+                }
+            }
+            80..84 => Action::Trim(TrimTo::Before(self.seq_in(found))),
+            84..88 => Action::Trim(TrimTo::Keep(self.random.below(30))),
+            88..92 => {
+                Action::Trim(TrimTo::OlderThan(Duration::from_millis(self.random.below(1_500))))
+            }
+            92..95 => Action::Create(limits(&mut self.random)),
+            95..98 => Action::Configure(limits(&mut self.random)),
+            _ => Action::Delete,
+        };
+        Operation { stream, stream_id: self.id(oracle, found), action }
+    }
+
+    /// Draws a request. Without `uses_streams` it is a plain one.
+    pub(super) fn request(
+        &mut self,
+        name: RequestId,
+        oracle: &Oracle,
+        (now_ms, uses_streams): (u64, bool),
+    ) -> Submit {
+        if !uses_streams || self.random.chance(self.plain_percent) {
+            let next = oracle.latest().default_stream().next;
+            let expect_next = self.random.chance(15).then(|| self.about(next));
+            return Submit { expect_next, ..World::request(name, self.values()) };
+        }
+        let count = if self.random.chance(65) { 1 } else { 2 + self.random.below(3) };
+        let operations = (0..count).map(|_| self.operation(oracle, now_ms)).collect();
+        Submit { operations, ..World::request(name, Vec::new()) }
+    }
+
+    pub(super) fn query(&mut self, oracle: &Oracle, now_ms: u64) -> Query {
+        let stream = match self.random.below(5) {
+            0 => name(KEPT),
+            1 => Name::default_stream(),
+            _ => self.stream(),
+        };
+        let found = oracle.latest().streams.get(&stream);
+        let seq = self.seq_in(found);
+        let record = found.and_then(|found| oracle.list(found).between(seq, seq + 1).first());
+        let start = match self.random.below(6) {
+            0 => Start::First,
+            1 => Start::Last(self.random.below(40)),
+            2 | 3 => Start::Since(self.about(record.map_or(now_ms, |record| record.time_ms))),
+            _ => Start::Seq(seq.max(1)),
+        };
+        Query {
+            stream,
+            stream_id: self.id(oracle, found),
+            start,
+            limit: self.any(&[0, 1, 5, 20, 1_000]),
+            bytes_max: self.any(&[usize::MAX, usize::MAX, 3_000]),
+        }
+    }
+}
