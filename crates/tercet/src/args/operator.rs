@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args as ClapArgs, Subcommand};
 use tercet_server::{ClientName, Right};
 use tercet_text::parse_duration;
@@ -35,6 +36,10 @@ pub(crate) struct TokenArgs {
     /// Rights of the client: read, append, or operate, which is everything
     #[arg(long, required = true, value_delimiter = ',', value_name = "RIGHT,…")]
     pub(crate) may: Vec<Right>,
+    /// Limit the rights to streams whose names begin with this; can be repeated. Such a token has no
+    /// rights for the cluster itself, such as its status
+    #[arg(long = "prefix", value_name = "PREFIX")]
+    pub(crate) prefixes: Vec<tercet_server::Prefix>,
     /// Time after which the token is not valid any more, such as 90days [default: never]
     #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
     pub(crate) valid_for: Option<Duration>,
@@ -137,6 +142,9 @@ pub(crate) struct UpgradeArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct TrimArgs {
+    /// Name of the stream [default: default]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) stream: Option<String>,
     /// First sequence number to keep; the next one that will be given deletes all values
     #[arg(long, value_name = "SEQ", required_unless_present_any = ["keep", "older_than"])]
     pub(crate) before: Option<u64>,
