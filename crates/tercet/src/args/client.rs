@@ -6,7 +6,7 @@ use clap::Args as ClapArgs;
 use clap::builder::NonEmptyStringValueParser;
 use tercet_client::v1;
 
-use super::streams::{parse_header, parse_since};
+use super::streams::{parse_consumer, parse_header, parse_since};
 use crate::config::parse_timeout;
 use crate::discovery::{NODES, resolve_address};
 
@@ -79,7 +79,7 @@ pub(crate) struct ReadArgs {
     pub(crate) last: Option<u64>,
     /// Begin at the stored position of this consumer, or else with the first value, and move the
     /// position past what is printed
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["from", "since", "last", "local"])]
+    #[arg(long, value_name = "NAME", value_parser = parse_consumer, conflicts_with_all = ["from", "since", "last", "local"])]
     pub(crate) consumer: Option<String>,
     /// Maximum number of values [default: all]
     #[arg(long)]
@@ -110,7 +110,7 @@ pub(crate) struct TailArgs {
     pub(crate) from: Option<u64>,
     /// Begin at the stored position of this consumer, or else with the first value, and move the
     /// position past what is printed
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["from", "lines"])]
+    #[arg(long, value_name = "NAME", value_parser = parse_consumer, conflicts_with_all = ["from", "lines"])]
     pub(crate) consumer: Option<String>,
     /// Escape line breaks, backslashes and bytes that are not text, as always on a terminal
     #[arg(long)]

@@ -136,6 +136,11 @@ fn parse_count_limit(text: &str) -> Result<u64, String> {
     parse_limit(text, crate::config::parse_number)
 }
 
+/// Checks the name of a consumer. The node would refuse it only after the first records are printed.
+pub(super) fn parse_consumer(text: &str) -> Result<String, String> {
+    text.parse::<tercet_replica::Name>().map(|_| text.to_owned())
+}
+
 /// Parses `NAME=VALUE`.
 pub(super) fn parse_header(text: &str) -> Result<v1::Header, String> {
     let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());

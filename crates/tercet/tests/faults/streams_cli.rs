@@ -92,6 +92,7 @@ fn a_consumer_goes_on_where_it_ended() {
             cluster,
             &[
                 ("seq 9 | tercet submit --stream s -", "1 to 9"),
+                ("echo : $(tercet read --stream s --consumer 'a b') .", ": ."),
                 (&read("--limit 2"), ": 1 2 ."),
                 (&read("--limit 3"), ": 3 4 5 ."),
                 ("tercet streams", "c (lag 4)"),
