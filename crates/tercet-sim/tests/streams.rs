@@ -243,6 +243,25 @@ fn plain_records_from_before_the_catalog_are_relocated() {
 }
 
 #[test]
+fn an_incomplete_node_reads_no_further_than_it_has_applied() {
+    let mut cluster = Cluster::new(config(13));
+    cluster.write("large", 1, LARGE);
+    cluster.write("default", 1, 10);
+    cluster.write("large", 90, LARGE);
+    cluster.write("default", 1, 10);
+    cluster.delete("large");
+    cluster.settle();
+    // Now a file of the index has the copy of the first record, and the second record.
+    cluster.write("more", 20, LARGE);
+    cluster.world.node_ids().into_iter().for_each(|id| cluster.world.crash(id, CrashSurvival::All));
+    start(&mut cluster.world, node(1));
+    let replica = cluster.world.replica(node(1)).unwrap();
+    assert!(matches!(replica.stream(&name("more")), Err(ReadError::Repairing)));
+    let page = replica.read_page(Reading::new(1, 10, usize::MAX)).unwrap();
+    assert_eq!((page.records.len(), page.resume_seq, page.next_seq), (1, 2, 2));
+}
+
+#[test]
 fn cleaning_pauses_for_a_slow_follower() {
     let mut cluster = Cluster::new(config(3));
     cluster.write("kept", 10, LARGE);

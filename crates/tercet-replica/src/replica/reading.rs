@@ -53,6 +53,8 @@ pub struct Reading {
     start: Start,
     /// The next record to find; `None` until the start is resolved.
     next_seq: Option<u64>,
+    /// The end of the applied records. After a start, the index may name later ones.
+    end_seq: u64,
     /// While a time is searched: the records among which the first batch that reaches it begins.
     candidates: Range<u64>,
     /// That time, until a record has reached it.
@@ -84,6 +86,7 @@ impl Reading {
             stream_id: None,
             start: Start::Seq(from_seq),
             next_seq: None,
+            end_seq: 0,
             candidates: 0..0,
             since_ms: None,
             limit,
@@ -126,6 +129,7 @@ impl Reading {
 
     /// Resolves the start in a stream that holds these records, and returns the next record to find.
     pub(super) fn resolve(&mut self, held: &Range<u64>) -> u64 {
+        self.end_seq = held.end;
         let next_seq = *self.next_seq.get_or_insert_with(|| match self.start {
             Start::Seq(seq) => seq,
             Start::First => held.start,
@@ -251,7 +255,8 @@ impl Reading {
             }
             return;
         }
-        for (seq, record) in seqs.zip(records).skip_while(|(seq, _)| *seq < wanted) {
+        let applied = seqs.start..seqs.end.min(self.end_seq);
+        for (seq, record) in applied.zip(records).skip_while(|(seq, _)| *seq < wanted) {
             self.since_ms.take_if(|since_ms| record.time_ms >= *since_ms);
             if self.since_ms.is_none() {
                 if self.is_full() {

@@ -33,6 +33,8 @@ use crate::world::{Answer, World};
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The size of a segment. Half of it is kept for votes.
 const SEGMENT_BYTES: u64 = 140 << 10;
+/// The size of the records that fill a disk.
+const FILLER_BYTES: u64 = 30_000;
 /// The number of segments that a clean log may have beyond its live bytes and the reserve.
 const SPARE_SEGMENTS: u64 = 3;
 
@@ -277,11 +279,11 @@ impl SimulationRun<'_> {
         down.into_iter().for_each(|id| self.world.crash(id, CrashSurvival::All));
         let (filler, stays, stays_percent) = (name("filler"), name("stays"), random.below(40));
         let mut append = |life: &mut Self| {
-            let records = vec![life.clients().requests.value(60_000).into()];
+            let records = vec![life.clients().requests.value(FILLER_BYTES).into()];
             let stream = if random.chance(stays_percent) { &stays } else { &filler };
             life.new_request(stream, Action::Append { records, expect_next: None })
         };
-        let mut left = 2 * free / 60_000 + 200;
+        let mut left = 2 * free / FILLER_BYTES + 200;
         loop {
             let submit = append(self);
             if !self.ask_leader(&submit, |why| *why == SubmitError::DiskFull)? {
@@ -298,7 +300,7 @@ impl SimulationRun<'_> {
             self.world.crash(id, CrashSurvival::All);
             self.world.start(id).map_err(|error| Violation::new(Invariant::NodeState, error))?;
         }
-        for _ in 0..reserve / 60_000 {
+        for _ in 0..4 {
             let submit = append(self);
             self.ask_leader(&submit, |_| false)?;
         }
