@@ -14,7 +14,7 @@ mod expire;
 
 use std::time::Duration;
 
-use tercet_raft::{Index, LogPos, Time};
+use tercet_raft::{Index, LogPos, RoleKind, Time};
 use tercet_wal::{Disk, DiskFile, Entry, StoredEntries, Wal, WalError};
 
 use self::clean::Cleaner;
@@ -238,7 +238,7 @@ impl<D: Disk> Log<D> {
         let first_turn = self.streams()?.turn;
         (first_turn..first_turn + KINDS).find_map(|turn| {
             let spare_bytes = self.spare_bytes();
-            let Self { streams, wal, applied, .. } = self;
+            let Self { streams, wal, applied, raft, .. } = self;
             let streams = streams.as_mut()?;
             let job = match turn % KINDS {
                 0 => {
@@ -254,7 +254,11 @@ impl<D: Disk> Log<D> {
                 }
                 3 => StreamsJob::Expiry(streams.leading.as_mut()?.expiry.take_job()?),
                 _ => {
-                    let cleaner = &streams.leading.as_ref()?.cleaner;
+                    // A leader that was deposed since the last tick would read one slice again and again.
+                    let leads = |leading: &&Leading<_>| {
+                        raft.role() == RoleKind::Leader && raft.term().0 == leading.term
+                    };
+                    let cleaner = &streams.leading.as_ref().filter(leads)?.cleaner;
                     let (first, last) = cleaner.next_slice(&streams.catalog, wal.first_index())?;
                     StreamsJob::load(wal, Purpose::Cleaning, first, last.min(*applied))?
                 }
