@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tercet_raft::{NodeId, Random, Time};
-use tercet_wal::{Disk as _, DiskFile as _};
+use tercet_wal::{CrashSurvival, Disk as _, DiskFile as _};
 
 use super::{Fault, Faults, StartedFault, State, up_to};
 use crate::swarm::watch::Watch;
@@ -19,24 +19,35 @@ impl Faults {
     pub(crate) fn note_head(&mut self, world: &World, id: NodeId) {
         let crashes = self.plans(Fault::Crash) || self.plans(Fault::Recover);
         if !self.is_healed && crashes && self.random.chance(30) {
-            let later = up_to(&mut self.random, 4 * (world.config().latency + world.sync(id)));
-            self.stand(world.now(), later, State::Filling(id));
+            self.stand(world.now(), Duration::ZERO, State::Filling(id, 30));
         }
     }
 
     /// Crashes a node that is being filled. An operator may then recover it by mistake.
     pub(super) fn interrupt(
         &mut self,
-        id: NodeId,
+        (id, left): (NodeId, u64),
         world: &mut World,
         watch: &mut Watch,
         tell: &mut dyn FnMut(Time, String),
     ) {
         let (now, recovers) = (world.now(), self.plans(Fault::Recover));
+        let is_filling = world.replica(id).is_some_and(|replica| {
+            let has_head = replica.raft().is_some_and(|raft| raft.durable() >= raft.base().index);
+            has_head && replica.streams("").is_err()
+        });
+        if !is_filling {
+            if left > 0 {
+                let later = up_to(&mut self.random, world.config().latency + 2 * self.usual_sync);
+                self.stand(now, later, State::Filling(id, left - 1));
+            }
+            return;
+        }
+        self.crash(id, CrashSurvival::All, world, watch);
         let lasts = up_to(&mut self.random, Duration::from_millis(500));
         let random = Random::new(self.random.next());
         let mut strike = StartedFault { faults: self, random, lasts, world, watch };
-        strike.crash(id);
+        strike.stand(State::Down(id));
         tell(now, format!("{id} crashes while it is filled"));
         if let Some(what) = recovers.then(|| strike.recover()).flatten() {
             tell(now, format!("recover: {what}"));

@@ -58,8 +58,9 @@ enum State {
     Request(MemberRequest, u64),
     /// At the end, an operator corrects the addresses of the members.
     Tend,
-    /// At the end, this node crashes. It has got a head, and may still lack the copies after it.
-    Filling(NodeId),
+    /// At the end, this node crashes if it has stored a head and is incomplete. Otherwise it is looked at
+    /// this many more times.
+    Filling(NodeId, u64),
 }
 
 /// A fault that is active.
@@ -338,7 +339,7 @@ impl Faults {
                 operator::tend(world, watch);
                 self.stand(now, operator::TEND_INTERVAL, State::Tend);
             }
-            State::Filling(id) => self.interrupt(id, world, watch, tell),
+            State::Filling(id, left) => self.interrupt((id, left), world, watch, tell),
             State::DeadDisk(id) => world.disk(id).crash_after(None),
             State::ClockRate(id) => world.set_clock_rate(id, 1000),
             State::Rollback(id, part, copy) => {
