@@ -320,9 +320,10 @@ fn cleaning_ends_though_sizes_are_underestimated() {
     cluster.write("default", 100, LARGE);
     let trim = on("default", Action::Trim(TrimTo::Keep(100)));
     assert_eq!(cluster.ask(vec![trim]), Ok(vec![20_001]));
-    cluster.settle();
+    run_ms(&mut cluster.world, 5_000);
     let CleaningStatus { live_bytes, relocated_bytes, .. } = cluster.cleaning();
     assert!(live_bytes < 100_000 && relocated_bytes < 3_000_000, "{relocated_bytes} copied");
+    cluster.settle();
     cluster.check("default", 20_001);
 }
 
