@@ -243,6 +243,25 @@ fn plain_records_from_before_the_catalog_are_relocated() {
 }
 
 #[test]
+fn an_incomplete_node_reads_no_further_than_it_has_applied() {
+    let mut cluster = Cluster::new(config(13));
+    cluster.write("large", 1, LARGE);
+    cluster.write("default", 1, 10);
+    cluster.write("large", 90, LARGE);
+    cluster.write("default", 1, 10);
+    cluster.delete("large");
+    cluster.settle();
+    // Now a file of the index has the copy of the first record, and the second record.
+    cluster.write("more", 20, LARGE);
+    cluster.world.node_ids().into_iter().for_each(|id| cluster.world.crash(id, CrashSurvival::All));
+    start(&mut cluster.world, node(1));
+    let replica = cluster.world.replica(node(1)).unwrap();
+    assert!(matches!(replica.stream(&name("more")), Err(ReadError::Repairing)));
+    let page = replica.read_page(Reading::new(1, 10, usize::MAX)).unwrap();
+    assert_eq!((page.records.len(), page.resume_seq, page.next_seq), (1, 2, 2));
+}
+
+#[test]
 fn cleaning_pauses_for_a_slow_follower() {
     let mut cluster = Cluster::new(config(3));
     cluster.write("kept", 10, LARGE);
@@ -301,9 +320,10 @@ fn cleaning_ends_though_sizes_are_underestimated() {
     cluster.write("default", 100, LARGE);
     let trim = on("default", Action::Trim(TrimTo::Keep(100)));
     assert_eq!(cluster.ask(vec![trim]), Ok(vec![20_001]));
-    cluster.settle();
+    run_ms(&mut cluster.world, 5_000);
     let CleaningStatus { live_bytes, relocated_bytes, .. } = cluster.cleaning();
     assert!(live_bytes < 100_000 && relocated_bytes < 3_000_000, "{relocated_bytes} copied");
+    cluster.settle();
     cluster.check("default", 20_001);
 }
 
