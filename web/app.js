@@ -20,6 +20,7 @@ import { shortLine } from './words.js'
 /** @import { Way } from './player.js' */
 /** @import { Actions, PageState } from './screen.js' */
 /** @import { Source } from './source.js' */
+/** @import { StreamsView } from './streams/view.js' */
 /** @import { ScriptError, Trace } from './trace.js' */
 
 /** A cluster for those who want to try something of their own. */
@@ -65,6 +66,8 @@ const state = {
   hasLive: false,
   visit: null,
   isLab: true,
+  showsStreams: false,
+  filter: '',
   version: 0,
 }
 
@@ -75,6 +78,9 @@ const screen = new Screen()
 
 /** @type {Source | null} */
 let source = null
+
+/** The view of the streams of the live cluster, once it has been opened. @type {StreamsView | null} */
+let streams = null
 
 /** @param {Partial<PageState>} changes */
 function change(changes) {
@@ -104,6 +110,8 @@ async function load(script, seed) {
  */
 function replace(shown) {
   state.visit?.end()
+  closeStreams()
+  streams = null
   past.length = 0
   screen.follow()
   change({ ...shown, errors: [], problem: null, isBlank: false, hand: EMPTY_HAND })
@@ -114,6 +122,27 @@ function show(visit) {
   if (!visit) return change({ problem: { heading: 'No node answers.', errors: [] } })
   const { player, title } = visit
   replace({ visit, player, title, hasLive: true, chosen: LIVE, cite: '', program: '' })
+}
+
+/** Returns whether the address names a place in the view of the streams. */
+const wantsStreams = () => /^#streams?(=|&|$)/.test(location.hash)
+
+/** Shows the place in the view of the streams that the address names. Its code is loaded only now. */
+async function openStreams() {
+  if (!state.visit) return
+  const { StreamsView } = await import('./streams/view.js').catch(() => {
+    throw new Error(
+      `${location.host} does not serve the view of the streams. Load the page from a node that runs.`,
+    )
+  })
+  streams ??= await StreamsView.load(state.visit)
+  streams.show()
+  change({ showsStreams: true })
+}
+
+function closeStreams() {
+  streams?.hide()
+  change({ showsStreams: false })
 }
 
 /**
@@ -327,6 +356,10 @@ const actions = {
     const { fullscreenElement, documentElement } = document
     enqueue(() => (fullscreenElement ? document.exitFullscreen() : documentElement.requestFullscreen()))
   },
+  toggleView() {
+    location.hash = state.showsStreams ? '' : (streams?.fragment ?? 'streams')
+  },
+  filter: filter => change({ filter }),
   toggleTheme() {
     const theme = state.theme === 'dark' ? 'light' : 'dark'
     localStorage.setItem('theme', theme)
@@ -466,6 +499,10 @@ function frame(time) {
  */
 async function openAddress(live) {
   const fragment = location.hash.slice(1)
+  if (live && wantsStreams()) {
+    show(live)
+    return enqueue(openStreams)
+  }
   if (live && (fragment === '' || !source)) return show(live)
   live?.end()
   const fields = new URLSearchParams(fragment)
@@ -479,6 +516,14 @@ async function openAddress(live) {
     return simulated(shared.script, shared.seed)
   }
   return present('shared', 'This link', fetchRun, shared?.moment)
+}
+
+/** Goes where the address leads. Both views of a live cluster share one visit. */
+async function followAddress() {
+  const isLive = location.hash === '' || wantsStreams()
+  if (!isLive || !state.visit) await openAddress(isLive ? await visit() : null)
+  else if (wantsStreams()) await openStreams()
+  else closeStreams()
 }
 
 async function findScenarios() {
@@ -497,11 +542,11 @@ async function start() {
     findScenarios().catch(error => {
       if (!live) throw error
     })
-  if (location.hash || !live) await found
+  if ((location.hash && !wantsStreams()) || !live) await found
   if (!live) element('now').replaceChildren('Running the script …')
   await openAddress(live)
   element('now').replaceChildren()
-  addEventListener('hashchange', () => enqueue(async () => openAddress(location.hash ? null : await visit())))
+  addEventListener('hashchange', () => enqueue(followAddress))
   addEventListener('keydown', onKey)
   addEventListener('click', releaseFocus)
   document.addEventListener('fullscreenchange', () => change({ isHall: document.fullscreenElement !== null }))

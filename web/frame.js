@@ -11,16 +11,17 @@ import { h } from './vendor/preact.js'
 /**
  * What the bar shows. `note` says for a moment what was just done. `visit` is the live cluster that is
  * shown, and `hasLive` says whether there is one. A trace from a file `takesLines` no more.
+ * `showsStreams` says that the view of the streams has the place of the board.
  * @typedef {{
  *   scenarios: Scenario[], chosen: string, title: string, seed: number, note: string, theme: 'light' | 'dark',
- *   hasLive: boolean, visit: Visit | null, takesLines: boolean, isBlank: boolean,
+ *   hasLive: boolean, visit: Visit | null, takesLines: boolean, isBlank: boolean, showsStreams: boolean,
  * }} BarState
  */
 
 /**
  * @typedef {{
  *   menu(): void, explain(): void, copyScript(): void, copyLink(): void, toggleHall(): void,
- *   toggleTheme(): void,
+ *   toggleTheme(): void, toggleView(): void,
  * }} BarActions
  */
 
@@ -46,7 +47,7 @@ const logo = () =>
  * @param {BarState} state
  * @param {BarActions} actions
  */
-export function bar({ title, seed, note, theme, visit, takesLines, isBlank }, actions) {
+export function bar({ title, seed, note, theme, visit, takesLines, isBlank, showsStreams }, actions) {
   const origin = visit
     ? liveOrigin(visit)
     : isBlank
@@ -57,6 +58,7 @@ export function bar({ title, seed, note, theme, visit, takesLines, isBlank }, ac
   const health = visit && verdict(visit.cluster)
   return [
     h('div', { class: 'name' }, logo(), h('span', null, 'Tercet')),
+    visit && views(showsStreams, actions.toggleView),
     h('button', { class: 'shown', 'aria-haspopup': 'dialog', onClick: actions.menu }, title || 'Scenarios'),
     health &&
       h(
@@ -73,6 +75,20 @@ export function bar({ title, seed, note, theme, visit, takesLines, isBlank }, ac
     h('button', { class: 'tool', onClick: actions.toggleTheme }, theme === 'dark' ? 'Light' : 'Dark'),
   ]
 }
+
+/**
+ * @param {boolean} showsStreams
+ * @param {() => void} toggle
+ */
+const views = (showsStreams, toggle) =>
+  h(
+    'nav',
+    { class: 'views', 'aria-label': 'Views' },
+    ['Consensus', 'Streams'].map(name => {
+      const isShown = showsStreams === (name === 'Streams')
+      return h('button', { 'aria-current': isShown, onClick: () => isShown || toggle() }, name)
+    }),
+  )
 
 /** @param {Visit} visit */
 const liveOrigin = ({ host }) => (host === location.host ? 'live' : `live, from ${host}`)

@@ -15,6 +15,8 @@ import { gestures } from './script.js'
  */
 export function keyAction(key, state, actions) {
   const { player, hand } = state
+  if (key === 'v' && state.visit) return actions.toggleView
+  if (state.showsStreams) return key === 'd' ? actions.toggleTheme : undefined
   const options = player.question()?.item.options
   const chosen = options && choiceOf(key, options)
   if (chosen) return () => player.answer(chosen)

@@ -120,6 +120,7 @@ export class Screen {
    * @param {number} time of the browser, in milliseconds
    */
   draw(state, actions, time) {
+    if (state.showsStreams) return this.#drawBarAlone(state, actions)
     // Only now does the browser know where the lines stand that were drawn last.
     if (this.#isStoryNew && this.#isFollowing) followStory()
     this.#isStoryNew = false
@@ -153,9 +154,7 @@ export class Screen {
     if (isChanged) {
       this.#drawn = key
       this.#drawnOf = play
-      document.body.classList.toggle('hall', state.isHall)
-      document.body.classList.toggle('blank', state.isBlank)
-      document.documentElement.dataset.theme = state.theme
+      dress(state)
       const height = boardHeight(cluster, size, this.#uprightPhone.matches ? null : this.#height)
       element('sheet').style.height = `${height}px`
       element('board').classList.toggle('scrolls', height > this.#height && !this.#uprightPhone.matches)
@@ -174,6 +173,19 @@ export class Screen {
       this.#drawHead(player)
     } else if (player instanceof LivePlayer) this.#drawHead(player)
     this.#speak(document.querySelector('#now h1')?.textContent ?? '', time)
+  }
+
+  /**
+   * The view of the streams draws itself.
+   * @param {PageState} state
+   * @param {Actions} actions
+   */
+  #drawBarAlone(state, actions) {
+    const key = `streams ${state.version} ${state.visit && verdict(state.visit.cluster)}`
+    if (key === this.#drawn) return
+    this.#drawn = key
+    dress(state)
+    render(bar(state, actions), element('bar'))
   }
 
   /**
@@ -246,6 +258,13 @@ export class Screen {
     this.#spoken = time
     element('spoken').textContent = text
   }
+}
+
+/** @param {PageState} state */
+function dress({ isHall, isBlank, showsStreams, theme }) {
+  document.body.classList.toggle('hall', isHall && !showsStreams)
+  document.body.classList.toggle('blank', isBlank)
+  document.documentElement.dataset.theme = theme
 }
 
 /** Scrolls the story so that the running line stands a little below its middle, and a failure is in view. */

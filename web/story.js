@@ -2,7 +2,7 @@
 import { failure, scriptError } from './errors.js'
 import { stepAt } from './play.js'
 import { inGroups } from './sentence.js'
-import { choice, command, isBookkeeping, stepText } from './words.js'
+import { choice, command, isBookkeeping, stepText, timeOfDay } from './words.js'
 import { h } from './vendor/preact.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { Effect, Play, Step } from './play.js' */
@@ -13,10 +13,11 @@ import { h } from './vendor/preact.js'
 /** @import { AwayItem, EventItem, GapItem, ScriptError } from './trace.js' */
 
 /**
- * `line` is what is typed below the story, `errors` what is wrong with it.
+ * `line` is what is typed below the story, `errors` what is wrong with it. The story of live nodes has only
+ * the lines that contain `filter`.
  * @typedef {{
  *   player: Player, scenarios: Scenario[], chosen: string, title: string, cite: string, line: string, errors: ScriptError[],
- *   isLab: boolean, takesLines: boolean, visit: Visit | null,
+ *   isLab: boolean, takesLines: boolean, visit: Visit | null, filter: string,
  * }} StoryState
  */
 
@@ -24,7 +25,7 @@ import { h } from './vendor/preact.js'
  * `edit` keeps what is typed, `enter` runs it.
  * @typedef {{
  *   open(scenario: string): void, seek(moment: number): void, choose(way: number): void, edit(line: string): void,
- *   enter(): void,
+ *   enter(): void, filter(text: string): void,
  * }} StoryActions
  */
 
@@ -163,11 +164,47 @@ export function story(state, actions, size) {
       cite && h('p', { class: 'cite' }, cite),
       visit && link,
       ways(player, actions),
-      steps(player, size, actions.seek),
+      visit && filterField(state.filter, actions),
+      steps(player, size, actions.seek, visit ? state.filter.trim().toLowerCase() : ''),
       !visit && !player.pending() && link,
     ),
     state.takesLines && inputLine(state, actions),
   ]
+}
+
+/**
+ * @param {string} value
+ * @param {StoryActions} actions
+ */
+const filterField = (value, actions) =>
+  h('input', {
+    key: 'filter',
+    class: 'filter',
+    type: 'search',
+    value,
+    placeholder: 'Filter: n2, vote …',
+    'aria-label': 'Filter the story',
+    onInput: (/** @type {Event & {currentTarget: HTMLInputElement}} */ event) =>
+      actions.filter(event.currentTarget.value),
+  })
+
+/**
+ * Returns a step with only the effects whose lines contain a text, or all if its own line does.
+ * @param {Step} step
+ * @param {string} filter in lower case
+ * @returns {Step | null} null if nothing is left
+ */
+export function filtered(step, filter) {
+  if (step.item.text.toLowerCase().includes(filter)) return step
+  const effects = step.effects.filter(({ item }) => wordsOf(item).toLowerCase().includes(filter))
+  return effects.length > 0 ? { ...step, effects } : null
+}
+
+/** @param {Effect['item']} item */
+function wordsOf(item) {
+  if (item.kind === 'told') return item.text
+  if (item.kind === 'answer') return `${item.value ?? 'read'}: ${item.state} ${item.text}`
+  return `n${item.node} ${item.kind === 'event' ? item.text : report(item)}`
 }
 
 /**
@@ -248,8 +285,9 @@ const FOLDED = 1000
  * @param {Player} player
  * @param {Size} size
  * @param {(moment: number) => void} seek
+ * @param {string} filter in lower case
  */
-function steps(player, size, seek) {
+function steps(player, size, seek, filter) {
   const pending = player.pending()?.item
   const last = pending ? player.play.steps.findIndex(step => step.ask === pending) : Infinity
   // What follows a question would give its answer away.
@@ -258,6 +296,8 @@ function steps(player, size, seek) {
   const running = told.findLastIndex(passage => passage.first <= current)
   const near = told.slice(Math.max(0, running - PASSAGES), running + PASSAGES)
   return near.flatMap(passage => {
+    const step = filtered(passage.steps[0], filter)
+    if (!step) return []
     const end = passage.first + passage.steps.length - 1
     const place = end < current ? '' : passage.first > current ? ' next' : ' current'
     const prose = passage.steps[0].say || passage.steps[0].ask ? ' prose' : ''
@@ -272,7 +312,7 @@ function steps(player, size, seek) {
           onClick: () => seek(passage.steps[0].moment),
         },
         passage.kind === 'line'
-          ? line(player, passage.steps[0], current >= passage.first, EFFECTS[size])
+          ? line(player, step, current >= passage.first, EFFECTS[size])
           : failed
             ? h('code', null, stepText(failed))
             : checks(passage, current),
@@ -311,7 +351,7 @@ function line(player, step, begun, most) {
         'span',
         { class: 'effects' },
         before > 0 && h('span', null, `… ${inGroups(before)} more before`),
-        effects.slice(-most).map(told),
+        effects.slice(-most).map((entry, i) => told(entry, i, player.play.began)),
       ),
   ]
 }
@@ -329,17 +369,23 @@ function question(player, { ask }, begun) {
   ]
 }
 
-/** @param {{effect: Effect, times: number}} entry */
-function told({ effect: { item }, times }, /** @type {number} */ key) {
+/**
+ * @param {{effect: Effect, times: number}} entry
+ * @param {number} key
+ * @param {number | null} began when a live play began, in microseconds since 1970
+ */
+function told({ effect: { item }, times }, key, began) {
+  const time = began !== null && [h('time', null, timeOfDay(began + item.at)), ' ']
   if (item.kind === 'told') {
     const isAnswer = /: (ok|refused|unknown)\b/.test(item.text)
-    return h('span', { key }, isAnswer ? h('b', null, item.text) : item.text)
+    return h('span', { key }, time, isAnswer ? h('b', null, item.text) : item.text)
   }
   if (item.kind === 'answer') {
     const detail = item.text.replace(`${item.state}: `, '')
     return h(
       'span',
       { key, class: 'answer' },
+      time,
       h('b', null, `${item.value ?? 'read'}: ${item.state}`),
       detail !== 'ok' && ` ${detail}`,
     )
@@ -347,6 +393,7 @@ function told({ effect: { item }, times }, /** @type {number} */ key) {
   return h(
     'span',
     { key },
+    time,
     h('b', null, `n${item.node}`),
     ' ',
     report(item),

@@ -27,13 +27,15 @@ export class Visit {
   /** What one may do here: `submit`, `transfer`, and `lab` for everything else. @type {string[]} */
   hands = []
   /** The addresses of the nodes when the stream began, by their numbers. @type {Record<string, string>} */
-  #addresses = {}
+  addresses = {}
   /** The node that answers this page. */
   host = ''
   /** Whether that node lets anybody on the network in. */
   isInsecure = false
   /** Whether a node serves the page, and not a program with a simulator. */
   isOfNode = false
+  /** The number of that node. @type {number | undefined} */
+  home
   #live
   #watch
 
@@ -82,8 +84,9 @@ export class Visit {
    * @param {string} host
    */
   #greet({ hands, node, addresses }, host) {
-    this.#addresses = node === undefined ? addresses : { [node]: host, ...addresses }
+    this.addresses = node === undefined ? addresses : { [node]: host, ...addresses }
     Object.assign(this, { hands, host, isOfNode: node !== undefined })
+    if (host === location.host) this.home = node
     this.#live.greet()
   }
 
@@ -109,7 +112,7 @@ export class Visit {
     const members = slots(tableOf(this.cluster))
     return titleOf(
       members.length,
-      members.flatMap(id => this.#addresses[id] ?? []),
+      members.flatMap(id => this.addresses[id] ?? []),
     )
   }
 

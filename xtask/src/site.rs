@@ -25,6 +25,10 @@ const ESBUILD: &str = "web/node_modules/.bin/esbuild";
 const PICTURE: &str = ".png";
 /// The largest size of the page and its fonts, compressed, in bytes.
 const PAGE_MAX: usize = 120_000;
+/// The same for the view of the streams, which only a live cluster has, and loads when it is opened.
+const STREAMS_MAX: usize = 20_000;
+/// Where that view is bundled, only to be measured.
+const STREAMS: &str = "target/streams-view";
 
 pub(crate) fn run() -> anyhow::Result<()> {
     if let Some(missing) = missing()? {
@@ -140,7 +144,7 @@ fn playground(module: &Path) -> anyhow::Result<()> {
     let mut esbuild = Command::new(ESBUILD);
     esbuild.args(["web/app.js", "web/page.css", "--bundle", "--minify", "--format=esm"]);
     esbuild
-        .args(["--external:*.woff2", "--log-level=warning"])
+        .args(["--external:*.woff2", "--external:./streams/view.js", "--log-level=warning"])
         .arg(format!("--outdir={PLAYGROUND}"));
     step("playground", &mut esbuild)?;
     fs::create_dir(folder.join("fonts"))?;
@@ -184,9 +188,16 @@ fn one_file() -> anyhow::Result<String> {
 /// Prints the sizes of the playground, and checks them.
 fn sizes() -> anyhow::Result<()> {
     let page = ["!", "-name", "*.wasm", "!", "-name", "*.txt"];
+    let mut esbuild = Command::new(ESBUILD);
+    esbuild.args(["web/streams/view.js", "web/streams/view.css", "--bundle", "--minify"]);
+    // What it imports from the page is loaded already.
+    esbuild.args(["--format=esm", "--external:../*", "--log-level=warning"]);
+    step("view of the streams", esbuild.arg(format!("--outdir={STREAMS}")))?;
+    let playground = Path::new(SITE).join("playground");
     let parts = [
-        ("page and fonts", PAGE_MAX, compressed(&page)?),
-        ("simulator", wasm::SIZE_MAX, compressed(&["-name", "*.wasm"])?),
+        ("page and fonts", PAGE_MAX, compressed(&playground, &page)?),
+        ("view of the streams", STREAMS_MAX, compressed(Path::new(STREAMS), &[])?),
+        ("simulator", wasm::SIZE_MAX, compressed(&playground, &["-name", "*.wasm"])?),
     ];
     for (part, most, size) in parts {
         println!("{part}: {size} bytes compressed, at most {most}");
@@ -195,10 +206,10 @@ fn sizes() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns how many bytes the files of the playground have that `find` finds, each compressed.
-fn compressed(which: &[&str]) -> anyhow::Result<usize> {
+/// Returns how many bytes the files in a folder have that `find` finds, each compressed.
+fn compressed(folder: &Path, which: &[&str]) -> anyhow::Result<usize> {
     let mut find = Command::new("find");
-    find.arg(format!("{SITE}/playground")).args(["-type", "f"]).args(which);
+    find.arg(folder).args(["-type", "f"]).args(which);
     Ok(find.args(["-exec", "gzip", "-9", "-c", "{}", ";"]).output()?.stdout.len())
 }
 

@@ -1,4 +1,4 @@
-//! The page that shows consensus: its files, which are part of the program.
+//! The page that shows consensus and the streams: its files, which are part of the program.
 
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -49,6 +49,16 @@ static FILES: &[(&str, &[u8])] = files![
     "source.js",
     "spans.js",
     "story.js",
+    "streams/format.js",
+    "streams/graph.js",
+    "streams/metrics.js",
+    "streams/nodes.js",
+    "streams/overview.js",
+    "streams/place.js",
+    "streams/reader.js",
+    "streams/records.js",
+    "streams/view.css",
+    "streams/view.js",
     "table.js",
     "trace.js",
     "vendor/preact.LICENSE.txt",
@@ -123,7 +133,7 @@ mod tests {
     #[test]
     fn every_file_of_the_page_is_served() {
         let mut served = 0;
-        for folder in ["", "fonts/", "vendor/"] {
+        for folder in ["", "fonts/", "streams/", "vendor/"] {
             for file in std::fs::read_dir(format!("../../web/{folder}")).unwrap() {
                 let name = format!("{folder}{}", file.unwrap().file_name().display());
                 if content_type(&name).is_some() {

@@ -1,6 +1,8 @@
 //! The page that shows consensus: over the simulator (`tercet lab` without a subcommand), over the
 //! nodes of `tercet dev`, and over any other nodes (`tercet page`).
 
+mod relay;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -28,6 +30,7 @@ use tokio::sync::watch::{Receiver, Sender};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::WatchStream;
 
+use self::relay::{Relay, is_relayed};
 use super::client::{START_A_CLUSTER, check_reachable};
 use super::simulator::Simulator;
 use crate::args::{ClusterPageArgs, PageArgs};
@@ -75,7 +78,8 @@ pub(crate) async fn serve_cluster(args: &ClusterPageArgs) -> anyhow::Result<u8> 
     let (_, steps) = tokio::sync::watch::channel(Vec::new());
     let cluster = first.cluster_name.clone();
     let known = Sender::new((client, addresses));
-    let live = Live { known, cluster, lines: None, nodes: Arc::default(), steps };
+    let relay = Relay::default();
+    let live = Live { known, cluster, lines: None, nodes: Arc::default(), steps, relay };
     let listener = listen(page.port, PORT).await?;
     let address = format!("http://{}/", listener.local_addr()?);
     line(format!("{address}   (Ctrl-C ends it)"))?;
@@ -173,6 +177,7 @@ struct Live {
     /// Where lines of the lab's language go. It is missing without the lab.
     lines: Option<std::sync::mpsc::Sender<PageLine>>,
     steps: Receiver<Vec<String>>,
+    relay: Relay,
 }
 
 impl Live {
@@ -227,6 +232,7 @@ pub(crate) fn serve_nodes(
         nodes: Arc::clone(&nodes),
         lines: has_lab.then_some(to_prompt),
         steps: told,
+        relay: Relay::default(),
     };
     drop(inside);
     // The usual port is the one below that of the first node.
@@ -248,6 +254,7 @@ fn api(live: Live) -> Router {
         .route("/v1/watch", get(watch_nodes))
         .route("/v1/records", get(read).post(submit))
         .route("/v1/tail", get(tail))
+        .route("/v1/nodes/{node}/{*path}", get(ask_node))
         .route("/v1/transfer", post(transfer))
         .route("/v1/lab", post(run_line))
         .with_state(live)
@@ -296,6 +303,19 @@ async fn watch_nodes(
         async move { watch::reports_of(&address, client.access(), wanted).await }
     });
     Ok(watch::answer(lines.merge(steps)))
+}
+
+/// Answers `/v1/nodes/2/PATH` with what n2 answers to `/PATH`.
+async fn ask_node(State(live): State<Live>, uri: Uri) -> Result<Response, Refused> {
+    let missing = || (StatusCode::NOT_FOUND, format!("there is no {}\n", uri.path()));
+    let rest = uri.path().strip_prefix("/v1/nodes/").unwrap_or_default();
+    let (node, path) = rest.split_at(rest.find('/').ok_or_else(missing)?);
+    let address = node.parse().ok().and_then(|slot: u8| live.addresses().remove(&slot));
+    let address = address.filter(|_| is_relayed(path)).ok_or_else(missing)?;
+    let target = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
+    live.relay.get(&address, live.client().access(), &target).await.map_err(|error| {
+        (StatusCode::BAD_GATEWAY, format!("n{node} does not answer: {}\n", error.root_cause()))
+    })
 }
 
 /// Appends the value in the body.

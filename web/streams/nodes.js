@@ -1,0 +1,161 @@
+/** The requests of the view. All are GETs, and go to the next node when one fails. */
+import { leaders, shownIds } from '../cluster.js'
+/** @import { Visit } from '../visit.js' */
+
+/** What docs/http.md describes. @typedef {string | {base64: string}} Bytes */
+/** @typedef {{age_ms: number | null, bytes: number | null, records: number | null}} Retention */
+/** @typedef {{name: string, next_seq: number, lag: number, note: string}} Consumer */
+/**
+ * @typedef {{
+ *   name: string, id: number, first_seq: number, next_seq: number, bytes: number, retention: Retention,
+ *   consumers: Consumer[],
+ * }} Stream
+ */
+/**
+ * @typedef {{
+ *   seq: number, time_ms: number, value: Bytes | null, key?: Bytes, headers?: {name: string, value: Bytes | null}[],
+ * }} StreamRecord
+ */
+/** @typedef {{records: StreamRecord[], next_seq: number, stream_id: number, first_seq: number, end_seq: number}} Page */
+/**
+ * @typedef {{
+ *   role: string, version: string, free_bytes?: number | null, log_bytes?: number, uptime_ms: number,
+ *   members?: {id: number, state: string, client_address: string}[],
+ * }} Status
+ */
+/** @typedef {{[name: string]: string | number | undefined}} Params */
+
+/** How long a node may take for an answer, in milliseconds. That includes the `wait` of a read. */
+const TIMEOUT = 5000
+
+/** A request that has failed. `reason` is that of docs/errors.md, or empty if no node has said one. */
+export class Failure extends Error {
+  /**
+   * @param {string} message
+   * @param {number} status 0 without an answer
+   */
+  constructor(message, status = 0, reason = '') {
+    super(message)
+    this.status = status
+    this.reason = reason
+  }
+
+  /** Whether every node would say the same. */
+  get isFinal() {
+    return [400, 404, 409, 410].includes(this.status) && this.reason !== ''
+  }
+}
+
+export class Nodes {
+  /** What the user has entered for the other nodes: a browser sends a password only where it was asked for. */
+  token = ''
+  /** The node that has answered last. */
+  source = 0
+  /** The client addresses, by the numbers of the nodes. @type {Record<string, string>} */
+  addresses
+  /** The nodes whose last request has failed. @type {Set<number>} */
+  #failed = new Set()
+  #visit
+
+  /** @param {Visit} visit */
+  constructor(visit) {
+    this.#visit = visit
+    this.addresses = { ...visit.addresses }
+  }
+
+  get ids() {
+    return shownIds(this.#visit.cluster)
+  }
+
+  /**
+   * Asks one node.
+   * @param {number} id
+   * @param {string} path
+   * @param {AbortSignal} signal
+   * @returns {Promise<{text: string, generation: string | undefined}>}
+   */
+  async askNode(id, path, signal) {
+    const { isOfNode, home } = this.#visit
+    const host = !isOfNode || id === home ? location.host : this.addresses[id]
+    if (!host) throw new Failure(`The address of n${id} is not known.`)
+    const address = `${location.protocol}//${host}/${isOfNode ? '' : `v1/nodes/${id}/`}${path}`
+    try {
+      const response = await fetch(address, {
+        signal: AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT)]),
+        headers: this.token && id !== home ? { authorization: `Bearer ${this.token}` } : {},
+        cache: 'no-store',
+      })
+      const text = await response.text()
+      if (!response.ok) throw failureOf(response, text)
+      this.#failed.delete(id)
+      return { text, generation: response.headers.get('tercet-generation') ?? undefined }
+    } catch (error) {
+      signal.throwIfAborted()
+      const failure = error instanceof Failure ? error : new Failure(`n${id} does not answer.`)
+      if (!failure.isFinal) this.#failed.add(id)
+      throw failure
+    }
+  }
+
+  /**
+   * Asks the leader, which has the most, and then the others. Nodes that have failed come last.
+   * @param {string} path
+   * @param {Params} params
+   * @param {AbortSignal} signal
+   * @returns {Promise<{body: any, generation: string | undefined}>}
+   */
+  async ask(path, params, signal) {
+    const given = Object.entries(params).filter(([, value]) => value !== undefined)
+    const query = new URLSearchParams(given.map(([name, value]) => [name, String(value)]))
+    const leader = leaders(this.#visit.cluster)[0]?.id
+    const rank = (/** @type {number} */ id) => (this.#failed.has(id) ? 2 : id === leader ? 0 : 1)
+    let refusal
+    for (const id of this.ids.toSorted((a, b) => rank(a) - rank(b))) {
+      try {
+        const { text, generation } = await this.askNode(id, `v1/${path}?${query}`, signal)
+        this.source = id
+        return { body: JSON.parse(text), generation }
+      } catch (error) {
+        if (!(error instanceof Failure) || error.isFinal) throw error
+        if (error.reason) refusal ??= error
+      }
+    }
+    throw refusal ?? new Failure('No node answers.')
+  }
+}
+
+/**
+ * @param {Response} response
+ * @param {string} text
+ */
+function failureOf({ status, headers }, text) {
+  if (!headers.get('content-type')?.includes('json')) return new Failure(text.trim().slice(0, 300), status)
+  const { detail, reason } = JSON.parse(text)
+  return new Failure(detail, status, reason)
+}
+
+/**
+ * Returns the path of a stream. A name needs no escapes, so the node refuses one that has got some.
+ * @param {string} name
+ */
+export function pathOf(name) {
+  if (/^\.\.?$/.test(name)) throw new Failure(`No stream can have the name “${name}”.`, 400, 'INVALID')
+  return `streams/${encodeURIComponent(name)}`
+}
+
+/**
+ * Waits, and returns early if the signal is aborted.
+ * @param {number} milliseconds
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
+export const pause = (milliseconds, signal) =>
+  new Promise(resolve => {
+    const end = () => {
+      clearTimeout(timer)
+      signal.removeEventListener('abort', end)
+      resolve()
+    }
+    const timer = setTimeout(end, signal.aborted ? 0 : milliseconds)
+    signal.addEventListener('abort', end)
+  })
