@@ -52,6 +52,8 @@ mod sheet;
 mod shell;
 mod stdin;
 mod streams_cli;
+mod streams_http;
+mod streams_rights;
 mod streams_rust;
 mod submitters;
 mod trim;
