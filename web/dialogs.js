@@ -81,6 +81,14 @@ const KEYS = [
   ['d', 'dark or light', ALWAYS],
 ]
 
+/** @param {[string, string, ...unknown[]][]} rows what is typed or pressed, and what that does */
+export const keyList = rows =>
+  h(
+    'dl',
+    null,
+    rows.map(([key, does]) => [h('dt', null, key), h('dd', null, does)]),
+  )
+
 /**
  * Lists the lines and the keys that work here.
  * @param {{isLab: boolean, program: string}} state
@@ -89,13 +97,7 @@ export function help({ isLab, program }) {
   const has = (isLab ? LAB : 0) | (program ? 0 : TERCET)
   const list = (/** @type {string} */ name, /** @type {typeof KEYS} */ rows) => [
     h('h3', null, name),
-    h(
-      'dl',
-      null,
-      rows
-        .filter(([, , needs]) => (needs & has) === needs)
-        .map(([key, does]) => [h('dt', null, key), h('dd', null, does)]),
-    ),
+    keyList(rows.filter(([, , needs]) => (needs & has) === needs)),
   ]
   return [list('Lines to type', LINES), list('Keys', KEYS)]
 }

@@ -43,6 +43,7 @@ export function stretches(points, valueOf) {
 export function graphs(points, now, isCurrent) {
   const last = isCurrent ? points.at(-1) : undefined
   const span = Math.min(HISTORY, Math.ceil((now - (points[0]?.at ?? now) + 1) / 60_000) * 60_000)
+  const isYoung = span <= 60_000
   const latency = (/** @type {number} */ ms) =>
     ms > SLOWEST + 1 ? `> ${duration(SLOWEST)}` : `≤ ${duration(ms)}`
   const capped = (/** @type {number | null} */ ms) => ms && Math.min(ms, SLOWEST)
@@ -72,7 +73,13 @@ export function graphs(points, now, isCurrent) {
         h('path', { class: 'area', d: drawn[0].map(area).join('') }),
         drawn.map((line, i) => h('path', { class: `line${i}`, d: line.map(path).join('') })),
       ),
-      h('small', { class: 'axis', 'aria-hidden': true }, h('span', null, `${duration(span)} ago`), 'now'),
+      h(
+        'small',
+        { class: 'axis', 'aria-hidden': true },
+        h('span', null, `${duration(span)} ago`),
+        isYoung && h('span', null, 'measured while this view is open'),
+        'now',
+      ),
     )
   }
   const perSecond = (/** @type {number} */ rate) => `${rounded(rate)}/s`
@@ -96,7 +103,7 @@ export function graphs(points, now, isCurrent) {
     graph(
       'Refusals',
       last ? perSecond(last.refusals) : '–',
-      reasons.join(', ') || 'of writes',
+      reasons.length > 0 ? `seen: ${reasons.join(', ')}` : 'of writes',
       perSecond,
       point => point.refusals,
     ),

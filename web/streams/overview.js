@@ -1,6 +1,7 @@
 /** The first screen of the view: the diagnosis, the graphs, the nodes and the list of the streams. */
 import { inGroups } from '../sentence.js'
 import { h } from '../vendor/preact.js'
+import { subject } from '../words.js'
 import { counted, duration, retention, rounded, size } from './format.js'
 import { graphs } from './graph.js'
 import { toAddress } from './place.js'
@@ -75,7 +76,9 @@ const table = (name, columns, rows) =>
           'tr',
           { key },
           h('th', { scope: 'row' }, head),
-          cells.map((cell, i) => h('td', { class: columns[i + 1][1], 'data-name': columns[i + 1][0] }, cell)),
+          cells.map((cell, i) =>
+            h('td', { class: columns[i + 1][1], 'data-name': cell === '–' ? null : columns[i + 1][0] }, cell),
+          ),
         ),
       ),
     ),
@@ -90,8 +93,8 @@ function nodes({ rows, needsToken, hasToken }, actions) {
     /** @type {number | null | undefined} */ value,
     /** @type {(value: number) => string} */ write,
   ) => (typeof value === 'number' ? write(value) : '–')
-  const role = (/** @type {NodeRow} */ { role, status }) =>
-    role === 'leader' || (!status && !needsToken) ? h('b', null, role) : role
+  const role = (/** @type {NodeRow} */ { role }) => (role === 'follower' ? role : h('b', null, role))
+  const unreached = rows.filter(row => row.isUnreached)
   return h(
     'section',
     null,
@@ -118,6 +121,14 @@ function nodes({ rows, needsToken, hasToken }, actions) {
         known(row.status?.free_bytes, size),
       ]),
     ),
+    !needsToken &&
+      unreached.length > 0 &&
+      h(
+        'p',
+        { class: 'notice' },
+        `${subject(unreached, 'runs', 'run')}, but this page gets no answer from there, so the graphs are incomplete. `,
+        'This machine must reach each address, and the browser must trust its certificate.',
+      ),
     needsToken &&
       h(
         'div',

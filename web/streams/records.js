@@ -161,13 +161,9 @@ function footer({ place, stream, excerpt, isReading, source }, actions) {
     .filter(Boolean)
     .join(' and ')
   const shown = find ? `${inGroups(records.length)} found in records ${range}.` : `Records ${range}.`
-  const rest = find
-    ? others
-      ? ` Not searched: ${others}.`
-      : follow
-        ? ''
-        : ' That is the whole stream.'
-    : others && ` ${others}.`
+  const unsearched = others ? ` Not searched: ${others}.` : ' That is the whole stream.'
+  const hasRange = !isReading && from < to
+  const aside = [hasRange && !find && others, `${follow ? 'following' : 'read from'} n${source}`]
   const go = (/** @type {object} */ where) => () => actions.go({ stream: place.stream, find, ...where })
   return h(
     'footer',
@@ -180,8 +176,8 @@ function footer({ place, stream, excerpt, isReading, source }, actions) {
         { role: 'status', 'aria-live': follow ? 'off' : 'polite' },
         isReading ? (find ? 'Searching …' : 'Reading …') : from < to && shown,
       ),
-      !isReading && from < to && rest,
-      excerpt && h('small', null, follow ? ` Following n${source}.` : ` Read from n${source}.`),
+      hasRange && find && unsearched,
+      excerpt && h('small', null, aside.filter(Boolean).join(' · ')),
     ),
     h(
       'div',

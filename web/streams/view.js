@@ -2,8 +2,9 @@
  * The view of the streams: what it asks of the nodes and when, and what it does when someone presses
  * something. It changes nothing in the cluster. Reads are local, so that they work without a leader.
  */
-import { leaders } from '../cluster.js'
-import { element, hasDialog } from '../screen.js'
+import { leaders, runs } from '../cluster.js'
+import { keyList } from '../dialogs.js'
+import { element, hasDialog, showDialog } from '../screen.js'
 import { h, render } from '../vendor/preact.js'
 import { bytesOf, localTime } from './format.js'
 import { HISTORY, Rates, parseMetrics, pointOf } from './metrics.js'
@@ -18,7 +19,10 @@ import { streamScreen } from './records.js'
 /** @import { Place } from './place.js' */
 /** @import { Excerpt } from './reader.js' */
 
-/** @typedef {{id: number, role: string, address: string, status: Status | null}} NodeRow */
+/**
+ * A node `isUnreached` if it runs, but gives this page no status.
+ * @typedef {{id: number, role: string, address: string, status: Status | null, isUnreached: boolean}} NodeRow
+ */
 
 /**
  * - Of the cluster, as of the time `surveyed`: `rows`, `explained`, `points` and `totals`.
@@ -47,6 +51,17 @@ const FOLLOW_EVERY = 250
 
 /** How many streams a page of the list has. */
 const LISTED = 50
+
+/** @type {[string, string][]} */
+const KEYS = [
+  ['/', 'filter'],
+  ['← →', 'the previous or the next page'],
+  ['j k', 'open the next or the previous record'],
+  ['f', 'follow'],
+  ['Esc', 'close the record, or the stream'],
+  ['v', 'consensus'],
+  ['d', 'dark or light'],
+]
 
 const LOCAL = { consistency: 'local' }
 
@@ -165,6 +180,7 @@ export class StreamsView {
       this.#pinned = {}
       this.#change({ place, list: null, stream: null, excerpt: null, failure: null, readFailure: null })
       element('streams').scrollTop = 0
+      element('streams').focus()
     }
     const listAddress = place.stream ? this.#state.listAddress : toAddress(place)
     this.#change({
@@ -220,11 +236,13 @@ export class StreamsView {
     const points = this.#state.points
       .concat(pointOf(pairs, surveyed) ?? [])
       .filter(({ at }) => surveyed - at <= HISTORY)
-    const rows = answers.map(({ id, status, isLocked }) => {
-      const seen = this.#visit.cluster.members[id - 1]
-      const role = status?.role ?? (isLocked ? seen.role : 'no answer')
+    const { members, silentSince } = this.#visit.cluster
+    const rows = answers.map(({ id, status }) => {
+      const seen = members[id - 1]
+      const isUnreached = !status && silentSince === null && runs(seen)
+      const role = status?.role ?? (isUnreached ? seen.role : 'no answer')
       const { state = 'voter' } = status?.members?.find(member => member.id === id) ?? {}
-      return { id, status, address: nodes.addresses[id], role: state === 'voter' ? role : state }
+      return { id, status, isUnreached, address: nodes.addresses[id], role: state === 'voter' ? role : state }
     })
     const needsToken = this.#visit.isOfNode && answers.some(({ isLocked }) => isLocked)
     const totals = this.#scrapes.get(nodes.source)?.series
@@ -309,8 +327,8 @@ export class StreamsView {
         if (signal.aborted) return
         if (!(error instanceof Failure)) throw error
         this.#change({ isReading: false, readFailure: error })
-        // A stream that has not been there yet may still come.
-        if (error.isFinal && (error.reason !== 'NOT_FOUND' || 'stream_id' in this.#pinned)) return
+        // A stream may still be created, or reach a node that lags.
+        if (error.isFinal && error.reason !== 'NOT_FOUND') return
         await pause(REFRESH / 2, signal)
       }
     }
@@ -415,6 +433,7 @@ export class StreamsView {
     /** @type {Record<string, (() => unknown) | undefined>} */
     const keys = {
       '/': () => focus('[type=search]'),
+      '?': () => showDialog('Keys', keyList(KEYS)),
       ArrowLeft: actions.previous,
       ArrowRight: actions.next,
       ...(place.stream && {

@@ -189,14 +189,14 @@ fn one_file() -> anyhow::Result<String> {
 fn sizes() -> anyhow::Result<()> {
     let page = ["!", "-name", "*.wasm", "!", "-name", "*.txt"];
     let mut esbuild = Command::new(ESBUILD);
-    esbuild.args(["web/streams/view.js", "web/streams/view.css", "--bundle", "--minify"]);
-    // What it imports from the page is loaded already.
-    esbuild.args(["--format=esm", "--external:../*", "--log-level=warning"]);
+    esbuild.args(["web/app.js", "web/streams/view.css", "--bundle", "--minify", "--format=esm"]);
+    // This leaves in view.js only what the page has not loaded before.
+    esbuild.args(["--splitting", "--chunk-names=[name]", "--log-level=warning"]);
     step("view of the streams", esbuild.arg(format!("--outdir={STREAMS}")))?;
     let playground = Path::new(SITE).join("playground");
     let parts = [
         ("page and fonts", PAGE_MAX, compressed(&playground, &page)?),
-        ("view of the streams", STREAMS_MAX, compressed(Path::new(STREAMS), &[])?),
+        ("view of the streams", STREAMS_MAX, compressed(Path::new(STREAMS), &["-name", "view.*"])?),
         ("simulator", wasm::SIZE_MAX, compressed(&playground, &["-name", "*.wasm"])?),
     ];
     for (part, most, size) in parts {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { after } from 'node:test'
 import { launch } from './chromium.js'
-/** @import { Page } from 'playwright-core' */
+/** @import { BrowserContextOptions, Page } from 'playwright-core' */
 
 const browser = await launch('the page in a browser')
 after(() => browser.close())
@@ -15,12 +15,14 @@ const EXPECTED = /ERR_CONNECTION_REFUSED|ERR_INCOMPLETE_CHUNKED_ENCODING|ERR_NET
  * `failed` has the requests that got no answer, or an error.
  * @param {string} address
  * @param {{width: number, height: number}} [viewport]
+ * @param {BrowserContextOptions & {expected?: RegExp}} [options] `expected` are errors that the test provokes
  */
-export async function open(address, viewport = { width: 1440, height: 900 }) {
+export async function open(address, viewport = { width: 1440, height: 900 }, { expected, ...options } = {}) {
   const context = await browser.newContext({
     viewport,
     permissions: ['clipboard-read', 'clipboard-write'],
     bypassCSP: address.endsWith('#axe'),
+    ...options,
   })
   const page = await context.newPage()
   /** @type {string[]} */
@@ -54,7 +56,10 @@ export async function open(address, viewport = { width: 1440, height: 900 }) {
     failed,
     close: async () => {
       await context.close()
-      assert.deepEqual(errors, [])
+      assert.deepEqual(
+        errors.filter(error => !expected?.test(error)),
+        [],
+      )
     },
   }
 }

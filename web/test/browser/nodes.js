@@ -1,7 +1,9 @@
 /** Real nodes for the tests of the page: `tercet dev` with a directory and ports of its own. */
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { mkdtemp, rm, statfs } from 'node:fs/promises'
+import { mkdtemp, readFile, rm, statfs, writeFile } from 'node:fs/promises'
+import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -56,10 +58,17 @@ export async function startNodes(context, ...options) {
 /**
  * Starts `tercet lab` on a free port, and returns the address of its page.
  * @param {TestContext} context
+ */
+export const startLab = context => startPage(context, 'lab')
+
+/**
+ * Starts a command that serves the page on a free port, and returns the address of the page.
+ * @param {TestContext} context
+ * @param {string[]} command
  * @returns {Promise<string>}
  */
-export function startLab(context) {
-  const program = spawn(TERCET, ['lab', '--port', '0'])
+export function startPage(context, ...command) {
+  const program = spawn(TERCET, [...command, '--port', '0'])
   const ended = new Promise(resolve => program.once('exit', resolve))
   context.after(() => {
     program.kill()
@@ -67,6 +76,42 @@ export function startLab(context) {
   })
   return new Promise((resolve, reject) => {
     program.stdout.once('data', bytes => resolve(String(bytes).split(' ')[0]))
-    ended.then(() => reject(new Error('tercet lab has ended')))
+    ended.then(() => reject(new Error(`tercet ${command[0]} has ended`)))
   })
+}
+
+/**
+ * Starts three nodes with a secret, and submits `first` to them. `run` runs a command as their client.
+ * @param {TestContext} context
+ */
+export async function startSecureNodes(context) {
+  const cwd = await mkdtemp(join(await memoryRoot(), 'tercet-page-'))
+  const config = join(cwd, 'demo.toml')
+  const env = { ...process.env }
+  const run = (/** @type {string[]} */ ...words) =>
+    execFileSync(TERCET, words, { cwd, env, encoding: 'utf8', stdio: 'pipe' }).trim()
+  run('init', 'demo', '127.0.0.1', '127.0.0.1', '127.0.0.1')
+  const servers = Array.from({ length: 6 }, () => createServer().listen(0, '127.0.0.1'))
+  await Promise.all(servers.map(server => once(server, 'listening')))
+  const ports = servers.map(server => /** @type {import('node:net').AddressInfo} */ (server.address()).port)
+  await Promise.all(servers.map(server => once(server.close(), 'close')))
+  const text = await readFile(config, 'utf8')
+  await writeFile(
+    config,
+    text.replace(/:7([12])0(\d)/g, (_, kind, id) => `:${ports[3 * kind + Number(id) - 4]}`),
+  )
+  const programs = ['1', '2', '3'].map(id =>
+    spawn(TERCET, ['serve', '--config', config, '--id', id], { stdio: 'ignore' }),
+  )
+  const ended = programs.map(program => once(program, 'exit'))
+  context.after(async () => {
+    for (const program of programs) program.kill('SIGKILL')
+    await Promise.all(ended)
+    await rm(cwd, { recursive: true })
+  })
+  const grant = ['token', '--config', config, '--name', 'test', '--may']
+  const token = run(...grant, 'read', '--bearer')
+  env.TERCET_URL = run(...grant, 'operate')
+  run('submit', '--timeout', '30s', 'first')
+  return { config, token, run, nodes: ports.slice(0, 3).map(port => `https://127.0.0.1:${port}/`) }
 }

@@ -1,0 +1,345 @@
+/** The view of the streams, on real nodes. */
+import assert from 'node:assert/strict'
+import { readFile } from 'node:fs/promises'
+import { createRequire } from 'node:module'
+import { test } from 'node:test'
+import { choose, enter, open, says } from './browser.js'
+import { startNodes, startPage, startSecureNodes } from './nodes.js'
+
+const PHONE = { width: 360, height: 740 }
+
+/** The browser reports each refusal in its console. */
+const REFUSALS = { expected: /Failed to load resource/ }
+
+const range = (from, to) => Array.from({ length: to - from }, (_, i) => from + i)
+
+/** Sends a request until the cluster has a leader that takes it. */
+async function send(node, method, path, body, type = 'text/plain') {
+  const headers = { 'idempotency-key': crypto.randomUUID(), ...(body && { 'content-type': type }) }
+  for (;;) {
+    const response = await fetch(`${node}v1/${path}`, { method, body, headers })
+    const text = await response.text()
+    if (response.ok) return
+    assert.ok([503, 504].includes(response.status), text)
+  }
+}
+
+const append = (node, appends) =>
+  send(node, 'POST', 'append', JSON.stringify({ appends }), 'application/json')
+
+/** Appends the values `value FROM;` up to, but without, `value TO;`. */
+async function fill(node, stream, from, to) {
+  for (; from < to; from += 1000) {
+    const lines = range(from, Math.min(to, from + 1000)).map(seq => `value ${seq};`)
+    await send(node, 'POST', `streams/${stream}/records?lines`, lines.join('\n'))
+  }
+}
+
+/** Waits until a part of the view has a text. */
+const has = (page, selector, hasText) =>
+  page
+    .locator(`#streams ${selector}`, { hasText })
+    .first()
+    .waitFor()
+    .catch(async () => assert.fail(`No ${selector} has ${hasText}:\n${await page.innerText('body')}`))
+
+const press = (page, name) => page.getByRole('button', { name }).click()
+
+/** Waits until the rows are exactly these records of `fill`. */
+async function lists(page, from, to) {
+  await has(page, 'footer', new RegExp(`Records ${from} to ${to - 1}\\.`))
+  const values = await page.locator('.rows td.value').allTextContents()
+  assert.deepEqual(
+    values,
+    range(from, to).map(seq => `value ${seq};`),
+  )
+}
+
+async function jump(page, text) {
+  await page.getByLabel('a time or an age').fill(text)
+  await page.keyboard.press('Enter')
+}
+
+async function download(page, button) {
+  const [file] = await Promise.all([page.waitForEvent('download'), press(page, button)])
+  return readFile(await file.path())
+}
+
+test('the view is loaded when it is opened, only reads, and shows a cluster with only default', async context => {
+  const cluster = await startNodes(context)
+  const { page, failed, close } = await open(cluster.page)
+  await says(page, 'leads term')
+  const loaded = () =>
+    page.evaluate(() => performance.getEntries().some(({ name }) => name.includes('/streams/')))
+  assert.equal(await loaded(), false)
+  const methods = new Set()
+  page.on('request', request => methods.add(request.method()))
+  await page.keyboard.press('v')
+  await has(page, 'h1', /^Healthy/)
+  assert.equal(await loaded(), true)
+  for (const node of cluster.nodes) {
+    const { version } = await (await fetch(`${node}v1/status`)).json()
+    await has(page, '.nodes tr', new RegExp(`(leader|follower)${new URL(node).host}${version}.*iB$`))
+  }
+  await has(page, 'figcaption', 'Writes0/s')
+  await send(cluster.nodes[0], 'POST', 'records', 'first')
+  await has(page, 'figcaption', /Latency≤ [\d.]+ m?s/)
+  await fetch(`${cluster.nodes[0]}v1/records`, { method: 'POST', body: 'x', headers: { 'expect-next': '9' } })
+  await has(page, 'figcaption', 'CONFLICT')
+  assert.doesNotMatch(await page.getAttribute('figure svg', 'aria-label'), /at most 0\/s/)
+  await page.getByRole('link', { name: 'default' }).click()
+  await has(page, '.rows td', 'first')
+  assert.deepEqual([...methods], ['GET'])
+  assert.deepEqual(
+    failed.filter(address => !address.includes('/v1/nodes/')),
+    [],
+  )
+
+  await press(page, 'Consensus')
+  await says(page, 'All three hold the same')
+  await page.goBack()
+  await has(page, '.rows td', 'first')
+  await choose(page, 'leader-change')
+  await page.waitForSelector('#board')
+  assert.equal(await page.locator('#bar .views, #streams *').count(), 0, 'a simulation has no such view')
+  await close()
+})
+
+test('the story of live nodes has times and a filter', async context => {
+  const { page, close } = await open((await startNodes(context)).page)
+  await says(page, 'leads term')
+  await enter(page, 'submit apple pear')
+  await page.locator('.effects span', { hasText: /^\d\d:\d\d:\d\d pear: ok/ }).waitFor()
+  await page.getByLabel('Filter the story').fill('APPLE')
+  await page.waitForSelector('.steps >> text=pear: ok', { state: 'detached' })
+  assert.match(await page.innerText('.steps'), /apple: ok/)
+  await close()
+})
+
+test('streams and records', async context => {
+  const cluster = await startNodes(context)
+  const [node] = cluster.nodes
+  await fill(node, 'orders', 1, 301)
+  await send(node, 'PUT', 'streams/orders/consumers/mailer?next_seq=101')
+  await send(node, 'PATCH', 'streams/orders?retention_age=7d')
+  const markup = '<img src="//elsewhere" onerror="alert(1)">'
+  const json = '{"z":12345678901234567890,"1":1.50}'
+  const odd = [
+    { value: json, key: markup, headers: [{ name: markup, value: null }], time_ms: Date.UTC(2020, 0, 1) },
+    { value: { base64: '/wBB' }, time_ms: Date.UTC(2021, 0, 1) },
+    { value: null, time_ms: Date.UTC(2022, 0, 1) },
+    { value: '', time_ms: Date.UTC(2023, 0, 1) },
+    { value: markup + 'x'.repeat(500), time_ms: Date.UTC(2024, 0, 1) },
+  ]
+  await append(node, [{ stream: 'odd', records: odd }])
+  const many = range(100, 220).map(n => ({ stream: `user.${n}`, records: [{ value: 'x' }] }))
+  for (const part of [many.slice(0, 60), many.slice(60)]) await append(node, part)
+
+  await context.test('the list is filtered and paged', async () => {
+    const { page, close } = await open(`${node}#streams`)
+    await has(page, '.streams tr', /^orders300.*0\/s7 dmailer lag 200$/)
+    await has(page, 'h2', '123 streams')
+    await page.keyboard.press('/')
+    await page.keyboard.type('user.')
+    await has(page, '.streams tbody tr:first-child', 'user.100')
+    for (const [button, name] of [
+      ['Next', 'user.150'],
+      ['Next', 'user.200'],
+      ['Previous', 'user.150'],
+    ]) {
+      await press(page, button)
+      await has(page, '.streams tbody tr:first-child', name)
+    }
+    await page.reload()
+    await has(page, '.streams tbody tr:first-child', 'user.150')
+    await page.fill('#streams [type=search]', 'no such <name>')
+    await has(page, '.nothing', 'No name begins with “no such <name>”.')
+    await close()
+  })
+
+  await context.test('records are paged, and the address names the place', async () => {
+    const { page, close } = await open(`${cluster.page}#stream=orders`)
+    await lists(page, 251, 301)
+    await page.keyboard.press('ArrowLeft')
+    await lists(page, 201, 251)
+    await press(page, 'Oldest')
+    await lists(page, 1, 51)
+    await press(page, 'Newer')
+    await lists(page, 51, 101)
+    await page.getByRole('link', { name: 'mailer' }).click()
+    await lists(page, 101, 151)
+    await page.keyboard.press('j')
+    await page.keyboard.press('j')
+    await page.reload()
+    await has(page, '.detail', 'value 102;')
+    await page.keyboard.press('Escape')
+    await page.waitForSelector('.rows button[value="102"]:focus')
+    await jump(page, '77')
+    await has(page, '.detail', 'value 77;')
+    await page.goBack()
+    await lists(page, 101, 151)
+    await jump(page, '999')
+    await has(page, '.notice', 'There is no record 999 yet.')
+    await jump(page, 'soon')
+    await has(page, '.notice', 'Enter a number')
+    await close()
+  })
+
+  await context.test('values are text, and are shown and saved exactly', async () => {
+    const { page, close } = await open(`${node}#stream=odd&record=1`)
+    await has(page, '.detail', markup)
+    assert.equal(await page.textContent('.detail pre'), '{\n  "z": 12345678901234567890,\n  "1": 1.50\n}')
+    const values = await page.locator('.rows td.value').allTextContents()
+    assert.deepEqual(values.slice(0, 4), [json, 'binary, 3 B ff 00 41', 'none', 'empty'])
+    assert.equal(await page.locator('img').count(), 0)
+    const lines = String(await download(page, 'Download'))
+      .trim()
+      .split('\n')
+    assert.deepEqual(
+      lines.map(line => JSON.parse(line)),
+      odd.map((record, i) => ({ seq: i + 1, ...record })),
+    )
+    await page.click('.rows >> text=binary')
+    assert.deepEqual([...(await download(page, 'Save'))], [255, 0, 65])
+    await jump(page, '2021-06-01')
+    await has(page, 'footer', 'Records 3 to 5.')
+    await jump(page, '5m')
+    await has(page, '.notice', /No record is from .* or later/)
+    await close()
+  })
+
+  await context.test('a search says how far it came, and goes on', async () => {
+    await fill(node, 'long', 1, 60_001)
+    const { page, close } = await open(`${cluster.page}#stream=long`)
+    await page.fill('#streams [type=search]', 'VALUE 7;')
+    await page.keyboard.press('Enter')
+    await has(page, 'footer', /0 found in records 10\s001 to 60\s000\. Not searched: 10\s000 older\./)
+    await press(page, 'Search older')
+    await has(page, 'footer', /1 found in records 1 to 10\s000\./)
+    assert.equal(await page.textContent('.rows mark'), 'value 7;')
+    await close()
+  })
+
+  await context.test('axe finds nothing, and nothing is wider than a phone', async () => {
+    for (const [viewport, colorScheme] of [
+      [undefined, 'light'],
+      [undefined, 'dark'],
+      [PHONE, 'light'],
+    ]) {
+      const { page, close } = await open(`${cluster.page}#streams`, viewport, {
+        colorScheme,
+        bypassCSP: true,
+      })
+      await page.addScriptTag({ path: createRequire(import.meta.url).resolve('axe-core/axe.min.js') })
+      for (const [place, selector] of [
+        ['streams', '.nodes td'],
+        ['stream=orders', '.rows td'],
+        ['stream=odd&record=1', '.detail'],
+      ]) {
+        await page.evaluate(place => (location.hash = place), place)
+        await page.waitForSelector(`#streams ${selector}`)
+        const found =
+          'axe.run().then(({ violations }) => violations.map(({ help, nodes }) => [help, nodes[0].html]))'
+        assert.deepEqual(await page.evaluate(found), [], place)
+        const wide = all =>
+          all.filter(box => box.scrollWidth > box.clientWidth).map(box => box.id || box.className)
+        assert.deepEqual(await page.locator('#bar, #streams, .rows, .detail').evaluateAll(wide), [], place)
+      }
+      await close()
+    }
+  })
+
+  await context.test('a trim and a deletion are told while the stream is open', async () => {
+    const still = await open(`${node}#stream=orders&from=1`, undefined, REFUSALS)
+    const live = await open(`${cluster.page}#stream=orders&follow`, undefined, REFUSALS)
+    await lists(still.page, 1, 51)
+    await lists(live.page, 251, 301)
+    await send(node, 'DELETE', 'streams/orders/records?before=201')
+    await has(still.page, '.notice', 'The records before 201 have been trimmed.')
+    await press(still.page, 'Newer')
+    await lists(still.page, 201, 251)
+    await send(node, 'DELETE', 'streams/orders')
+    for (const { page } of [still, live]) await has(page, '.notice', 'This stream has been deleted.')
+    await fill(node, 'orders', 1, 401)
+    for (const { page } of [still, live]) await has(page, '.notice', 'deleted, and created again')
+    await lists(live.page, 251, 301)
+    await press(live.page, 'Read it anew')
+    await lists(live.page, 351, 401)
+    for (const [name, notice] of [
+      ['later', 'There is no such stream.'],
+      ['a/b', 'name'],
+      ['..', 'No stream can'],
+    ]) {
+      await still.page.evaluate(name => (location.hash = `stream=${name}`), name)
+      await has(still.page, 'h1', name)
+      await has(still.page, '.notice', notice)
+    }
+    await still.close()
+    await live.close()
+  })
+})
+
+for (const server of ['a node', 'tercet dev', 'tercet page']) {
+  test(`on the page of ${server}, following goes on when nodes are killed`, async context => {
+    const cluster = await startNodes(context)
+    await fill(cluster.nodes[0], 'ticks', 1, 11)
+    const { leader } = await (await fetch(`${cluster.nodes[0]}v1/status`)).json()
+    const [first, second, last] = [0, 1, 2].map(i => ((leader - 1 + i) % 3) + 1)
+    const address =
+      server === 'tercet page'
+        ? await startPage(context, 'page', '--node', new URL(cluster.nodes[first - 1]).host)
+        : server === 'a node'
+          ? cluster.nodes[first - 1]
+          : cluster.page
+    const { page, close } = await open(`${address}#stream=ticks`, undefined, REFUSALS)
+    await lists(page, 1, 11)
+    await press(page, 'Follow')
+    await fill(cluster.nodes[last - 1], 'ticks', 11, 21)
+    await lists(page, 1, 21)
+    cluster.enter(`crash n${first}`)
+    await page.waitForSelector('#bar >> text=degraded')
+    await fill(cluster.nodes[last - 1], 'ticks', 21, 31)
+    await lists(page, 1, 31)
+    await fill(cluster.nodes[last - 1], 'ticks', 31, 901)
+    await lists(page, 851, 901)
+    cluster.enter(`crash n${second}`)
+    await has(page, '.notice', `No leader is known. This is what n${last} has`)
+    await page.getByRole('link', { name: 'Streams' }).click()
+    await has(page, 'h1', /^No quorum/)
+    await has(page, '.nodes tr', `n${first}no answer`)
+    await has(page, '.streams tr', 'ticks900')
+    cluster.enter(`crash n${last}`)
+    await has(page, '.notice', 'No node answers.')
+    await close()
+  })
+}
+
+test('a cluster with a secret is shown by its nodes and by tercet page', async context => {
+  const { config, nodes, token, run } = await startSecureNodes(context)
+  run('submit', '--stream', 'orders', 'paid')
+  const options = { ...REFUSALS, ignoreHTTPSErrors: true }
+  const httpCredentials = { username: 'any', password: token, origin: new URL(nodes[0]).origin }
+  const own = await open(`${nodes[0]}#streams`, undefined, { ...options, httpCredentials })
+  await has(own.page, '.nodes tr', /^n1.*iB$/)
+  await has(own.page, '.streams tr', 'orders1')
+  await own.page.getByLabel('The token').fill('wrong')
+  await own.page.keyboard.press('Enter')
+  await has(own.page, '.notice', 'refuse this token')
+  await own.page.getByLabel('The token').fill(token)
+  await own.page.keyboard.press('Enter')
+  const address = await startPage(context, 'page', '--config', config)
+  const relayed = await open(`${address}#streams`)
+  for (const { page, close } of [own, relayed]) {
+    for (const id of [1, 2, 3]) await has(page, '.nodes tr', new RegExp(`^n${id}.*iB$`))
+    await page.getByRole('link', { name: 'orders' }).click()
+    await has(page, '.rows td', 'paid')
+    await close()
+  }
+
+  const status = async (path, options) => (await fetch(`${address}v1/nodes/${path}`, options)).status
+  assert.equal(await status('1/v1/streams/orders'), 200)
+  assert.equal(await status('1/v1/streams/orders', { headers: { origin: 'http://other.example' } }), 403)
+  assert.equal(await status('1/v1/streams/orders', { method: 'DELETE' }), 405)
+  for (const path of ['1/v1/events', '9/v1/status', 'x/v1/status'])
+    assert.equal(await status(path), 404, path)
+})
