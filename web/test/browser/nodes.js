@@ -3,9 +3,10 @@ import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { mkdtemp, readFile, rm, statfs, writeFile } from 'node:fs/promises'
-import { createServer } from 'node:net'
+import { connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 /** @import { TestContext } from 'node:test' */
 
@@ -80,6 +81,15 @@ export function startPage(context, ...command) {
   })
 }
 
+/** @param {number} port */
+function accepts(port) {
+  const socket = connect(port, '127.0.0.1')
+  return once(socket, 'connect').then(
+    () => Boolean(socket.destroy()),
+    () => false,
+  )
+}
+
 /**
  * Starts three nodes with a secret, and submits `first` to them. `run` runs a command as their client.
  * @param {TestContext} context
@@ -112,6 +122,11 @@ export async function startSecureNodes(context) {
   const grant = ['token', '--config', config, '--name', 'test', '--may']
   const token = run(...grant, 'read', '--bearer')
   env.TERCET_URL = run(...grant, 'operate')
+  for (const [i, program] of programs.entries())
+    while (!(await accepts(ports[i]))) {
+      if (program.exitCode !== null) throw new Error(`n${i + 1} has ended with ${program.exitCode}`)
+      await setTimeout(50)
+    }
   run('submit', '--timeout', '30s', 'first')
   return { config, token, run, nodes: ports.slice(0, 3).map(port => `https://127.0.0.1:${port}/`) }
 }

@@ -136,7 +136,7 @@ test('streams and records', async context => {
   for (const part of [many.slice(0, 60), many.slice(60)]) await append(node, part)
 
   await context.test('the list is filtered and paged', async () => {
-    const { page, close } = await open(`${node}#streams`)
+    const { page, close } = await open(`${node}#streams`, undefined, REFUSALS)
     await has(page, '.streams tr', /^orders300.*0\/s7 dmailer lag 200$/)
     await has(page, 'h2', '123 streams')
     await page.keyboard.press('/')
@@ -152,8 +152,10 @@ test('streams and records', async context => {
     }
     await page.reload()
     await has(page, '.streams tbody tr:first-child', 'user.150')
-    await page.fill('#streams [type=search]', 'no such <name>')
-    await has(page, '.nothing', 'No name begins with “no such <name>”.')
+    await page.fill('#streams [type=search]', 'nobody')
+    await has(page, '.nothing', 'No name begins with “nobody”.')
+    await page.fill('#streams [type=search]', '<b>*')
+    await has(page, '.notice', '"<b>*": a prefix is the beginning of a name')
     await close()
   })
 
