@@ -4,17 +4,23 @@ import { dayOf } from './place.js'
 /** @import { Bytes, Retention } from './nodes.js' */
 
 /**
+ * Writes a whole number, so that no line breaks in it.
+ * @param {number} number
+ */
+export const grouped = number => inGroups(number).replace(/\s/g, '\u00a0')
+
+/**
  * Writes a measure with two or three digits.
  * @param {number} number
  */
 export const rounded = number =>
-  number >= 10 ? inGroups(Math.round(number)) : String(Number(number.toPrecision(2)))
+  number >= 10 ? grouped(Math.round(number)) : String(Number(number.toPrecision(2)))
 
 /**
  * @param {number} number
  * @param {string} noun
  */
-export const counted = (number, noun) => `${inGroups(number)} ${noun}${number === 1 ? '' : 's'}`
+export const counted = (number, noun) => `${grouped(number)} ${noun}${number === 1 ? '' : 's'}`
 
 /** @param {number} bytes */
 export function size(bytes) {

@@ -1,8 +1,7 @@
 /** The first screen of the view: the diagnosis, the graphs, the nodes and the list of the streams. */
-import { inGroups } from '../sentence.js'
 import { h } from '../vendor/preact.js'
 import { subject } from '../words.js'
-import { counted, duration, retention, rounded, size } from './format.js'
+import { counted, duration, grouped, retention, rounded, size } from './format.js'
 import { graphs } from './graph.js'
 import { toAddress } from './place.js'
 /** @import { ComponentChildren } from 'preact' */
@@ -187,7 +186,7 @@ export const lagging = ({ consumers }, most) => consumers.toSorted((a, b) => b.l
  * @param {Stream} stream
  */
 export const lag = ({ lag, next_seq }, { first_seq }) =>
-  lag === 0 ? 'no lag' : h('b', null, `lag ${inGroups(lag)}`, next_seq < first_seq && ', trimmed')
+  lag === 0 ? 'no lag' : h('b', null, `lag ${grouped(lag)}`, next_seq < first_seq && ', trimmed')
 
 /** @param {number | null} perSecond */
 export const rate = perSecond => (perSecond === null ? '…' : `${rounded(perSecond)}/s`)
@@ -198,7 +197,7 @@ function consumers(stream) {
   const listed = lagging(stream, CONSUMERS_LISTED).map(one =>
     h('span', null, one.name, ' ', lag(one, stream)),
   )
-  return listed.length === 0 ? '–' : [listed, more > 0 && h('span', null, `and ${inGroups(more)} more`)]
+  return listed.length === 0 ? '–' : [listed, more > 0 && h('span', null, `and ${grouped(more)} more`)]
 }
 
 /**
@@ -209,7 +208,7 @@ function streams({ place, list, totals, rates, failure }, actions) {
   const total = (/** @type {string} */ name) => totals?.get(name) ?? 0
   const sums = [counted(total('streams'), 'stream'), size(total('streams_bytes'))]
   if (total('consumers') > 0)
-    sums.push(counted(total('consumers'), 'consumer'), `greatest lag ${inGroups(total('consumer_lag_max'))}`)
+    sums.push(counted(total('consumers'), 'consumer'), `greatest lag ${grouped(total('consumer_lag_max'))}`)
   return h(
     'section',
     null,
@@ -260,7 +259,7 @@ function streams({ place, list, totals, rates, failure }, actions) {
           (list?.streams ?? []).map(stream => [
             stream.name,
             h('a', { href: toAddress({ stream: stream.name }) }, stream.name),
-            inGroups(stream.next_seq - stream.first_seq),
+            grouped(stream.next_seq - stream.first_seq),
             size(stream.bytes),
             rate(rates.of(stream)),
             retention(stream.retention),

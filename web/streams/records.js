@@ -1,7 +1,17 @@
 /** One stream: its figures, a page of its records, and one record in full. */
-import { inGroups } from '../sentence.js'
 import { h } from '../vendor/preact.js'
-import { bytesOf, counted, hex, hexDump, indented, localTime, retention, size, visible } from './format.js'
+import {
+  bytesOf,
+  counted,
+  grouped,
+  hex,
+  hexDump,
+  indented,
+  localTime,
+  retention,
+  size,
+  visible,
+} from './format.js'
 import { form, lag, lagging, pager, rate } from './overview.js'
 import { dayOf, toAddress } from './place.js'
 /** @import { ComponentChildren } from 'preact' */
@@ -66,18 +76,18 @@ function figures(stream, { rates }) {
   const more = stream.consumers.length - CONSUMERS_NAMED
   const consumers = lagging(stream, CONSUMERS_NAMED).map(consumer => {
     const href = toAddress({ stream: stream.name, from: consumer.next_seq })
-    const title = `Goes on at record ${inGroups(consumer.next_seq)}. ${consumer.note}`
+    const title = `Goes on at record ${grouped(consumer.next_seq)}. ${consumer.note}`
     return h('span', null, h('a', { href, title }, consumer.name), ' ', lag(consumer, stream))
   })
   return h(
     'dl',
     { class: 'figures' },
-    figure('Records', inGroups(stream.next_seq - stream.first_seq)),
+    figure('Records', grouped(stream.next_seq - stream.first_seq)),
     figure('Size', size(stream.bytes)),
     figure('Rate', rate(rates.of(stream))),
     figure('Retention', retention(stream.retention)),
     consumers.length > 0 &&
-      figure('Consumers', [consumers, more > 0 && `and ${inGroups(more)} more`], 'consumers'),
+      figure('Consumers', [consumers, more > 0 && `and ${grouped(more)} more`], 'consumers'),
   )
 }
 
@@ -130,8 +140,8 @@ function notices(
   return [
     message,
     remark,
-    isTrimmed && `The records before ${inGroups(first)} have been trimmed.`,
-    isMissing && `There is no record ${inGroups(wanted)} yet.`,
+    isTrimmed && `The records before ${grouped(first)} have been trimmed.`,
+    isMissing && `There is no record ${grouped(wanted)} yet.`,
     isLeaderless && !message && `No leader is known. This is what n${source} has, which may be stale.`,
   ]
 }
@@ -142,7 +152,7 @@ function notices(
  */
 const nothing = ({ from, to }, { place }) =>
   from < to
-    ? `No record from ${inGroups(from)} to ${inGroups(to - 1)} contains “${place.find}”.`
+    ? `No record from ${grouped(from)} to ${grouped(to - 1)} contains “${place.find}”.`
     : 'This stream has no records.'
 
 /**
@@ -156,11 +166,11 @@ function footer({ place, stream, excerpt, isReading, source }, actions) {
   const older = stream && excerpt ? Math.max(0, from - stream.first_seq) : 0
   const newer =
     stream && excerpt && !follow ? Math.max(0, stream.next_seq - Math.max(to, stream.first_seq)) : 0
-  const range = `${inGroups(from)} to ${inGroups(to - 1)}`
-  const others = [older > 0 && `${inGroups(older)} older`, newer > 0 && `${inGroups(newer)} newer`]
+  const range = `${grouped(from)} to ${grouped(to - 1)}`
+  const others = [older > 0 && `${grouped(older)} older`, newer > 0 && `${grouped(newer)} newer`]
     .filter(Boolean)
     .join(' and ')
-  const shown = find ? `${inGroups(records.length)} found in records ${range}.` : `Records ${range}.`
+  const shown = find ? `${grouped(records.length)} found in records ${range}.` : `Records ${range}.`
   const unsearched = others ? ` Not searched: ${others}.` : ' That is the whole stream.'
   const hasRange = !isReading && from < to
   const aside = [hasRange && !find && others, `${follow ? 'following' : 'read from'} n${source}`]
@@ -242,7 +252,7 @@ function rows({ records }, { place, stream }, actions) {
       h(
         'th',
         { scope: 'row', class: 'number' },
-        h('button', { value: seq, 'aria-expanded': isOpen }, inGroups(seq)),
+        h('button', { value: seq, 'aria-expanded': isOpen }, grouped(seq)),
       ),
       h('td', { class: 'time' }, day === today ? time : `${day} ${time}`),
       hasKeys && h('td', { class: 'key' }, key !== undefined && short(key, place.find)),
@@ -320,7 +330,7 @@ function detail({ seq, time_ms, key, value, headers = [] }, { isRaw }, actions) 
     h(
       'div',
       { class: 'tools' },
-      h('h2', { id: 'record' }, `Record ${inGroups(seq)}`),
+      h('h2', { id: 'record' }, `Record ${grouped(seq)}`),
       h('button', { onClick: () => actions.select(undefined) }, 'Close'),
     ),
     h(
