@@ -186,7 +186,9 @@ function pending(cluster, leader) {
   while (index < last && (leader.log.at(index)?.noop || isEverywhere(cluster, leader, index))) index++
   const entry = leader.log.at(index)
   if (!entry) return null
-  if (entry.noop) return 'It writes its first entry.'
+  // Trims and the entries of named streams are reported as no-ops, too.
+  const isLater = leader.log.at(index - 1)?.term === entry.term
+  if (entry.noop) return isLater ? 'It writes an entry.' : 'It writes its first entry.'
   if (entry.session) return 'A client begins its session.'
   const disks = holders(cluster, index, entry)
   const name = capital(entryName(entry))

@@ -33,10 +33,10 @@ export const overview = (state, actions) =>
   )
 
 /** @param {ViewState} state */
-function diagnosis({ explained, surveyed }) {
+function diagnosis({ explained }) {
   const level = explained
     ? (LEVELS[explained.level] ?? 'Degraded')
-    : surveyed
+    : explained === null
       ? 'No answer'
       : 'Asking the nodes …'
   const summary = explained?.summary.replace(/^(healthy|degraded|no quorum): /, '')

@@ -25,12 +25,13 @@ import { streamScreen } from './records.js'
  */
 
 /**
- * - Of the cluster, as of the time `surveyed`: `rows`, `explained`, `points` and `totals`.
+ * - Of the cluster, as of the time `surveyed`: `rows`, `points` and `totals`. `explained` is its diagnosis, or
+ *   null if no node answers.
  * - Of the place: `list` or `stream`, and why they could not be read, `failure`.
  * - Of its records: `excerpt`, and `readFailure`. `remark` answers what was typed, and `typed` is the next filter.
  * @typedef {{
  *   place: Place, listAddress: string, source: number, isLeaderless: boolean,
- *   surveyed: number, rows: NodeRow[], explained: {level: number, summary: string, findings: string[]} | null,
+ *   surveyed: number, rows: NodeRow[], explained: {level: number, summary: string, findings: string[]} | null | undefined,
  *   points: Point[], totals: Map<string, number> | undefined, needsToken: boolean, hasToken: boolean,
  *   list: {streams: Stream[], more: boolean} | null, stream: Stream | null, rates: Rates, failure: Failure | null,
  *   excerpt: Excerpt | null, isReading: boolean, readFailure: Failure | null, remark: string, typed: string, isRaw: boolean,
@@ -91,7 +92,7 @@ export class StreamsView {
     isLeaderless: false,
     surveyed: 0,
     rows: [],
-    explained: null,
+    explained: undefined,
     points: [],
     totals: undefined,
     needsToken: false,
@@ -138,6 +139,8 @@ export class StreamsView {
       this.#display(true)
       const { signal } = (this.#shown = new AbortController())
       addEventListener('keydown', event => this.#onKey(event), { signal })
+      this.#state.explained = undefined
+      repeat(signal, () => this.#explain(signal))
       repeat(signal, () => this.#survey(signal))
     }
     this.#enter(fromAddress(location.hash), isNew)
@@ -205,6 +208,15 @@ export class StreamsView {
   }
 
   /**
+   * Asks for the diagnosis, which must not wait for a slow node or its metrics.
+   * @param {AbortSignal} signal
+   */
+  async #explain(signal) {
+    const answer = await this.#nodes.ask('explain', {}, signal).catch(() => null)
+    if (!signal.aborted) this.#change({ explained: answer?.body ?? null })
+  }
+
+  /**
    * Asks all nodes how they are.
    * @param {AbortSignal} signal
    */
@@ -223,11 +235,7 @@ export class StreamsView {
         return { id, status: null, scrape: null, isLocked: error instanceof Failure && error.status === 401 }
       }
     }
-    const explain = nodes.ask('explain', {}, signal).then(
-      ({ body }) => body,
-      () => null,
-    )
-    const [explained, ...answers] = await Promise.all([explain, ...nodes.ids.map(ask)])
+    const answers = await Promise.all(nodes.ids.map(ask))
     if (signal.aborted) return
     const surveyed = performance.now()
     /** @type {[Scrape | undefined, Scrape][]} */
@@ -246,7 +254,7 @@ export class StreamsView {
     })
     const needsToken = this.#visit.isOfNode && answers.some(({ isLocked }) => isLocked)
     const totals = this.#scrapes.get(nodes.source)?.series
-    this.#change({ surveyed, explained, rows, points, totals, needsToken, hasToken: nodes.token !== '' })
+    this.#change({ surveyed, rows, points, totals, needsToken, hasToken: nodes.token !== '' })
   }
 
   /**
