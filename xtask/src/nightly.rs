@@ -20,7 +20,7 @@ use crate::{
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
 /// The ones that take longest come last: they have what the others leave.
-const PROCESSES: [(&str, &str); 20] = [
+const PROCESSES: [(&str, &str); 23] = [
     ("one_node_reports_what_happens_on_all", "kill -9 of a watched node"),
     ("a_submitter_keeps_its_order_through_leaders", "kill -9 under a submitter"),
     ("kill_under_a_backup", "kill -9 under a backup, then a restore"),
@@ -31,6 +31,9 @@ const PROCESSES: [(&str, &str); 20] = [
     ("delete_a_running_log", "log deleted while running"),
     ("restart_one_after_the_other", "rolling restart"),
     ("trim_and_kill", "kill -9 while the log is trimmed"),
+    ("faults_during_cleaning", "kills, wipes and a lost index while the log is cleaned"),
+    ("cleaning_frees_full_disks", "full disks with streams"),
+    ("each_record_is_processed_once", "kill -9 of a consumer and the leader"),
     ("change_members_and_kill", "kill -9 while members change"),
     ("a_long_life_within_limits", "many times what the log may hold"),
     ("cut_all_but_a_bridge", "bridge partition"),

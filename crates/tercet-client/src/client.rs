@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -109,8 +109,6 @@ pub struct Client {
     /// member. The latter may wait long. In a shared session they would keep the log from
     /// forgetting the answered requests.
     pub(crate) sessions: Arc<[Sessions; 2]>,
-    /// Set when a node has answered that this client may not open a session.
-    pub(crate) is_denied_sessions: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Debug)]
@@ -188,7 +186,6 @@ impl Client {
             pin,
             surveyed: Arc::default(),
             sessions: Arc::default(),
-            is_denied_sessions: Arc::default(),
         })
     }
 

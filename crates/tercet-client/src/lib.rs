@@ -12,6 +12,7 @@
 
 mod access;
 mod client;
+mod codec;
 mod compat;
 mod connection;
 mod error;

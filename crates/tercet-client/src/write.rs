@@ -1,7 +1,6 @@
 //! Requests that must take effect only once. Each gets an id, which is the caller's key or a number in
 //! a session, and is repeated under it.
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,7 +9,6 @@ use tonic::{Response, Status};
 use crate::client::{Client, Node, SubmitOptions, TIMEOUT_MAX};
 use crate::connection::log_client;
 use crate::error::{ApiError, Outcome, Reason};
-use crate::retry::random_u64;
 use crate::v1;
 
 /// A type of request that the log recognises by its id when it is repeated.
@@ -20,9 +18,6 @@ pub(crate) trait Write: Clone {
 
     /// Returns the fields for the key and for the number in a session.
     fn id_fields(&mut self) -> (&mut String, &mut Option<v1::SessionRequest>);
-
-    /// Returns whether the request needs the right to append, as a session does.
-    fn appends(&self) -> bool;
 
     /// Makes one attempt. `timeout` is the time limit for the node.
     fn send(
@@ -38,10 +33,6 @@ impl Write for v1::SubmitRequest {
 
     fn id_fields(&mut self) -> (&mut String, &mut Option<v1::SessionRequest>) {
         (&mut self.key, &mut self.in_session)
-    }
-
-    fn appends(&self) -> bool {
-        true
     }
 
     async fn send(
@@ -73,20 +64,7 @@ impl Client {
         }
         let sessions = &self.sessions[usize::from(options.wait_all)];
         loop {
-            // A token that may only read or operate gets no session. A random key does the same,
-            // but the log remembers it for longer.
-            if !request.appends() && self.is_denied_sessions.load(Ordering::Relaxed) {
-                *request.id_fields().0 = format!("{:016x}{:016x}", random_u64(), random_u64());
-                *request.id_fields().1 = None;
-                return self.repeat(&request, deadline, &mut false).await;
-            }
-            let numbered = match sessions.next(async || self.open_session(deadline).await).await {
-                Err(error) if error.reason == Reason::Forbidden && !request.appends() => {
-                    self.is_denied_sessions.store(true, Ordering::Relaxed);
-                    continue;
-                }
-                numbered => numbered?,
-            };
+            let numbered = sessions.next(async || self.open_session(deadline).await).await?;
             *request.id_fields().1 = Some(v1::SessionRequest {
                 session: Bytes::copy_from_slice(&numbered.session().to_be_bytes()),
                 number: numbered.number(),

@@ -42,6 +42,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .into_iter()
         .fold(tonic_prost_build::configure(), as_json)
         .out_dir(&out)
+        .codec_path("crate::codec::Codec")
         .bytes(".tercet.v1")
         .extern_path(".tercet.v1.ReadResponse", "crate::v1::ReadResponse")
         .field_attribute(

@@ -210,10 +210,6 @@ impl Write for v1::AppendRequest {
         (&mut self.key, &mut self.in_session)
     }
 
-    fn appends(&self) -> bool {
-        !self.appends.is_empty()
-    }
-
     async fn send(
         self,
         _: &Client,

@@ -285,10 +285,6 @@ impl Write for v1::ChangeStreamRequest {
         (&mut self.key, &mut self.in_session)
     }
 
-    fn appends(&self) -> bool {
-        false
-    }
-
     async fn send(
         self,
         client: &Client,

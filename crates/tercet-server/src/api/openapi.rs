@@ -142,7 +142,7 @@ fn complete(method: &str, path: &str, operation: &mut Value) {
     let ways = |rights: &[String]| json!([{"token": rights}, {"password": rights}, {"certificate": rights}, {}]);
     operation["security"] = match need_of(&method, path).expect("it is routed") {
         Need::Nothing => json!([]),
-        Need::Name => ways(&[]),
+        Need::Name | Need::AnyRight => ways(&[]),
         Need::Right(right) | Need::OfStream(right) | Need::OfAny(right) => {
             ways(&[right.to_string()])
         }

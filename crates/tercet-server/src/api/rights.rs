@@ -41,6 +41,8 @@ pub(super) enum Need {
     OfStream(Right),
     /// A right for any stream. If the request names streams, the handler checks each.
     OfAny(Right),
+    /// Some right for some stream.
+    AnyRight,
 }
 
 const READ: Need = Need::Right(Right::Read);
@@ -87,7 +89,8 @@ const ROUTES: [(&str, &str, Need); 59] = [
     ("GET", "/v1/events", READ),
     ("POST", "/tercet.v1.Log/Submit", APPEND_STREAM),
     ("POST", "/tercet.v1.Log/SubmitStream", APPEND_STREAM),
-    ("POST", "/tercet.v1.Log/OpenSession", Need::OfAny(Right::Append)),
+    // Each right allows some request that changes the log: that to read, a position.
+    ("POST", "/tercet.v1.Log/OpenSession", Need::AnyRight),
     ("POST", "/tercet.v1.Log/Read", READ_STREAM),
     ("POST", "/tercet.v1.Log/ReadStream", READ_STREAM),
     ("POST", "/tercet.v1.Log/Tail", READ_STREAM),
@@ -208,6 +211,8 @@ fn admit(
         |right, scope: Scope<'_>| allow(node, &principal, right, scope, format_args!("{what}"));
     match need {
         Need::Nothing | Need::Name => {}
+        Need::AnyRight if principal.check(Right::Read, Scope::Any).is_ok() => {}
+        Need::AnyRight => allow(Right::Append, Scope::Any)?,
         Need::Right(right) => allow(right, Scope::Cluster)?,
         Need::OfAny(right) => allow(right, Scope::Any)?,
         Need::OfStream(right) => match path::stream_in(request.uri().path())? {
@@ -406,7 +411,7 @@ mod tests {
         let (open, named) = (Need::Nothing, Need::Name);
         let enough = |kinds: &[fn(Right) -> Need], rights: &[Right]| -> Vec<Need> {
             let needs = kinds.iter().flat_map(|kind| rights.iter().copied().map(kind));
-            needs.chain([open, named]).collect()
+            needs.chain([open, named, Need::AnyRight]).collect()
         };
         let all = [Need::OfAny, Need::OfStream, Need::Right];
         for (proof, token, enough_for) in [

@@ -369,7 +369,7 @@ fn mistakes_with_streams_are_undone() {
             ("--keep-trimmed --generation 4", "no stream has a limit any more", "abc123."),
         ] {
             restore_all(cluster, flags, said)?;
-            expect_of(cluster, &[(&format!("echo :$({read})"), &format!(":{records}"))])?;
+            expect_of(cluster, &[(&format!("echo :$( {read})"), &format!(":{records}"))])?;
         }
         Ok(())
     });
