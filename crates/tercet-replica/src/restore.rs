@@ -258,7 +258,7 @@ impl<D: Disk> Restoring<D> {
     /// # Errors
     /// As [`Self::append`].
     pub fn append_without_trim(&mut self, entry: Entry) -> Result<(), RestoreError> {
-        // What the catalog of a head has seen cannot be undone, and the copies before it are needed.
+        // The entries up to a head's catalog cannot be undone, and their copies are needed.
         let is_seen = self.replay.catalog_index().is_some_and(|index| entry.header.index <= index);
         let (kind, body) = match entry.header.kind {
             KIND_TRIM => (KIND_NOOP, Some(Vec::new())),

@@ -6,7 +6,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use super::operation::{Header, NewRecord, StreamRecord};
 use crate::client::ClientName;
 
-/// What the size of a stream counts for each batch beside its bytes: the entry, the request, the frame
+/// The bytes that each batch adds to a stream's size for the entry, the request, the frame
 /// and their descriptors.
 pub(crate) const OVERHEAD_BYTES: u64 = 256;
 

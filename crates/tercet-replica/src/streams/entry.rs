@@ -186,10 +186,10 @@ impl Receipt {
 /// The parts of an entry of the kind Append or Relocate.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Body<'a> {
-    /// Of an Append: the encoded [`Receipt`].
+    /// The encoded [`Receipt`] of an Append.
     receipt: &'a [u8],
     changes: &'a [u8],
-    /// Of a Relocate: the index up to which each live batch has a later copy, with this entry.
+    /// The index up to which each live batch has a later copy, if the entry is a Relocate.
     pub(crate) cleaned: Option<u64>,
     pub(crate) batches: &'a [u8],
 }

@@ -7,9 +7,21 @@ use tercet_replica::{MemberError, ReadError, StreamError, StreamRefusal, SubmitE
 use super::{Driver, replica_config};
 
 /// The remedy for full disks.
-pub(super) const MAKE_SPACE: &str = "Delete old records (tercet trim), or make space there";
+const MAKE_SPACE: &str = "Delete old records (tercet trim), or make space there";
 
 impl Driver<'_> {
+    /// Returns the remedy for full disks. With streams, a small deletion may free nothing.
+    pub(super) fn space_advice(&self) -> String {
+        if !self.replica.uses_streams() {
+            return MAKE_SPACE.to_owned();
+        }
+        format!(
+            "Cleaning needs {0} MiB free above storage.disk_reserve: make space there, or delete at least \
+             {0} MiB of records (tercet streams, then tercet trim --stream or tercet stream delete)",
+            self.replica.cleaning().reserve_bytes.div_ceil(1 << 20)
+        )
+    }
+
     /// Says which disks are full, as far as this node knows.
     pub(super) fn full_disks(&self) -> String {
         let mut full = self.replica.full_peers();
@@ -78,8 +90,10 @@ impl Driver<'_> {
                 error
             }
             SubmitError::DiskFull => {
-                let mut error =
-                    ApiError::new(Reason::DiskFull, format!("{}. {MAKE_SPACE}", self.full_disks()));
+                let mut error = ApiError::new(
+                    Reason::DiskFull,
+                    format!("{}. {}", self.full_disks(), self.space_advice()),
+                );
                 error.retry_after_ms = Some(1000);
                 error
             }

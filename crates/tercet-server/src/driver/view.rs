@@ -9,7 +9,6 @@ use tercet_raft::{
 };
 use tercet_replica::{IdentityState, Member, ReplicaStatus, SlowDisk, UNKNOWN_VALUES_ADVICE};
 
-use super::errors::MAKE_SPACE;
 use super::{Driver, PeerLink};
 use crate::operations::retention_message;
 
@@ -108,10 +107,16 @@ impl Driver<'_> {
             let why = "the disk is full to the last byte: this node can neither vote nor trim. Make space there";
             problems.push(why.to_owned());
         } else if status.refuses_records {
-            problems.push(format!("{}: new records are refused. {MAKE_SPACE}", self.full_disks()));
+            problems.push(format!(
+                "{}: new records are refused. {}",
+                self.full_disks(),
+                self.space_advice()
+            ));
         } else if status.disk_full {
-            problems
-                .push(format!("the disk is full: this node stores no new records. {MAKE_SPACE}"));
+            problems.push(format!(
+                "the disk is full: this node stores no new records. {}",
+                self.space_advice()
+            ));
         } else if self.leads() && !self.replica.full_peers().is_empty() {
             problems.push(format!("{}: the others take the records", self.full_disks()));
         }

@@ -79,7 +79,7 @@ impl FromStr for Prefix {
     }
 }
 
-/// What a right is needed for.
+/// The object for which a right is needed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Scope<'a> {
     /// The cluster. A right that is limited to prefixes is not enough.

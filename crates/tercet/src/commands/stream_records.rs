@@ -12,7 +12,7 @@ use tercet_client::{
 use super::client::{Format, Waiting, progress_of_read};
 use crate::output::{self, Failure, api_failure, change_failure};
 
-/// What to print.
+/// The records to print.
 pub(super) struct Selection {
     /// The name of the stream, if the user gave one. Only then does JSON show more than the value.
     pub(super) stream: Option<String>,

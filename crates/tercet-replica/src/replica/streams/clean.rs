@@ -1,7 +1,7 @@
 //! Cleaning: a leader frees the space of dead batches, though live ones lie between them.
 //!
 //! It scans the log from its beginning. It passes dead batches, and stops at a live one until that dies
-//! or enough of the log is dead to be worth copying. What it has passed, it trims.
+//! or enough of the log is dead to be worth copying. It trims the segments that it has passed.
 //!
 //! ```text
 //!  base ≤ secured ≤ scanned ≤ catalog index

@@ -131,7 +131,7 @@ impl SimulationRun<'_> {
         Violation::new(Invariant::Liveness, text)
     }
 
-    /// Waits until the log stands still, and checks all nodes.
+    /// Waits until the log no longer changes, and checks all nodes.
     fn calm(&mut self) -> Found {
         // A read finds what is corrupt, and its repair lets retention and cleaning go on.
         self.world.node_ids().into_iter().try_for_each(|id| self.read_all(id).map(drop))?;

@@ -1,4 +1,4 @@
-//! What streams mean: a map from names to lists. It knows no entry, no index and no cleaning, and
+//! The meaning of streams: a map from names to lists. It knows no entry, no index and no cleaning, and
 //! shares no logic with the catalog.
 //!
 //! A leader chooses when retention acts. So the first record of a stream is known only within bounds.
