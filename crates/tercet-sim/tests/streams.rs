@@ -184,7 +184,8 @@ impl Cluster {
 #[test]
 fn every_invariant_holds_with_streams() {
     let limits = Limits { streams: true, ..Limits::default() };
-    for seed in share(1..601) {
+    // In 442 a suspected entry is truncated. In 7965 the last checkpoint cannot be written.
+    for seed in share(1..601).chain([442, 7_965]) {
         let failure = swarm::run(&Options::draw(seed, &limits)).failure;
         assert_eq!(failure, None, "tercet sim --streams --seeds {seed}");
     }

@@ -222,6 +222,7 @@ impl<D: Disk> Log<D> {
         });
         self.requests.truncate(from);
         self.revocations.truncate(from);
+        self.repairs.truncate(from);
         self.truncate_streams(from);
         self.values.note_truncated(from);
         self.trims.split_off(&from);

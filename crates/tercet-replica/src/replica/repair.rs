@@ -47,6 +47,11 @@ impl Repairs {
         self.suspect.set(Some(index));
     }
 
+    /// Records that the log is truncated from this index on. Another entry may get the suspect's index.
+    pub(super) fn truncate(&mut self, from: u64) {
+        self.suspect.get_mut().take_if(|index| *index >= from);
+    }
+
     pub(super) fn add_copies(&mut self, copies: impl IntoIterator<Item = Entry>) {
         self.copies.extend(copies);
     }

@@ -247,7 +247,12 @@ impl<D: Disk> Log<D> {
                 1 if streams.failure.as_ref().is_some_and(|(_, retry_at)| now < *retry_at) => {
                     return None;
                 }
-                1 => StreamsJob::Index(streams.index.begin_job(spare_bytes)?),
+                1 => {
+                    let job = streams.index.begin_job(spare_bytes);
+                    // A checkpoint that failed is not written again, so no success may follow.
+                    streams.failure.take_if(|_| job.is_none());
+                    StreamsJob::Index(job?)
+                }
                 2 => {
                     let gap = streams.index.gap().filter(|_| !streams.index.is_congested())?;
                     StreamsJob::load(wal, Purpose::Gap, gap.start, (gap.end - 1).min(*applied))?
