@@ -274,6 +274,11 @@ impl Watch {
         self.suspects.entry(id).or_insert(had.map(|identity| identity.incarnation));
     }
 
+    /// Records that a running node has found corrupt entries. A start does not read all of a long log.
+    pub(crate) fn note_damage(&mut self, id: NodeId) {
+        self.damaged.insert(id);
+    }
+
     /// Returns whether a node's disk is going to fail.
     pub(crate) fn is_failing(&self, id: NodeId) -> bool {
         self.failing.contains(&id)

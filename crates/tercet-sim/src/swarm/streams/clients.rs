@@ -386,6 +386,9 @@ impl Clients {
         self.oracle.follow(world, load, watch)?;
         for id in world.node_ids() {
             let Some(replica) = world.replica(id) else { continue };
+            if replica.alarms().damaged_entries > 0 {
+                watch.note_damage(id);
+            }
             let moment = Moment::of(replica);
             if self.moments.insert(id, moment) == Some(moment) {
                 continue;
@@ -394,7 +397,7 @@ impl Clients {
                 Ok(infos) => self.oracle.check(Seen::Catalog(id, moment, infos.collect()))?,
                 Err(_) => watch.count("an incomplete node"),
             }
-            if moment.has_gap {
+            if replica.streams_problem().is_some_and(|problem| problem.contains("is indexing")) {
                 watch.count("a gap in an index");
             }
         }

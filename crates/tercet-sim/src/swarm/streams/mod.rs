@@ -54,6 +54,10 @@ pub(super) fn add_to(options: &mut Options, limits: &Limits) {
     let mut random = Random::new(options.seed ^ 0x7374_7265);
     let millis = Duration::from_millis;
     let world = &mut options.world;
+    if options.changes_members {
+        // Without pre-vote, a removed node unseats each leader before it has stepped back through a long log.
+        world.profile = limits.profile.unwrap_or(Profile::Modern);
+    }
     let fills_disks = random.chance(10) && world.profile == Profile::Modern;
     // No segment is smaller than about `SEGMENT_BYTES`. But a lower setting makes more files of the index,
     // and a smaller reserve, so that cleaning begins early.

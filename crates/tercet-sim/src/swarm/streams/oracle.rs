@@ -35,14 +35,15 @@ pub(super) struct Moment {
     pub(super) catalog: u64,
     pub(super) applied: u64,
     pub(super) is_complete: bool,
-    pub(super) has_gap: bool,
+    /// Whether the node reports a problem with its index.
+    pub(super) has_problem: bool,
 }
 
 impl Moment {
     pub(super) fn of(replica: &Replica<MemDisk>) -> Self {
         let (catalog, applied) = (replica.catalog_index(), replica.applied_index());
-        let has_gap = replica.streams_problem().is_some_and(|text| text.contains("is indexing"));
-        Self { catalog, applied, is_complete: replica.streams("").is_ok(), has_gap }
+        let has_problem = replica.streams_problem().is_some();
+        Self { catalog, applied, is_complete: replica.streams("").is_ok(), has_problem }
     }
 }
 
@@ -462,7 +463,7 @@ impl Oracle {
         let (before, stream) = (view(begun), view(ended));
         let is_exact =
             [begun, ended].iter().all(|at| at.is_complete && self.has_catalog_at(at.catalog));
-        let is_ready = is_exact && begun == ended && !ended.has_gap && self.has_sound_indexes;
+        let is_ready = is_exact && begun == ended && !ended.has_problem && self.has_sound_indexes;
         let (stream, before) = match (&result, stream, before) {
             (Err(ReadError::Repairing), ..) if is_ready => {
                 return wrong("the node lacks records, and counts as complete".to_owned());
