@@ -272,7 +272,7 @@ fn a_summary_is_what_the_document_says() {
     let mut disk = MemDisk::new();
     let mut wal = Wal::create(&mut disk, small()).unwrap();
     let without_records = Entry::new(
-        &EntryHeader { record_count: 0, kind: 9, ..entry(1, 3, b"").header },
+        &EntryHeader { record_count: 0, kind: 3, ..entry(1, 3, b"").header },
         &[b"no records"],
     );
     let first = vec![entry(1, 1, b""), entry(1, 2, b"two"), without_records];
@@ -317,7 +317,7 @@ fn a_summary_is_what_the_document_says() {
         Zeros(4),
     ];
     fields.extend([U64(1), U64(1), U64(2), U64(4)]);
-    fields.extend([U64(3), U8(9)]);
+    fields.extend([U64(3), U8(3)]);
     for (at, id) in points.into_iter().step_by(step) {
         fields.extend([number(at), number(id)]);
     }
