@@ -224,7 +224,7 @@ impl<F: DiskFile> Index<F> {
         }
     }
 
-    /// Adds a file. Of two of which one has all entries of the other, the larger one stays.
+    /// Adds a file. A file is dropped if another one covers all of its entries.
     fn insert(&mut self, file: IndexFile<F>) {
         let holds = |a: &Label, b: &Label| {
             a.entries.start <= b.entries.start && b.entries.end <= a.entries.end

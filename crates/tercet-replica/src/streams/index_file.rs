@@ -30,7 +30,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// Returns the key by which rows are sorted. Of two copies, the later one comes first.
+    /// Returns the key by which rows are sorted. A later copy comes before an earlier one.
     pub(crate) const fn key(&self) -> (u64, u64, u64) {
         (self.span.stream, self.span.first_seq, u64::MAX - self.place.index)
     }

@@ -190,11 +190,11 @@ pub enum Action {
 /// The records that a trim removes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TrimTo {
-    /// Those before this sequence number.
+    /// The records before this sequence number.
     Before(u64),
     /// All but this many.
     Keep(u64),
-    /// Those that are older than this, in log time.
+    /// The records that are older than this, in log time.
     OlderThan(Duration),
 }
 

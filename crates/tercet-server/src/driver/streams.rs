@@ -15,7 +15,7 @@ use crate::node::Query;
 /// How long a linearizable request waits for the catalog after its barrier.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Those who wait for the catalog to change.
+/// The requests and readers that wait for the catalog to change.
 #[derive(Debug, Default)]
 pub(super) struct CatalogWaiters {
     /// Requests whose barrier is confirmed, each with the index that the catalog must reach and its
