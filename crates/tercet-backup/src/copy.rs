@@ -13,7 +13,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use tercet_client::{ApiError, Client, Reason, v1};
 use tercet_replica::{LogEnd, Replay, VERSION_MAX, batches_of, first_seq_after};
-use tercet_wal::Entry;
+use tercet_wal::{Entry, KIND_RELOCATE};
 use tokio::task::JoinHandle;
 
 use crate::StreamGaps;
@@ -53,7 +53,7 @@ pub struct Copied {
     pub gaps: Vec<Range<u64>>,
     /// The same of named streams.
     pub stream_gaps: StreamGaps,
-    /// The number of records of named streams that it added, copies from cleaning included.
+    /// The number of records of named streams that it added.
     pub stream_records: u64,
     /// The number of files that it added.
     pub files: u64,
@@ -81,6 +81,8 @@ pub struct Copier {
     writing: Option<JoinHandle<Result<(), Error>>>,
     /// The index after which this copier began.
     begun_after: u64,
+    /// The index up to which the catalog of the last head has counted the records of named streams.
+    counted: u64,
     copied: Copied,
 }
 
@@ -106,6 +108,7 @@ impl Copier {
                 entry_bytes: 0,
                 writing: None,
                 begun_after: 0,
+                counted: 0,
                 copied: Copied { records: 1..1, ..Copied::default() },
             };
             if listing.count() > 0 {
@@ -224,7 +227,8 @@ impl Copier {
             tercet_replica::check_known(&entry).map_err(|_| too_new())?;
             self.end.append(&entry).map_err(|_| self.forked())?;
             (self.last_crc, self.copied.records.end) = (crc, self.end.next_seq);
-            let named = batches_of(&entry).into_iter().filter(|(id, _)| *id != 0);
+            let is_new = index > self.counted && entry.header.kind != KIND_RELOCATE;
+            let named = batches_of(&entry).into_iter().filter(|(id, _)| is_new && *id != 0);
             self.copied.stream_records += named.map(|(_, seqs)| seqs.end - seqs.start).sum::<u64>();
             self.entry_bytes += entry.frame.len();
             self.entries.push(entry);
@@ -280,6 +284,9 @@ impl Copier {
         self.end.skip_to(&head).map_err(|_| self.forked())?;
         let gap = before.next_seq..first_seq_after(&head).unwrap_or(self.end.next_seq);
         (self.head, self.last_crc) = (Some(head), None);
+        let named = streams.streams().into_iter().filter(|stream| !stream.name.is_default());
+        self.copied.stream_records = named.map(|stream| stream.next_seq - stream.first_seq).sum();
+        self.counted = streams.catalog_index().unwrap_or(0);
         if before == LogEnd::EMPTY {
             self.begin_here();
             self.copied.records.start = gap.end;

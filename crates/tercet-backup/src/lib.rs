@@ -31,7 +31,7 @@ pub use store::is_backup;
 pub type StreamGaps = Vec<(tercet_replica::Name, std::ops::Range<u64>)>;
 
 /// Describes the first few gaps in named streams.
-pub fn describe_gaps(gaps: &StreamGaps) -> String {
+pub fn describe_gaps(gaps: &[(tercet_replica::Name, std::ops::Range<u64>)]) -> String {
     const NAMED_MAX: usize = 5;
     let named = gaps
         .iter()

@@ -12,10 +12,10 @@ use tercet_text::show_time;
 use tercet_wal::{Entry, FileDisk, WalOptions};
 
 use crate::bulk_disk::{BulkDisk, fill_newest};
-use crate::describe;
 use crate::error::{Error, at};
 use crate::file::{BackupFile, History};
 use crate::reader::Reader;
+use crate::{describe, describe_gaps};
 
 /// The last record to restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -158,7 +158,7 @@ impl<'a> Plan<'a> {
         reader: &mut Reader,
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<RestoreReport, Error> {
-        let (mut history, mut warnings) = (None, Vec::new());
+        let (mut history, mut warnings, mut gap_count) = (None, Vec::new(), 0);
         loop {
             let next = reader.next().and_then(|file| match file {
                 None if self.options.until.is_none() => reader.check_end().map(|()| None),
@@ -177,7 +177,7 @@ impl<'a> Plan<'a> {
             };
             if !self.is_done {
                 self.generation(&of)?;
-                history = Some(of);
+                (history, gap_count) = (Some(of), reader.contents.stream_gaps.len());
             }
             let mut items =
                 head.map(Item::Head).into_iter().chain(entries.into_iter().map(Item::Entry));
@@ -186,14 +186,12 @@ impl<'a> Plan<'a> {
         }
         let (history, records) = (history.expect("a backup has a file"), self.log.records());
         self.check_until(reader)?;
-        if let Some(gaps) = Some(&reader.contents.stream_gaps).filter(|gaps| !gaps.is_empty()) {
-            warnings.push(format!(
-                "the backup lacks {}, which a trim deleted first",
-                crate::describe_gaps(gaps)
-            ));
+        if gap_count > 0 {
+            let gaps = describe_gaps(&reader.contents.stream_gaps[..gap_count]);
+            warnings.push(format!("the backup lacks {gaps}, which a trim deleted first"));
         }
-        if self.options.keep_trimmed && self.log.remove_limits().map_err(failed(self.data))? > 0 {
-            warnings.push("no stream has a limit any more, so that it keeps its records: see tercet stream set".to_owned());
+        if self.options.keep_trimmed {
+            warnings.extend(self.keep_streams()?);
         }
         let streams = self.log.streams().streams();
         if let Some(gap) = reader.contents.gaps.iter().rfind(|gap| gap.end <= records.start) {
@@ -217,6 +215,26 @@ impl<'a> Plan<'a> {
         let restored =
             log.finish(history.origin, generation, history.version).map_err(failed(data))?;
         Ok(RestoreReport { history, restored, records, streams, last_time_ms, warnings })
+    }
+
+    /// Removes the limits of the streams. Returns the warnings about `keep_trimmed`.
+    fn keep_streams(&mut self) -> Result<Vec<String>, Error> {
+        let mut warnings = Vec::new();
+        let streams = self.log.streams().streams().into_iter();
+        let lost: Vec<_> =
+            streams.filter(|it| it.first_seq > 1).map(|it| (it.name, 1..it.first_seq)).collect();
+        if !lost.is_empty() {
+            warnings.push(format!(
+                "--keep-trimmed cannot bring back {}: the backup had to copy the whole log after that \
+                 trim. Those that it has from earlier runs can be restored on their own, with --until",
+                describe_gaps(&lost)
+            ));
+        }
+        if self.log.remove_limits().map_err(failed(self.data))? > 0 {
+            let text = "no stream has a limit any more, so that it keeps its records: see tercet stream set";
+            warnings.push(text.to_owned());
+        }
+        Ok(warnings)
     }
 
     fn generation(&self, history: &History) -> Result<u64, Error> {

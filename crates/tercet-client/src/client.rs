@@ -307,6 +307,11 @@ impl Client {
     /// Returns the status of each node, in the order of the addresses. For a node that does not
     /// answer within two seconds, returns the reason.
     pub async fn statuses(&self) -> Vec<(String, Result<v1::StatusResponse, String>)> {
+        self.ask_statuses().await.0
+    }
+
+    /// Returns [`Self::statuses`], and the refusal if no node answers because a right is missing.
+    async fn ask_statuses(&self) -> (Vec<Report>, Option<ApiError>) {
         let asked: Vec<_> = self
             .nodes
             .iter()
@@ -321,26 +326,43 @@ impl Client {
                             answer => answer,
                         }
                     };
-                    match tokio::time::timeout(Duration::from_secs(2), answer).await {
-                        Ok(Ok(status)) => Ok(status.into_inner()),
-                        Ok(Err(status)) => Err(plain(&status)),
-                        Err(_) => Err("no answer within 2 s".to_owned()),
-                    }
+                    let answer = tokio::time::timeout(Duration::from_secs(2), answer).await;
+                    answer
+                        .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer within 2 s")))
                 })
             })
             .collect();
-        let mut statuses = Vec::new();
+        let (mut statuses, mut refusal) = (Vec::new(), None);
         for (node, answer) in self.nodes.iter().zip(asked) {
-            let status = answer.await.unwrap_or_else(|error| Err(error.to_string()));
+            let answer =
+                answer.await.unwrap_or_else(|error| Err(Status::internal(error.to_string())));
+            let error = answer.as_ref().err().map(from_status);
+            refusal = refusal.or(error.filter(|error| error.reason == Reason::Forbidden));
+            let status = answer.map(tonic::Response::into_inner).map_err(|status| plain(&status));
             statuses.push((node.address.clone(), status));
         }
-        statuses
+        let has_none = statuses.iter().all(|(_, status)| status.is_err());
+        (statuses, refusal.filter(|_| has_none))
     }
 
     /// Returns [`Self::statuses`], followed by those of further members. The nodes name the
     /// addresses of members that this client does not know.
     pub async fn statuses_of_members(&self) -> Vec<(String, Result<v1::StatusResponse, String>)> {
-        let mut statuses = self.statuses().await;
+        self.with_further_members(self.statuses().await).await
+    }
+
+    /// Returns [`Self::statuses_of_members`], unless the client may not ask for them.
+    ///
+    /// # Errors
+    /// The reason is [`Reason::Forbidden`].
+    pub async fn try_statuses_of_members(&self) -> Result<Vec<Report>, ApiError> {
+        match self.ask_statuses().await {
+            (_, Some(refusal)) => Err(refusal),
+            (statuses, None) => Ok(self.with_further_members(statuses).await),
+        }
+    }
+
+    async fn with_further_members(&self, mut statuses: Vec<Report>) -> Vec<Report> {
         let known: Vec<&v1::StatusResponse> =
             statuses.iter().filter_map(|(_, status)| status.as_ref().ok()).collect();
         let is_new = |peer: &&v1::PeerStatus| {
@@ -399,7 +421,9 @@ impl Client {
                 )
             })
         };
-        let ranks = self.statuses().await.into_iter().map(rank);
+        let (statuses, refusal) = self.ask_statuses().await;
+        refusal.map_or(Ok(()), Err)?;
+        let ranks = statuses.into_iter().map(rank);
         let best = self.nodes.iter().zip(ranks).max_by_key(|(_, rank)| *rank);
         let (node, rank) = best.expect("a client has at least one node");
         Ok((node, rank.is_some_and(|(is_led, ..)| is_led)))

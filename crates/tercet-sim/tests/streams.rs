@@ -324,8 +324,41 @@ fn cleaning_ends_though_sizes_are_underestimated() {
     run_ms(&mut cluster.world, 5_000);
     let CleaningStatus { live_bytes, relocated_bytes, .. } = cluster.cleaning();
     assert!(live_bytes < 100_000 && relocated_bytes < 3_000_000, "{relocated_bytes} copied");
+    // It does not go on with each request, either.
+    cluster.write("other", 100, 10);
+    let relocated_bytes = cluster.cleaning().relocated_bytes;
+    assert!(relocated_bytes < 3_000_000, "{relocated_bytes} copied");
+    // On full disks the leader trusts no measurement, and copies all once.
+    let free = cluster.world.config().wal().reserve_bytes + cluster.cleaning().reserve_bytes / 2;
+    let last = cluster.world.status(node(1)).unwrap().last.index.0;
+    for id in cluster.world.node_ids() {
+        cluster.world.disk(id).set_free_bytes(free);
+    }
     cluster.settle();
+    assert!(cluster.world.status(node(1)).unwrap().last.index.0 > last + 10);
     cluster.check("default", 20_001);
+}
+
+#[test]
+fn the_bound_holds_though_segments_are_half_empty() {
+    const SEGMENT: u64 = 1 << 20;
+    let mut cluster =
+        Cluster::new(WorldConfig { segment_bytes: SEGMENT, ..WorldConfig::new(3, 14) });
+    cluster.write("kept", 30, 500_000);
+    let limits = Retention { records: Some(1), ..Retention::default() };
+    cluster.ask(vec![on("busy", Action::Create(limits))]).unwrap();
+    for _ in 0..6 {
+        cluster.write("busy", 5, 500_000);
+        cluster.settle();
+        let CleaningStatus { live_bytes, reserve_bytes, .. } = cluster.cleaning();
+        let log_bytes = cluster.world.replica(node(1)).unwrap().log_bytes();
+        assert!(log_bytes <= live_bytes * 5 / 2 + reserve_bytes, "{log_bytes} for {live_bytes}");
+    }
+    // The unused ends alone are no reason to copy.
+    let before = cluster.cleaning().relocated_bytes;
+    cluster.write("small", 200, 10);
+    assert!(cluster.cleaning().relocated_bytes <= before + 15_000_000, "it copies without end");
+    cluster.check("kept", 1);
 }
 
 #[test]
@@ -407,6 +440,8 @@ fn recover_from_a_node_that_is_filled(seed: u64) -> bool {
     for stream in ["quiet", "default", "busy"] {
         let info = cluster.world.replica(survivor).unwrap().stream(&name(stream)).unwrap();
         match losses.iter().find(|loss| loss.stream == info.name) {
+            // Its limit may have trimmed it since.
+            Some(loss) if stream == "busy" => assert_eq!(loss.kept.end, info.next_seq),
             Some(loss) => assert_eq!(loss.kept, info.first_seq..info.next_seq, "{stream}"),
             None => assert!(info.first_seq == 1 || stream == "busy", "{info:?} is not reported"),
         }

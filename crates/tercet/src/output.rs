@@ -39,6 +39,13 @@ pub(crate) fn api_failure(error: &ApiError) -> anyhow::Error {
     Failure::new(code, error.to_string()).into()
 }
 
+/// Converts the error of a request that changes nothing, and therefore has no outcome.
+pub(crate) fn read_failure(error: &ApiError) -> anyhow::Error {
+    let may_pass = error.is_retryable() || error.outcome == Outcome::Unknown;
+    Failure::new(if may_pass { 3 } else { 1 }, format!("{} ({})", error.message, error.reason))
+        .into()
+}
+
 /// Converts the error of a change that is safe to repeat, as [`api_failure`] does.
 pub(crate) fn change_failure(error: &ApiError) -> anyhow::Error {
     if error.outcome == Outcome::NotAppended {

@@ -1005,8 +1005,8 @@ pub struct LoggedEntry {
     /// The term of the leader that created the entry.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// The kind of the entry: noop, session, readmit, member, trim, records or damaged. The bytes of a
-    /// damaged entry are corrupt and were not fetched from a peer yet.
+    /// The kind of the entry: noop, session, readmit, member, trim, revoke, streams, records or damaged.
+    /// The bytes of a damaged entry are corrupt and were not fetched from a peer yet.
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
     /// With readmit and member: the slot of the node.

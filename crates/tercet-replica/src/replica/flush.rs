@@ -90,8 +90,7 @@ impl<D: Disk> Replica<D> {
                 Ok(())
             }
             Written::NoSpaceToTrim => {
-                // The lines can be written again, and the head is small in comparison.
-                log.values.rebuild();
+                log.values.make_room_for_trim();
                 Ok(())
             }
             Written::Files => Ok(()),

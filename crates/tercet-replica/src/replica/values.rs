@@ -32,6 +32,11 @@ impl<D: Disk> Replica<D> {
         self.log().is_some_and(|log| log.values.is_behind(&log.wal, log.applied))
     }
 
+    /// Returns whether the disk had no space to store the last trim. The node keeps trying.
+    pub fn cannot_trim(&self) -> bool {
+        self.log().is_some_and(|log| log.values.awaits_trim)
+    }
+
     /// Returns whether `values.log` still has lines from before the start that must be compared
     /// with the log.
     pub fn compares_values(&self) -> bool {
@@ -79,6 +84,8 @@ pub(super) struct ValuesWriter<D: Disk> {
     is_check_due: bool,
     /// Whether the next job deletes the file, and begins it again from the first record of the log.
     rebuilds: bool,
+    /// Whether the file stays empty, because a trim needs its space.
+    awaits_trim: bool,
     error: Option<String>,
     /// The last written index at the last warning about such an error.
     warned_at: Option<u64>,
@@ -98,6 +105,7 @@ impl<D: Disk> ValuesWriter<D> {
             trimmed_before: None,
             is_check_due: false,
             rebuilds: false,
+            awaits_trim: false,
             error: None,
             warned_at: None,
             kept: unknown_values(disk).map_err(io("list lost"))?,
@@ -131,7 +139,7 @@ impl<D: Disk> ValuesWriter<D> {
 
     /// Records that a head has replaced the whole log.
     pub(super) const fn note_replaced(&mut self, start: LogStart) {
-        self.start = start;
+        (self.start, self.awaits_trim) = (start, false);
     }
 
     /// Records that the log was trimmed. On a full disk the lines of all trimmed records go at once.
@@ -142,12 +150,20 @@ impl<D: Disk> ValuesWriter<D> {
             self.trimmed_before = Some(start.first_seq);
             self.rebuilds |= is_full;
         }
+        self.awaits_trim = false;
         self.retry();
         self.catch_up();
     }
 
+    /// Deletes the lines until the next trim is stored. They can be written again, and the head is small.
+    pub(super) fn make_room_for_trim(&mut self) {
+        if !std::mem::replace(&mut self.awaits_trim, true) {
+            self.rebuild();
+        }
+    }
+
     /// Lets the next job delete the file, and begin it again.
-    pub(super) fn rebuild(&mut self) {
+    fn rebuild(&mut self) {
         self.rebuilds = true;
         self.retry();
     }
@@ -186,6 +202,9 @@ impl<D: Disk> ValuesWriter<D> {
         if self.rebuilds || next < wal.first_index() {
             // If the log began anew, the file does so, too, when the head is durable.
             return applied + 1 >= wal.first_index();
+        }
+        if self.awaits_trim {
+            return false;
         }
         // The lines after a corrupt entry have to wait until it is repaired.
         let has_next = match file.missing().is_empty() {

@@ -12,6 +12,10 @@ const MAKE_SPACE: &str = "Delete old records (tercet trim), or make space there"
 impl Driver<'_> {
     /// Returns the remedy for full disks. With streams, a small deletion may free nothing.
     pub(super) fn space_advice(&self) -> String {
+        if self.replica.cannot_trim() {
+            return "Deletions free nothing, because not even a trim can be stored: free 20 MiB there by hand"
+                .to_owned();
+        }
         if !self.replica.uses_streams() {
             return MAKE_SPACE.to_owned();
         }

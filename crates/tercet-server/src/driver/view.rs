@@ -112,7 +112,7 @@ impl Driver<'_> {
                 self.full_disks(),
                 self.space_advice()
             ));
-        } else if status.disk_full {
+        } else if status.disk_full || self.replica.cannot_trim() {
             problems.push(format!(
                 "the disk is full: this node stores no new records. {}",
                 self.space_advice()

@@ -476,6 +476,14 @@ impl<D: Disk> Wal<D> {
         self.segments.iter().map(|segment| segment.bytes - segment.room()).sum()
     }
 
+    /// Returns [`Self::used_bytes`] with the unused ends of the segments, up to the configured size of each.
+    pub fn occupied_bytes(&self) -> u64 {
+        let occupied = |segment: &Segment<D::File>| {
+            self.options.segment_bytes.clamp(segment.bytes - segment.room(), segment.bytes)
+        };
+        self.segments.iter().map(occupied).sum()
+    }
+
     /// Returns about how many of [`Self::used_bytes`] belong to trimmed entries.
     pub fn trimmed_bytes(&self) -> u64 {
         let (first, oldest) = (self.first_index(), &self.segments[0]);

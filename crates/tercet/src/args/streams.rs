@@ -124,7 +124,11 @@ fn parse_limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<u64
 
 fn parse_age_limit(text: &str) -> Result<u64, String> {
     parse_limit(text, |text| {
-        Ok(u64::try_from(parse_duration(text)?.as_millis()).unwrap_or(u64::MAX))
+        let age = parse_duration(text)?;
+        if age.as_millis() == 0 && !age.is_zero() {
+            return Err("the least age is 1ms".to_owned());
+        }
+        Ok(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
     })
 }
 
@@ -167,7 +171,7 @@ mod tests {
             assert_eq!(parse("none"), Ok(0));
             assert!(["0", "", "-1", "never"].into_iter().all(|text| parse(text).is_err()));
         }
-        assert!(parse_age_limit("10us").is_err());
+        assert_eq!(parse_age_limit("10us").unwrap_err(), "the least age is 1ms");
         assert_eq!((parse_age_limit("2s"), parse_size_limit("1KiB")), (Ok(2000), Ok(1024)));
     }
 

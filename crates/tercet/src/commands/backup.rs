@@ -217,7 +217,7 @@ pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
     let (path, records, files) =
         (location.display(), describe_all(&records, &streams), count(files, "file"));
     output::text(format!("{path}: a backup of {history}: {records} in {files}{when}"))?;
-    let of_streams = stream_gaps.into_iter().map(|gap| describe_gaps(&vec![gap]));
+    let of_streams = stream_gaps.into_iter().map(|gap| describe_gaps(&[gap]));
     for gap in gaps.iter().map(describe).chain(of_streams) {
         output::text(format!("{path}: it lacks {gap}, which a trim deleted first"))?;
     }

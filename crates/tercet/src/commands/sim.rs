@@ -20,6 +20,8 @@ use crate::output::{self, line, note, progress};
 
 /// The number of seeds that must reach every fault and every rare state together.
 const ENOUGH: u64 = 500;
+/// The same with streams, whose rarest state occurs in one seed of 100.
+const ENOUGH_WITH_STREAMS: u64 = 2000;
 /// The first seed, and every seed that is a multiple of this number, run twice. This checks that
 /// the simulation is deterministic.
 const TWICE: u64 = 100;
@@ -59,11 +61,11 @@ pub(super) fn run(args: &SwarmArgs, json: bool) -> anyhow::Result<u8> {
     let swarm = live_all(seeds, count, threads, &limits);
     let took = begun.elapsed();
     let is_whole = args.faults.is_none() && args.only.is_none() && args.minutes.is_none();
-    let missing = match args.streams {
-        true => sometimes::missing_with_streams(&swarm.met),
-        false => sometimes::missing_of_all(&swarm.met),
+    let (missing, enough) = match args.streams {
+        true => (sometimes::missing_with_streams(&swarm.met), ENOUGH_WITH_STREAMS),
+        false => (sometimes::missing_of_all(&swarm.met), ENOUGH),
     };
-    let has_missed = count >= ENOUGH && is_whole && limits.nodes.is_none() && !missing.is_empty();
+    let has_missed = count >= enough && is_whole && limits.nodes.is_none() && !missing.is_empty();
     for (at, outcome) in swarm.failed.iter().enumerate() {
         let reduce = at < REDUCED && !args.no_reduce;
         tell_failure(outcome, &limits, args, reduce, json)?;

@@ -35,8 +35,12 @@ pub(crate) async fn status(args: StatusArgs, json: bool) -> anyhow::Result<u8> {
 /// Asks every node for its status, and prints the answers. A cluster without a leader, or without
 /// any answer, is not an error: the command is there to show that.
 async fn print_status(client: &Client, json: bool) -> anyhow::Result<()> {
-    let (value, text) = status_of(&client.statuses_of_members().await);
+    let (value, text) = status_of(&reports_of(client).await?);
     Ok(if json { output::line(value.to_string()) } else { output::line(text) }?)
+}
+
+async fn reports_of(client: &Client) -> anyhow::Result<Vec<Report>> {
+    client.try_statuses_of_members().await.map_err(|error| output::read_failure(&error))
 }
 
 /// Returns the answers of the nodes, as JSON and as a table.
@@ -178,7 +182,7 @@ fn name_of(address: &str, reports: &[Report]) -> String {
 /// Prints a description of the cluster's state. The exit code is the level of its problems.
 pub(crate) async fn explain(nodes: Nodes, json: bool) -> anyhow::Result<u8> {
     let client = open(&nodes)?;
-    let said = explained::explain(&client.statuses_of_members().await);
+    let said = explained::explain(&reports_of(&client).await?);
     let level = u8::try_from(said.level).unwrap_or(3);
     let (value, text) = in_words(&said)?;
     if json { output::line(value.to_string()) } else { output::line(text) }?;

@@ -10,7 +10,7 @@ use tercet_client::{
 };
 
 use super::client::{Format, Waiting, progress_of_read};
-use crate::output::{self, Failure, api_failure, change_failure};
+use crate::output::{self, Failure, change_failure, read_failure};
 
 /// The records to print.
 pub(super) struct Selection {
@@ -29,7 +29,7 @@ pub(super) async fn print(client: &Client, what: Selection, format: Format) -> a
     let mut stream = client.stream(what.stream.as_deref().unwrap_or_default());
     let (mut start, mut consumer) = (what.start, None);
     if let Some(name) = what.consumer {
-        let info = stream.info().await.map_err(|error| api_failure(&error))?;
+        let info = stream.info().await.map_err(|error| read_failure(&error))?;
         let stored = info.position(&name);
         (stream, start) = (stream.with_id(info.id), stored.map_or(Start::First, Start::Seq));
         let stream = stream.clone();
@@ -38,7 +38,7 @@ pub(super) async fn print(client: &Client, what: Selection, format: Format) -> a
     let mut options = ReadOptions::default();
     (options.limit, options.follow, options.local) = (what.limit, what.follow, what.local);
     let reader = stream.read_with(start, options).await;
-    let reader = reader.map_err(|error| read_failure(&error, consumer.as_ref()))?;
+    let reader = reader.map_err(|error| reader_failure(&error, consumer.as_ref()))?;
     let waiting = what.follow.then(Waiting::default);
     let mut printer =
         Printer { reader, consumer, format, is_named: what.stream.is_some(), waiting };
@@ -76,7 +76,7 @@ impl Printer {
                 Err(error) if self.waits_after(&error)? => continue,
                 Err(error) => {
                     let ended = format!("ended before record {}", self.reader.position());
-                    return Err(read_failure(&error, self.consumer.as_ref()).context(ended));
+                    return Err(reader_failure(&error, self.consumer.as_ref()).context(ended));
                 }
             };
             if let Some(waiting) = &mut self.waiting {
@@ -169,14 +169,15 @@ impl Consumer {
 }
 
 /// Converts the error of a read, with the remedy for a consumer that a trim has overtaken.
-fn read_failure(error: &ApiError, consumer: Option<&Consumer>) -> anyhow::Error {
+fn reader_failure(error: &ApiError, consumer: Option<&Consumer>) -> anyhow::Error {
     let Some(Consumer { stream, name, .. }) = consumer.filter(|_| error.reason == Reason::Trimmed)
     else {
-        return api_failure(error);
+        return read_failure(error);
     };
     let why = format!(
-        "{error}\n{name} has missed records: `tercet consumer set {name} first --stream {}` lets it \
+        "{}\n{name} has missed records: `tercet consumer set {name} first --stream {}` lets it \
          go on with those that are left",
+        read_failure(error),
         stream.name()
     );
     Failure::new(1, why).into()

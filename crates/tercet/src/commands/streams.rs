@@ -9,7 +9,7 @@ use tercet_text::{show_duration, show_size, visible};
 
 use super::client::open;
 use crate::args::{ConsumerCommand, Place, StreamCommand, StreamLimits, StreamsArgs};
-use crate::output::{self, api_failure, change_failure};
+use crate::output::{self, change_failure, read_failure};
 
 /// The most consumers that a row of the list names.
 const CONSUMERS_SHOWN: usize = 3;
@@ -20,7 +20,7 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     let Some(name) = args.name else {
         let mut options = ListOptions::default();
         (options.prefix, options.local) = (args.prefix.unwrap_or_default(), args.local);
-        let streams = client.streams_with(options).await.map_err(|error| api_failure(&error))?;
+        let streams = client.streams_with(options).await.map_err(|error| read_failure(&error))?;
         if json {
             output::line(format!(r#"{{"streams":{}}}"#, serde_json::to_string(&streams)?))?;
         } else {
@@ -30,7 +30,7 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     };
     let stream = client.stream(name);
     let info = if args.local { stream.local_info().await } else { stream.info().await };
-    let info = info.map_err(|error| api_failure(&error))?;
+    let info = info.map_err(|error| read_failure(&error))?;
     if json {
         output::line(serde_json::to_string(&info)?)?;
         return Ok(0);
@@ -141,7 +141,7 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
     };
     let (client, name) = (open(&consumer.nodes)?, consumer.name);
     let stream = client.stream(&consumer.stream);
-    let info = stream.info().await.map_err(|error| api_failure(&error))?;
+    let info = stream.info().await.map_err(|error| read_failure(&error))?;
     let next_seq = place.map(|place| match place {
         Place::First => info.first_seq,
         Place::Seq(seq) => seq,

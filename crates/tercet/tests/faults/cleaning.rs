@@ -2,6 +2,7 @@
 //! nodes are killed, wiped, full or without their index. Also the backups and the recovery of such a log.
 
 use std::fs;
+use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,12 +16,10 @@ use tercet_testkit::Cluster;
 
 use crate::disks::SmallDisk;
 use crate::foreign::{expect, expect_of};
-use crate::{not_run, on_three_with};
+use crate::{metric, not_run, on_three_with};
 
 const SMALL: [&str; 2] = ["--segment=1MiB", "--disk-reserve=2MiB"];
 const BUSY_BYTES: u64 = 2 << 20;
-/// The bound of docs/retention.md for these streams, with a reserve of five segments.
-const LOG_BYTES_MAX: u64 = 5 * BUSY_BYTES / 2 + (8 << 20);
 const STREAMS: [&str; 3] = ["busy", "quiet", "default"];
 
 /// Returns the value of a record, which depends only on its place.
@@ -142,12 +141,20 @@ fn check(cluster: &Cluster, acknowledged: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Waits until each log is within the bound of docs/retention.md.
 fn await_cleaned(cluster: &Cluster) -> anyhow::Result<()> {
-    cluster.await_statuses("the logs are within their bound", |statuses| {
-        statuses
-            .iter()
-            .all(|status| status.as_ref().is_some_and(|status| status.log_bytes <= LOG_BYTES_MAX))
-    })
+    let mut found = Vec::new();
+    let waited = cluster.await_statuses("the logs are within their bound", |statuses| {
+        let sizes = |(id, status): (usize, &Option<v1::StatusResponse>)| {
+            let live = metric(cluster, id, "tercet_log_live_bytes").ok()?;
+            let reserve = metric(cluster, id, "tercet_cleaning_reserve_bytes").ok()?;
+            let log_bytes = u32::try_from(status.as_ref()?.log_bytes).ok()?;
+            Some((f64::from(log_bytes), 2.5 * live + reserve))
+        };
+        found = (1..).zip(statuses).map(sizes).collect();
+        found.iter().all(|sizes| sizes.is_some_and(|(log, bound)| log <= bound))
+    });
+    waited.with_context(|| format!("the logs and their bounds: {found:?}"))
 }
 
 fn index_files(data: &Path) -> Vec<PathBuf> {
@@ -257,7 +264,8 @@ fn cleaning_frees_full_disks() {
                     }
                 }
             });
-            ensure!(refusal.message.contains("disk is full"), "{refusal}");
+            let has = |text| refusal.message.contains(text);
+            ensure!(has("disk is full") && has("MiB of records (tercet streams, "), "{refusal}");
             let kept = cluster.run(ballast.info())?;
             ensure!(
                 kept.first_seq == 1 && kept.bytes > 10 << 20,
@@ -270,12 +278,58 @@ fn cleaning_frees_full_disks() {
                 cluster.kill(leader)?;
                 cluster.start(leader)?;
             }
+            cluster.await_statuses("the space is free", |statuses| {
+                statuses
+                    .iter()
+                    .all(|status| status.as_ref().is_some_and(|it| it.log_bytes < 16 << 20))
+            })?;
             await_cleaned(cluster)?;
             seq = cluster.run(client.stream("quiet").info())?.next_seq;
             cluster.run(append_all(&client, seq))?;
             check(cluster, seq)?;
             seq += 1;
         }
+        cluster.stop_all()
+    });
+}
+
+/// Another program takes the last byte, so that the node cannot store the trim that would free its disk.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_trim_without_space_says_what_to_do() {
+    const NAME: &str = "a_trim_without_space_says_what_to_do";
+    let probe = tempfile::tempdir().expect("a directory");
+    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
+        return not_run(NAME, &format!("it needs root with the right to mount: {error:#}"));
+    }
+    on_three_with(NAME, 1, &SMALL, |cluster, _| {
+        let _disk = SmallDisk::mount(&cluster.data(1), 30 << 20)?;
+        cluster.start_all()?;
+        let large = cluster.client().stream("large");
+        for _ in 0..40 {
+            cluster.run(large.append([vec![b'x'; 200 << 10]]))?;
+        }
+        cluster.await_healed()?;
+        let filler = cluster.data(1).join("filler");
+        let mut file = fs::File::create(&filler)?;
+        let mut fill = || while file.write_all(&[0; 4096]).is_ok() {};
+        fill();
+        cluster.run(large.delete())?;
+        let asks_for_space = |problem: &String| problem.contains("not even a trim can be stored");
+        cluster.await_statuses("n1 asks for space", |statuses| {
+            fill();
+            statuses[0].as_ref().is_some_and(|it| it.problems.iter().any(asks_for_space))
+        })?;
+        file.set_len(file.metadata()?.len() - (1 << 20))?;
+        drop(file);
+        cluster.await_statuses("n1 has trimmed its log", |statuses| {
+            statuses[0].as_ref().is_some_and(|it| it.log_bytes < 4 << 20 && it.problems.is_empty())
+        })?;
+        cluster.run(cluster.client().submit(["1"]))?;
+        let has_line = |_: &[_]| {
+            fs::read(cluster.data(1).join("values.log")).is_ok_and(|file| file == b"write 1\n")
+        };
+        cluster.await_statuses("values.log is written again", has_line)?;
         cluster.stop_all()
     });
 }
@@ -313,6 +367,14 @@ fn a_cleaned_log_is_backed_up_and_recovered() {
                     "5 warning: the backup has a gap",
                 ),
                 ("tercet backup backup >/dev/null; echo $?", "0\n"),
+                (
+                    "tercet restore backup --data early --until 1 2>&1 | grep -c 'stream busy'",
+                    "0\n",
+                ),
+                (
+                    "tercet restore backup --data all --keep-trimmed",
+                    "cannot bring back records 1 to ",
+                ),
                 ("tercet verify backup", "it lacks records 2 to "),
                 ("tercet verify backup | grep -c 'lacks\\|of stream busy'", "1\n"),
             ],

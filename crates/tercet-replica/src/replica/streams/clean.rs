@@ -33,6 +33,7 @@ use crate::replica::{Log, Phase, Replica};
 use crate::streams::batch::{Batch, NewRecords, Span};
 use crate::streams::catalog::Catalog;
 use crate::streams::entry::Body;
+use crate::streams::plain_sizes::{Excess, PlainSizes};
 
 /// The size of the copies in one entry, unless one request was larger.
 const RELOCATE_BYTES: usize = 256 << 10;
@@ -76,6 +77,7 @@ pub(super) struct Cleaner {
     /// The last index on the disk of the member that is furthest behind, and when that changed.
     slowest: (Index, Time),
     is_paused: bool,
+    plain: PlainSizes,
 }
 
 impl Cleaner {
@@ -90,6 +92,7 @@ impl Cleaner {
             copies: Vec::new(),
             slowest: (Index::ZERO, Time(0)),
             is_paused: false,
+            plain: PlainSizes::NONE,
         }
     }
 
@@ -126,6 +129,7 @@ impl Cleaner {
                 waiting = 0;
             }
             waiting += size(&live);
+            live.iter().for_each(|(span, bytes)| self.plain.note(catalog, span, bytes.len()));
             self.copies.extend(live);
             self.scanned = index;
         }
@@ -193,14 +197,21 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the index up to which live batches should be copied now.
-    fn plan_copies(&self, catalog: &Catalog, ends: &[SegmentEnd]) -> Option<u64> {
-        let (live, reserve) = (catalog.live_bytes(), self.cleaning_reserve());
+    fn plan_copies(&self, catalog: &Catalog, excess: Excess, ends: &[SegmentEnd]) -> Option<u64> {
+        // The excess is an estimate, and must not keep a full disk from being cleaned.
+        let is_full = self.space.is_full() || self.refuses_records();
+        let excess = if is_full { 0 } else { excess.bytes_from(self.first_of_default()) };
+        let (live, reserve) =
+            (catalog.live_bytes().saturating_add(excess), self.cleaning_reserve());
         let dead = self.wal.used_bytes().saturating_sub(live);
         let overdue = if self.is_short_of_space() {
             // The reserve has room for the copies of one step only.
             (dead > reserve - 2 * self.wal.segment_bytes()).then_some(0)?
         } else {
-            dead.checked_sub(live.saturating_add(reserve))?
+            // Large batches leave up to half of each segment unused, and so do their copies.
+            let files_max = (live / 3).saturating_mul(7).saturating_add(reserve);
+            let of_files = self.wal.occupied_bytes().checked_sub(files_max);
+            dead.checked_sub(live.saturating_add(reserve)).max(of_files)?
         };
         let least = self.count_with(ends, self.step_bytes());
         let count = self.count_with(ends, overdue).min(ends.len()).max(least);
@@ -275,7 +286,7 @@ impl<D: Disk> Replica<D> {
         let is_behind = ends.iter().nth_back(1).is_some_and(|end| slowest.0 < end.index);
         let catches_up = is_behind && now.since(cleaner.slowest.1) < PROGRESS_TIMEOUT;
         cleaner.is_paused = catches_up && !is_short || !has_room;
-        let (secured, scanned) = (cleaner.secured, cleaner.scanned);
+        let (secured, scanned, excess) = (cleaner.secured, cleaner.scanned, cleaner.plain.excess());
         let may_copy = cleaner.blocker.is_some() && scanned < catalog.changed;
         if !log.trims.is_empty() {
             return Ok(());
@@ -286,8 +297,10 @@ impl<D: Disk> Replica<D> {
         {
             return self.propose_own(now, Prepared::of(KIND_TRIM, body)).map(drop);
         }
-        let until =
-            log.catalog().filter(|_| may_copy).and_then(|catalog| log.plan_copies(catalog, &ends));
+        let until = log
+            .catalog()
+            .filter(|_| may_copy)
+            .and_then(|catalog| log.plan_copies(catalog, excess, &ends));
         if let (Some(until), Some((cleaner, _))) =
             (until.filter(|until| *until > scanned), log.cleaner())
         {
