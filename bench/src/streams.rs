@@ -211,10 +211,12 @@ pub(crate) fn cleaning(program: &Path, settings: &Settings) -> anyhow::Result<()
     let rate = per_second(settings.mib as f64, begun.elapsed());
     let busy = (settings.mib << 20) / 8;
     let live = busy + cluster.run(cluster.client().stream("quiet").info())?.bytes;
+    // The bound of docs/retention.md, with a reserve that leaves out the catalog and the keys.
+    let bound = live * 5 / 2 + peak / 16 + 4 * (4 << 20);
     let mut table =
-        Table::new("cleaning", &["MiB/s appended", "live MiB", "largest log, MiB", "log to live"]);
+        Table::new("cleaning", &["MiB/s appended", "live MiB", "largest log, MiB", "to its bound"]);
     let shown = |number: f64| format!("{number:.0}").into();
-    table.row([shown(rate), shown(mib(live)), shown(mib(peak)), ratio(mib(peak), mib(live))]);
+    table.row([shown(rate), shown(mib(live)), shown(mib(peak)), ratio(mib(peak), mib(bound))]);
     table.print();
     Ok(())
 }

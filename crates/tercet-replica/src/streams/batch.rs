@@ -10,6 +10,9 @@ use crate::client::ClientName;
 /// and their descriptors.
 pub(crate) const OVERHEAD_BYTES: u64 = 256;
 
+/// Enough for all before the records of a batch, unless the name of its client is long.
+const HEADER_BYTES: usize = 96;
+
 const HAS_VALUE: u8 = 1;
 const HAS_KEY: u8 = 2;
 const HAS_HEADERS: u8 = 4;
@@ -211,7 +214,9 @@ impl<'a> Batch<'a> {
         client: &ClientName,
         records: NewRecords<'_>,
     ) {
-        let start = out.len();
+        let (start, mut record_bytes) = (out.len(), 0);
+        records.encode(&mut |piece| record_bytes += piece.len());
+        out.reserve(HEADER_BYTES + record_bytes);
         out.put_u32_le(0);
         span.encode(out);
         out.put_u64_le(times.0);
