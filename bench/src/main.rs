@@ -112,7 +112,7 @@ enum Figure {
     SparseRead,
     /// Memory and the time of a start with 30,000 streams
     ManyStreams,
-    /// The size of a log in which a quiet stream is kept beside a busy one, next to the live bytes
+    /// The size of a log with a quiet stream and a busy one, next to its bound
     Cleaning,
 }
 

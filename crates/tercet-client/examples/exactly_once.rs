@@ -22,7 +22,7 @@ const CONSUMER: &str = "fulfilment";
 /// The most orders in one request.
 const BATCH: usize = 100;
 
-/// Returns the result for an order. Work outside of the cluster could happen twice, so there is none.
+/// Returns the result for an order. It has no side effects, because it may run twice.
 fn result(what: &str, order: &StreamRecord) -> NewRecord {
     let text = format!("{what} for {}", String::from_utf8_lossy(order.value()));
     NewRecord::new(text).with_header("order", order.seq.to_string())

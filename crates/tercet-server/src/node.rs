@@ -53,7 +53,7 @@ pub struct Submit {
 /// A submit inside the node: a [`Submit`], or operations on streams in place of its records.
 #[derive(Clone, Debug)]
 pub(crate) struct Proposal {
-    /// The values for `default`. There are none if there are operations.
+    /// The values for `default`. Empty if the request has operations.
     pub(crate) records: Vec<Bytes>,
     /// The steps of an atomic request, in order.
     pub(crate) operations: Vec<Operation>,

@@ -17,7 +17,7 @@
 //! entry has *plain* entries only (`record.rs`), and needs nothing in this module. Afterwards a plain
 //! entry counts as a batch of `default`.
 //!
-//! These files decide and encode. Those in `replica/streams/` connect them to the log.
+//! These files decide and encode. The files in `replica/streams/` connect them to the log.
 
 pub(crate) mod batch;
 pub(crate) mod catalog;

@@ -302,7 +302,7 @@ pub struct StreamInfo {
     pub next_seq: u64,
     /// The bytes that the kept records take in the log, with their overhead.
     pub bytes: u64,
-    /// The limits. Those of `default` are in the configuration, and not here.
+    /// The limits. For `default` they are in the configuration, and not here.
     pub retention: Retention,
     /// The stored positions, by the names of their consumers.
     pub consumers: Vec<(Name, Position)>,

@@ -86,9 +86,9 @@ struct HeaderJson<'a> {
 /// The fields of records and pages in an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fields {
-    /// Those of `/v1/records`, where an absent value is empty.
+    /// The records of `/v1/records`, where an absent value is empty.
     Values,
-    /// Those of `/v1/streams/{name}/records`.
+    /// The records of `/v1/streams/{name}/records`.
     All,
 }
 

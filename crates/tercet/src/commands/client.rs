@@ -77,7 +77,7 @@ pub(crate) fn open(nodes: &Nodes) -> anyhow::Result<Client> {
         .map_err(|error| Failure::new(2, format!("--node: {}", error.message)).into())
 }
 
-/// The stream that a submit appends to, and what each record gets beside its value.
+/// The stream that a submit appends to, and the key and headers of each record.
 pub(super) struct Target {
     client: Client,
     stream: Option<String>,

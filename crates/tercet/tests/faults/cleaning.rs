@@ -1,4 +1,4 @@
-//! Cleaning on real processes: a busy stream with a small limit beside two that keep everything, while
+//! Cleaning on real processes: a busy stream with a small limit and two that keep everything, while
 //! nodes are killed, wiped, full or without their index. Also the backups and the recovery of such a log.
 
 use std::fs;

@@ -1,5 +1,5 @@
-//! The handlers for streams and the positions of their consumers. Those for their records are in
-//! `records`. Their comments and types are the source of `openapi.json`.
+//! The handlers for streams and the positions of their consumers. The handlers for records are in
+//! `records`. The comments and types are the source of `openapi.json`.
 
 use std::time::{Duration, Instant};
 

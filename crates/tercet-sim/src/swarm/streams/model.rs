@@ -11,9 +11,9 @@ use tercet_replica::{
     StreamRefusal, TrimTo,
 };
 
-/// The bounds of what a request adds to the size of a stream beside its records, in bytes.
+/// The bounds of what a request adds to the size of a stream apart from its records, in bytes.
 const OVERHEAD: (u64, u64) = (256, 400);
-/// The most that a record adds beside its parts, in bytes.
+/// The most that a record adds apart from its parts, in bytes.
 const RECORD_OVERHEAD: u64 = 24;
 
 /// The records that one operation has appended.
