@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use crate::StreamGaps;
 use crate::error::{Error, at};
 use crate::file::{BackupFile, FileError, History};
+use crate::jump::Jump;
 use crate::store::{self, Listing, Store, end_name, file_name};
 
 /// A summary of the files of a backup.
@@ -28,6 +29,8 @@ pub struct Contents {
     pub gaps: Vec<Range<u64>>,
     /// The same of named streams.
     pub stream_gaps: StreamGaps,
+    /// The moments with which a restore cannot end.
+    pub jumps: Vec<Jump>,
     /// The streams at the end of the backup, if the log has named ones or positions.
     pub streams: Vec<StreamInfo>,
     /// The times of the first and the last record, in milliseconds since 1970.
@@ -60,6 +63,8 @@ pub(crate) struct Reader {
     previous: u32,
     end: LogEnd,
     replay: Replay,
+    /// The index of the catalog in the last head.
+    head_catalog: Option<u64>,
     /// The time of the last record with which a restore can end.
     whole_until: Option<u64>,
     /// The summary of the files so far.
@@ -87,6 +92,7 @@ impl Reader {
             previous: 0,
             end: LogEnd::EMPTY,
             replay: Replay::default(),
+            head_catalog: None,
             whole_until: None,
             contents,
         })
@@ -154,10 +160,25 @@ impl Reader {
             contents.stream_gaps.extend(
                 self.replay.trimmed_since(&earlier).into_iter().filter(|_| contents.files > 0),
             );
+            self.head_catalog = self.replay.catalog_index();
+            if self.head_catalog.is_some() {
+                let own = Jump {
+                    before_ms: self.whole_until,
+                    after_ms: None,
+                    first_seq: self.end.next_seq,
+                };
+                // If the last run ended before it had all, its jump goes on.
+                let begun = contents.jumps.pop_if(|_| !earlier.is_complete());
+                contents.jumps.push(Jump { after_ms: None, ..begun.unwrap_or(own) });
+            }
         }
-        file.entries.iter().for_each(|entry| self.replay.take(entry));
-        for time in file.entries.iter().filter_map(time_of_day_ms) {
+        for entry in &file.entries {
+            self.replay.take(entry);
+            let Some(time) = time_of_day_ms(entry) else { continue };
             contents.times.get_or_insert((time, time)).1 = time;
+            if let Some((jump, catalog)) = contents.jumps.last_mut().zip(self.head_catalog) {
+                jump.note(time, entry.header.index <= catalog);
+            }
         }
         if self.replay.is_complete() {
             self.whole_until = contents.times.map(|(_, last)| last);

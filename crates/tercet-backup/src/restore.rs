@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::path::Path;
 
 use tercet_replica::{
-    ClientName, RESTORED_FILE, RestoreError, Restored, Restoring, revoked_in, time_of_day_ms,
+    ClientName, RESTORED_FILE, Replay, RestoreError, Restored, Restoring, revoked_in,
+    time_of_day_ms,
 };
 use tercet_text::show_time;
 use tercet_wal::{Entry, FileDisk, WalOptions};
@@ -14,7 +15,8 @@ use tercet_wal::{Entry, FileDisk, WalOptions};
 use crate::bulk_disk::{BulkDisk, fill_newest};
 use crate::error::{Error, at};
 use crate::file::{BackupFile, History};
-use crate::reader::Reader;
+use crate::jump::Jump;
+use crate::reader::{Contents, Reader};
 use crate::{describe, describe_gaps};
 
 /// The last record to restore.
@@ -301,16 +303,30 @@ impl<'a> Plan<'a> {
         written.map_err(failed(self.data))
     }
 
+    /// Returns the jump in which the log would have to end.
+    fn jump_at<'b>(&self, until: Until, contents: &'b Contents) -> Option<&'b Jump> {
+        let is_cleaning = |item: &Item| matches!(item, Item::Head(head) if Replay::after(head).catalog_index().is_some());
+        let is_exact = matches!(until, Until::Time(time) if self.last_time_ms == Some(time));
+        let is_inside =
+            !self.log.streams().is_complete() || !is_exact && self.held.iter().any(is_cleaning);
+        let is_known = |seq| {
+            contents.records.contains(&seq) && !contents.gaps.iter().any(|gap| gap.contains(&seq))
+        };
+        let has_begun = |jump: &&Jump| match until {
+            Until::Record(seq) => is_known(seq) && jump.first_seq <= seq,
+            Until::Time(time) => jump.before_ms.is_none_or(|before| before < time),
+        };
+        // Clocks may have gone back, and a log without all its records must be refused anyway.
+        let last = contents.jumps.last().filter(|_| !self.log.streams().is_complete());
+        contents.jumps.iter().rfind(has_begun).or(last).filter(|_| is_inside)
+    }
+
     /// Checks that the backup had the last wanted record.
     fn check_until(&self, reader: &Reader) -> Result<(), Error> {
         let contents = &reader.contents;
-        let is_cleaned = self.last_time_ms.is_none() && self.held.iter().any(|item| {
-            matches!(item, Item::Head(head) if tercet_replica::Replay::after(head).catalog_index().is_some())
-        });
         let why = match (self.options.until, self.last_time_ms) {
-            (Some(_), _) if is_cleaned || !self.log.streams().is_complete() => {
-                "the cluster had cleaned its log when this part of the backup began, and the streams are \
-                 whole only from that cleaning on: take a later time, or leave the flag out".to_owned()
+            (Some(until), _) if let Some(jump) = self.jump_at(until, contents) => {
+                format!("the backup {jump}: give a time that it can restore, or leave the flag out")
             }
             (None, _) | (Some(Until::Time(_)), Some(_)) => return Ok(()),
             (Some(Until::Record(until)), Some(_)) if self.log.records().end - 1 == until => {

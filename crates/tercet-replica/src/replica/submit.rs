@@ -229,7 +229,8 @@ impl<D: Disk> Log<D> {
             LookupResult::New | LookupResult::Known(_) => {}
         }
         // Deletions and positions may use the reserve, and so may the sessions that they need.
-        let uses_reserve = submit.record_count() == 0 && self.streams().is_some();
+        let uses_reserve =
+            submit.record_count() == 0 && self.streams().is_some() && !self.space.is_unwritable();
         if self.refuses_records() && !uses_reserve {
             let hands_over = self.successor_with_space().is_some();
             let why = if hands_over { SubmitError::Transferring } else { SubmitError::DiskFull };

@@ -38,7 +38,8 @@ pub(super) async fn follow(
     fields: Fields,
     is_local: bool,
 ) -> Result<Response, ApiError> {
-    let mut follower = Follower { context, cursor, fields, is_local, ended: None };
+    let is_relative = matches!(cursor.start(), Start::Last(_) | Start::Since(_));
+    let mut follower = Follower { context, cursor, fields, is_local, is_relative, ended: None };
     if let Err(error) = follower.context.node.check_reader()
         && error.reason == Reason::WrongCluster
     {
@@ -78,6 +79,8 @@ struct Follower {
     cursor: Cursor,
     fields: Fields,
     is_local: bool,
+    /// Whether the client would begin elsewhere if it connected again, because it has no id yet.
+    is_relative: bool,
     /// Completes when the stream must end; `None` until the cursor is open.
     ended: Option<BoxFuture<'static, ApiError>>,
 }
@@ -105,6 +108,11 @@ impl Follower {
     async fn next(&mut self) -> Result<String, ApiError> {
         if self.ended.is_none() {
             self.open(self.context.intake.deadline(Instant::now(), None)).await?;
+        }
+        if let (true, Start::Seq(seq)) =
+            (std::mem::take(&mut self.is_relative), self.cursor.start())
+        {
+            return Ok(format!("id: {}\n\n", seq - 1));
         }
         tokio::select! {
             biased;

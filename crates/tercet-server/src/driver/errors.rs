@@ -12,9 +12,15 @@ const MAKE_SPACE: &str = "Delete old records (tercet trim), or make space there"
 impl Driver<'_> {
     /// Returns the remedy for full disks. With streams, a small deletion may free nothing.
     pub(super) fn space_advice(&self) -> String {
-        if self.replica.cannot_trim() {
-            return "Deletions free nothing, because not even a trim can be stored: free 20 MiB there by hand"
-                .to_owned();
+        let reserve = self.replica.cleaning().reserve_bytes;
+        let (disk_reserve, free) = (self.config.disk_reserve_bytes, self.replica.free_bytes());
+        // Copies leave a quarter of the disk's reserve, and need a small segment.
+        let cannot_copy = free.is_some_and(|free| free < disk_reserve / 4 + (1 << 20));
+        if self.replica.cannot_trim() || self.replica.uses_streams() && cannot_copy {
+            return format!(
+                "Deletions may free nothing, because a trim needs space first: free {} MiB there by hand",
+                (reserve + disk_reserve).div_ceil(1 << 20).max(1)
+            );
         }
         if !self.replica.uses_streams() {
             return MAKE_SPACE.to_owned();
@@ -22,7 +28,7 @@ impl Driver<'_> {
         format!(
             "Cleaning needs {0} MiB free above storage.disk_reserve: make space there, or delete at least \
              {0} MiB of records (tercet streams, then tercet trim --stream or tercet stream delete)",
-            self.replica.cleaning().reserve_bytes.div_ceil(1 << 20)
+            reserve.div_ceil(1 << 20)
         )
     }
 

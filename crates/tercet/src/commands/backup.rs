@@ -199,7 +199,7 @@ pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
     let bar = output::progress(0, "verifying");
     let contents = tercet_backup::verify(location, &mut |done, all| show(&bar, done, all));
     bar.finish_and_clear();
-    let Contents { history, files, records, gaps, stream_gaps, streams, times } =
+    let Contents { history, files, records, gaps, stream_gaps, jumps, streams, times } =
         contents.map_err(failure)?;
     let (history, times) =
         (history.expect("a backup has a file"), times.map(|(a, b)| (show_time(a), show_time(b))));
@@ -220,6 +220,9 @@ pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
     let of_streams = stream_gaps.into_iter().map(|gap| describe_gaps(&[gap]));
     for gap in gaps.iter().map(describe).chain(of_streams) {
         output::text(format!("{path}: it lacks {gap}, which a trim deleted first"))?;
+    }
+    for jump in jumps {
+        output::text(format!("{path}: --until {jump}"))?;
     }
     Ok(())
 }

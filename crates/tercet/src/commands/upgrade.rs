@@ -30,6 +30,13 @@ pub(crate) async fn run(args: UpgradeArgs, json: bool) -> anyhow::Result<u8> {
         _ => change_failure(&error),
     })?;
     let version = done.cluster_version;
+    let statuses = reports.iter().filter_map(|(_, report)| report.as_ref().ok());
+    if let Some(old) = held_back_by(statuses, version).filter(|_| !done.raised) {
+        let why = format!(
+            "the cluster stays at version {version}: install the new program on {old} first"
+        );
+        return Err(Failure::new(1, why).into());
+    }
     output::line(match (json, done.raised) {
         (true, _) => serde_json::to_string(&done)?,
         (false, true) => {
@@ -38,6 +45,17 @@ pub(crate) async fn run(args: UpgradeArgs, json: bool) -> anyhow::Result<u8> {
         (false, false) => format!("the cluster has version {version} already"),
     })?;
     Ok(0)
+}
+
+/// Names the nodes that know no later version, if others do. An old leader sees nothing to raise.
+fn held_back_by<'a>(
+    statuses: impl Iterator<Item = &'a v1::StatusResponse>,
+    version: u32,
+) -> Option<String> {
+    let (new, old): (Vec<_>, Vec<_>) =
+        statuses.partition(|status| status.cluster_version_max > version);
+    let old: Vec<String> = old.iter().map(|status| format!("n{}", status.node)).collect();
+    (!new.is_empty() && !old.is_empty()).then(|| old.join(", "))
 }
 
 /// Describes the programs of these nodes and the version of their cluster, in one line.
@@ -93,5 +111,8 @@ mod tests {
             "program 0.2.0; cluster version 1, which `tercet upgrade` raises to 2"
         );
         assert_eq!(said(&[node(1, "0.2.0", 2, 2)]), "program 0.2.0; cluster version 2");
+        let mixed = [node(1, "0.3.0", 2, 3), node(2, "0.2.0", 2, 2)];
+        assert_eq!(held_back_by(mixed.iter(), 2).as_deref(), Some("n2"));
+        assert_eq!(held_back_by(mixed[1..].iter(), 2), None);
     }
 }

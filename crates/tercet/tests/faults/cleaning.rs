@@ -13,6 +13,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use tercet_client::{ApiError, Client, Position, ReadOptions, Reason, Start, v1};
 use tercet_testkit::Cluster;
+use tercet_text::show_time;
 
 use crate::disks::SmallDisk;
 use crate::foreign::{expect, expect_of};
@@ -315,7 +316,7 @@ fn a_trim_without_space_says_what_to_do() {
         let mut fill = || while file.write_all(&[0; 4096]).is_ok() {};
         fill();
         cluster.run(large.delete())?;
-        let asks_for_space = |problem: &String| problem.contains("not even a trim can be stored");
+        let asks_for_space = |problem: &String| problem.contains("MiB there by hand");
         cluster.await_statuses("n1 asks for space", |statuses| {
             fill();
             statuses[0].as_ref().is_some_and(|it| it.problems.iter().any(asks_for_space))
@@ -356,9 +357,15 @@ fn a_cleaned_log_is_backed_up_and_recovered() {
         let first = "backed up record 1 of default, and 2 records of named streams";
         expect_of(cluster, &[("tercet backup backup", first)])?;
         let writer = Writer::start(cluster);
+        writer.await_records(cluster, 10)?;
+        let between = cluster.run(async {
+            let mut reader = cluster.client().stream("quiet").read(Start::Seq(5)).await?;
+            anyhow::Ok(show_time(reader.next().await?.context("a record")?.time_ms))
+        })?;
         writer.await_records(cluster, 400)?;
         let acknowledged = writer.finish(cluster)?;
         await_cleaned(cluster)?;
+        cluster.run(append_all(cluster.client(), acknowledged + 1))?;
         expect_of(
             cluster,
             &[
@@ -374,6 +381,17 @@ fn a_cleaned_log_is_backed_up_and_recovered() {
                 (
                     "tercet restore backup --data all --keep-trimmed",
                     "cannot bring back records 1 to ",
+                ),
+                ("tercet verify backup", "cannot restore a moment after "),
+                (
+                    &format!("tercet restore backup --data no --until {between}"),
+                    "cannot restore a moment after ",
+                ),
+                ("tercet restore backup --data no --until 5", "cannot restore a moment after "),
+                (
+                    "for time in $(tercet verify backup | grep moment | grep -o '20[^ ]*Z'); do \
+                     tercet restore backup --data $time --until $time >/dev/null 2>&1; printf $?; done; echo .",
+                    "00.",
                 ),
                 ("tercet verify backup", "it lacks records 2 to "),
                 ("tercet verify backup | grep -c 'lacks\\|of stream busy'", "1\n"),

@@ -112,7 +112,7 @@ fn a_stream_behaves_as_the_log_does_over_http() {
         let id = port.json(&format!("{get}?last=2"), &[], 200, page)?["stream_id"].clone();
         port.json(&format!("{get}?limit=1"), &[], 200, json!({"next_seq": 2, "end_seq": 5}))?;
         port.json(
-            &format!("{get}?since=2000-01-01T00:00Z&limit=0"),
+            &format!("{get}?since=2000-01-01T00:00+01:00&limit=0"),
             &[],
             200,
             json!({"next_seq": 1}),
@@ -129,6 +129,7 @@ fn a_stream_behaves_as_the_log_does_over_http() {
             "GET /v1/streams/a/records?from=1&last=1",
             "GET /v1/streams/a/records?since=yesterday",
             "GET /v1/streams/a/records?lats=1",
+            "POST /v1/streams/a/records?record_key=%E9",
             "GET /v1/streams/a:0/records",
             "GET /v1/records?last=1",
             "PUT /v1/streams/a?retention_records=0",
@@ -146,7 +147,7 @@ fn a_stream_behaves_as_the_log_does_over_http() {
         let url = format!("{}/v1/streams/a/records", port.url);
         let mut waiting = Running::start(&format!("curl -sS -w '\\n' '{url}?from=5&wait=20'"))?;
         let mut events = Running::events(&format!("{url}?last=0"), "")?;
-        events.expect("200 OK")?;
+        events.expect("id: 4")?;
         Port::of(cluster, leader).text(post, &["-d", "live"], 200)?;
         waiting.expect(r#""records":[{"seq":5,"value":"live","time_ms":"#)?;
         events.expect(r#"data: {"seq":5,"value":"live","time_ms":"#)?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::body::to_bytes;
 use axum::extract::{FromRequest, FromRequestParts, Query, Request};
 use axum::http::request::Parts;
+use percent_encoding::percent_decode_str;
 use serde::de::value::{Error, MapDeserializer};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
@@ -57,6 +58,11 @@ impl<T: DeserializeOwned, X: OfStream, S: Sync> FromRequestParts<S> for RecordPa
 }
 
 fn pairs_of(request: &Parts) -> Result<Vec<(String, String)>, ApiError> {
+    // `Query` would replace such bytes, and so change a record key.
+    if percent_decode_str(request.uri.query().unwrap_or_default()).decode_utf8().is_err() {
+        let why = "the parameters are not UTF-8: for a binary record key, use base64 in /v1/append";
+        return Err(invalid(why));
+    }
     let Query(pairs) =
         Query::try_from_uri(&request.uri).map_err(|error| invalid(error.body_text()))?;
     Ok(pairs)
@@ -153,7 +159,11 @@ pub(super) fn age<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>
 
 /// Reads a time of RFC 3339, or milliseconds since 1970.
 pub(super) fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    with(from, |text| text.parse().or_else(|_| parse_time(text)))
+    with(from, |text| {
+        // The `+` of a zone arrives as a space, unless the client has escaped it.
+        let with_plus = || parse_time(&text.replace(' ', "+")).ok();
+        text.parse().or_else(|_| parse_time(text)).or_else(|why| with_plus().ok_or(why))
+    })
 }
 
 /// Reads a limit of retention. The result is 0 for `none`. The number 0 is refused, because it could mean
