@@ -376,7 +376,8 @@ pub struct ReadRecordsRequest {
     /// The maximum number of bytes of records in one response message. 0 means a default.
     #[prost(uint64, tag = "6")]
     pub max_bytes: u64,
-    /// Whether to continue with new records as they are committed.
+    /// Whether to continue with new records as they are committed. A start beyond the end then waits
+    /// for that record.
     #[prost(bool, tag = "7")]
     pub follow: bool,
     #[prost(enumeration = "Consistency", tag = "8")]

@@ -141,7 +141,8 @@ impl<S> Replicated<S> {
     ///
     /// # Errors
     /// [`Reason::Conflict`] if another snapshot was begun meanwhile. [`Reason::Invalid`] without
-    /// [`Self::with_snapshots`]. After any error, the older snapshot or the new one is complete.
+    /// [`Self::with_snapshots`], or if the stream for the snapshots has limits or other records. After any
+    /// error, the older snapshot or the new one is complete.
     ///
     /// # Panics
     /// As [`Self::read`].
@@ -170,7 +171,7 @@ impl<S> Replicated<S> {
             return invalid("snapshots need another stream than their source");
         }
         let source = self.find_source().await?;
-        let writer = snapshot::Writer::prepare(&self.snapshot_stream).await?;
+        let writer = snapshot::Writer::prepare(&self.snapshot_stream, source.name()).await?;
         self.catch_up(&source).await?;
         let (state, next_seq) = {
             let applied = self.applied.read().expect(WHOLE);
@@ -194,12 +195,17 @@ impl<S> Replicated<S> {
     async fn catch_up(&self, source: &StreamHandle) -> Result<(), ApiError> {
         self.load_snapshot(source, 0).await?;
         loop {
-            let Err(error) = self.apply_new(source).await else { return Ok(()) };
+            let Err(mut error) = self.apply_new(source).await else { return Ok(()) };
             let (Reason::Trimmed, Some(first_seq)) = (error.reason, error.first_seq) else {
                 return Err(error);
             };
             self.load_snapshot(source, first_seq).await?;
-            if self.codec.is_none() || self.next_seq() < first_seq {
+            if self.codec.is_none() {
+                return Err(error);
+            }
+            if self.next_seq() < first_seq {
+                let name = self.snapshot_stream.name();
+                error.message += &format!(", and {name} has no snapshot with the records before");
                 return Err(error);
             }
         }

@@ -29,7 +29,9 @@ const END: &[u8] = b"end";
 /// The closing record of a snapshot.
 #[derive(Serialize, Deserialize, Debug)]
 struct End {
-    /// The id of the stream that the state was computed from.
+    /// The name of the stream that the state was computed from.
+    source: String,
+    /// Its id.
     source_id: u64,
     /// The first record of that stream that the state does not contain.
     next_seq: u64,
@@ -100,6 +102,36 @@ pub(super) fn unusable(stream: &StreamHandle, why: &str) -> ApiError {
     ApiError::new(Reason::Invalid, why).with_stream(name, None)
 }
 
+/// Checks that a new snapshot of `source` would replace nothing but snapshots of that source.
+async fn check_owner(stream: &StreamHandle, source: &str) -> Result<(), ApiError> {
+    let mut reader = stream.read(Start::First).await?;
+    while let Some(record) = reader.next().await? {
+        let end = Some(record.value()).filter(|_| record.key() == END);
+        let why = match end.and_then(|end| serde_json::from_slice::<End>(end).ok()) {
+            Some(end) if end.source == source => break,
+            Some(end) => format!("it has the snapshot of {}", end.source),
+            None if matches!(record.key(), BEGIN | CHUNK) => continue,
+            None => format!("its record {} is no part of a snapshot", record.seq),
+        };
+        return Err(unfit(
+            stream,
+            &format!("{why}. Name another stream with `with_snapshot_stream`"),
+        ));
+    }
+    Ok(())
+}
+
+fn unfit(stream: &StreamHandle, why: &str) -> ApiError {
+    let why = format!("no snapshot is written to {}: {why}", stream.name());
+    ApiError::new(Reason::Invalid, why).with_stream(stream.name(), None)
+}
+
+fn overtaken(stream: &StreamHandle) -> ApiError {
+    let why =
+        format!("another process is writing a snapshot to {}: try again later", stream.name());
+    ApiError::new(Reason::Conflict, why).with_stream(stream.name(), None)
+}
+
 /// A snapshot that is about to be written.
 ///
 /// The state must be brought up to date *after* [`Self::prepare`]. Then it is at least as new as every
@@ -111,15 +143,23 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) async fn prepare(stream: &StreamHandle) -> Result<Self, ApiError> {
-        let (id, next_seq) = match stream.info().await {
-            Ok(info) => (info.id, info.next_seq),
+    pub(super) async fn prepare(stream: &StreamHandle, source: &str) -> Result<Self, ApiError> {
+        let info = match stream.info().await {
             Err(error) if error.reason == Reason::NotFound => {
-                (stream.create(Retention::default()).await?, 1)
+                let id = stream.create(Retention::default()).await?;
+                return Ok(Self { stream: stream.with_id(id), next_seq: 1 });
             }
-            Err(error) => return Err(error),
+            info => info?,
         };
-        Ok(Self { stream: stream.with_id(id), next_seq })
+        let stream = stream.with_id(info.id);
+        if info.retention.unwrap_or_default() != Retention::default() {
+            let why = "a limit would delete the snapshot. Remove it with `tercet stream set`";
+            return Err(unfit(&stream, why));
+        }
+        match check_owner(&stream, source).await {
+            Err(error) if error.reason == Reason::Trimmed => Err(overtaken(&stream)),
+            checked => checked.map(|()| Self { stream, next_seq: info.next_seq }),
+        }
     }
 
     /// Writes a state that contains the records of `source` before `source_next`. With `trims_source`,
@@ -133,9 +173,15 @@ impl Writer {
     ) -> Result<(), ApiError> {
         let first_seq = self.next_seq;
         let source_id = source.id().expect("a state knows the id of its source");
-        let end = End { source_id, next_seq: source_next, bytes: state.len() };
+        let end = End {
+            source: source.name().to_owned(),
+            source_id,
+            next_seq: source_next,
+            bytes: state.len(),
+        };
         // Chunks without their closing record are no snapshot, whether they arrived or not.
-        self.write_chunks(state).await.map_err(|error| error.with_outcome(Outcome::NotAppended))?;
+        let written = self.write_chunks(state).await;
+        written.map_err(|error| self.explain(error).with_outcome(Outcome::NotAppended))?;
         let end = NewRecord::new(serde_json::to_vec(&end).expect("numbers are JSON")).with_key(END);
         let mut close = (self.stream.client().atomic())
             .append_at(&self.stream, self.next_seq, [end])
@@ -143,7 +189,11 @@ impl Writer {
         if trims_source {
             close = close.trim(source, Trim::Before(source_next));
         }
-        close.send().await.map(drop)
+        close.send().await.map(drop).map_err(|error| self.explain(error))
+    }
+
+    fn explain(&self, error: ApiError) -> ApiError {
+        if error.reason == Reason::Conflict { overtaken(&self.stream) } else { error }
     }
 
     async fn write_chunks(&mut self, mut rest: Bytes) -> Result<(), ApiError> {

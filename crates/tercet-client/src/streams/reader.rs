@@ -90,10 +90,11 @@ impl StreamHandle {
         self.read_with(start, ReadOptions::default()).await
     }
 
-    /// Begins a read that goes on with new records as they are committed.
+    /// Begins a read that goes on with new records as they are committed. A start beyond the end waits for
+    /// that record.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// As [`Self::read`], except for [`Reason::Future`].
     pub async fn follow(&self, start: Start) -> Result<Reader, ApiError> {
         self.read_with(start, ReadOptions { follow: true, ..ReadOptions::default() }).await
     }

@@ -1,7 +1,7 @@
 //! Streams and snapshots in the Rust client.
 
 use anyhow::{Context as _, ensure};
-use tercet_client::v1::{NewRecord, StreamRecord, Trim};
+use tercet_client::v1::{NewRecord, Retention, StreamRecord, Trim};
 use tercet_client::{
     ApiError, Client, Outcome, Position, Reason, Replicated, Start, StreamHandle, SubmitOptions,
     to_status,
@@ -234,6 +234,31 @@ fn a_state_begins_with_the_latest_whole_snapshot() {
         source.append(["v", "w", "x", "y", "z"]).await?;
         refused(writer.snapshot_and_trim().await, Reason::Recreated)?;
         has(&text_of(&source), "vwxyz", 5).await
+    });
+}
+
+#[test]
+fn a_snapshot_deletes_nothing_but_older_snapshots() {
+    with_client("a_snapshot_deletes_nothing_but_older_snapshots", async |client| {
+        let [source, other, used] = ["s", "other", "used"].map(|name| client.stream(name));
+        for stream in [&source, &other, &used] {
+            stream.append(["a"]).await?;
+        }
+        text_of(&other).snapshot_and_trim().await?;
+        let limit = Retention { records: Some(2), ..Retention::default() };
+        client.stream("limited").create(limit).await?;
+        for (name, why) in [
+            ("used", "record 1 is no part of a snapshot"),
+            ("other.snapshot", "it has the snapshot of other"),
+            ("limited", "a limit would delete"),
+        ] {
+            let state = text_of(&source).with_snapshot_stream(name);
+            let error = refused(state.snapshot_and_trim().await, Reason::Invalid)?;
+            ensure!(error.message.contains(why), "{error}");
+        }
+        ensure!(source.info().await?.first_seq == 1 && used.info().await?.first_seq == 1);
+        ensure!(text_of(&other).read(|text| text.0 == b"a").await?);
+        Ok(())
     });
 }
 
