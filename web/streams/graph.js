@@ -1,11 +1,14 @@
 /** The small graphs of what the cluster writes. */
 import { h } from '../vendor/preact.js'
 import { duration, rounded } from './format.js'
-import { GAP, HISTORY } from './metrics.js'
+import { HISTORY } from './metrics.js'
 /** @import { Point } from './metrics.js' */
 
 /** The size of a graph in its own units. It is stretched to its box. */
 const [WIDTH, HEIGHT] = [300, 60]
+
+/** Points that are further apart than this have a missing one between them, in milliseconds. */
+const APART = 4000
 
 /** The upper bound of the last bucket of the latencies, in milliseconds. */
 const SLOWEST = 2621.44
@@ -29,7 +32,7 @@ export function stretches(points, valueOf) {
   const all = [[]]
   points.forEach((point, i) => {
     const value = valueOf(point)
-    if (value === null || point.at - points[i - 1]?.at > GAP) all.push([])
+    if (value === null || point.at - points[i - 1]?.at > APART) all.push([])
     if (value !== null) all[all.length - 1].push([point.at, value])
   })
   return all.filter(stretch => stretch.length > 0)
@@ -87,7 +90,7 @@ export function graphs(points, now, isCurrent) {
   return [
     graph(
       'Writes',
-      last ? perSecond(last.records) : '–',
+      last && last.records !== null ? perSecond(last.records) : '–',
       'records, in all streams',
       perSecond,
       point => point.records,

@@ -5,14 +5,15 @@
 export const HISTORY = 300_000
 
 /** Looks that are further apart than this give no rate, in milliseconds: the view was closed in between. */
-export const GAP = 20_000
+const GAP = 20_000
 
 /** The series of one node by their names with labels, and when it was asked. @typedef {{at: number, series: Map<string, number>}} Scrape */
 
 /**
  * What all nodes together did in a second. The latencies are upper bounds in milliseconds, null without
  * writes, and infinite beyond the last bucket. `reasons` are those of the refusals.
- * @typedef {{at: number, records: number, refusals: number, reasons: string[], median: number | null, p99: number | null}} Point
+ * Only a leader counts writes, so `records` and the latencies are null if its figures are missing.
+ * @typedef {{at: number, records: number | null, refusals: number, reasons: string[], median: number | null, p99: number | null}} Point
  */
 
 /**
@@ -31,15 +32,19 @@ export function parseMetrics(text) {
 
 /**
  * Sums up what nodes did between two scrapes of each. Returns null if no pair tells that.
- * @param {[Scrape | undefined, Scrape][]} pairs
+ * @param {[old?: Scrape, now?: Scrape, leads?: boolean][]} pairs
  * @param {number} at
  * @returns {Point | null}
  */
 export function pointOf(pairs, at) {
   /** @type {Map<string, number>} */
   const rates = new Map()
-  for (const [old, now] of pairs) {
-    if (!old || now.at <= old.at || now.at - old.at > GAP) continue
+  let isKnown = true
+  for (const [old, now, leads] of pairs) {
+    if (!old || !now || now.at <= old.at || now.at - old.at > GAP) {
+      if (leads) isKnown = false
+      continue
+    }
     const counters = [...now.series].filter(([name]) => /_total|_bucket/.test(name))
     const hasRestarted = counters.some(([name, value]) => value < (old.series.get(name) ?? 0))
     for (const [name, value] of counters) {
@@ -63,11 +68,11 @@ export function pointOf(pairs, at) {
   const all = buckets.at(-1)?.rate ?? 0
   const quantile = (/** @type {number} */ share) => {
     const bucket = buckets.find(({ rate }) => rate > 0 && rate >= all * share)
-    return bucket ? Number(bucket.label.replace('Inf', 'Infinity')) * 1000 : null
+    return bucket && isKnown ? Number(bucket.label.replace('Inf', 'Infinity')) * 1000 : null
   }
   return {
     at,
-    records: rates.get('records_total') ?? 0,
+    records: isKnown ? (rates.get('records_total') ?? 0) : null,
     refusals: refused.reduce((sum, { rate }) => sum + rate, 0),
     reasons: refused.map(({ label }) => label),
     median: quantile(0.5),

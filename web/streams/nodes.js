@@ -1,6 +1,8 @@
 /** The requests of the view. All are GETs, and go to the next node when one fails. */
 import { leaders, shownIds } from '../cluster.js'
+import { parseMetrics } from './metrics.js'
 /** @import { Visit } from '../visit.js' */
+/** @import { Scrape } from './metrics.js' */
 
 /** What docs/http.md describes. @typedef {string | {base64: string}} Bytes */
 /** @typedef {{age_ms: number | null, bytes: number | null, records: number | null}} Retention */
@@ -27,6 +29,9 @@ import { leaders, shownIds } from '../cluster.js'
 
 /** How long a node may take for an answer, in milliseconds. That includes the `wait` of a read. */
 const TIMEOUT = 5000
+
+/** How long a round of the survey waits for a node, in milliseconds. */
+const PATIENCE = 1000
 
 /** A request that has failed. `reason` is that of docs/errors.md, or empty if no node has said one. */
 export class Failure extends Error {
@@ -55,6 +60,8 @@ export class Nodes {
   addresses
   /** The nodes whose last request has failed. @type {Set<number>} */
   #failed = new Set()
+  /** By node: ends what `ask` waits for there. @type {Record<number, AbortController>} */
+  #turns = {}
   #visit
 
   /** @param {Visit} visit */
@@ -72,16 +79,17 @@ export class Nodes {
    * @param {number} id
    * @param {string} path
    * @param {AbortSignal} signal
+   * @param {AbortSignal} turn ends the request as one without an answer
    * @returns {Promise<{text: string, generation: string | undefined}>}
    */
-  async askNode(id, path, signal) {
+  async askNode(id, path, signal, turn = signal) {
     const { isOfNode, home } = this.#visit
     const host = !isOfNode || id === home ? location.host : this.addresses[id]
     if (!host) throw new Failure(`The address of n${id} is not known.`)
     const address = `${location.protocol}//${host}/${isOfNode ? '' : `v1/nodes/${id}/`}${path}`
     try {
       const response = await fetch(address, {
-        signal: AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT)]),
+        signal: AbortSignal.any([signal, turn, AbortSignal.timeout(TIMEOUT)]),
         headers: this.token && id !== home ? { authorization: `Bearer ${this.token}` } : {},
         cache: 'no-store',
       })
@@ -112,7 +120,8 @@ export class Nodes {
     let refusal
     for (const id of this.ids.toSorted((a, b) => rank(a) - rank(b))) {
       try {
-        const { text, generation } = await this.askNode(id, `v1/${path}?${query}`, signal)
+        const turn = (this.#turns[id] ??= new AbortController()).signal
+        const { text, generation } = await this.askNode(id, `v1/${path}?${query}`, signal, turn)
         this.source = id
         return { body: JSON.parse(text), generation }
       } catch (error) {
@@ -121,6 +130,80 @@ export class Nodes {
       }
     }
     throw refusal ?? new Failure('No node answers.')
+  }
+
+  /**
+   * Lets `ask` go on to the next node, if it waits for this one.
+   * @param {number} id
+   */
+  passOver(id) {
+    this.#failed.add(id)
+    this.#turns[id]?.abort()
+    delete this.#turns[id]
+  }
+}
+
+/**
+ * What a node has said since the last round; `old` is its scrape before. One that is late has only its `id`.
+ * @typedef {{id: number, status?: Status, old?: Scrape, scrape?: Scrape, failure?: Failure}} Answer
+ */
+
+/** Asks each node for its status and metrics on its own, so that one that hangs holds up no other. */
+export class Survey {
+  /** The last metrics of each node. @type {Map<number, Scrape>} */
+  scrapes = new Map()
+  /** @type {Map<number, Answer>} */
+  #answers = new Map()
+  /** @type {Set<number>} */
+  #asked = new Set()
+  #nodes
+  #signal
+
+  /**
+   * @param {Nodes} nodes
+   * @param {AbortSignal} signal
+   */
+  constructor(nodes, signal) {
+    this.#nodes = nodes
+    this.#signal = signal
+  }
+
+  /**
+   * Asks the nodes that owe no answer. A late answer counts in the next round.
+   * @returns {Promise<Answer[]>}
+   */
+  async round(patience = PATIENCE) {
+    const { ids } = this.#nodes
+    const polls = ids.filter(id => !this.#asked.has(id)).map(id => this.#poll(id))
+    await Promise.race([Promise.all(polls), pause(patience, this.#signal)])
+    const answers = ids.map(id => this.#answers.get(id) ?? { id })
+    const hasLeader = answers.some(({ status }) => status?.role === 'leader')
+    for (const { id, status } of answers)
+      if (status) this.#answers.delete(id)
+      else if (hasLeader) this.#nodes.passOver(id)
+    return answers
+  }
+
+  /** @param {number} id */
+  async #poll(id) {
+    const nodes = this.#nodes
+    this.#asked.add(id)
+    try {
+      /** @type {Status} */
+      const status = JSON.parse((await nodes.askNode(id, 'v1/status', this.#signal)).text)
+      for (const { id, client_address } of status.members ?? [])
+        if (client_address) nodes.addresses[id] = client_address
+      const at = performance.now()
+      const metrics = await nodes.askNode(id, 'metrics', this.#signal).catch(() => undefined)
+      const scrape = metrics && { at, series: parseMetrics(metrics.text) }
+      // An answer that no round has taken must not lose what it counted.
+      const old = this.#answers.get(id)?.old ?? this.scrapes.get(id)
+      this.#answers.set(id, { id, status, old, scrape })
+      if (scrape) this.scrapes.set(id, scrape)
+    } catch (error) {
+      this.#answers.set(id, { id, failure: /** @type {Failure} */ (error) })
+    }
+    this.#asked.delete(id)
   }
 }
 

@@ -7,21 +7,21 @@ import { keyList } from '../dialogs.js'
 import { element, hasDialog, showDialog } from '../screen.js'
 import { h, render } from '../vendor/preact.js'
 import { bytesOf, localTime } from './format.js'
-import { HISTORY, Rates, parseMetrics, pointOf } from './metrics.js'
-import { Failure, Nodes, pathOf, pause } from './nodes.js'
+import { HISTORY, Rates, pointOf } from './metrics.js'
+import { Failure, Nodes, Survey, pathOf, pause } from './nodes.js'
 import { overview } from './overview.js'
 import { fromAddress, jumpOf, toAddress } from './place.js'
 import { Reader } from './reader.js'
 import { streamScreen } from './records.js'
 /** @import { Visit } from '../visit.js' */
-/** @import { Point, Scrape } from './metrics.js' */
+/** @import { Point } from './metrics.js' */
 /** @import { Page, Params, Status, Stream } from './nodes.js' */
 /** @import { Place } from './place.js' */
 /** @import { Excerpt } from './reader.js' */
 
 /**
  * A node `isUnreached` if it runs, but gives this page no status.
- * @typedef {{id: number, role: string, address: string, status: Status | null, isUnreached: boolean}} NodeRow
+ * @typedef {{id: number, role: string, address: string, status?: Status, isUnreached: boolean}} NodeRow
  */
 
 /**
@@ -79,8 +79,6 @@ export class StreamsView {
   #isShown = false
   /** What makes sure that all pages are of one history. @type {Params} */
   #pinned = {}
-  /** The last metrics of each node. @type {Map<number, Scrape>} */
-  #scrapes = new Map()
   /** By the `after` of a page of the list: that of the page before it. @type {Map<string, string | undefined>} */
   #trail = new Map()
 
@@ -141,7 +139,8 @@ export class StreamsView {
       addEventListener('keydown', event => this.#onKey(event), { signal })
       this.#state.explained = undefined
       repeat(signal, () => this.#explain(signal))
-      repeat(signal, () => this.#survey(signal))
+      const survey = new Survey(this.#nodes, signal)
+      repeat(signal, () => this.#survey(survey, signal), REFRESH)
     }
     this.#enter(fromAddress(location.hash), isNew)
   }
@@ -217,43 +216,33 @@ export class StreamsView {
   }
 
   /**
-   * Asks all nodes how they are.
+   * Shows how the nodes are.
+   * @param {Survey} survey
    * @param {AbortSignal} signal
    */
-  async #survey(signal) {
+  async #survey(survey, signal) {
     const nodes = this.#nodes
-    const ask = async (/** @type {number} */ id) => {
-      try {
-        /** @type {Status} */
-        const status = JSON.parse((await nodes.askNode(id, 'v1/status', signal)).text)
-        for (const { id, client_address } of status.members ?? [])
-          if (client_address) nodes.addresses[id] = client_address
-        const at = performance.now()
-        const metrics = await nodes.askNode(id, 'metrics', signal).catch(() => null)
-        return { id, status, scrape: metrics && { at, series: parseMetrics(metrics.text) }, isLocked: false }
-      } catch (error) {
-        return { id, status: null, scrape: null, isLocked: error instanceof Failure && error.status === 401 }
-      }
-    }
-    const answers = await Promise.all(nodes.ids.map(ask))
+    const answers = await survey.round()
     if (signal.aborted) return
     const surveyed = performance.now()
-    /** @type {[Scrape | undefined, Scrape][]} */
-    const pairs = answers.flatMap(({ id, scrape }) => (scrape ? [[this.#scrapes.get(id), scrape]] : []))
-    for (const { id, scrape } of answers) if (scrape) this.#scrapes.set(id, scrape)
-    const points = this.#state.points
-      .concat(pointOf(pairs, surveyed) ?? [])
-      .filter(({ at }) => surveyed - at <= HISTORY)
     const { members, silentSince } = this.#visit.cluster
-    const rows = answers.map(({ id, status }) => {
+    const rows = answers.map(({ id, status, failure }) => {
       const seen = members[id - 1]
-      const isUnreached = !status && silentSince === null && runs(seen)
+      const isUnreached = !!failure && silentSince === null && runs(seen)
       const role = status?.role ?? (isUnreached ? seen.role : 'no answer')
       const { state = 'voter' } = status?.members?.find(member => member.id === id) ?? {}
       return { id, status, isUnreached, address: nodes.addresses[id], role: state === 'voter' ? role : state }
     })
-    const needsToken = this.#visit.isOfNode && answers.some(({ isLocked }) => isLocked)
-    const totals = this.#scrapes.get(nodes.source)?.series
+    const leading = [...this.#state.rows, ...rows].filter(({ role }) => role === 'leader')
+    const leads = (/** @type {number} */ id) =>
+      [...leading, ...leaders(this.#visit.cluster).slice(0, 1)].some(leader => leader.id === id)
+    const point = pointOf(
+      answers.map(({ id, old, scrape }) => [old, scrape, leads(id)]),
+      surveyed,
+    )
+    const points = this.#state.points.concat(point ?? []).filter(({ at }) => surveyed - at <= HISTORY)
+    const needsToken = this.#visit.isOfNode && answers.some(({ failure }) => failure?.status === 401)
+    const totals = survey.scrapes.get(nodes.source)?.series
     this.#change({ surveyed, rows, points, totals, needsToken, hasToken: nodes.token !== '' })
   }
 
@@ -462,14 +451,17 @@ export class StreamsView {
 
 /**
  * Does a job again and again. Slow answers lengthen the pause, so that a busy cluster is asked less often.
+ * A single one does not: it may have waited for a node that hangs.
  * @param {AbortSignal} signal
  * @param {() => Promise<void>} job
+ * @param {number} longest the longest pause
  */
-async function repeat(signal, job) {
-  while (!signal.aborted) {
-    const begun = performance.now()
+async function repeat(signal, job, longest = 3 * REFRESH) {
+  for (let took = 0; !signal.aborted;) {
+    const [begun, before] = [performance.now(), took]
     await job()
-    await pause(Math.min(3 * REFRESH, Math.max(REFRESH, 5 * (performance.now() - begun))), signal)
+    took = performance.now() - begun
+    await pause(Math.min(longest, Math.max(REFRESH, 5 * Math.min(before, took))), signal)
   }
 }
 

@@ -1,12 +1,14 @@
 /** The parts of the view of the streams that need no browser. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { newCluster, reduce } from '../cluster.js'
 import { hexDump, indented, localTime, retention, size, visible } from '../streams/format.js'
 import { ceiling, stretches } from '../streams/graph.js'
 import { Rates, parseMetrics, pointOf } from '../streams/metrics.js'
-import { Failure } from '../streams/nodes.js'
+import { Failure, Nodes, Survey } from '../streams/nodes.js'
 import { fromAddress, jumpOf, toAddress } from '../streams/place.js'
 import { Reader, SEARCHED_MAX, SHOWN_MAX } from '../streams/reader.js'
+import { state } from './items.js'
 
 /** Returns a seeded source of numbers below a bound. */
 function random(seed) {
@@ -183,6 +185,9 @@ tercet_stream_bytes{stream="records_total"} 9
     p99: Infinity,
   })
   assert.equal(pointOf([restarted], 5).p99, null)
+  const { records, p99, refusals } = pointOf([steady, [undefined, undefined, true]], 5)
+  assert.deepEqual([records, p99, refusals], [null, null, 2], 'without the leader')
+  assert.equal(pointOf([steady, [undefined, undefined, false]], 5).records, 100)
   assert.equal(pointOf([[undefined, steady[1]]], 5), null)
   assert.equal(pointOf([[steady[0], { ...steady[1], at: 60_000 }]], 5), null)
 })
@@ -198,10 +203,37 @@ test('a stream that is created again has no rate at first', () => {
 
 test('a graph has a round top, and gaps where nothing is known', () => {
   assert.deepEqual([0, 1.2, 5, 51, 999].map(ceiling), [1, 2, 5, 100, 1000])
-  const points = [0, 2000, 4000, 6000, 60_000].map(at => ({ at }))
+  const points = [0, 2000, 4000, 6000, 12_000].map(at => ({ at }))
   const drawn = stretches(points, ({ at }) => (at === 4000 ? null : 1))
   assert.deepEqual(
     drawn.map(stretch => stretch.map(([at]) => at)),
-    [[0, 2000], [6000], [60_000]],
+    [[0, 2000], [6000], [12_000]],
   )
+})
+
+test('a node that hangs holds up neither the survey nor a read', { timeout: 4000 }, async context => {
+  globalThis.location = { protocol: 'http:', host: 'page' }
+  const hung = []
+  context.mock.method(globalThis, 'fetch', async (address, { signal }) => {
+    const [, id, path] = /nodes\/(\d)\/(.*)/.exec(address)
+    if (id === '1' && hung.length < 2)
+      await new Promise((resolve, reject) => {
+        hung.push(resolve)
+        signal.onabort = reject
+      })
+    const role = id === '2' ? 'leader' : 'follower'
+    return new Response(path === 'metrics' ? 'tercet_records_total 1' : JSON.stringify({ role }))
+  })
+  const cluster = [1, 2, 3].reduce((cluster, id) => reduce(cluster, state(id, {})), newCluster(3))
+  const nodes = new Nodes({ cluster, addresses: {} })
+  const { signal } = new AbortController()
+  const survey = new Survey(nodes, signal)
+  const roles = async () => (await survey.round(200)).map(({ status }) => status?.role)
+  const read = nodes.ask('explain', {}, signal)
+  for (let i = 0; i < 2; i++) assert.deepEqual(await roles(), [undefined, 'leader', 'follower'])
+  await read
+  assert.equal(nodes.source, 2)
+  hung[1]()
+  await roles()
+  assert.deepEqual(await roles(), ['follower', 'leader', 'follower'])
 })
