@@ -51,17 +51,36 @@ export function board(play, moment, place) {
 }
 
 /** @param {Layout} place */
-function headers(place) {
+export function headers(place) {
   const y = place.top - (place.size === 'phone' ? 12 : 14)
+  const { labels, isWide } = indexLabels(place)
   return group(
     { class: 'soft' },
     hasVotes(place) && text(place.vote, y, place.small, 'vote', { class: 'middle' }),
-    place.first > 1 && !place.isBar && text(place.log - 8, y, place.small, '…', { class: 'end' }),
-    indexes(place).map(index => text(columnMiddle(place, index), y, place.small, index, { class: 'middle' })),
+    place.first > 1 && !place.isBar && !isWide && text(place.log - 8, y, place.small, '…', { class: 'end' }),
+    labels.map(({ index, x }) => text(x, y, place.small, index, { class: 'middle' })),
     place.isBar && text(place.log, y, place.small, inGroups(place.first)),
     place.isBar && text(logEnd(place), y, place.small, inGroups(place.last), { class: 'end' }),
     numberColumns(place).map(({ label, end }) => text(end, y, place.small - 0.5, label, { class: 'end' })),
   )
+}
+
+/**
+ * Returns as many labels of columns as fit, counted from the last, and whether the first takes the place of the `…`.
+ * @param {Layout} place
+ */
+function indexLabels(place) {
+  const { last, cell, small } = place
+  // The widest digit, so that the labels stay put while the log grows.
+  const width = textWidth('0', small) * String(last).length
+  // Two digits fit above the narrowest cell.
+  const step = last < 100 ? 1 : Math.ceil((width + 4) / (cell.width + cell.gap))
+  const shift = Math.min(0, place.width - width / 2 - columnMiddle(place, last))
+  const isInside = (/** @type {number} */ x) => x - width / 2 > place.log - 6
+  const labels = indexes(place)
+    .map(index => ({ index, x: columnMiddle(place, index) + shift }))
+    .filter(({ index, x }) => index === last || ((last - index) % step === 0 && isInside(x)))
+  return { labels, isWide: labels.some(({ x }) => !isInside(x)) }
 }
 
 /**
