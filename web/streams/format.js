@@ -74,6 +74,13 @@ export const visible = text =>
     character => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
   )
 
+/**
+ * Replaces the escapes of JSON by their characters.
+ * @param {string} text
+ */
+export const unescaped = text =>
+  text.replace(/(?:\\(?:u[\da-fA-F]{4}|["\\/bfnrt])){1,1000}/g, escapes => JSON.parse(`"${escapes}"`))
+
 /** @param {Uint8Array} bytes */
 export const hex = bytes => Array.from(bytes, byte => byte.toString(16).padStart(2, '0')).join(' ')
 

@@ -1,5 +1,5 @@
 /** Pages of records: forwards, backwards, filtered, and as they come. Nodes read only forwards, and do not filter. */
-import { bytesOf } from './format.js'
+import { bytesOf, unescaped } from './format.js'
 import { Failure } from './nodes.js'
 /** @import { Bytes, Page, Params, StreamRecord } from './nodes.js' */
 
@@ -113,7 +113,13 @@ export class Reader {
   #matches(record) {
     const text = (/** @type {Bytes} */ part) =>
       typeof part === 'string' ? part : new TextDecoder().decode(bytesOf(part))
-    return !this.#find || partsOf(record).some(part => text(part).toLowerCase().includes(this.#find))
+    const has = (/** @type {string} */ text) => text.toLowerCase().includes(this.#find)
+    return (
+      !this.#find ||
+      partsOf(record)
+        .map(text)
+        .some(part => has(part) || has(unescaped(part)))
+    )
   }
 }
 

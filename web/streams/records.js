@@ -10,6 +10,7 @@ import {
   localTime,
   retention,
   size,
+  unescaped,
   visible,
 } from './format.js'
 import { form, lag, lagging, pager, rate } from './overview.js'
@@ -218,7 +219,9 @@ function short(value, find = '') {
       length > 48 && ' …',
     ]
   }
-  const at = find ? value.search(new RegExp(find.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'), 'iu')) : -1
+  const pattern = find && new RegExp(find.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'), 'iu')
+  if (pattern && !pattern.test(value) && pattern.test(unescaped(value))) value = unescaped(value)
+  const at = pattern ? value.search(pattern) : -1
   if (at < 0) return visible(value.slice(0, IN_ROW)) + (value.length > IN_ROW ? '…' : '')
   const [start, end] = [at > 40 ? at - 24 : 0, at + find.length]
   return [

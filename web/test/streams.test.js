@@ -133,6 +133,22 @@ test('paging either way gives each record that matches exactly once', async () =
   }
 })
 
+test('a search sees through the escapes of JSON, and also finds them as they are written', async () => {
+  const values = [
+    String.raw`{"name":"M\u00FCller"}`,
+    String.raw`["a\/b \"\ud83d\ude00\""]`,
+    String.raw`"M\\u00fcller \u12"`,
+  ]
+  const all = values.map((value, i) => ({ seq: i + 1, value }))
+  const read = async ({ limit }) => ({ records: limit ? all : [], next_seq: 4, first_seq: 1, end_seq: 4 })
+  for (const [find, found] of [
+    ['müller', [1]],
+    ['a/b "😀"', [2]],
+    ['u00fc', [1, 3]],
+  ])
+    assert.deepEqual(numbers(await new Reader(read, find).forwards(1)), found, find)
+})
+
 test('a search stops at its limit, and says how far it came', async () => {
   const reader = new Reader(served(1, 120_001).read, 'value 5;')
   assert.deepEqual(await reader.backwards(), { from: 120_001 - SEARCHED_MAX, to: 120_001, records: [] })
