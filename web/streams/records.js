@@ -25,8 +25,8 @@ const IN_ROW = 300
 const IN_DETAIL = 200_000
 const BYTES_IN_DETAIL = 4096
 
-/** How many consumers are named. */
-const CONSUMERS_NAMED = 12
+/** How many consumers are named. The others fold out. */
+const CONSUMERS_NAMED = 3
 
 /**
  * @param {ViewState} state
@@ -75,11 +75,17 @@ function figures(stream, { rates }) {
   const figure = (/** @type {string} */ name, /** @type {ComponentChildren} */ value, kind = '') =>
     h('div', { class: kind }, h('dt', null, name), h('dd', null, value))
   const more = stream.consumers.length - CONSUMERS_NAMED
-  const consumers = lagging(stream, CONSUMERS_NAMED).map(consumer => {
+  const consumers = lagging(stream, Infinity).map(consumer => {
     const href = toAddress({ stream: stream.name, from: consumer.next_seq })
     const title = `Goes on at record ${grouped(consumer.next_seq)}. ${consumer.note}`
     return h('span', null, h('a', { href, title }, consumer.name), ' ', lag(consumer, stream))
   })
+  const others = h(
+    'details',
+    null,
+    h('summary', null, `and ${grouped(more)} more`),
+    h('div', null, consumers.slice(CONSUMERS_NAMED)),
+  )
   return h(
     'dl',
     { class: 'figures' },
@@ -88,7 +94,7 @@ function figures(stream, { rates }) {
     figure('Rate', rate(rates.of(stream))),
     figure('Retention', retention(stream.retention)),
     consumers.length > 0 &&
-      figure('Consumers', [consumers, more > 0 && `and ${grouped(more)} more`], 'consumers'),
+      figure('Consumers', [consumers.slice(0, CONSUMERS_NAMED), more > 0 && others], 'consumers'),
   )
 }
 

@@ -210,6 +210,18 @@ test('streams and records', async context => {
     await close()
   })
 
+  await context.test('most consumers are folded away', async () => {
+    await fill(node, 'busy', 1, 31)
+    for (const n of range(1, 25)) await send(node, 'PUT', `streams/busy/consumers/worker-${n}?next_seq=${n}`)
+    const { page, close } = await open(`${node}#stream=busy`, PHONE)
+    await has(page, 'summary', 'and 21 more')
+    assert.equal(await page.locator('.consumers a:visible').count(), 3)
+    await page.click('#streams summary')
+    await page.getByRole('link', { name: 'worker-24' }).click()
+    await lists(page, 24, 31)
+    await close()
+  })
+
   await context.test('a search says how far it came, and goes on', async () => {
     await fill(node, 'long', 1, 60_001)
     const { page, close } = await open(`${cluster.page}#stream=long`)
