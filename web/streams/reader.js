@@ -5,7 +5,8 @@ import { Failure } from './nodes.js'
 
 /**
  * `records` are all that match among those from `from` up to, but without, `to`.
- * @typedef {{from: number, to: number, records: StreamRecord[]}} Excerpt
+ * It `isOvertaken` if a trim took the records before it while they were followed.
+ * @typedef {{from: number, to: number, records: StreamRecord[], isOvertaken?: boolean}} Excerpt
  */
 
 /** The most records of an excerpt, and the number of their characters at which it takes no more. */
@@ -89,11 +90,12 @@ export class Reader {
     const page = await this.#readFrom(excerpt.to, this.#chunk, '2s')
     const isBehind = page.next_seq < page.end_seq
     if (isBehind && !this.#find) return { ...(await this.backwards()), isBehind: false }
-    const old = startOf(page) > excerpt.to ? empty(startOf(page)) : excerpt
+    const old = startOf(page) > excerpt.to ? { ...empty(startOf(page)), isOvertaken: true } : excerpt
     const all = [...old.records, ...page.records.filter(record => this.#matches(record))]
     const kept = empty(page.next_seq)
     while (all.length > 0 && !isFull(kept)) kept.records.unshift(...all.splice(-1))
-    return { ...kept, from: all.length > 0 ? all[all.length - 1].seq + 1 : old.from, isBehind }
+    const from = all.length > 0 ? all[all.length - 1].seq + 1 : old.from
+    return { ...kept, from, isBehind, isOvertaken: old.isOvertaken && from === old.from }
   }
 
   /**

@@ -141,7 +141,8 @@ function notices(
   if (reason === 'WRONG_CLUSTER') return [[`The cluster has been recovered or restored.${kept} `, again]]
   const first = stream?.first_seq ?? 0
   const wanted = place.record ?? place.from ?? Infinity
-  const isTrimmed = !isReading && !place.follow && Math.min(wanted, excerpt?.from ?? Infinity) < first
+  const isTrimmed =
+    !isReading && (excerpt?.isOvertaken || Math.min(wanted, excerpt?.from ?? Infinity) < first)
   const isMissing =
     !isReading && stream && place.record && excerpt && place.record >= Math.max(excerpt.to, stream.next_seq)
   return [
@@ -167,7 +168,7 @@ const nothing = ({ from, to }, { place }) =>
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-function footer({ place, stream, excerpt, isReading, source }, actions) {
+function footer({ place, stream, excerpt, isReading, readFailure, source }, actions) {
   const { find, follow } = place
   const { from = 0, to = 0, records = [] } = excerpt ?? {}
   const older = stream && excerpt ? Math.max(0, from - stream.first_seq) : 0
@@ -177,10 +178,15 @@ function footer({ place, stream, excerpt, isReading, source }, actions) {
   const others = [older > 0 && `${grouped(older)} older`, newer > 0 && `${grouped(newer)} newer`]
     .filter(Boolean)
     .join(' and ')
-  const shown = find ? `${grouped(records.length)} found in records ${range}.` : `Records ${range}.`
+  const trimmed = records.filter(({ seq }) => seq < (stream?.first_seq ?? 0)).length
+  const gone = trimmed > 0 ? `, ${grouped(trimmed)} of them trimmed` : ''
+  const shown = `${find ? `${grouped(records.length)} found in records` : 'Records'} ${range}${gone}.`
   const unsearched = others ? ` Not searched: ${others}.` : ' That is the whole stream.'
   const hasRange = !isReading && from < to
-  const aside = [hasRange && !find && others, `${follow ? 'following' : 'read from'} n${source}`]
+  const aside = [
+    hasRange && !find && others,
+    `${follow && !readFailure ? 'following' : 'read from'} n${source}`,
+  ]
   const go = (/** @type {object} */ where) => () => actions.go({ stream: place.stream, find, ...where })
   return h(
     'footer',

@@ -176,6 +176,7 @@ test('following keeps only the latest records, and claims no range that it has n
   stream.first = 8900
   const last = await filter.extended(next)
   assert.deepEqual([last.from, last.to, numbers(last)], [8900, 9001, [8900, 9000]])
+  assert.ok(!next.isOvertaken && last.isOvertaken && (await filter.extended(last)).isOvertaken)
 })
 
 test('rates and latencies are differences, summed over nodes, also across a restart', () => {
