@@ -45,7 +45,8 @@ const sequenceNumber = text => (/^\d{1,15}$/.test(text) && Number(text)) || unde
 
 /**
  * Reads where someone wants to go: a number, a time such as `14:05` or `2026-12-24 18:00`, or an age
- * such as `5m`. A time without a zone is local. Returns null for anything else.
+ * such as `1h30m`. A time without a zone is local, and one without a day is the last that has passed.
+ * Returns null for anything else.
  * @param {string} text
  * @param {Date} now
  * @returns {{seq: number} | {time: number} | null}
@@ -54,13 +55,23 @@ export function jumpOf(text, now) {
   text = text.trim()
   const seq = sequenceNumber(text.replace(/^#|\s(?=\d{3}\b)/g, ''))
   if (seq) return { seq }
-  const age = /^-?(\d{1,6}) ?(s|m|min|h|d)( ago)?$/.exec(text)
-  const seconds = { s: 1, m: 60, h: 3600, d: 86400 }[age?.[2][0] ?? '']
-  if (age && seconds) return { time: Math.max(0, now.getTime() - Number(age[1]) * seconds * 1000) }
+  if (/^-?(\d{1,6} ?(s|m|min|h|d) ?)+( ago)?$/.test(text)) {
+    let time = now.getTime()
+    for (const [, count, unit] of text.matchAll(/(\d+) ?(\D)/g))
+      time -= Number(count) * ({ m: 60, h: 3600, d: 86400 }[unit] ?? 1) * 1000
+    return { time: Math.max(0, time) }
+  }
   const parts = /^(\d{4}-\d\d-\d\d)?[T ]?(\d\d?:\d\d(?::\d\d(?:\.\d+)?)?)? ?(Z|[+-]\d\d:\d\d)?$/.exec(text)
   if (!parts?.[1] && !parts?.[2]) return null
-  const [, date = dayOf(now), clock = '00:00', zone = ''] = parts
-  const time = Date.parse(`${date}T${clock.replace(/^\d:/, '0$&')}${zone}`)
+  const [, date, clock = '00:00', zone = ''] = parts
+  const on = (/** @type {string} */ day) => Date.parse(`${day}T${clock.replace(/^\d:/, '0$&')}${zone}`)
+  if (!date) {
+    // In another zone it may be tomorrow already, or still yesterday.
+    const days = [1, 0, -1, -2].map(by => new Date(now.getFullYear(), now.getMonth(), now.getDate() + by))
+    const time = days.map(day => on(dayOf(day))).find(time => time <= now.getTime())
+    return time ? { time } : null
+  }
+  const time = on(date)
   // The parser takes February 30 for a day in March.
   if (Number.isNaN(time) || !new Date(date).toISOString().startsWith(date)) return null
   return { time: Math.max(0, time) }

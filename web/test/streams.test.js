@@ -91,6 +91,10 @@ test('a jump goes to a number, a time or an age', () => {
     [' 12 345 ', { seq: 12345 }],
     ['#7', { seq: 7 }],
     ['5m', local(2026, 11, 24, 18, 25)],
+    ['1h30m', local(2026, 11, 24, 17, 0)],
+    ['1 d 2 min 5s ago', local(2026, 11, 23, 18, 27, 55)],
+    ['18:30', local(2026, 11, 24, 18, 30)],
+    ['23:50', local(2026, 11, 23, 23, 50)],
     ['9:05', local(2026, 11, 24, 9, 5)],
     ['2026-12-01', local(2026, 11, 1)],
     ['2026-12-01 10:00:01.500', local(2026, 11, 1, 10, 0, 1, 500)],
@@ -98,7 +102,19 @@ test('a jump goes to a number, a time or an age', () => {
     ['999999d', { time: 0 }],
   ])
     assert.deepEqual(jumpOf(text, now), target, text)
-  for (const text of ['', '0', 'Z', 'soon', '25:00', '2026-02-30', '2026-13-01', '1.5', '9'.repeat(20)])
+  for (const text of [
+    '',
+    '0',
+    'Z',
+    'soon',
+    '25:00',
+    '2026-02-30',
+    '2026-13-01',
+    '1.5',
+    '1h30',
+    '5ms',
+    '9'.repeat(20),
+  ])
     assert.equal(jumpOf(text, now), null, text)
 })
 
