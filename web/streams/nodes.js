@@ -27,7 +27,7 @@ import { parseMetrics } from './metrics.js'
  */
 /** @typedef {{[name: string]: string | number | undefined}} Params */
 
-/** How long a node may take for an answer, in milliseconds. That includes the `wait` of a read. */
+/** How long a node may take for an answer, in milliseconds. */
 const TIMEOUT = 5000
 
 /** How long a round of the survey waits for a node, in milliseconds. */

@@ -81,13 +81,14 @@ export class Reader {
   }
 
   /**
-   * Waits a moment for new records, and returns the excerpt with them, and without the oldest.
+   * Returns the excerpt with the new records, and without the oldest. It does not wait for any: that would
+   * hold one of the six connections that all tabs of a browser have to a host.
    * Without a filter it skips what would be pushed out at once.
    * @param {Excerpt} excerpt
    * @returns {Promise<Excerpt & {isBehind: boolean}>}
    */
   async extended(excerpt) {
-    const page = await this.#readFrom(excerpt.to, this.#chunk, '2s')
+    const page = await this.#readFrom(excerpt.to, this.#chunk)
     const isBehind = page.next_seq < page.end_seq
     if (isBehind && !this.#find) return { ...(await this.backwards()), isBehind: false }
     const old = startOf(page) > excerpt.to ? { ...empty(startOf(page)), isOvertaken: true } : excerpt
@@ -102,10 +103,9 @@ export class Reader {
    * Reads from a number, or from the first record if a trim has passed that.
    * @param {number} from
    * @param {number} limit
-   * @param {string} [wait]
    */
-  #readFrom(from, limit, wait) {
-    return this.#read({ from, limit, wait }).catch(error => {
+  #readFrom(from, limit) {
+    return this.#read({ from, limit }).catch(error => {
       if (error instanceof Failure && error.reason === 'TRIMMED') return this.#read({ limit })
       throw error
     })

@@ -48,7 +48,7 @@ import { streamScreen } from './records.js'
 
 /** The pauses between two looks at the cluster, and between two reads while following, in milliseconds. */
 const REFRESH = 2000
-const FOLLOW_EVERY = 250
+const FOLLOW_EVERY = 500
 
 /** How many streams a page of the list has. */
 const LISTED = 50

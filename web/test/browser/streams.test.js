@@ -222,6 +222,18 @@ test('streams and records', async context => {
     await close()
   })
 
+  await context.test('five tabs of one browser follow', async () => {
+    await fill(node, 'shared', 1, 3)
+    const { page, close } = await open(`${cluster.page}#stream=shared&follow`)
+    const waiting = []
+    page.context().on('request', request => request.url().includes('wait=') && waiting.push(request.url()))
+    for (const _ of range(1, 5)) await (await page.context().newPage()).goto(page.url())
+    await fill(node, 'shared', 3, 5)
+    for (const tab of page.context().pages()) await lists(tab, 1, 5)
+    assert.deepEqual(waiting, [])
+    await close()
+  })
+
   await context.test('a search says how far it came, and goes on', async () => {
     await fill(node, 'long', 1, 60_001)
     const { page, close } = await open(`${cluster.page}#stream=long`)
