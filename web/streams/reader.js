@@ -1,11 +1,12 @@
 /** Pages of records: forwards, backwards, filtered, and as they come. Nodes read only forwards, and do not filter. */
-import { bytesOf } from './format.js'
+import { bytesOf, unescaped } from './format.js'
 import { Failure } from './nodes.js'
 /** @import { Bytes, Page, Params, StreamRecord } from './nodes.js' */
 
 /**
  * `records` are all that match among those from `from` up to, but without, `to`.
- * @typedef {{from: number, to: number, records: StreamRecord[]}} Excerpt
+ * It `isOvertaken` if a trim took the records before it while they were followed.
+ * @typedef {{from: number, to: number, records: StreamRecord[], isOvertaken?: boolean}} Excerpt
  */
 
 /** The most records of an excerpt, and the number of their characters at which it takes no more. */
@@ -80,30 +81,31 @@ export class Reader {
   }
 
   /**
-   * Waits a moment for new records, and returns the excerpt with them, and without the oldest.
+   * Returns the excerpt with the new records, and without the oldest. It does not wait for any: that would
+   * hold one of the six connections that all tabs of a browser have to a host.
    * Without a filter it skips what would be pushed out at once.
    * @param {Excerpt} excerpt
    * @returns {Promise<Excerpt & {isBehind: boolean}>}
    */
   async extended(excerpt) {
-    const page = await this.#readFrom(excerpt.to, this.#chunk, '2s')
+    const page = await this.#readFrom(excerpt.to, this.#chunk)
     const isBehind = page.next_seq < page.end_seq
     if (isBehind && !this.#find) return { ...(await this.backwards()), isBehind: false }
-    const old = startOf(page) > excerpt.to ? empty(startOf(page)) : excerpt
+    const old = startOf(page) > excerpt.to ? { ...empty(startOf(page)), isOvertaken: true } : excerpt
     const all = [...old.records, ...page.records.filter(record => this.#matches(record))]
     const kept = empty(page.next_seq)
     while (all.length > 0 && !isFull(kept)) kept.records.unshift(...all.splice(-1))
-    return { ...kept, from: all.length > 0 ? all[all.length - 1].seq + 1 : old.from, isBehind }
+    const from = all.length > 0 ? all[all.length - 1].seq + 1 : old.from
+    return { ...kept, from, isBehind, isOvertaken: old.isOvertaken && from === old.from }
   }
 
   /**
    * Reads from a number, or from the first record if a trim has passed that.
    * @param {number} from
    * @param {number} limit
-   * @param {string} [wait]
    */
-  #readFrom(from, limit, wait) {
-    return this.#read({ from, limit, wait }).catch(error => {
+  #readFrom(from, limit) {
+    return this.#read({ from, limit }).catch(error => {
       if (error instanceof Failure && error.reason === 'TRIMMED') return this.#read({ limit })
       throw error
     })
@@ -113,7 +115,13 @@ export class Reader {
   #matches(record) {
     const text = (/** @type {Bytes} */ part) =>
       typeof part === 'string' ? part : new TextDecoder().decode(bytesOf(part))
-    return !this.#find || partsOf(record).some(part => text(part).toLowerCase().includes(this.#find))
+    const has = (/** @type {string} */ text) => text.toLowerCase().includes(this.#find)
+    return (
+      !this.#find ||
+      partsOf(record)
+        .map(text)
+        .some(part => has(part) || has(unescaped(part)))
+    )
   }
 }
 

@@ -10,6 +10,7 @@ import {
   localTime,
   retention,
   size,
+  unescaped,
   visible,
 } from './format.js'
 import { form, lag, lagging, pager, rate } from './overview.js'
@@ -24,8 +25,8 @@ const IN_ROW = 300
 const IN_DETAIL = 200_000
 const BYTES_IN_DETAIL = 4096
 
-/** How many consumers are named. */
-const CONSUMERS_NAMED = 12
+/** How many consumers are named. The others fold out. */
+const CONSUMERS_NAMED = 3
 
 /**
  * @param {ViewState} state
@@ -74,11 +75,17 @@ function figures(stream, { rates }) {
   const figure = (/** @type {string} */ name, /** @type {ComponentChildren} */ value, kind = '') =>
     h('div', { class: kind }, h('dt', null, name), h('dd', null, value))
   const more = stream.consumers.length - CONSUMERS_NAMED
-  const consumers = lagging(stream, CONSUMERS_NAMED).map(consumer => {
+  const consumers = lagging(stream, Infinity).map(consumer => {
     const href = toAddress({ stream: stream.name, from: consumer.next_seq })
     const title = `Goes on at record ${grouped(consumer.next_seq)}. ${consumer.note}`
     return h('span', null, h('a', { href, title }, consumer.name), ' ', lag(consumer, stream))
   })
+  const others = h(
+    'details',
+    null,
+    h('summary', null, `and ${grouped(more)} more`),
+    h('div', null, consumers.slice(CONSUMERS_NAMED)),
+  )
   return h(
     'dl',
     { class: 'figures' },
@@ -87,7 +94,7 @@ function figures(stream, { rates }) {
     figure('Rate', rate(rates.of(stream))),
     figure('Retention', retention(stream.retention)),
     consumers.length > 0 &&
-      figure('Consumers', [consumers, more > 0 && `and ${grouped(more)} more`], 'consumers'),
+      figure('Consumers', [consumers.slice(0, CONSUMERS_NAMED), more > 0 && others], 'consumers'),
   )
 }
 
@@ -134,7 +141,8 @@ function notices(
   if (reason === 'WRONG_CLUSTER') return [[`The cluster has been recovered or restored.${kept} `, again]]
   const first = stream?.first_seq ?? 0
   const wanted = place.record ?? place.from ?? Infinity
-  const isTrimmed = !isReading && !place.follow && Math.min(wanted, excerpt?.from ?? Infinity) < first
+  const isTrimmed =
+    !isReading && (excerpt?.isOvertaken || Math.min(wanted, excerpt?.from ?? Infinity) < first)
   const isMissing =
     !isReading && stream && place.record && excerpt && place.record >= Math.max(excerpt.to, stream.next_seq)
   return [
@@ -160,7 +168,7 @@ const nothing = ({ from, to }, { place }) =>
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-function footer({ place, stream, excerpt, isReading, source }, actions) {
+function footer({ place, stream, excerpt, isReading, readFailure, source }, actions) {
   const { find, follow } = place
   const { from = 0, to = 0, records = [] } = excerpt ?? {}
   const older = stream && excerpt ? Math.max(0, from - stream.first_seq) : 0
@@ -170,10 +178,15 @@ function footer({ place, stream, excerpt, isReading, source }, actions) {
   const others = [older > 0 && `${grouped(older)} older`, newer > 0 && `${grouped(newer)} newer`]
     .filter(Boolean)
     .join(' and ')
-  const shown = find ? `${grouped(records.length)} found in records ${range}.` : `Records ${range}.`
+  const trimmed = records.filter(({ seq }) => seq < (stream?.first_seq ?? 0)).length
+  const gone = trimmed > 0 ? `, ${grouped(trimmed)} of them trimmed` : ''
+  const shown = `${find ? `${grouped(records.length)} found in records` : 'Records'} ${range}${gone}.`
   const unsearched = others ? ` Not searched: ${others}.` : ' That is the whole stream.'
   const hasRange = !isReading && from < to
-  const aside = [hasRange && !find && others, `${follow ? 'following' : 'read from'} n${source}`]
+  const aside = [
+    hasRange && !find && others,
+    `${follow && !readFailure ? 'following' : 'read from'} n${source}`,
+  ]
   const go = (/** @type {object} */ where) => () => actions.go({ stream: place.stream, find, ...where })
   return h(
     'footer',
@@ -218,7 +231,9 @@ function short(value, find = '') {
       length > 48 && ' …',
     ]
   }
-  const at = find ? value.search(new RegExp(find.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'), 'iu')) : -1
+  const pattern = find && new RegExp(find.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'), 'iu')
+  if (pattern && !pattern.test(value) && pattern.test(unescaped(value))) value = unescaped(value)
+  const at = pattern ? value.search(pattern) : -1
   if (at < 0) return visible(value.slice(0, IN_ROW)) + (value.length > IN_ROW ? '…' : '')
   const [start, end] = [at > 40 ? at - 24 : 0, at + find.length]
   return [

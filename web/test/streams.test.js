@@ -1,12 +1,14 @@
 /** The parts of the view of the streams that need no browser. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { newCluster, reduce } from '../cluster.js'
 import { hexDump, indented, localTime, retention, size, visible } from '../streams/format.js'
 import { ceiling, stretches } from '../streams/graph.js'
 import { Rates, parseMetrics, pointOf } from '../streams/metrics.js'
-import { Failure } from '../streams/nodes.js'
+import { Failure, Nodes, Survey } from '../streams/nodes.js'
 import { fromAddress, jumpOf, toAddress } from '../streams/place.js'
 import { Reader, SEARCHED_MAX, SHOWN_MAX } from '../streams/reader.js'
+import { state } from './items.js'
 
 /** Returns a seeded source of numbers below a bound. */
 function random(seed) {
@@ -89,6 +91,10 @@ test('a jump goes to a number, a time or an age', () => {
     [' 12 345 ', { seq: 12345 }],
     ['#7', { seq: 7 }],
     ['5m', local(2026, 11, 24, 18, 25)],
+    ['1h30m', local(2026, 11, 24, 17, 0)],
+    ['1 d 2 min 5s ago', local(2026, 11, 23, 18, 27, 55)],
+    ['18:30', local(2026, 11, 24, 18, 30)],
+    ['23:50', local(2026, 11, 23, 23, 50)],
     ['9:05', local(2026, 11, 24, 9, 5)],
     ['2026-12-01', local(2026, 11, 1)],
     ['2026-12-01 10:00:01.500', local(2026, 11, 1, 10, 0, 1, 500)],
@@ -96,7 +102,19 @@ test('a jump goes to a number, a time or an age', () => {
     ['999999d', { time: 0 }],
   ])
     assert.deepEqual(jumpOf(text, now), target, text)
-  for (const text of ['', '0', 'Z', 'soon', '25:00', '2026-02-30', '2026-13-01', '1.5', '9'.repeat(20)])
+  for (const text of [
+    '',
+    '0',
+    'Z',
+    'soon',
+    '25:00',
+    '2026-02-30',
+    '2026-13-01',
+    '1.5',
+    '1h30',
+    '5ms',
+    '9'.repeat(20),
+  ])
     assert.equal(jumpOf(text, now), null, text)
 })
 
@@ -131,6 +149,22 @@ test('paging either way gives each record that matches exactly once', async () =
   }
 })
 
+test('a search sees through the escapes of JSON, and also finds them as they are written', async () => {
+  const values = [
+    String.raw`{"name":"M\u00FCller"}`,
+    String.raw`["a\/b \"\ud83d\ude00\""]`,
+    String.raw`"M\\u00fcller \u12"`,
+  ]
+  const all = values.map((value, i) => ({ seq: i + 1, value }))
+  const read = async ({ limit }) => ({ records: limit ? all : [], next_seq: 4, first_seq: 1, end_seq: 4 })
+  for (const [find, found] of [
+    ['müller', [1]],
+    ['a/b "😀"', [2]],
+    ['u00fc', [1, 3]],
+  ])
+    assert.deepEqual(numbers(await new Reader(read, find).forwards(1)), found, find)
+})
+
 test('a search stops at its limit, and says how far it came', async () => {
   const reader = new Reader(served(1, 120_001).read, 'value 5;')
   assert.deepEqual(await reader.backwards(), { from: 120_001 - SEARCHED_MAX, to: 120_001, records: [] })
@@ -158,6 +192,7 @@ test('following keeps only the latest records, and claims no range that it has n
   stream.first = 8900
   const last = await filter.extended(next)
   assert.deepEqual([last.from, last.to, numbers(last)], [8900, 9001, [8900, 9000]])
+  assert.ok(!next.isOvertaken && last.isOvertaken && (await filter.extended(last)).isOvertaken)
 })
 
 test('rates and latencies are differences, summed over nodes, also across a restart', () => {
@@ -183,6 +218,9 @@ tercet_stream_bytes{stream="records_total"} 9
     p99: Infinity,
   })
   assert.equal(pointOf([restarted], 5).p99, null)
+  const { records, p99, refusals } = pointOf([steady, [undefined, undefined, true]], 5)
+  assert.deepEqual([records, p99, refusals], [null, null, 2], 'without the leader')
+  assert.equal(pointOf([steady, [undefined, undefined, false]], 5).records, 100)
   assert.equal(pointOf([[undefined, steady[1]]], 5), null)
   assert.equal(pointOf([[steady[0], { ...steady[1], at: 60_000 }]], 5), null)
 })
@@ -198,10 +236,37 @@ test('a stream that is created again has no rate at first', () => {
 
 test('a graph has a round top, and gaps where nothing is known', () => {
   assert.deepEqual([0, 1.2, 5, 51, 999].map(ceiling), [1, 2, 5, 100, 1000])
-  const points = [0, 2000, 4000, 6000, 60_000].map(at => ({ at }))
+  const points = [0, 2000, 4000, 6000, 12_000].map(at => ({ at }))
   const drawn = stretches(points, ({ at }) => (at === 4000 ? null : 1))
   assert.deepEqual(
     drawn.map(stretch => stretch.map(([at]) => at)),
-    [[0, 2000], [6000], [60_000]],
+    [[0, 2000], [6000], [12_000]],
   )
+})
+
+test('a node that hangs holds up neither the survey nor a read', { timeout: 4000 }, async context => {
+  globalThis.location = { protocol: 'http:', host: 'page' }
+  const hung = []
+  context.mock.method(globalThis, 'fetch', async (address, { signal }) => {
+    const [, id, path] = /nodes\/(\d)\/(.*)/.exec(address)
+    if (id === '1' && hung.length < 2)
+      await new Promise((resolve, reject) => {
+        hung.push(resolve)
+        signal.onabort = reject
+      })
+    const role = id === '2' ? 'leader' : 'follower'
+    return new Response(path === 'metrics' ? 'tercet_records_total 1' : JSON.stringify({ role }))
+  })
+  const cluster = [1, 2, 3].reduce((cluster, id) => reduce(cluster, state(id, {})), newCluster(3))
+  const nodes = new Nodes({ cluster, addresses: {} })
+  const { signal } = new AbortController()
+  const survey = new Survey(nodes, signal)
+  const roles = async () => (await survey.round(200)).map(({ status }) => status?.role)
+  const read = nodes.ask('explain', {}, signal)
+  for (let i = 0; i < 2; i++) assert.deepEqual(await roles(), [undefined, 'leader', 'follower'])
+  await read
+  assert.equal(nodes.source, 2)
+  hung[1]()
+  await roles()
+  assert.deepEqual(await roles(), ['follower', 'leader', 'follower'])
 })

@@ -210,6 +210,30 @@ test('streams and records', async context => {
     await close()
   })
 
+  await context.test('most consumers are folded away', async () => {
+    await fill(node, 'busy', 1, 31)
+    for (const n of range(1, 25)) await send(node, 'PUT', `streams/busy/consumers/worker-${n}?next_seq=${n}`)
+    const { page, close } = await open(`${node}#stream=busy`, PHONE)
+    await has(page, 'summary', 'and 21 more')
+    assert.equal(await page.locator('.consumers a:visible').count(), 3)
+    await page.click('#streams summary')
+    await page.getByRole('link', { name: 'worker-24' }).click()
+    await lists(page, 24, 31)
+    await close()
+  })
+
+  await context.test('five tabs of one browser follow', async () => {
+    await fill(node, 'shared', 1, 3)
+    const { page, close } = await open(`${cluster.page}#stream=shared&follow`)
+    const waiting = []
+    page.context().on('request', request => request.url().includes('wait=') && waiting.push(request.url()))
+    for (const _ of range(1, 5)) await (await page.context().newPage()).goto(page.url())
+    await fill(node, 'shared', 3, 5)
+    for (const tab of page.context().pages()) await lists(tab, 1, 5)
+    assert.deepEqual(waiting, [])
+    await close()
+  })
+
   await context.test('a search says how far it came, and goes on', async () => {
     await fill(node, 'long', 1, 60_001)
     const { page, close } = await open(`${cluster.page}#stream=long`)
@@ -260,6 +284,9 @@ test('streams and records', async context => {
     await has(still.page, '.notice', 'The records before 201 have been trimmed.')
     await press(still.page, 'Newer')
     await lists(still.page, 201, 251)
+    await send(node, 'DELETE', 'streams/orders/records?before=261')
+    await has(live.page, '.notice', 'The records before 261 have been trimmed.')
+    await has(live.page, 'footer', 'Records 251 to 300, 10 of them trimmed.')
     await send(node, 'DELETE', 'streams/orders')
     for (const { page } of [still, live]) await has(page, '.notice', 'This stream has been deleted.')
     await fill(node, 'orders', 1, 401)
@@ -310,8 +337,13 @@ for (const server of ['a node', 'tercet dev', 'tercet page']) {
     await has(page, 'h1', /^No quorum/)
     await has(page, '.nodes tr', `n${first}no answer`)
     await has(page, '.streams tr', 'ticks900')
+    await page.goBack()
+    await has(page, 'footer', `following n${last}`)
     cluster.enter(`crash n${last}`)
     await has(page, '.notice', 'No node answers.')
+    await has(page, 'footer', `read from n${last}`)
+    await page.getByRole('link', { name: 'Streams' }).click()
+    await has(page, '.overview .notice', 'No node answers.')
     await close()
   })
 }
