@@ -31,7 +31,7 @@ import { parseMetrics } from './metrics.js'
 const TIMEOUT = 5000
 
 /** How long a round of the survey waits for a node, in milliseconds. */
-const PATIENCE = 1000
+const ROUND_TIMEOUT = 1000
 
 /** A request that has failed. `reason` is that of docs/errors.md, or empty if no node has said one. */
 export class Failure extends Error {
@@ -172,7 +172,7 @@ export class Survey {
    * Asks the nodes that owe no answer. A late answer counts in the next round.
    * @returns {Promise<Answer[]>}
    */
-  async round(patience = PATIENCE) {
+  async round(patience = ROUND_TIMEOUT) {
     const { ids } = this.#nodes
     const polls = ids.filter(id => !this.#asked.has(id)).map(id => this.#poll(id))
     await Promise.race([Promise.all(polls), pause(patience, this.#signal)])

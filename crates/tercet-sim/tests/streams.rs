@@ -318,21 +318,21 @@ fn cleaning_ends_though_sizes_are_underestimated() {
     let small = vec![Bytes::from("s"); 20_000];
     submit_anywhere(&mut cluster.world, 1 << 64, &small);
     cluster.written.insert("default".to_owned(), small);
-    cluster.write("default", 100, LARGE);
-    let trim = on("default", Action::Trim(TrimTo::Keep(100)));
+    cluster.write("default", 300, LARGE);
+    let trim = on("default", Action::Trim(TrimTo::Keep(300)));
     assert_eq!(cluster.ask(vec![trim]), Ok(vec![20_001]));
     run_ms(&mut cluster.world, 5_000);
     let CleaningStatus { live_bytes, relocated_bytes, .. } = cluster.cleaning();
-    assert!(live_bytes < 100_000 && relocated_bytes < 3_000_000, "{relocated_bytes} copied");
+    assert!(live_bytes < 200_000 && relocated_bytes < 8_000_000, "{relocated_bytes} copied");
     // It does not go on with each request, either.
     cluster.write("other", 100, 10);
     let relocated_bytes = cluster.cleaning().relocated_bytes;
-    assert!(relocated_bytes < 3_000_000, "{relocated_bytes} copied");
+    assert!(relocated_bytes < 8_000_000, "{relocated_bytes} copied");
     // On full disks the leader trusts no measurement, and copies all once.
     let free = cluster.world.config().wal().reserve_bytes + cluster.cleaning().reserve_bytes / 2;
     let last = cluster.world.status(node(1)).unwrap().last.index.0;
     for id in cluster.world.node_ids() {
-        cluster.world.disk(id).set_free_bytes(free);
+        cluster.world.disk(id).limit_free_bytes(free);
     }
     cluster.settle();
     assert!(cluster.world.status(node(1)).unwrap().last.index.0 > last + 10);
