@@ -227,7 +227,7 @@ test('streams and records', async context => {
     const { page, close } = await open(`${cluster.page}#stream=shared&follow`)
     const waiting = []
     page.context().on('request', request => request.url().includes('wait=') && waiting.push(request.url()))
-    for (const _ of range(1, 5)) await (await page.context().newPage()).goto(page.url())
+    for (let tabs = 1; tabs < 5; tabs++) await (await page.context().newPage()).goto(page.url())
     await fill(node, 'shared', 3, 5)
     for (const tab of page.context().pages()) await lists(tab, 1, 5)
     assert.deepEqual(waiting, [])
