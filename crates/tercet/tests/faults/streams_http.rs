@@ -151,7 +151,7 @@ fn a_stream_behaves_as_the_log_does_over_http() {
         Port::of(cluster, leader).text(post, &["-d", "live"], 200)?;
         waiting.expect(r#""records":[{"seq":5,"value":"live","time_ms":"#)?;
         events.expect(r#"data: {"seq":5,"value":"live","time_ms":"#)?;
-        ensure!(!events.said.contains("id: 4"), "{}", events.said);
+        ensure!(!events.said.contains(r#""seq":4"#), "{}", events.said);
 
         port.json("DELETE /v1/streams/a/records?before=3", &[], 200, json!({"first_seq": 3}))?;
         port.json(&format!("{get}?from=2"), &[], 410, json!({"first_seq": 3, "stream": "a"}))?;
