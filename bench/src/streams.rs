@@ -194,29 +194,27 @@ pub(crate) fn cleaning(program: &Path, settings: &Settings) -> anyhow::Result<()
         let name = if number.is_multiple_of(100) { "quiet" } else { "busy" };
         Ok(client.stream(name).append([value(16 << 10)]).await.map(drop)?)
     };
-    let (mut peak, begun) = (0, Instant::now());
+    let (mut peak, mut live, mut reserve, begun) = (0, 0.0_f64, 0.0_f64, Instant::now());
+    let metric = |name| anyhow::Ok(cluster.metric(1, name)? / f64::from(1 << 20));
     std::thread::scope(|scope| {
         let load = scope.spawn(|| drive(&cluster, (16, settings.mib * 64, Duration::MAX), append));
         while !load.is_finished() {
-            peak = cluster
-                .statuses()
-                .iter()
-                .flatten()
-                .map(|status| status.log_bytes)
-                .fold(peak, u64::max);
+            let logs = cluster.statuses().into_iter().flatten().map(|status| status.log_bytes);
+            peak = logs.fold(peak, u64::max);
+            // A stream exceeds its limit until the next check.
+            live = live.max(metric("tercet_log_live_bytes")?);
+            reserve = reserve.max(metric("tercet_cleaning_reserve_bytes")?);
             std::thread::sleep(Duration::from_millis(20));
         }
         load.join().expect("the load does not panic")
     })?;
     let rate = per_second(settings.mib as f64, begun.elapsed());
-    let busy = (settings.mib << 20) / 8;
-    let live = busy + cluster.run(cluster.client().stream("quiet").info())?.bytes;
-    // The bound of docs/retention.md, with a reserve that leaves out the catalog and the keys.
-    let bound = live * 5 / 2 + peak / 16 + 4 * (4 << 20);
+    // The bound of docs/retention.md.
+    let bound = 2.5 * live + reserve;
     let mut table =
         Table::new("cleaning", &["MiB/s appended", "live MiB", "largest log, MiB", "to its bound"]);
     let shown = |number: f64| format!("{number:.0}").into();
-    table.row([shown(rate), shown(mib(live)), shown(mib(peak)), ratio(mib(peak), mib(bound))]);
+    table.row([shown(rate), shown(live), shown(mib(peak)), ratio(mib(peak), bound)]);
     table.print();
     Ok(())
 }

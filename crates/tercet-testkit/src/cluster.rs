@@ -334,6 +334,22 @@ impl Cluster {
         statuses.into_iter().map(|(_, status)| status.ok()).collect()
     }
 
+    /// Returns the value of a metric of a node without TLS.
+    ///
+    /// # Errors
+    /// Returns an error if the node does not answer, or lacks the metric.
+    pub fn metric(&self, id: usize, name: &str) -> anyhow::Result<f64> {
+        use std::io::{Read as _, Write as _};
+        let (address, mut text) = (self.address(id), String::new());
+        let mut stream = std::net::TcpStream::connect(&address)?;
+        stream.set_read_timeout(Some(Duration::from_secs(30)))?;
+        // An answer of HTTP/1.0 has no chunks, and ends with the connection.
+        stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
+        stream.read_to_string(&mut text)?;
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(value.with_context(|| format!("n{id} has no {name}: {text}"))?.trim().parse()?)
+    }
+
     /// Waits until `holds` is true for the status of all nodes. `what` is a description for the
     /// error.
     ///

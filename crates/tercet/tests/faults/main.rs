@@ -246,10 +246,7 @@ fn metrics(cluster: &Cluster, id: usize) -> anyhow::Result<String> {
 
 /// Returns the value of a metric from a node's `/metrics`.
 fn metric(cluster: &Cluster, id: usize, name: &str) -> anyhow::Result<f64> {
-    let text = metrics(cluster, id)?;
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    let value = value.with_context(|| format!("n{id} has no {name}: {text}"))?;
-    Ok(value.trim().parse()?)
+    cluster.metric(id, name)
 }
 
 /// Waits until a metric of a node has this value. The metrics change shortly after the status.
