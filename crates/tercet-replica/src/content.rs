@@ -8,6 +8,7 @@ use tercet_wal::{Entry, EntryHeader, KIND_APPEND, KIND_RELOCATE};
 
 use crate::client::revoked_by;
 use crate::error::Unsupported;
+use crate::log_clock::LogClock;
 use crate::log_head::{LogHead, head_message};
 use crate::record::{Records, RecordsError, check_records, records_of};
 use crate::request::RequestId;
@@ -233,6 +234,9 @@ pub(crate) fn has_new_records(entry: &Entry) -> bool {
 }
 
 pub(crate) fn can_be_applied(entry: &Entry) -> bool {
+    if entry.header.time_ms > LogClock::MS_MAX {
+        return false;
+    }
     if entry.header.kind == KIND_TRIM {
         return LogHead::of(entry).is_some();
     }

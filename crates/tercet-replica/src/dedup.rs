@@ -355,7 +355,7 @@ impl ClientRequests {
     /// Forgets the keys and the sessions that are too old at this log time.
     fn sweep(&mut self, now_ms: u64) {
         self.forget_keys(now_ms);
-        self.sessions.retain(|_, session| session.used_ms + KEPT_MS >= now_ms);
+        self.sessions.retain(|_, session| session.used_ms.saturating_add(KEPT_MS) >= now_ms);
         self.count();
     }
 

@@ -16,6 +16,9 @@ pub(crate) struct LogClock {
 }
 
 impl LogClock {
+    /// No log reaches this time. A later one is refused when it arrives, so that sums cannot overflow.
+    pub(crate) const MS_MAX: u64 = u64::MAX / 4;
+
     /// Returns the clock of an empty log.
     pub(crate) const fn new(now: Time) -> Self {
         Self { ms: 0, at: now }

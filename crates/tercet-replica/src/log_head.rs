@@ -23,6 +23,7 @@ use tercet_wal::{Disk, Entry, Wal, WalError};
 use crate::client::ClientName;
 use crate::content::{KIND_TRIM, slot_state, slot_state_number};
 use crate::dedup::Checkpoint;
+use crate::log_clock::LogClock;
 use crate::streams::IS_BUILT;
 use crate::streams::catalog::{Catalog, DEFAULT_ID};
 
@@ -119,7 +120,8 @@ impl LogHead {
         }
         let rest = &mut entry.body();
         let catalog = Self::take_catalog(rest)?;
-        let (next_seq, time_ms) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+        let next_seq = rest.try_get_u64_le().ok()?;
+        let time_ms = rest.try_get_u64_le().ok().filter(|ms| *ms <= LogClock::MS_MAX)?;
         let (mut table, mut addresses) = (Table::default(), BTreeMap::new());
         for _ in 0..rest.try_get_u64_le().ok()? {
             table.out.insert(Incarnation(rest.try_get_u128_le().ok()?));

@@ -46,7 +46,9 @@ impl PendingSubmit {
             term: self.term,
             index,
             duplicate: self.duplicate,
-            key_held_ms: self.has_key.then(|| (time_ms + KEPT_MS).saturating_sub(log_time_ms)),
+            key_held_ms: self
+                .has_key
+                .then(|| time_ms.saturating_add(KEPT_MS).saturating_sub(log_time_ms)),
             durable_on: raft.durable_on(Index(index)),
             results: if self.has_operations { results.collect() } else { Vec::new() },
         }
