@@ -2,6 +2,7 @@
 //! many rounds of cleaning, slow followers, full disks, recoveries, and limits.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId, Random};
@@ -558,4 +559,51 @@ fn streams_wait_for_the_upgrade() {
     cluster.write("new", 1, 10);
     cluster.settle();
     ["default", "new"].iter().for_each(|stream| cluster.check(stream, 1));
+}
+
+#[test]
+fn a_leader_that_reads_its_log_for_long_hands_over() {
+    let mut cluster = Cluster::new(config(15));
+    cluster.write("kept", 250, LARGE);
+    let slow = cluster.follower();
+    cluster.world.crash(slow, CrashSurvival::All);
+    cluster.world.disk(slow).remove("streams/catalog").unwrap();
+    cluster.world.reconfigure(|config| config.job = Duration::from_secs(3));
+    start(&mut cluster.world, slow);
+    run_ms(&mut cluster.world, 500);
+    let leader = await_leader(&mut cluster.world);
+    cluster.world.transfer(leader, Some(slow));
+    let world = &mut cluster.world;
+    assert!(run_until(world, 1_000, |world| crate::support::leader(world) == Some(slow)));
+    let op = world.submit_all(slow, vec![request(1 << 64, vec![on("kept", Action::Delete)])])[0];
+    let answer = await_answer(world, op);
+    assert!(matches!(answer, Answer::Refused { why: SubmitError::CatchingUp, .. }), "{answer:?}");
+    cluster.write("kept", 1, 10);
+    assert_ne!(await_leader(&mut cluster.world), slow);
+    let catalog_index = |id| cluster.world.replica(id).unwrap().catalog_index();
+    assert!(catalog_index(slow) < 250, "the append did not wait for this node");
+    cluster.world.reconfigure(|config| config.job = Duration::ZERO);
+    cluster.settle();
+    cluster.check("kept", 1);
+}
+
+/// A deletion may use the reserve, but here nothing is left of that, either.
+#[test]
+fn a_leader_that_cannot_write_refuses_a_deletion() {
+    let mut cluster = Cluster::new(config(16));
+    cluster.write("large", 20, LARGE);
+    cluster.world.node_ids().into_iter().for_each(|id| cluster.world.disk(id).limit_free_bytes(0));
+    let (leader, world) = (await_leader(&mut cluster.world), &mut cluster.world);
+    let value = Bytes::from("x".repeat(LARGE));
+    let appends =
+        (0..20).map(|key| request((1 << 64) + key, vec![append("lost", value.clone(), None)]));
+    world.submit_all(leader, appends.collect());
+    assert!(run_until(world, 1_000, |world| world.replica(leader).unwrap().status().is_unwritable));
+    assert_eq!(cluster.ask(vec![on("large", Action::Delete)]), Err(SubmitError::DiskFull));
+    for id in cluster.world.node_ids() {
+        cluster.world.disk(id).limit_free_bytes(1 << 40);
+    }
+    cluster.settle();
+    cluster.check("large", 1);
+    cluster.delete("large");
 }
