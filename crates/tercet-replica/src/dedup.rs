@@ -66,11 +66,10 @@ impl RequestRecord {
         digest: u32,
         header: &EntryHeader,
         record_count: u32,
-        results: &[u64],
+        mut results: impl ExactSizeIterator<Item = u64>,
     ) -> Self {
-        let (first_seq, more) =
-            results.split_first().map_or((0, &[][..]), |(first, more)| (*first, more));
-        let more = (!more.is_empty()).then(|| more.into());
+        let first_seq = results.next().unwrap_or(0);
+        let more = (results.len() > 0).then(|| results.collect());
         Self { first_seq, record_count, more, ..Self::new(digest, header) }
     }
 
@@ -97,10 +96,10 @@ impl LoggedRequest {
     /// Returns the request that an entry holds, or `None` if it holds none.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
         if let Some(body) = Body::of(entry) {
-            let Receipt { client, request: id, digest, results, .. } = body.receipt()?;
+            let (Receipt { client, request: id, digest, .. }, results) = body.receipt()?;
             let count =
                 body.batches().fold(0_u32, |sum, batch| sum.saturating_add(batch.span.count));
-            let record = RequestRecord::with_results(digest, &entry.header, count, &results);
+            let record = RequestRecord::with_results(digest, &entry.header, count, results.iter());
             return Some(Self { client, id, record });
         }
         if entry.header.kind != KIND_RECORDS {

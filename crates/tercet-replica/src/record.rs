@@ -160,7 +160,7 @@ pub fn time_of_day_ms(entry: &Entry) -> Option<u64> {
         return body
             .receipt()
             .filter(|_| !body.batches.is_empty())
-            .map(|receipt| receipt.time_of_day_ms);
+            .map(|(receipt, _)| receipt.time_of_day_ms);
     }
     let time = entry.body().first_chunk().filter(|_| entry.header.record_count > 0)?;
     Some(u64::from_le_bytes(*time))
@@ -172,7 +172,7 @@ pub fn time_of_day_ms(entry: &Entry) -> Option<u64> {
 /// Returns [`RecordsError`] if the body does not match the header. No leader makes such an entry.
 pub fn records_of(entry: &Entry) -> Result<Records, RecordsError> {
     let (time_of_day_ms, client, request) = match Body::of(entry).and_then(Body::receipt) {
-        Some(receipt) => (receipt.time_of_day_ms, receipt.client, receipt.request),
+        Some((receipt, _)) => (receipt.time_of_day_ms, receipt.client, receipt.request),
         None => {
             let Parts { client, request, .. } = parts_of(entry)?;
             let time = entry.body()[..TIME_BYTES].try_into().expect("checked with the request");

@@ -290,9 +290,8 @@ impl<D: Disk> Restoring<D> {
         });
         if !changes.is_empty() {
             let (client, request) = (ClientName::ANONYMOUS, RequestId::Trim { before: 0 });
-            let receipt =
-                Receipt { time_of_day_ms: 0, client, request, digest: 0, results: Vec::new() };
-            self.append_own(KIND_APPEND, &[&receipt.encode(changes.len()), &changes])?;
+            let receipt = Receipt { time_of_day_ms: 0, client, request, digest: 0 };
+            self.append_own(KIND_APPEND, &[&receipt.encode(&[], changes.len()), &changes])?;
         }
         Ok(limited().count())
     }

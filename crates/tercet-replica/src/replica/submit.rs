@@ -292,8 +292,8 @@ impl<D: Disk> Log<D> {
             Some(Prepared { kind: KIND_APPEND, drafted, .. }) => {
                 let entry = self.encoder.drafted(meta, index, drafted);
                 let count = u32::try_from(submit.record_count()).expect("far below 4 billion");
-                let record =
-                    RequestRecord::with_results(digest, &entry.header, count, &drafted.results);
+                let results = drafted.results.iter().copied();
+                let record = RequestRecord::with_results(digest, &entry.header, count, results);
                 (entry, record)
             }
             Some(Prepared { kind, drafted, .. }) => {

@@ -54,6 +54,7 @@ pub(crate) type FindCut<'a> = dyn Fn(u64, &Extent, TrimTo) -> Result<Cut, Submit
 pub(crate) struct Draft<'a> {
     tip: &'a mut Tip,
     receipt: Receipt,
+    results: Vec<u64>,
     log_ms: u64,
     changes: Vec<u8>,
     batches: Vec<u8>,
@@ -71,13 +72,15 @@ pub(crate) struct Drafted {
 }
 
 impl<'a> Draft<'a> {
-    pub(crate) const fn new(tip: &'a mut Tip, receipt: Receipt, log_ms: u64) -> Self {
-        Self { tip, receipt, log_ms, changes: Vec::new(), batches: Vec::new(), record_count: 0 }
+    pub(crate) fn new(tip: &'a mut Tip, receipt: Receipt, log_ms: u64) -> Self {
+        let (results, changes, batches) = (Vec::new(), Vec::new(), Vec::new());
+        Self { tip, receipt, results, log_ms, changes, batches, record_count: 0 }
     }
 
     pub(crate) fn finish(self) -> Drafted {
-        let pieces = [self.receipt.encode(self.changes.len()), self.changes, self.batches];
-        Drafted { pieces, record_count: self.record_count, results: self.receipt.results }
+        let head = self.receipt.encode(&self.results, self.changes.len());
+        let pieces = [head, self.changes, self.batches];
+        Drafted { pieces, record_count: self.record_count, results: self.results }
     }
 
     pub(crate) fn catalog(&self) -> &Catalog {
@@ -132,7 +135,7 @@ impl<'a> Draft<'a> {
                 }
                 (Some((id, _)), Action::Delete) => Ok(self.change(id, Change::Delete)),
             };
-            self.receipt.results.push(result.map_err(refuse)?);
+            self.results.push(result.map_err(refuse)?);
         }
         Ok(())
     }
@@ -145,7 +148,7 @@ impl<'a> Draft<'a> {
     ) -> Result<(), SubmitError> {
         let next_seq = self.extent(DEFAULT_ID).next_seq;
         let appended = self.append(DEFAULT_ID, NewRecords::Values(values), expect_next);
-        self.receipt.results.push(appended.map_err(|_| SubmitError::Conflict { next_seq })?);
+        self.results.push(appended.map_err(|_| SubmitError::Conflict { next_seq })?);
         Ok(())
     }
 

@@ -141,7 +141,7 @@ pub(crate) fn get_position(rest: &mut &[u8]) -> Option<Position> {
     Some(Position { next_seq: get_number(rest)?, note: get_text(rest)?.to_owned() })
 }
 
-/// The request of an entry of the kind Append, and its answer.
+/// The request of an entry of the kind Append.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Receipt {
     pub(crate) time_of_day_ms: u64,
@@ -149,37 +149,44 @@ pub(crate) struct Receipt {
     pub(crate) request: RequestId,
     /// The checksum of the request. It distinguishes two requests with the same name.
     pub(crate) digest: u32,
-    /// One number for each operation.
-    pub(crate) results: Vec<u64>,
+}
+
+/// The encoded answer to a request: one number for each operation. Each node reads it for each entry, so
+/// it is not copied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Results<'a>(&'a [[u8; 8]]);
+
+impl Results<'_> {
+    pub(crate) fn iter(self) -> impl ExactSizeIterator<Item = u64> {
+        self.0.iter().map(|bytes| u64::from_le_bytes(*bytes))
+    }
 }
 
 impl Receipt {
     /// Returns the part of the body before the changes.
-    pub(crate) fn encode(&self, change_bytes: usize) -> Vec<u8> {
-        let mut out = Vec::with_capacity(160 + 8 * self.results.len());
+    pub(crate) fn encode(&self, results: &[u64], change_bytes: usize) -> Vec<u8> {
+        let mut out = Vec::with_capacity(160 + 8 * results.len());
         out.put_u32_le(0);
         out.put_u32_le(u32::try_from(change_bytes).expect("changes are few"));
         out.put_u64_le(self.time_of_day_ms);
         self.client.encode(&mut out);
         self.request.encode(&mut out);
         out.put_u32_le(self.digest);
-        self.results.iter().for_each(|result| out.put_u64_le(*result));
+        results.iter().for_each(|result| out.put_u64_le(*result));
         let own = u32::try_from(out.len() - 8).expect("results are few");
         out[..4].copy_from_slice(&own.to_le_bytes());
         out
     }
 
-    fn decode(mut rest: &[u8]) -> Option<Self> {
+    fn decode(mut rest: &[u8]) -> Option<(Self, Results<'_>)> {
         let time_of_day_ms = rest.try_get_u64_le().ok()?;
         let (client, request) = (ClientName::decode(&mut rest)?, RequestId::decode(&mut rest)?);
         let digest = rest.try_get_u32_le().ok()?;
-        let mut results = Vec::with_capacity(rest.len() / 8);
-        while !rest.is_empty() {
-            results.push(get_number(&mut rest)?);
-        }
+        let (results, []) = rest.as_chunks() else { return None };
         let is_valid = !matches!(request, RequestId::OpenSession { .. })
-            && results.len() <= usize::from(u16::MAX);
-        is_valid.then_some(Self { time_of_day_ms, client, request, digest, results })
+            && results.len() <= usize::from(u16::MAX)
+            && results.iter().all(|result| get_number(&mut &result[..]).is_some());
+        is_valid.then_some((Self { time_of_day_ms, client, request, digest }, Results(results)))
     }
 }
 
@@ -219,11 +226,13 @@ impl<'a> Body<'a> {
         let mut changes = Vec::new();
         let kept = self.changes().filter(|(_, change)| !matches!(change, Change::Trim(_)));
         kept.for_each(|(id, change)| change.encode(id, &mut changes));
-        Some([&self.receipt()?.encode(changes.len()), &changes, self.batches].concat())
+        let (receipt, results) = self.receipt()?;
+        let head = receipt.encode(&results.iter().collect::<Vec<_>>(), changes.len());
+        Some([&head, &changes, self.batches].concat())
     }
 
-    /// Returns the request. A Relocate has none.
-    pub(crate) fn receipt(self) -> Option<Receipt> {
+    /// Returns the request and its answer. A Relocate has none.
+    pub(crate) fn receipt(self) -> Option<(Receipt, Results<'a>)> {
         Receipt::decode(self.receipt)
     }
 

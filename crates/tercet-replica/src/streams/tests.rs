@@ -42,13 +42,7 @@ fn begun() -> Catalog {
 fn decide(tip: &mut Tip, operations: &[Operation]) -> Result<Entry, SubmitError> {
     let (index, first_seq) = (tip.catalog.index() + 1, tip.catalog.get(0).unwrap().extent.next_seq);
     let client = ClientName::new("shop").unwrap();
-    let receipt = Receipt {
-        time_of_day_ms: 5,
-        client,
-        request: RequestId::from(1),
-        digest: 0,
-        results: Vec::new(),
-    };
+    let receipt = Receipt { time_of_day_ms: 5, client, request: RequestId::from(1), digest: 0 };
     let mut draft = Draft::new(tip, receipt, index);
     let added = draft.add_all(operations, &|_, extent, _| Ok(extent.end()));
     let drafted = draft.finish();

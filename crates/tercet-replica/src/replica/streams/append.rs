@@ -118,13 +118,7 @@ impl<D: Disk> Log<D> {
 
     fn receipt(&self, submit: &Submit, digest: u32) -> Receipt {
         let (client, request) = (submit.client.clone(), submit.request.clone());
-        Receipt {
-            time_of_day_ms: self.encoder.time_of_day_ms,
-            client,
-            request,
-            digest,
-            results: Vec::new(),
-        }
+        Receipt { time_of_day_ms: self.encoder.time_of_day_ms, client, request, digest }
     }
 
     /// Decides on a request of a client, and returns its entry.
