@@ -102,6 +102,16 @@ impl Reader {
         self.listing.count()
     }
 
+    /// Returns whether the files so far have the whole log up to a time.
+    pub(crate) fn reaches(&self, time_ms: u64) -> bool {
+        self.whole_until.is_some_and(|whole| time_ms <= whole)
+    }
+
+    /// Returns whether the files so far have named streams or positions.
+    pub(crate) fn has_streams(&self) -> bool {
+        self.replay.catalog_index().is_some()
+    }
+
     /// Checks that the backup had the whole log at some moment.
     pub(crate) fn check_end(&self) -> Result<(), Error> {
         if !self.replay.is_complete() {
@@ -194,7 +204,7 @@ impl Reader {
         let last = self.contents.records.end - 1;
         Error::Corrupt(match self.whole_until {
             None => format!("{why}. No record comes before it: use another copy of the backup"),
-            Some(time) if self.replay.catalog_index().is_some() => {
+            Some(time) if self.has_streams() => {
                 let time = tercet_text::show_time(time);
                 format!(
                     "{why}. The backup is whole up to {time}, which `tercet restore --until {time}` restores"

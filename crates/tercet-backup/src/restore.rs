@@ -121,7 +121,8 @@ fn remove(data: &Path, with_directory: bool) {
 
 /// A part of a backup.
 enum Item {
-    Head(Entry),
+    /// A head, with the number of gaps in named streams up to it.
+    Head(Entry, usize),
     Entry(Entry),
 }
 
@@ -139,6 +140,8 @@ struct Plan<'a> {
     /// All names that the backup revokes. A revocation is for good, whatever else is undone.
     revoked: BTreeSet<ClientName>,
     last_time_ms: Option<u64>,
+    /// The number of gaps in named streams up to the end of the log.
+    gap_count: usize,
 }
 
 impl<'a> Plan<'a> {
@@ -152,6 +155,7 @@ impl<'a> Plan<'a> {
             is_blocked: false,
             revoked: BTreeSet::new(),
             last_time_ms: None,
+            gap_count: 0,
         }
     }
 
@@ -160,16 +164,19 @@ impl<'a> Plan<'a> {
         reader: &mut Reader,
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<RestoreReport, Error> {
-        let (mut history, mut warnings, mut gap_count) = (None, Vec::new(), 0);
+        let (mut history, mut warnings) = (None, Vec::new());
         loop {
             let next = reader.next().and_then(|file| match file {
                 None if self.options.until.is_none() => reader.check_end().map(|()| None),
                 file => Ok(file),
             });
+            // Only a later record ends a restore by time, and that one may be in the corrupt file.
+            let has_all = self.is_done
+                || matches!(self.options.until, Some(Until::Time(time)) if reader.reaches(time));
             let BackupFile { number, history: of, head, entries, .. } = match next {
                 Ok(Some(file)) => file,
                 Ok(None) => break,
-                Err(Error::Corrupt(why)) if self.is_done => {
+                Err(Error::Corrupt(why)) if has_all => {
                     warnings.push(format!(
                         "{why}. Names that were revoked from there on are valid again"
                     ));
@@ -179,21 +186,21 @@ impl<'a> Plan<'a> {
             };
             if !self.is_done {
                 self.generation(&of)?;
-                (history, gap_count) = (Some(of), reader.contents.stream_gaps.len());
+                history = Some(of);
             }
-            let mut items =
-                head.map(Item::Head).into_iter().chain(entries.into_iter().map(Item::Entry));
+            let head = head.map(|head| Item::Head(head, reader.contents.stream_gaps.len()));
+            let mut items = head.into_iter().chain(entries.into_iter().map(Item::Entry));
             items.try_for_each(|item| self.take(item))?;
             progress(number, reader.count());
         }
         let (history, records) = (history.expect("a backup has a file"), self.log.records());
         self.check_until(reader)?;
-        if gap_count > 0 {
-            let gaps = describe_gaps(&reader.contents.stream_gaps[..gap_count]);
+        if self.gap_count > 0 {
+            let gaps = describe_gaps(&reader.contents.stream_gaps[..self.gap_count]);
             warnings.push(format!("the backup lacks {gaps}, which a trim deleted first"));
         }
         if self.options.keep_trimmed {
-            warnings.extend(self.keep_streams()?);
+            warnings.extend(self.keep_streams(&reader.contents)?);
         }
         let streams = self.log.streams().streams();
         if let Some(gap) = reader.contents.gaps.iter().rfind(|gap| gap.end <= records.start) {
@@ -220,15 +227,20 @@ impl<'a> Plan<'a> {
     }
 
     /// Removes the limits of the streams. Returns the warnings about `keep_trimmed`.
-    fn keep_streams(&mut self) -> Result<Vec<String>, Error> {
+    fn keep_streams(&mut self, contents: &Contents) -> Result<Vec<String>, Error> {
         let mut warnings = Vec::new();
         let streams = self.log.streams().streams().into_iter();
         let lost: Vec<_> =
             streams.filter(|it| it.first_seq > 1).map(|it| (it.name, 1..it.first_seq)).collect();
         if !lost.is_empty() {
+            let earlier = if contents.jumps.iter().any(|jump| jump.before_ms.is_some()) {
+                ". Those that it has from earlier runs can be restored on their own, with --until"
+            } else {
+                ""
+            };
             warnings.push(format!(
                 "--keep-trimmed cannot bring back {}: the backup had to copy the whole log after that \
-                 trim. Those that it has from earlier runs can be restored on their own, with --until",
+                 trim{earlier}",
                 describe_gaps(&lost)
             ));
         }
@@ -250,7 +262,7 @@ impl<'a> Plan<'a> {
     }
 
     fn take(&mut self, item: Item) -> Result<(), Error> {
-        let (Item::Head(entry) | Item::Entry(entry)) = &item;
+        let (Item::Head(entry, _) | Item::Entry(entry)) = &item;
         self.revoked.extend(revoked_in(entry));
         let (first, next, time) =
             (entry.header.first_seq, entry.header.next_seq(), time_of_day_ms(entry));
@@ -296,7 +308,10 @@ impl<'a> Plan<'a> {
 
     fn write(&mut self, item: Item) -> Result<(), Error> {
         let written = match item {
-            Item::Head(head) => self.log.begin_after(&head),
+            Item::Head(head, gap_count) => {
+                self.gap_count = gap_count;
+                self.log.begin_after(&head)
+            }
             Item::Entry(entry) if self.options.keep_trimmed => self.log.append_without_trim(entry),
             Item::Entry(entry) => self.log.append(entry),
         };
@@ -305,7 +320,7 @@ impl<'a> Plan<'a> {
 
     /// Returns the jump in which the log would have to end.
     fn jump_at<'b>(&self, until: Until, contents: &'b Contents) -> Option<&'b Jump> {
-        let is_cleaning = |item: &Item| matches!(item, Item::Head(head) if Replay::after(head).catalog_index().is_some());
+        let is_cleaning = |item: &Item| matches!(item, Item::Head(head, _) if Replay::after(head).catalog_index().is_some());
         let is_exact = matches!(until, Until::Time(time) if self.last_time_ms == Some(time));
         let is_inside =
             !self.log.streams().is_complete() || !is_exact && self.held.iter().any(is_cleaning);
@@ -337,6 +352,10 @@ impl<'a> Plan<'a> {
                     Some(gap) => {
                         format!("the backup lacks {}, which a trim deleted first", describe(gap))
                     }
+                    None if reader.has_streams() => format!(
+                        "the backup has {} of default: for named streams, give a time",
+                        describe(&contents.records)
+                    ),
                     None => format!("the backup has {}", describe(&contents.records)),
                 }
             }

@@ -113,8 +113,11 @@ fn each_file_that_is_missing_cut_or_corrupt_is_named() {
             }
             if number == 3 {
                 assert!(verified(&backup).unwrap_err().contains("--until 4"));
-                let report = restored(&backup, Some(Until::Record(4))).unwrap();
-                assert!(report.records == (1..5) && report.warnings[0].contains(&name));
+                for until in [Until::Record(4), Until::Time(2000)] {
+                    let report = restored(&backup, Some(until)).unwrap();
+                    assert!(report.records == (1..5) && report.warnings[0].contains(&name));
+                }
+                assert!(restored(&backup, Some(Until::Time(2001))).unwrap_err().contains(&name));
             }
         }
         fs::write(path, whole).unwrap();
