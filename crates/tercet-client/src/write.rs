@@ -72,7 +72,7 @@ impl Client {
             });
             let mut maybe_appended = false;
             match self.repeat(&request, deadline, &mut maybe_appended).await {
-                // The client was idle for so long that the log has forgotten its session. Open
+                // The client was idle for so long that its session has expired. Open
                 // another one.
                 Err(error) if error.reason == Reason::KeyExpired && !maybe_appended => {
                     sessions.forget(&numbered);

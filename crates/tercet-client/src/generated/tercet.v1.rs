@@ -472,7 +472,7 @@ pub struct StreamInfo {
     /// The bytes that the kept records take in the log, with their overhead.
     #[prost(uint64, tag = "5")]
     pub bytes: u64,
-    /// What the stream keeps. For `default`, the configuration of the node that answers.
+    /// The limits of the stream. For `default`, the configuration of the node that answers.
     #[prost(message, optional, tag = "6")]
     pub retention: ::core::option::Option<Retention>,
     /// The stored positions, by name.

@@ -2,7 +2,9 @@
 
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_raft::{NodeId, Profile, RoleKind, TransferError};
-use tercet_replica::{MemberError, ReadError, StreamError, StreamRefusal, SubmitError};
+use tercet_replica::{
+    CleaningStatus, MemberError, ReadError, StreamError, StreamRefusal, SubmitError,
+};
 
 use super::{Driver, replica_config};
 
@@ -12,7 +14,7 @@ const MAKE_SPACE: &str = "Delete old records (tercet trim), or make space there"
 impl Driver<'_> {
     /// Returns the remedy for full disks. With streams, a small deletion may free nothing.
     pub(super) fn space_advice(&self) -> String {
-        let reserve = self.replica.cleaning().reserve_bytes;
+        let CleaningStatus { reserve_bytes: reserve, live_bytes, .. } = self.replica.cleaning();
         let (disk_reserve, free) = (self.config.disk_reserve_bytes, self.replica.free_bytes());
         // Copies leave a quarter of the disk's reserve, and need a small segment.
         let cannot_copy = free.is_some_and(|free| free < disk_reserve / 4 + (1 << 20));
@@ -25,11 +27,16 @@ impl Driver<'_> {
         if !self.replica.uses_streams() {
             return MAKE_SPACE.to_owned();
         }
-        format!(
-            "Cleaning needs {0} MiB free above storage.disk_reserve: make space there, or delete at least \
-             {0} MiB of records (tercet streams, then tercet trim --stream or tercet stream delete)",
-            reserve.div_ceil(1 << 20)
-        )
+        let mib = reserve.div_ceil(1 << 20);
+        let or = if live_bytes < reserve {
+            ". The streams hold too little for a deletion to be enough".to_owned()
+        } else {
+            format!(
+                ", or delete at least {mib} MiB of records (tercet streams, then tercet trim --stream or \
+                 tercet stream delete)"
+            )
+        };
+        format!("Cleaning needs {mib} MiB free above storage.disk_reserve: make space there{or}")
     }
 
     /// Says which disks are full, as far as this node knows.

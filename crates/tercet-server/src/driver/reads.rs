@@ -51,6 +51,14 @@ impl Driver<'_> {
             self.end_barrier(awaiting, Err(error));
             return Ok(());
         }
+        // An incomplete node with a full disk gets no records, so its barrier would never end.
+        if awaiting.needs_catalog()
+            && self.replica.alarms().disk_full
+            && let Err(error) = self.replica.streams("").map(drop)
+        {
+            awaiting.fail(read_error(error));
+            return Ok(());
+        }
         let tag = self.tag();
         self.barriers.insert(tag, awaiting);
         let now = self.now();

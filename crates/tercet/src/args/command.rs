@@ -138,8 +138,7 @@ tercet restore /backups/demo --data /var/lib/tercet --until 2026-12-24T18:00:00Z
 Then start all nodes, on any addresses. They begin a new generation of the cluster: docs/backups.md."
     )]
     Restore(RestoreArgs),
-    /// Verify every checksum in a backup, or in the data directories of stopped nodes and compare their
-    /// logs
+    /// Verify every checksum in a backup, or in the logs of stopped nodes, and compare those logs
     Verify {
         /// Data directories, or backups
         #[arg(required = true)]

@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
 
-use super::stored_streams::{describe_named, describe_stream, streams_json};
+use super::stored_streams::{
+    describe_lacking, describe_named, describe_stream, lacking_json, streams_json,
+};
 use anyhow::Context as _;
 use bytes::Bytes;
 use serde_json::json;
 use std::ops::Range;
 use tercet_raft::SlotState;
 use tercet_replica::{
-    Identity, Member, Migration, RESTORED_FILE, Replay, Restored, Roster, StreamInfo, batches_of,
-    check_known, copied_values, escape_value, first_seq_after, lines_from, migrated_entry,
-    records_of,
+    Identity, Member, Migration, Name, RESTORED_FILE, Replay, Restored, Roster, StreamInfo,
+    batches_of, check_known, copied_values, escape_value, first_seq_after, lines_from,
+    migrated_entry, records_of,
 };
 use tercet_wal::inspect::{InspectedItem, walk};
 use tercet_wal::{Entry, EntryHeader, HardState};
@@ -47,6 +49,8 @@ struct Summary {
     has_streams: bool,
     /// The streams, as far as the entries are intact.
     streams: Vec<StreamInfo>,
+    /// The first record that each stream lacks, if the node was still catching up.
+    lacking: Vec<(Name, u64)>,
 }
 
 impl Summary {
@@ -163,7 +167,11 @@ fn read_streams(dir: &Path, summary: &mut Summary) -> anyhow::Result<Option<BTre
         }
     })?;
     summary.streams = replay.streams();
-    if next <= summary.last_index() || !replay.is_complete() {
+    if next <= summary.last_index() {
+        return Ok(None);
+    }
+    if !replay.is_complete() {
+        summary.lacking = replay.missing();
         return Ok(None);
     }
     let missing = replay.missing().into_iter();
@@ -293,6 +301,7 @@ pub(crate) fn verify(locations: &[PathBuf], json: bool) -> anyhow::Result<u8> {
                 "last_index": summary.last_index(), "values": summary.records,
                 "torn_tail": summary.torn, "faults": summary.all_faults(),
                 "damaged": summary.damaged_json(), "format": summary.format, "streams": streams_json(&summary.streams),
+                "lacking": lacking_json(&summary.lacking),
             })
             .to_string()
         } else {
@@ -300,7 +309,8 @@ pub(crate) fn verify(locations: &[PathBuf], json: bool) -> anyhow::Result<u8> {
                 .torn
                 .as_ref()
                 .map_or(String::new(), |at| format!(", a torn tail in {at} (never acknowledged)"));
-            let named = describe_named(&summary.streams)
+            let named = describe_lacking(&summary.lacking)
+                .or_else(|| describe_named(&summary.streams))
                 .map_or(String::new(), |named| format!(", {named}"));
             let old = summary.format.filter(|format| *format <= 2).map_or("", |_| OLD_FORMAT);
             format!(
@@ -406,6 +416,7 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
     let member_json = |member: &Member| json!({ "id": member.node.slot(), "peer_address": member.address, "learner": member.state == SlotState::Learner });
     let incarnation = identity.incarnation.to_string();
     let cluster_id = identity.cluster_id.map(|id| format!("{id:032x}"));
+    let origin_id = identity.generation.origin.map(|id| format!("{id:032x}"));
     if json {
         output::line(
             json!({
@@ -416,7 +427,8 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
                 "faults": summary.all_faults(), "damaged": summary.damaged_json(), "entries": listed,
                 "first_index": summary.trimmed + 1, "revoked": revoked,
                 "format": identity.format(), "cluster_version": identity.version,
-                "streams": streams_json(&summary.streams),
+                "streams": streams_json(&summary.streams), "lacking": lacking_json(&summary.lacking),
+                "origin_id": origin_id,
                 "members": members.iter().map(member_json).collect::<Vec<_>>(),
             })
             .to_string(),
@@ -442,6 +454,8 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
             "generation   {}, {how} with its log up to {}",
             identity.generation.number, recovery.floor
         ))?;
+        // Each generation has its own id. The configuration names the first one.
+        output::line(format!("cluster.id   {}", origin_id.unwrap_or_default()))?;
     }
     // The survivor of a recovery has no members until its generation begins.
     if identity.cluster_id.is_some() {
@@ -462,8 +476,15 @@ pub(crate) fn inspect(dir: &Path, entries: bool, json: bool) -> anyhow::Result<u
     if let Some(torn) = &summary.torn {
         output::line(format!("torn tail    {torn}: cut short by a crash, never acknowledged"))?;
     }
+    if let Some(lacking) = describe_lacking(&summary.lacking) {
+        output::line(format!("streams      {lacking}"))?;
+    }
     for stream in &summary.streams {
-        output::line(format!("stream       {}", describe_stream(stream)))?;
+        let lacks = summary.lacking.iter().find(|(name, _)| *name == stream.name);
+        let lacks = lacks.map_or(String::new(), |(_, seq)| {
+            format!("; this node's first gap is at record {seq}")
+        });
+        output::line(format!("stream       {}{lacks}", describe_stream(stream)))?;
     }
     for entry in listed {
         let batches = entry["batches"].as_array().map_or(&[][..], Vec::as_slice);

@@ -1,14 +1,14 @@
 //! Descriptions of the streams in a directory or a backup.
 
 use serde_json::{Value, json};
-use tercet_replica::StreamInfo;
+use tercet_replica::{Name, StreamInfo};
 
 /// Returns a number with its noun.
 pub(super) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Sums up the streams other than `default`. Returns `None` if there are none.
+/// Sums up the streams other than `default`. Returns `None` without such a stream.
 pub(super) fn describe_named(streams: &[StreamInfo]) -> Option<String> {
     let named = || streams.iter().filter(|stream| !stream.name.is_default());
     let records = named().map(|stream| stream.next_seq - stream.first_seq).sum();
@@ -19,6 +19,17 @@ pub(super) fn describe_named(streams: &[StreamInfo]) -> Option<String> {
             count(records, "record")
         )
     })
+}
+
+/// Says that a node lacks records of its streams. Returns `None` if it lacks none.
+pub(super) fn describe_lacking(lacking: &[(Name, u64)]) -> Option<String> {
+    let streams = count(lacking.len() as u64, "stream");
+    (!lacking.is_empty())
+        .then(|| format!("incomplete: the node was catching up, and lacks records of {streams}"))
+}
+
+pub(super) fn lacking_json(lacking: &[(Name, u64)]) -> Value {
+    lacking.iter().map(|(name, seq)| json!({ "stream": name.as_str(), "seq": seq })).collect()
 }
 
 /// Describes one stream in one line.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tercet_client::explain::Report;
 use tercet_client::{Client, Outcome, Reason, v1};
-use tercet_replica::VERSION_MIN;
+use tercet_replica::{VERSION_MAX, VERSION_MIN};
 
 use super::status::leader_of;
 use super::token::operator_client;
@@ -47,7 +47,7 @@ pub(crate) async fn run(args: UpgradeArgs, json: bool) -> anyhow::Result<u8> {
     Ok(0)
 }
 
-/// Names the nodes that know no later version, if others do. An old leader sees nothing to raise.
+/// Names the nodes that know no later version, if others or this program do. An old leader sees nothing to raise.
 fn held_back_by<'a>(
     statuses: impl Iterator<Item = &'a v1::StatusResponse>,
     version: u32,
@@ -55,7 +55,7 @@ fn held_back_by<'a>(
     let (new, old): (Vec<_>, Vec<_>) =
         statuses.partition(|status| status.cluster_version_max > version);
     let old: Vec<String> = old.iter().map(|status| format!("n{}", status.node)).collect();
-    (!new.is_empty() && !old.is_empty()).then(|| old.join(", "))
+    ((!new.is_empty() || VERSION_MAX > version) && !old.is_empty()).then(|| old.join(", "))
 }
 
 /// Describes the programs of these nodes and the version of their cluster, in one line.
@@ -113,6 +113,8 @@ mod tests {
         assert_eq!(said(&[node(1, "0.2.0", 2, 2)]), "program 0.2.0; cluster version 2");
         let mixed = [node(1, "0.3.0", 2, 3), node(2, "0.2.0", 2, 2)];
         assert_eq!(held_back_by(mixed.iter(), 2).as_deref(), Some("n2"));
-        assert_eq!(held_back_by(mixed[1..].iter(), 2), None);
+        assert_eq!(held_back_by(mixed[1..].iter(), 2).as_deref(), Some("n2"));
+        let newest = [node(1, "0.2.0", VERSION_MAX, VERSION_MAX)];
+        assert_eq!(held_back_by(newest.iter(), VERSION_MAX), None);
     }
 }

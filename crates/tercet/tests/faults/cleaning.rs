@@ -335,6 +335,77 @@ fn a_trim_without_space_says_what_to_do() {
     });
 }
 
+/// A node with a small disk gets the head of a cleaned log, but not all that comes after it.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_node_that_cannot_catch_up_says_what_it_lacks() {
+    const NAME: &str = "a_node_that_cannot_catch_up_says_what_it_lacks";
+    let probe = tempfile::tempdir().expect("a directory");
+    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
+        return not_run(NAME, &format!("it needs root with the right to mount: {error:#}"));
+    }
+    on_three_with(NAME, 1, &SMALL, |cluster, _| {
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        cluster.kill(3)?;
+        let client = cluster.client().clone();
+        for name in ["dead", "kept"] {
+            for _ in 0..100 {
+                cluster.run(client.stream(name).append([vec![b'x'; 200 << 10]]))?;
+            }
+        }
+        cluster.run(client.stream("dead").delete())?;
+        cluster.await_statuses("the logs are trimmed", |statuses| {
+            statuses.iter().flatten().all(|status| status.log_bytes < 30 << 20)
+        })?;
+        cluster.wipe(3)?;
+        let _disk = SmallDisk::mount(&cluster.data(3), 16 << 20)?;
+        cluster.start(3)?;
+        cluster.await_statuses("n3 is full", |statuses| {
+            let says =
+                |text| statuses[2].iter().flat_map(|it| &it.problems).any(|it| it.contains(text));
+            says("the disk is full") && says("is receiving its streams")
+        })?;
+        let read = format!("curl -s http://{}/v1/streams/kept/records", cluster.address(3));
+        expect(cluster.dir(), &[], &[(&read, "REPAIRING")])?;
+        cluster.stop_all()?;
+        let incomplete = "incomplete: the node was catching up, and lacks records of 1 stream";
+        expect(
+            cluster.dir(),
+            &[],
+            &[
+                ("tercet verify n3", incomplete),
+                ("tercet inspect n3", "records 1 to 100; this node's first gap is at record "),
+                ("tercet --json inspect n3", "\"stream\":\"kept\""),
+                ("tercet verify n1 n2 | grep -c incomplete", "0\n"),
+            ],
+        )
+    });
+}
+
+/// Deleting all records would not free the reserve, so no message may advise it.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn small_streams_are_not_blamed_for_a_full_disk() {
+    const NAME: &str = "small_streams_are_not_blamed_for_a_full_disk";
+    let probe = tempfile::tempdir().expect("a directory");
+    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
+        return not_run(NAME, &format!("it needs root with the right to mount: {error:#}"));
+    }
+    on_three_with(NAME, 1, &SMALL, |cluster, _| {
+        let _disk = SmallDisk::mount(&cluster.data(1), 30 << 20)?;
+        begin(cluster)?;
+        cluster.await_healed()?;
+        let free = cluster.status(1).and_then(|status| status.free_bytes).context("n1 runs")?;
+        fs::write(cluster.data(1).join("filler"), vec![0; usize::try_from(free)? - (5 << 20)])?;
+        let is_true = |problem: &String| problem.contains("make space there. The streams hold too");
+        cluster.await_statuses("n1 asks for space", |statuses| {
+            statuses[0].as_ref().is_some_and(|it| it.problems.iter().any(is_true))
+        })?;
+        cluster.stop_all()
+    });
+}
+
 fn restore_all(cluster: &mut Cluster, flags: &str, said: &str) -> anyhow::Result<()> {
     cluster.stop_all()?;
     for id in 1..=3 {
@@ -386,6 +457,17 @@ fn a_cleaned_log_is_backed_up_and_recovered() {
                 (
                     &format!("tercet restore backup --data no --until {between}"),
                     "cannot restore a moment after ",
+                ),
+                (
+                    "tercet restore backup --data before --until $(tercet verify backup | \
+                     grep -om1 'after 20[^ ]*Z' | cut -c7-) 2>&1 | grep -c lacks",
+                    "0\n",
+                ),
+                ("tercet restore backup --data no --until 99999", "for named streams, give a time"),
+                (
+                    "cp -r backup cut; rm cut/0000000002.backup; \
+                     $(tercet verify cut 2>&1 | grep -o 'tercet restore[^`]*') cut --data whole",
+                    "2 named streams with 2 records",
                 ),
                 ("tercet restore backup --data no --until 5", "cannot restore a moment after "),
                 (

@@ -382,7 +382,8 @@ impl<D: Disk> Replica<D> {
         let left = streams.index.gap().map_or(0, |gap| streams.catalog.index() + 1 - gap.start);
         let left = left + log.applied.saturating_sub(streams.catalog.index() + 8 * SLICE.1);
         (left > 0).then(|| {
-            format!("this node is indexing its streams, and has up to {left} entries left: read at another one")
+            let does = if log.wal.last_index() < streams.catalog.index() { "receiving" } else { "indexing" };
+            format!("this node is {does} its streams, and has up to {left} entries left: read at another one")
         })
     }
 

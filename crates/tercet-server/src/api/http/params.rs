@@ -60,7 +60,7 @@ impl<T: DeserializeOwned, X: OfStream, S: Sync> FromRequestParts<S> for RecordPa
 fn pairs_of(request: &Parts) -> Result<Vec<(String, String)>, ApiError> {
     // `Query` would replace such bytes, and so change a record key.
     if percent_decode_str(request.uri.query().unwrap_or_default()).decode_utf8().is_err() {
-        let why = "the parameters are not UTF-8: for a binary record key, use base64 in /v1/append";
+        let why = "the parameters are not UTF-8: send text. A binary record key needs base64 in /v1/append";
         return Err(invalid(why));
     }
     let Query(pairs) =
