@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::costs::started_with;
 use crate::load::{Load, Settings};
-use crate::output::{Runs, Table, note, ratio};
+use crate::output::{Runs, Table, note, paired_ratio, ratio};
 use crate::{mib, per_second, resident, write_back};
 
 /// Runs `request` with the numbers `0..count` on several tasks, or until `length` has passed. Returns how
@@ -62,16 +62,18 @@ fn spread(cluster: &Cluster, streams: u64, length: Duration) -> anyhow::Result<f
 pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<()> {
     let other =
         settings.against.as_deref().context("name a program without streams with --against")?;
-    let mut rates: [Runs; 5] = Default::default();
+    let mut rates: [Vec<f64>; 5] = Default::default();
     for run in 1..=settings.runs {
         note(&format!("run {run} of {}", settings.runs));
-        for (at, rates) in rates.iter_mut().enumerate() {
+        // The order changes, so that no load always inherits the disk from the same other one.
+        let step = run as usize % 4 + 1;
+        for at in (0..5).map(|turn| (run as usize + turn * step) % 5) {
             let cluster = started_with(if at == 0 { other } else { program }, &[])?;
             write_back(&cluster)?;
             if at == 2 {
                 cluster.run(cluster.client().stream("other").append(["1"]))?;
             }
-            rates.add(match at {
+            rates[at].push(match at {
                 0..=2 => Load::UNARY.run(program, &cluster, settings.length())?.per_second,
                 3 => spread(&cluster, 1, settings.length())?,
                 _ => spread(&cluster, 1000, settings.length())?,
@@ -85,12 +87,12 @@ pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<
         ("default beside a named stream, to the other program", 2, 0),
         ("1,000 streams, to one", 4, 3),
     ] {
-        table.row([
-            what.into(),
-            rates[this].cell(),
-            rates[to].cell(),
-            ratio(rates[this].median(), rates[to].median()),
-        ]);
+        let cell = |at: usize| {
+            let mut runs = Runs::default();
+            rates[at].iter().for_each(|rate| runs.add(*rate));
+            runs.cell()
+        };
+        table.row([what.into(), cell(this), cell(to), paired_ratio(&rates[this], &rates[to])]);
     }
     table.print();
     Ok(())
