@@ -437,6 +437,11 @@ fn a_cleaned_log_is_backed_up_and_recovered() {
         let acknowledged = writer.finish(cluster)?;
         await_cleaned(cluster)?;
         cluster.run(append_all(cluster.client(), acknowledged + 1))?;
+        // Otherwise retention could change the stream after the backup.
+        cluster.await_statuses("busy is within its limit", |_| {
+            let info = cluster.run(cluster.client().stream("busy").info());
+            info.is_ok_and(|info| info.bytes <= BUSY_BYTES)
+        })?;
         expect_of(
             cluster,
             &[
