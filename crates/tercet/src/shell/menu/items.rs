@@ -66,10 +66,7 @@ impl Item<'_, '_> {
                 self.end("heal")?;
                 return self.come_to_rest();
             }
-            "crash" => {
-                self.crash("$L", leader)?;
-                self.end("heal")?;
-            }
+            "crash" => self.crash("$L", leader)?,
             "elect" => self.show(&format!("elect {}", followers[0]))?,
             _ => {}
         }
@@ -79,6 +76,8 @@ impl Item<'_, '_> {
             self.submit_if_needed()?;
         }
         let way_back = if chosen == "crash" {
+            // Not earlier: a node that is started again at once could win the election, and commit the value.
+            self.end("heal")?;
             format!("to see what becomes of {value}: {}", self.shell.world.how_to_restart(leader))
         } else {
             format!("{leader} stays cut off: `heal` ends that, and shows what becomes of {value}")

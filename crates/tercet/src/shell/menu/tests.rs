@@ -327,6 +327,13 @@ fn any_value_can_be_left_on_the_leader() {
 }
 
 #[test]
+fn a_crashed_leader_gets_no_vote_before_its_value_is_replaced() {
+    let said = Class::of(3, Profile::Paper, 1).run(&["3 x crash"]);
+    let at = |line| said.rfind(line).expect(&said);
+    assert!(at("> submit next") < at("> heal"), "{said}");
+}
+
+#[test]
 fn a_predicate_is_no_error_message() {
     let mut class = Class::of(3, Profile::Modern, 1);
     let error = class.enter("wait n1 down", None).unwrap_err();
