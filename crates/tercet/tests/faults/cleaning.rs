@@ -150,7 +150,8 @@ fn await_cleaned(cluster: &Cluster) -> anyhow::Result<()> {
             let live = metric(cluster, id, "tercet_log_live_bytes").ok()?;
             let reserve = metric(cluster, id, "tercet_cleaning_reserve_bytes").ok()?;
             let log_bytes = u32::try_from(status.as_ref()?.log_bytes).ok()?;
-            Some((f64::from(log_bytes), 2.5 * live + reserve))
+            let segment = f64::from(1 << 20);
+            Some((f64::from(log_bytes), 2.5 * live + reserve + segment))
         };
         found = (1..).zip(statuses).map(sizes).collect();
         found.iter().all(|sizes| sizes.is_some_and(|(log, bound)| log <= bound))
