@@ -41,9 +41,13 @@ struct Windows {
 impl Windows {
     fn open(dir: &Path, profile: &'static str) -> anyhow::Result<Self> {
         // A node also needs the port that is higher by 100.
-        let is_free = |port: &u16| reserve_port(port + 100).is_ok();
-        let ports = free_ports(12)?.into_iter().filter(is_free).take(3);
-        let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
+        let mut addresses = Vec::new();
+        while addresses.len() < 3 {
+            let port = free_ports(1)?[0];
+            if reserve_port(port + 100).is_ok() {
+                addresses.push(format!("127.0.0.1:{port}"));
+            }
+        }
         let mut windows = Self {
             dir: dir.to_owned(),
             addresses: addresses.join(","),
@@ -271,6 +275,10 @@ fn walk_through_the_sheet(profile: &'static str) {
         windows.await_output(&["do", "logs"], ":(session) ")?;
         let shown = windows.enter_on_page("submit clicked")?;
         ensure!(shown.contains("clicked: ok"), "{shown}");
+        // A follower that stops before it hears of the commit would lack the last line.
+        for address in windows.addresses.split(',') {
+            windows.await_output(&["read", "--local", "--node", address], "clicked")?;
+        }
         windows.stop()?;
         let shown = windows.shown()?;
         ensure!(shown.matches("shut down cleanly.").count() == 3, "{shown}");
