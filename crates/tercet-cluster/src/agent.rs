@@ -238,7 +238,8 @@ fn begin(state: &mut State, program: PathBuf, dir: PathBuf, asked: v1::AgentBegi
     fs::create_dir(&dir).map_err(|error| WorldError(format!("{}: {error}", dir.display())))?;
     state.made.insert(name.clone());
     let founders = peers.len().saturating_sub(spares as usize);
-    let plan = Plan { program, dir, clients, peers, arguments: Vec::new(), founders };
+    let plan =
+        Plan { program, dir, clients, peers, kafka: Vec::new(), arguments: Vec::new(), founders };
     state.run = Some(Run { name, nodes: LabNodes::new(plan, CLUSTER)?, heard: Instant::now() });
     Ok(())
 }

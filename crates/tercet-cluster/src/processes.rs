@@ -70,6 +70,8 @@ pub struct Plan {
     pub clients: Vec<String>,
     /// The addresses on which the nodes listen for each other.
     pub peers: Vec<String>,
+    /// The addresses on which the nodes listen for Kafka's clients; empty if they do not.
+    pub kafka: Vec<String>,
     /// More arguments of `tercet serve` for every node.
     pub arguments: Vec<String>,
     /// The number of nodes with which the cluster begins. The others can be added to it later.
@@ -87,8 +89,19 @@ impl Plan {
             founders: peers.len(),
             clients: addresses(clients),
             peers: addresses(peers),
+            kafka: Vec::new(),
             arguments: Vec::new(),
         }
+    }
+
+    /// Lets the nodes serve Kafka's clients: the first ones on these ports, and the others on free ones.
+    ///
+    /// # Errors
+    /// There are not enough free ports.
+    pub fn with_kafka(mut self, ports: &[u16]) -> io::Result<Self> {
+        let more = free_ports(self.clients.len().saturating_sub(ports.len()))?;
+        self.kafka = ports.iter().chain(&more).map(|port| format!("127.0.0.1:{port}")).collect();
+        Ok(self)
     }
 
     /// Takes the machines and peer addresses that [`Processes::keep_addresses`] left in the directory.
@@ -209,6 +222,20 @@ impl Processes {
         &self.plan.clients
     }
 
+    /// Gives each node a free port for Kafka's clients.
+    ///
+    /// # Errors
+    /// There are not enough free ports.
+    pub fn enable_kafka(&mut self) -> io::Result<()> {
+        self.plan = self.plan.clone().with_kafka(&[])?;
+        Ok(())
+    }
+
+    /// Returns the addresses on which the nodes listen for Kafka's clients.
+    pub fn kafka_addresses(&self) -> &[String] {
+        &self.plan.kafka
+    }
+
     /// Returns the addresses on which the nodes listen for each other.
     pub fn peer_addresses(&self) -> &[String] {
         &self.plan.peers
@@ -249,6 +276,9 @@ impl Processes {
             let ports = free_ports(2)?;
             self.plan.clients.push(format!("127.0.0.1:{}", ports[0]));
             self.plan.peers.push(format!("127.0.0.1:{}", ports[1]));
+            if !self.plan.kafka.is_empty() {
+                self.plan.kafka.push(format!("127.0.0.1:{}", free_ports(1)?[0]));
+            }
             self.children.push(None);
             self.paused.push(false);
         } else if self.log_path(id).exists() {
@@ -287,6 +317,8 @@ impl Processes {
             format!("--cluster={}", self.members_for(id)),
             format!("--listen={}", self.plan.clients[id - 1]),
         ];
+        arguments
+            .extend(self.plan.kafka.get(id - 1).map(|address| format!("--kafka-listen={address}")));
         arguments.extend(self.plan.arguments.iter().cloned());
         arguments
     }

@@ -263,6 +263,7 @@ impl ClientRequests {
             RequestId::OpenSession { .. }
             | RequestId::Trim { .. }
             | RequestId::Member(_)
+            | RequestId::Unlisted(_)
             | RequestId::Revoke(_) => LookupResult::New,
             RequestId::Numbered(Numbered { session, number, .. }) => {
                 let Some(session) = self.sessions.get(session) else {
@@ -300,6 +301,7 @@ impl ClientRequests {
             RequestId::Numbered(request) => self.insert_numbered(*request, record),
             // These requests can be repeated without harm.
             RequestId::Trim { .. } | RequestId::Member(_) | RequestId::Revoke(_) => {}
+            RequestId::Unlisted(_) => {}
             RequestId::Key(key) => {
                 if !self.keys.contains_key(key) {
                     self.extra_bytes += key.len() + record.more_bytes();

@@ -10,11 +10,13 @@ use tercet_raft::{
 use tercet_wal::{Entry, WalError};
 
 use crate::client::ClientName;
+use crate::fence::Fence;
 use crate::forming::FormMessage;
 use crate::health::SlowDisk;
 use crate::identity::Identity;
 use crate::record::RecordsError;
 use crate::request::RequestId;
+use crate::streams::IS_BUILT;
 use crate::streams::operation::{Operation, StreamError, StreamRecord};
 use crate::version::Versions;
 
@@ -79,6 +81,8 @@ pub struct Submit {
     pub expect_next: Option<u64>,
     /// Whether the answer waits until every member has the records durably.
     pub wait_all: bool,
+    /// If set, the request is refused unless the fence admits it. Any refusal closes the fence.
+    pub fence: Option<Fence>,
 }
 
 impl Submit {
@@ -92,7 +96,21 @@ impl Submit {
             request: RequestId::Trim { before },
             expect_next: None,
             wait_all: false,
+            fence: None,
         }
+    }
+
+    /// Returns the answer to this request, which appends nothing, and closes the fence after a refusal.
+    pub(crate) fn answer(&self, result: Result<Submitted, SubmitError>) -> Effect {
+        if IS_BUILT && result.is_err() {
+            self.fence.iter().for_each(Fence::close);
+        }
+        Effect::Submitted { tag: self.tag, result }
+    }
+
+    /// Returns whether only a log with a catalog can take the request.
+    pub(crate) const fn needs_catalog(&self) -> bool {
+        IS_BUILT && (!self.operations.is_empty() || matches!(self.request, RequestId::Unlisted(_)))
     }
 
     /// Returns whether the request has neither records nor operations.
@@ -175,6 +193,8 @@ pub enum SubmitError {
     },
     /// The leader has not read or indexed all that the decision needs. Nothing was appended. Retry soon.
     CatchingUp,
+    /// An earlier request with the same fence was refused, or came in another term. Nothing was appended.
+    Fenced,
 }
 
 /// The reason why a member was not changed.

@@ -26,6 +26,7 @@ mod config;
 mod content;
 mod dedup;
 mod error;
+mod fence;
 mod forming;
 mod generations;
 mod health;
@@ -56,6 +57,7 @@ pub use compat::{migrated_entry, request_id_of_key};
 pub use config::{ReplicaConfig, Retention};
 pub use content::{LoggedContent, LoggedEntry, MemberChange, check_known, meta_of};
 pub use error::{Fatal, OpenError, Unsupported, WAS_REMOVED};
+pub use fence::Fence;
 pub use forming::{Consent, FormMessage, Standing, UnconfirmedGenesis};
 pub use health::SlowDisk;
 pub use identity::{
@@ -78,7 +80,7 @@ pub use replica::{
     UNKNOWN_VALUES_ADVICE,
 };
 pub use request::{
-    ADDRESS_BYTES_MAX, KEY_BYTES_MAX, MemberRequest, Numbered, RequestId, session_id,
+    ADDRESS_BYTES_MAX, KEY_BYTES_MAX, MemberRequest, Numbered, RequestId, Unlisted, session_id,
 };
 pub use restore::{
     LogEnd, RESTORED_FILE, RestoreError, RestoreState, Restored, Restoring, revoked_in,
@@ -86,9 +88,10 @@ pub use restore::{
 pub use roster::Roster;
 pub use streams::operation::{
     Action, DEFAULT_STREAM, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord,
-    OPERATIONS_MAX, Operation, Position, StreamError, StreamInfo, StreamRecord, StreamRefusal,
-    TrimTo,
+    OPERATIONS_MAX, Operation, PARTITIONS_MAX, Position, StreamError, StreamInfo, StreamRecord,
+    StreamRefusal, TrimTo,
 };
+pub use streams::producers::Sequence;
 pub use streams::replay::{Replay, batches_of, copied_values, first_seq_after};
 pub use streams::salvage::StreamLoss;
 pub use values::{escape_line, escape_value, lines_from, unescape_value};

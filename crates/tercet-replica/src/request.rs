@@ -6,6 +6,8 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use tercet_raft::NodeId;
 
 use crate::client::ClientName;
+use crate::streams::IS_BUILT;
+use crate::streams::producers::Sequence;
 use crate::text::{get_text, put_text};
 
 /// The maximum length of a key that a user chooses, in bytes.
@@ -40,6 +42,52 @@ pub enum RequestId {
     Member(MemberRequest),
     /// Revokes the name of a client for good. The request has no records, and can be repeated.
     Revoke(ClientName),
+    /// A request for streams that the table of requests does not remember.
+    Unlisted(Unlisted),
+}
+
+/// A request that needs no session.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Unlisted {
+    /// Operations without a name. Each repetition is carried out again.
+    Unnamed,
+    /// Makes the producer with this id known. The request has no operations, and can be repeated.
+    Register(u64),
+    /// One append of a producer. The catalog recognises a repetition of its last five.
+    Batch(Sequence),
+}
+
+impl Unlisted {
+    const fn bytes(self) -> usize {
+        match self {
+            Self::Unnamed => 1,
+            Self::Register(_) => 1 + 8,
+            Self::Batch(_) => 1 + 8 + 2 + 4,
+        }
+    }
+
+    fn encode(self, out: &mut Vec<u8>) {
+        match self {
+            Self::Unnamed => out.put_u8(0),
+            Self::Register(producer) => {
+                out.put_u8(1);
+                out.put_u64_le(producer);
+            }
+            Self::Batch(sequence) => {
+                out.put_u8(2);
+                sequence.encode(out);
+            }
+        }
+    }
+
+    fn decode(rest: &mut &[u8]) -> Option<Self> {
+        match rest.try_get_u8().ok()? {
+            0 => Some(Self::Unnamed),
+            1 => rest.try_get_u64_le().ok().map(Self::Register),
+            2 => Sequence::decode(rest).map(Self::Batch),
+            _ => None,
+        }
+    }
 }
 
 /// A change of a member that an operator asks for.
@@ -151,6 +199,7 @@ const KEY: u8 = 2;
 const TRIM: u8 = 3;
 const MEMBER: u8 = 4;
 const REVOKE: u8 = 5;
+const UNLISTED: u8 = 6;
 
 /// Makes a key from a number, for simulated clients. All these keys have the same length.
 impl From<u128> for RequestId {
@@ -198,6 +247,7 @@ impl RequestId {
             Self::Key(key) => 1 + 1 + key.len(),
             Self::Member(request) => 1 + 3 + request.address().len(),
             Self::Revoke(name) => 1 + name.bytes(),
+            Self::Unlisted(request) => 1 + request.bytes(),
         }
     }
 
@@ -231,6 +281,10 @@ impl RequestId {
                 out.put_u8(REVOKE);
                 name.encode(out);
             }
+            Self::Unlisted(request) => {
+                out.put_u8(UNLISTED);
+                request.encode(out);
+            }
         }
     }
 
@@ -247,6 +301,7 @@ impl RequestId {
             TRIM => Self::Trim { before: rest.try_get_u64_le().ok()? },
             MEMBER => Self::Member(MemberRequest::decode(rest)?),
             REVOKE => Self::Revoke(ClientName::decode_named(rest)?),
+            UNLISTED if IS_BUILT => Self::Unlisted(Unlisted::decode(rest)?),
             _ => return None,
         })
     }
@@ -264,6 +319,9 @@ mod tests {
             RequestId::OpenSession { nonce: u64::MAX },
             RequestId::Numbered(numbered),
             RequestId::Trim { before: 901 },
+            RequestId::Unlisted(Unlisted::Unnamed),
+            RequestId::Unlisted(Unlisted::Register(u64::MAX)),
+            RequestId::Unlisted(Unlisted::Batch(Sequence { producer: 1, epoch: 2, first: 3 })),
             RequestId::Revoke("billing".parse().unwrap()),
             RequestId::Member(MemberRequest::Add {
                 node,

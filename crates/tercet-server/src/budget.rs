@@ -93,6 +93,10 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
+    pub(crate) fn bytes(&self) -> usize {
+        usize::try_from(self.bytes).expect("it was given as a size")
+    }
+
     /// Changes the size of the reservation to this many bytes.
     ///
     /// # Errors

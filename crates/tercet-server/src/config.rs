@@ -81,6 +81,50 @@ pub struct ServerOptions {
     /// Whether a body of `application/json` is a list of records or one value, as in the release
     /// 71271f5. Otherwise the document is the record.
     pub unpack_json: bool,
+    /// The address on which this node listens for Kafka's clients; `None` if it serves none.
+    pub kafka_listen: Option<SocketAddr>,
+    /// The address that these clients are given for this node. By default it is `kafka_listen`, with the host
+    /// of the client port's address if that stands for it.
+    pub kafka_advertise: Option<String>,
+}
+
+impl ServerOptions {
+    /// Returns the address that Kafka's clients are given for a node, if it serves them.
+    pub fn kafka_address(&self, config: &ServerConfig) -> Option<String> {
+        let (listen, client) = (self.kafka_listen?, config.client_address());
+        let is_shared = listen.ip().is_unspecified() || listen.ip() == config.listen.ip();
+        let host = client.rsplit_once(':').filter(|_| is_shared);
+        let own =
+            || host.map_or(listen.to_string(), |(host, _)| format!("{host}:{}", listen.port()));
+        Some(self.kafka_advertise.clone().unwrap_or_else(own))
+    }
+
+    /// Does for these settings what [`ServerConfig::check`] does.
+    pub fn check(&self, config: &ServerConfig) -> Vec<Mistake> {
+        let mut mistakes = Vec::new();
+        let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
+        if let Some(why) = self.kafka_listen.and_then(|listen| config.check_client_address(listen))
+        {
+            found(&["node.kafka_listen", "node.insecure", "cluster.secret"], why);
+        }
+        match self.kafka_address(config) {
+            Some(address) if !is_peer_address(&address) => found(
+                &["node.kafka_advertise", "node.kafka_listen"],
+                format!(
+                    "no client of Kafka can connect to {address}: choose a port, and say which address \
+                     clients use with kafka_advertise = \"HOST:PORT\" under [node], or --kafka-advertise"
+                ),
+            ),
+            None if self.kafka_advertise.is_some() => found(
+                &["node.kafka_advertise"],
+                "this node does not listen for Kafka's clients: add kafka_listen = \"HOST:PORT\" under \
+                 [node], or --kafka-listen"
+                    .to_owned(),
+            ),
+            Some(_) | None => {}
+        }
+        mistakes
+    }
 }
 
 /// The output of a node in the wording of a Raft lab class.
@@ -224,6 +268,19 @@ impl ServerConfig {
         })
     }
 
+    /// Returns why this node must not listen for clients on this address, if there is a reason.
+    fn check_client_address(&self, address: SocketAddr) -> Option<String> {
+        let is_open =
+            !address.ip().is_loopback() && !self.security.covers_clients() && !self.insecure;
+        is_open.then(|| {
+            format!(
+                "listening on {address} lets anyone who can reach it read and append: give all nodes one \
+                 secret (`tercet init` writes a file with it), listen on 127.0.0.1, or say --insecure \
+                 (insecure = true) on a network that you trust"
+            )
+        })
+    }
+
     /// Checks everything that can be checked before a file or a port is opened. Returns all
     /// mistakes.
     pub fn check(&self) -> Vec<Mistake> {
@@ -304,13 +361,7 @@ impl ServerConfig {
             );
             found(&["api.origins"], why);
         }
-        if !self.listen.ip().is_loopback() && !self.security.covers_clients() && !self.insecure {
-            let why = format!(
-                "listening on {} lets anyone who can reach it read and append: give all nodes one \
-                 secret (`tercet init` writes a file with it), listen on 127.0.0.1, or say --insecure \
-                 (insecure = true) on a network that you trust",
-                self.listen
-            );
+        if let Some(why) = self.check_client_address(self.listen) {
             found(&["node.insecure", "cluster.secret", "node.listen"], why);
         }
         let security = &self.security;
@@ -318,7 +369,7 @@ impl ServerConfig {
             let why = "there are at most two secrets: the new one, and the one that it replaces";
             found(&["cluster.secret"], why.to_owned());
         }
-        if let Err(why) = Trust::new(self) {
+        if let Err(why) = Trust::new(self, &ServerOptions::default()) {
             found(&["tls.cert"], why);
         }
         let has_tls = security.covers_clients() && security.covers_peers();
@@ -419,6 +470,25 @@ mod tests {
             );
             config.limits.request_bytes_max += 1;
             assert!(config.check()[0].why.contains("does not fit"));
+        }
+    }
+
+    #[test]
+    fn clients_of_kafka_get_the_host_of_the_client_port() {
+        let mut config = ServerConfig::new(1, [(1, "127.0.0.1:7201")], "", ([0, 0, 0, 0], 7101));
+        config.advertise = Some("log.example:7101".to_owned());
+        let on = |listen: &str| ServerOptions {
+            kafka_listen: listen.parse().ok(),
+            ..ServerOptions::default()
+        };
+        assert_eq!(on("[::]:9092").kafka_address(&config).unwrap(), "log.example:9092");
+        assert_eq!(on("127.0.0.1:9092").kafka_address(&config).unwrap(), "127.0.0.1:9092");
+        assert_eq!(on("127.0.0.1:9092").check(&config), []);
+        let unheard = ServerOptions { kafka_advertise: Some("a:1".to_owned()), ..on("") };
+        for (options, says) in
+            [(on("0.0.0.0:9092"), "anyone"), (on("127.0.0.1:0"), "a port"), (unheard, "not listen")]
+        {
+            assert!(options.check(&config)[0].why.contains(says), "{says}");
         }
     }
 

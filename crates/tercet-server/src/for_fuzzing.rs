@@ -198,7 +198,7 @@ pub(crate) fn answer(command: Command) {
         Command::Describe { query, reply, .. } => {
             let name = match query {
                 Query::One(name) => name,
-                Query::List { .. } => Name::default_stream(),
+                Query::List { .. } | Query::Named { .. } => Name::default_stream(),
             };
             let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned() };
             let _ = reply.send(Ok(vec![StreamInfo {
@@ -234,7 +234,7 @@ pub(crate) fn answer(command: Command) {
         Command::Interfere { reply, .. } => drop(reply.send(Ok(()))),
         Command::Entries { reply, .. } => drop(reply.send(Err(crate::node::stopping()))),
         Command::Upgrade { reply } => drop(reply.send(Err(crate::node::stopping()))),
-        Command::Suspect { .. } => {}
+        Command::Suspect { .. } | Command::Kafka(_) => {}
         Command::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
     }
 }
@@ -278,6 +278,7 @@ fn local(node: u8) -> Local {
         has_cluster_id: false,
         version: tercet_replica::VERSION_MIN.into(),
         client_address: format!("h{node}:8"),
+        kafka_address: format!("h{node}:9"),
         profile: tercet_raft::Profile::Modern,
         guard: crate::security::Guard::default(),
     }

@@ -42,7 +42,7 @@ pub(crate) struct WireSubmit {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WireOperation {
-    #[prost(oneof = "Step", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5")]
     step: Option<Step>,
 }
 

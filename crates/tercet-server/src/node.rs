@@ -21,6 +21,7 @@ use crate::api::Origins;
 use crate::api::admin::EntriesPage;
 use crate::budget::{self, Budget, Reservation};
 use crate::condition::Condition;
+use crate::driver::KafkaCommand;
 use crate::history::History;
 use crate::metrics::Metrics;
 use crate::security::Guard;
@@ -226,6 +227,11 @@ impl Range {
 #[derive(Clone, Debug)]
 pub(crate) enum Query {
     One(Name),
+    /// Those of these streams that exist, each perhaps followed by its further partitions.
+    Named {
+        names: Vec<Name>,
+        with_partitions: bool,
+    },
     /// The first `limit` streams after the name `after` that have one of the prefixes. These are
     /// sorted, and none begins with another.
     List {
@@ -281,6 +287,8 @@ pub(crate) enum Command {
     FirstSince { age: Duration, reply: oneshot::Sender<Result<u64, ApiError>> },
     /// Find applied entries from this index on.
     Entries { from: u64, reply: oneshot::Sender<Result<EntriesPage, ApiError>> },
+    /// Do something for a client of Kafka.
+    Kafka(KafkaCommand),
     /// Repair an entry that a read has found corrupt. There is no answer.
     Suspect { index: u64 },
     /// Raise the version of the cluster, if this node leads.

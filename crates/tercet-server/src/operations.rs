@@ -21,6 +21,21 @@ pub(crate) enum Step {
     Trim(v1::StreamTrim),
     #[prost(message, tag = "4")]
     Change(v1::ChangeStreamRequest),
+    #[prost(message, tag = "5")]
+    Partition(Partitioning),
+}
+
+/// An [`Action::Partition`]. Only Kafka's clients ask for it, so only peers send this message.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Partitioning {
+    #[prost(string, tag = "1")]
+    stream: String,
+    #[prost(uint64, optional, tag = "2")]
+    stream_id: Option<u64>,
+    #[prost(uint32, tag = "3")]
+    count: u32,
+    #[prost(message, optional, tag = "4")]
+    create: Option<v1::Retention>,
 }
 
 impl Step {
@@ -34,6 +49,7 @@ impl Step {
             Self::Position(position) => (&position.stream, position.stream_id),
             Self::Trim(trim) => (&trim.stream, trim.stream_id),
             Self::Change(change) => (&change.stream, change.stream_id),
+            Self::Partition(partition) => (&partition.stream, partition.stream_id),
         };
         let stream = stream_name(stream)?;
         let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
@@ -73,6 +89,9 @@ impl Step {
                     return Err(invalid("a trim needs one of before, keep and older_than_ms"));
                 }
             }),
+            Self::Partition(Partitioning { count, create, .. }) => {
+                Action::Partition { count, create: create.map(retention_of) }
+            }
             Self::Change(request) => match request.change {
                 Some(Change::Create(limits)) => {
                     let set = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
@@ -123,6 +142,10 @@ impl From<&Operation> for Step {
                     TrimTo::OlderThan(age) => What::OlderThanMs(millis(age)),
                 });
                 return Self::Trim(v1::StreamTrim { stream, stream_id, what });
+            }
+            Action::Partition { count, create } => {
+                let (count, create) = (*count, create.map(retention_message));
+                return Self::Partition(Partitioning { stream, stream_id, count, create });
             }
             Action::Create(limits) => Change::Create(retention_message(*limits)),
             Action::Configure(limits) => Change::Configure(retention_message(*limits)),
@@ -194,6 +217,10 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
         Action::Create(Retention { age: Some(age), bytes: None, records: Some(5) }),
         Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
         Action::Delete,
+        Action::Partition {
+            count: 7,
+            create: Some(Retention { bytes: Some(0), ..Retention::default() }),
+        },
     ]
     .map(|action| Operation { stream: name.clone(), stream_id: Some(6), action })
     .into()

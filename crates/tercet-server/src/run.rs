@@ -135,7 +135,12 @@ fn run_boxed(
     shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
     on_ready: Box<dyn FnOnce(Listening) + Send>,
 ) -> Result<(), ServeError> {
-    let mistakes: Vec<String> = config.check().into_iter().map(|mistake| mistake.why).collect();
+    let mistakes: Vec<String> = config
+        .check()
+        .into_iter()
+        .chain(options.check(&config))
+        .map(|mistake| mistake.why)
+        .collect();
     if !mistakes.is_empty() {
         return Err(ServeError::Config(mistakes.join("\n")));
     }
@@ -150,9 +155,13 @@ fn run_boxed(
     let owner_runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(internal)?;
 
-    let client_listener = {
+    let (client_listener, kafka_listener) = {
         let _inside = api_runtime.enter();
-        bind(&config.listen.to_string(), "clients")?
+        let for_kafka = |address: SocketAddr| bind(&address.to_string(), "Kafka's clients");
+        (
+            bind(&config.listen.to_string(), "clients")?,
+            options.kafka_listen.map(for_kafka).transpose()?,
+        )
     };
     let peer_address = config
         .peer_listen
@@ -184,8 +193,8 @@ fn run_boxed(
     intake.unpacks_json = options.unpack_json;
     let intake = Arc::new(intake);
     let (stop_tx, stop) = watch::channel(false);
-    let guard = Guard::new(Trust::new(&config).map_err(ServeError::Config)?);
-    api_runtime.spawn(guard.clone().follow_changes(config.clone()));
+    let guard = Guard::new(Trust::new(&config, &options).map_err(ServeError::Config)?);
+    api_runtime.spawn(guard.clone().follow_changes(config.clone(), options.clone()));
     let handle = NodeHandle {
         commands: commands_tx,
         progress: progress_rx.clone(),
@@ -236,7 +245,9 @@ fn run_boxed(
         let stopped = async {
             let _ = api_stop.await;
         };
-        let result = api::serve(client_listener, handle, intake, connections_max, stopped).await;
+        let result =
+            api::serve(client_listener, kafka_listener, handle, intake, connections_max, stopped)
+                .await;
         let _ = api_done_tx.send(result.map_err(|error| error.to_string()));
     });
 

@@ -127,6 +127,15 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Lets the nodes serve Kafka's clients from their next start on. Returns their addresses.
+    ///
+    /// # Errors
+    /// Fails if the machine has no ports to spare.
+    pub fn enable_kafka(&mut self) -> anyhow::Result<Vec<String>> {
+        self.processes.enable_kafka()?;
+        Ok(self.processes.kafka_addresses().to_vec())
+    }
+
     /// Returns the number of nodes.
     pub const fn count(&self) -> usize {
         self.options.nodes

@@ -56,6 +56,7 @@ pub(crate) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
 /// machine uses those of the next block.
 const CLIENT_PORT: u16 = 7101;
 const PEER_PORT: u16 = 7201;
+const KAFKA_PORT: u16 = 9092;
 const BLOCK: u16 = 10;
 /// The number of clusters that find a place on one machine.
 const CLUSTERS: u16 = 9;
@@ -66,7 +67,19 @@ fn plan(args: &DevArgs) -> anyhow::Result<(Plan, File)> {
     let clients = free_ports(args.nodes, args.client_port, CLIENT_PORT, "--client-port")?;
     let peers = free_ports(args.nodes, args.peer_port, PEER_PORT, "--peer-port")?;
     let program = std::env::current_exe().context("this program cannot be found again")?;
-    Ok((Plan::on_ports(program, dir, &clients, &peers).with_later_machines()?, lock))
+    let plan = Plan::on_ports(program, dir, &clients, &peers).with_later_machines()?;
+    Ok((plan.with_kafka(&kafka_ports(args, clients[0])?)?, lock))
+}
+
+/// Returns the ports for Kafka's clients, or none if any free ones will do. The usual ones are in the block of
+/// the client ports, so that two clusters that start at once do not choose the same.
+fn kafka_ports(args: &DevArgs, first_client: u16) -> anyhow::Result<Vec<u16>> {
+    let from = |first| free_ports(args.nodes, Some(first), KAFKA_PORT, "--kafka-port");
+    match (args.kafka_port, args.client_port) {
+        (Some(first), _) => from(first),
+        (None, None) => Ok(from(KAFKA_PORT + (first_client - CLIENT_PORT)).unwrap_or_default()),
+        (None, Some(_)) => Ok(Vec::new()),
+    }
 }
 
 /// Locks the directory of the cluster. If the user did not choose one, it is the first that no
@@ -148,7 +161,7 @@ const LAB_START: Duration = Duration::from_secs(20);
 /// Starts the cluster with the lab, and opens a prompt when a node leads. Heartbeats and elections
 /// are slower, so that a person can follow them.
 fn lab(plan: Plan, args: &DevArgs, json: bool) -> anyhow::Result<u8> {
-    let (dir, addresses) = (plan.dir.clone(), plan.clients.clone());
+    let (dir, addresses, kafka) = (plan.dir.clone(), plan.clients.clone(), plan.kafka.clone());
     let options =
         RealOptions { heartbeat: HEARTBEAT, election: ELECTION, ..RealOptions::default() };
     let nodes = LabNodes::new(plan, "tercet")?;
@@ -190,7 +203,7 @@ fn lab(plan: Plan, args: &DevArgs, json: bool) -> anyhow::Result<u8> {
         None => output::note("nobody leads yet: explain says why"),
     }
     let (page, link) = serve_nodes(&addresses, None, true, args.open)?;
-    voice.say(places(&addresses, &page, &dir))?;
+    voice.say(places(&addresses, &kafka, &page, &dir))?;
     let client = BlockingClient::local(&addresses)?;
     let mut world = shell::Real::new(backend, client, &voice, true)?.with_page(link);
     prompt(&mut world, voice, &dir.join(".lab-history"))
@@ -357,10 +370,11 @@ fn handle_signals(with_hangup: bool, end: impl FnOnce(i32) + Send + 'static) -> 
 }
 
 /// Describes where clients and people find the cluster.
-fn places(addresses: &[String], page: &str, dir: &Path) -> String {
+fn places(addresses: &[String], kafka: &[String], page: &str, dir: &Path) -> String {
     let mut text = format!(
-        "clients: {}\npage:    {page}\ndata:    {}",
+        "clients: {}\nkafka:   echo hello | kcat -P -t default -b {}\npage:    {page}\ndata:    {}",
         addresses.join(" "),
+        kafka.join(","),
         dir.join("n*/values.log").display()
     );
     if addresses[0] != format!("127.0.0.1:{CLIENT_PORT}") {
@@ -399,7 +413,12 @@ async fn announce(
                 output::note(&text);
             } else {
                 output::line(&text)?;
-                output::line(places(processes.addresses(), page, processes.dir()))?;
+                output::line(places(
+                    processes.addresses(),
+                    processes.kafka_addresses(),
+                    page,
+                    processes.dir(),
+                ))?;
             }
             return Ok(());
         }

@@ -73,6 +73,7 @@ impl Node {
             request,
             expect_next: None,
             wait_all: false,
+            fence: None,
         };
         self.replica.submit(self.now, 1000, vec![submit]).expect("the disk is well");
         self.settle();

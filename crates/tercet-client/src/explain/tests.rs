@@ -236,6 +236,25 @@ fn cautions_leave_a_cluster_healthy() {
 }
 
 #[test]
+fn a_voter_that_clients_of_kafka_would_not_find_is_named() {
+    for (address, version, says) in [
+        ("h3:9092", 3, None),
+        ("h3:9092", 2, Some("tercet upgrade")),
+        ("", 3, Some("n3 has no Kafka address")),
+        ("h1:9092", 3, Some("n3 has the Kafka address of n1")),
+        ("127.0.0.1:9092", 3, Some("only its machine")),
+    ] {
+        let mut statuses = led(&["voter"; 3]);
+        for (status, address) in statuses.iter_mut().zip(["h1:9092", "h2:9092", address]) {
+            (status.kafka_address, status.cluster_version) = (address.to_owned(), version);
+        }
+        let said = explain_up(statuses);
+        assert_eq!((said.level, said.findings.len()), (HEALTHY, says.iter().len()), "{said:?}");
+        assert!(says.is_none_or(|says| said.findings[0].contains(says)), "{said:?}");
+    }
+}
+
+#[test]
 fn without_a_leader_links_and_lab_faults_are_named() {
     let mut statuses = [1, 2, 3].map(|n| status(n, "pre-candidate", None));
     statuses[0].peers[1].reachable = false;

@@ -730,6 +730,9 @@ pub struct StatusResponse {
     /// The length of the log's segment files together, in bytes.
     #[prost(uint64, tag = "43")]
     pub log_bytes: u64,
+    /// The address at which this node serves Kafka's clients. Empty if it does not.
+    #[prost(string, tag = "44")]
+    pub kafka_address: ::prost::alloc::string::String,
 }
 /// The limits of the log. The leader deletes what exceeds one of them. Without limits, all is kept.
 #[derive(serde::Serialize)]

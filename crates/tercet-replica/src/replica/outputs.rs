@@ -72,7 +72,6 @@ impl<D: Disk> Replica<D> {
                 Output::Refused { reason } => {
                     let proposing = incoming.proposals.pop_front();
                     let proposing = proposing.expect("proposals are answered in order");
-                    let tag = proposing.submit.tag;
                     if let Some(savepoint) =
                         proposing.prepared.and_then(|prepared| prepared.savepoint)
                     {
@@ -88,7 +87,7 @@ impl<D: Disk> Replica<D> {
                             SubmitError::Member(MemberError::NoQuorumAfter { missing })
                         }
                     });
-                    self.effects.push_back(Effect::Submitted { tag, result });
+                    self.effects.push_back(proposing.submit.answer(result));
                 }
                 Output::BarrierReady { id, index } => {
                     if index.0 <= log.applied {

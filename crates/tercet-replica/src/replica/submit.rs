@@ -11,7 +11,7 @@ use super::{Incoming, Log, Phase, ProposedSubmit, Replica};
 use crate::content::KIND_REVOKE;
 use crate::dedup::{LoggedRequest, LookupResult, RequestRecord};
 use crate::error::Fatal;
-use crate::io::{Effect, Submit, SubmitError, Submitted};
+use crate::io::{Submit, SubmitError, Submitted};
 use crate::log_head::LogHead;
 use crate::record::{digest_of, records_bytes};
 use crate::request::RequestId;
@@ -79,7 +79,9 @@ impl Proposals {
             None => records_bytes(&submit),
         };
         self.sizes.push((ENTRY_HEADER_BYTES + body) as u64);
-        self.requests.insert(submit.request.clone());
+        if !matches!(submit.request, RequestId::Unlisted(_)) {
+            self.requests.insert(submit.request.clone());
+        }
         self.record_count += submit.records.len() as u64;
         self.incoming.proposals.push_back(ProposedSubmit { submit, digest, prepared });
     }
@@ -87,7 +89,7 @@ impl Proposals {
 
 impl<D: Disk> Replica<D> {
     /// Handles requests of clients to append records. `time_of_day_ms` is a label for the records,
-    /// in milliseconds since 1970. Each request is answered by one [`Effect::Submitted`].
+    /// in milliseconds since 1970. Each request is answered by one [`Effect::Submitted`](crate::Effect::Submitted).
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
@@ -99,8 +101,7 @@ impl<D: Disk> Replica<D> {
     ) -> Result<(), Fatal> {
         let Phase::Running(log) = &mut self.phase else {
             for submit in submits {
-                let result = Err(SubmitError::NotLeader);
-                self.effects.push_back(Effect::Submitted { tag: submit.tag, result });
+                self.effects.push_back(submit.answer(Err(SubmitError::NotLeader)));
             }
             return Ok(());
         };
@@ -112,7 +113,7 @@ impl<D: Disk> Replica<D> {
             // is looked up. The first request for streams and a trim of one look into the log, too.
             let is_trim = |step: &Operation| matches!(step.action, Action::Trim(_));
             let needs_log = batch.requests.contains(&submit.request)
-                || !submit.operations.is_empty() && !self.uses_streams()
+                || submit.needs_catalog() && !self.uses_streams()
                 || submit.operations.iter().any(is_trim)
                 || matches!(submit.request, RequestId::Trim { .. });
             if needs_log {
@@ -125,15 +126,14 @@ impl<D: Disk> Replica<D> {
 
     fn decide(&mut self, now: Time, submit: Submit, batch: &mut Proposals) -> Result<(), Fatal> {
         let Phase::Running(log) = &mut self.phase else { unreachable!("still running") };
-        let tag = submit.tag;
         let digest = match &submit.operations[..] {
+            // Nobody compares it.
+            _ if matches!(submit.request, RequestId::Unlisted(_)) => 0,
             [_, ..] if IS_BUILT => draft::digest_of(&submit.operations),
             _ => digest_of(&submit.records),
         };
         match log.consider(&submit, digest, log.encoder.next_seq + batch.record_count) {
-            SubmitDecision::Answer(result) => {
-                self.effects.push_back(Effect::Submitted { tag, result });
-            }
+            SubmitDecision::Answer(result) => self.effects.push_back(submit.answer(result)),
             SubmitDecision::Attach(pending) => log.waiters.attach(pending),
             SubmitDecision::Propose => batch.push(submit, digest, None),
             SubmitDecision::ProposePrepared(prepared) => batch.push(submit, digest, Some(prepared)),
@@ -141,8 +141,7 @@ impl<D: Disk> Replica<D> {
                 if self.propose_own(now, *prepared)? {
                     return self.decide(now, submit, batch);
                 }
-                self.effects
-                    .push_back(Effect::Submitted { tag, result: Err(SubmitError::CatchingUp) });
+                self.effects.push_back(submit.answer(Err(SubmitError::CatchingUp)));
             }
             SubmitDecision::Change { node, state, fresh } => {
                 // The core answers in the order of the inputs.
@@ -190,6 +189,10 @@ impl<D: Disk> Log<D> {
                 return SubmitDecision::Answer(Err(SubmitError::NotLeader));
             }
         }
+        let term = self.raft.term().0;
+        if IS_BUILT && submit.fence.as_ref().is_some_and(|fence| !fence.admits(term)) {
+            return SubmitDecision::refuse(SubmitError::Fenced);
+        }
         // The node that took the request may be behind, and not know of a revocation.
         if self.revocations.names.contains_key(&submit.client) {
             return SubmitDecision::Answer(Err(SubmitError::Revoked));
@@ -220,7 +223,7 @@ impl<D: Disk> Log<D> {
             return SubmitDecision::Answer(Err(SubmitError::Repairing));
         }
         let opens_session = matches!(submit.request, RequestId::OpenSession { .. });
-        if submit.is_empty() && !opens_session {
+        if submit.is_empty() && !opens_session && !submit.needs_catalog() {
             return SubmitDecision::Answer(Err(SubmitError::KeyExpired));
         }
         match lookup {
@@ -236,7 +239,7 @@ impl<D: Disk> Log<D> {
             let why = if hands_over { SubmitError::Transferring } else { SubmitError::DiskFull };
             return SubmitDecision::Answer(Err(why));
         }
-        if IS_BUILT && !opens_session && (self.streams.is_some() || !submit.operations.is_empty()) {
+        if IS_BUILT && !opens_session && (self.streams.is_some() || submit.needs_catalog()) {
             return self.consider_draft(submit, digest);
         }
         if submit.expect_next.is_some_and(|expected| expected != next_seq) {

@@ -1,4 +1,5 @@
-//! The catalog: which streams there are, which records each one holds, and where its consumers are.
+//! The catalog: which streams there are, which records each one holds, and where its consumers and
+//! producers are.
 //!
 //! It is a function of the log up to one entry. A head holds a copy, so its size is limited.
 
@@ -15,6 +16,7 @@ use super::entry::{
     put_retention,
 };
 use super::operation::{DEFAULT_STREAM, Name, Position, StreamInfo};
+use super::producers::{ProducerEdit, Producers};
 use crate::config::Retention;
 use crate::text::put_text;
 
@@ -24,6 +26,9 @@ pub(crate) const DEFAULT_ID: u64 = 0;
 pub(crate) const STREAM_BYTES_MAX: usize = 4 << 20;
 /// The most bytes that the positions take there.
 pub(crate) const POSITION_BYTES_MAX: usize = 2 << 20;
+
+/// The bit in the encoded number of streams which says that producers follow them.
+const HAS_PRODUCERS: u64 = 1 << 32;
 
 /// The beginning of a stream. No field falls when the stream is trimmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,6 +108,7 @@ pub(crate) enum Edit {
     Remove(u64),
     Extent(u64, Extent),
     Position(u64, Name, Option<Position>),
+    Producer(Box<ProducerEdit>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -119,6 +125,7 @@ pub(crate) struct Catalog {
     pub(crate) changed: u64,
     /// The id of the next new stream. No id is used twice, or old batches would come to life.
     pub(crate) next_id: u64,
+    pub(crate) producers: Producers,
     streams: BTreeMap<u64, Stream>,
     ids: BTreeMap<Name, u64>,
     stream_bytes: usize,
@@ -135,6 +142,7 @@ impl Catalog {
             cleaned: 0,
             changed: since,
             next_id: DEFAULT_ID + 1,
+            producers: Producers::NONE,
             streams: BTreeMap::new(),
             ids: BTreeMap::new(),
             stream_bytes: 0,
@@ -158,6 +166,11 @@ impl Catalog {
     pub(crate) fn find(&self, name: &str) -> Option<(u64, &Stream)> {
         let id = if name == DEFAULT_STREAM { DEFAULT_ID } else { *self.ids.get(name)? };
         Some((id, self.get(id)?))
+    }
+
+    /// Returns the ids of a stream and of its further partitions, in order.
+    pub(crate) fn partitions(&self, stream: &Name) -> Vec<u64> {
+        (0..).map_while(|number| self.ids.get(&stream.partition(number)?).copied()).collect()
     }
 
     /// Returns the streams from this id on.
@@ -256,6 +269,9 @@ impl Catalog {
             }
             Change::Position(consumer, position) => Edit::Position(id, consumer, position),
             Change::Delete => Edit::Remove(id),
+            Change::Producer(key, change) => {
+                return self.producers.change(key, change).map(Box::new).map(Edit::Producer);
+            }
         })
     }
 
@@ -311,13 +327,15 @@ impl Catalog {
                 }
                 Some(Edit::Position(id, consumer, before))
             }
+            Edit::Producer(edit) => self.producers.edit(*edit).map(Box::new).map(Edit::Producer),
         }
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let Self { at, since, plain_bytes, cleaned, changed, next_id, .. } = *self;
-        let count = self.streams.len() as u64;
-        out.reserve(64 + self.stream_bytes + self.position_bytes);
+        let has_producers = self.producers.bytes() > 0;
+        let count = self.streams.len() as u64 | if has_producers { HAS_PRODUCERS } else { 0 };
+        out.reserve(72 + self.stream_bytes + self.position_bytes + self.producers.bytes());
         for number in [at.term.0, at.index.0, since, plain_bytes, cleaned, changed, next_id, count]
         {
             out.put_u64_le(number);
@@ -336,6 +354,9 @@ impl Catalog {
                 put_position(out, position);
             }
         }
+        if has_producers {
+            self.producers.encode(out);
+        }
     }
 
     /// Takes a catalog from the beginning of `rest`. Returns `None` if no log can have led to it.
@@ -350,7 +371,8 @@ impl Catalog {
             next_id: get_number(rest)?,
             ..Self::before(since)
         };
-        for _ in 0..get_number(rest)? {
+        let count = get_number(rest)?;
+        for _ in 0..count & !HAS_PRODUCERS {
             let (id, name, cut) = (get_number(rest)?, get_name(rest)?, Cut::decode(rest)?);
             let extent = Extent {
                 cut,
@@ -363,6 +385,9 @@ impl Catalog {
             let consumers = (0..count).map(|_| Some((get_name(rest)?, get_position(rest)?)));
             let consumers = consumers.collect::<Option<_>>()?;
             catalog.edit(Edit::Insert(id, Box::new(Stream { name, extent, consumers })))?;
+        }
+        if count & HAS_PRODUCERS != 0 {
+            catalog.producers = Producers::decode(rest)?;
         }
         (catalog.ids.get(DEFAULT_STREAM) == Some(&DEFAULT_ID)).then_some(catalog)
     }

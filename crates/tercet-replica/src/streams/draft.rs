@@ -10,11 +10,15 @@ use super::catalog::{
 };
 use super::entry::{Change, Receipt, millis};
 use super::operation::{
-    Action, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, Position, StreamError, StreamRefusal,
-    TrimTo,
+    Action, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, PARTITIONS_MAX, Position, StreamError,
+    StreamRefusal, TrimTo,
 };
+use super::producers::{Key, ProducerChange, Sequence, Written};
 use crate::config::Retention;
 use crate::io::SubmitError;
+
+/// The most producers that one entry forgets.
+const FORGOTTEN_MAX: usize = 64;
 
 /// The catalog as of the end of a leader's log, with the requests that it is about to append.
 #[derive(Debug)]
@@ -103,11 +107,18 @@ impl<'a> Draft<'a> {
                 (Some((id, _)), _) if stream_id.is_some_and(|named| named != id) => {
                     Err(StreamRefusal::Recreated)
                 }
+                (None, _) if stream.split().1 > 0 => Err(StreamRefusal::NotFound),
                 (None, Action::Append { records, expect_next }) if stream_id.is_none() => self
                     .create(stream, Retention::default())
                     .and_then(|id| self.append(id, NewRecords::Whole(records), *expect_next)),
                 (None, Action::Create(limits)) if stream_id.is_none() => {
                     self.create(stream, merged(Retention::default(), limits))
+                }
+                (None, Action::Partition { count, create: Some(limits) })
+                    if stream_id.is_none() =>
+                {
+                    let created = self.create(stream, merged(Retention::default(), limits));
+                    created.and_then(|id| self.partition(stream, id, *count))
                 }
                 (None, _) => Err(StreamRefusal::NotFound),
                 (Some((id, _)), Action::Append { records, expect_next }) => {
@@ -131,11 +142,81 @@ impl<'a> Draft<'a> {
                     if is_same { Ok(id) } else { Err(StreamRefusal::Exists) }
                 }
                 (Some((id, extent)), Action::Configure(limits)) => {
-                    Ok(self.change(id, Change::Configure(merged(extent.retention, limits))))
+                    self.change_all(stream, &Change::Configure(merged(extent.retention, limits)));
+                    Ok(id)
                 }
-                (Some((id, _)), Action::Delete) => Ok(self.change(id, Change::Delete)),
+                (Some((id, _)), Action::Delete) => {
+                    self.change_all(stream, &Change::Delete);
+                    Ok(id)
+                }
+                (Some(_), Action::Partition { create: Some(_), .. }) => Err(StreamRefusal::Exists),
+                (Some((_, _)), Action::Partition { count, .. })
+                    if *count as usize <= self.catalog().partitions(stream).len() =>
+                {
+                    Err(StreamRefusal::Invalid(
+                        "it has as many partitions or more, and none can be removed",
+                    ))
+                }
+                (Some((id, _)), Action::Partition { count, .. }) => {
+                    self.partition(stream, id, *count)
+                }
             };
             self.results.push(result.map_err(refuse)?);
+        }
+        Ok(())
+    }
+
+    /// Makes a producer known, unless it is.
+    pub(crate) fn register(&mut self, producer: u64) -> Result<(), SubmitError> {
+        let key = (self.receipt.client.clone(), producer);
+        self.admit(&key, None)
+            .map_err(|why| SubmitError::Stream(StreamError { stream: Name::default_stream(), why }))
+    }
+
+    /// Adds the append of a producer. A repetition adds only the earlier result: when this entry is
+    /// committed, the earlier one is, too.
+    pub(crate) fn add_batch(
+        &mut self,
+        sequence: Sequence,
+        append: &Operation,
+        find_cut: &FindCut<'_>,
+    ) -> Result<(), SubmitError> {
+        let stream = &append.stream;
+        let refuse = |why| SubmitError::Stream(StreamError { stream: stream.clone(), why });
+        let key = (self.receipt.client.clone(), sequence.producer);
+        let count = u32::try_from(append.records().len()).expect("far below 4 billion");
+        let known = self.catalog().producers.check(&key, stream, sequence, count);
+        if let Some(first_seq) = known.map_err(refuse)? {
+            self.results.push(first_seq);
+            return Ok(());
+        }
+        self.admit(&key, Some(stream)).map_err(refuse)?;
+        self.add_all(std::slice::from_ref(append), find_cut)?;
+        let batch = Written { first: sequence.first, count, first_seq: self.results[0] };
+        let (log_ms, stream, epoch) = (self.log_ms, stream.clone(), sequence.epoch);
+        let write = ProducerChange::Write { log_ms, stream, epoch, batch };
+        self.change(DEFAULT_ID, Change::Producer(key, write));
+        Ok(())
+    }
+
+    /// Makes room for a producer that registers or writes to a stream, and adds it if it is unknown.
+    fn admit(&mut self, key: &Key, stream: Option<&Name>) -> Result<(), StreamRefusal> {
+        let bytes = self.catalog().producers.growth(key, stream);
+        if bytes == 0 {
+            return Ok(());
+        }
+        for _ in 0..FORGOTTEN_MAX {
+            let Some(old) = self.catalog().producers.next_to_forget(key, bytes, self.log_ms) else {
+                break;
+            };
+            self.change(DEFAULT_ID, Change::Producer(old, ProducerChange::Forget));
+        }
+        if !self.catalog().producers.has_room(&key.0, bytes) {
+            return Err(StreamRefusal::TooManyProducers);
+        }
+        if !self.catalog().producers.knows(key) {
+            let add = ProducerChange::Add { log_ms: self.log_ms, is_registered: stream.is_none() };
+            self.change(DEFAULT_ID, Change::Producer(key.clone(), add));
         }
         Ok(())
     }
@@ -169,6 +250,22 @@ impl<'a> Draft<'a> {
         change.encode(id, &mut self.changes);
         self.tip.undo.extend(self.tip.catalog.change(id, change));
         id
+    }
+
+    /// Makes a change of all partitions of a stream.
+    fn change_all(&mut self, stream: &Name, change: &Change) {
+        for id in self.catalog().partitions(stream) {
+            self.change(id, change.clone());
+        }
+    }
+
+    fn partition(&mut self, stream: &Name, id: u64, count: u32) -> Result<u64, StreamRefusal> {
+        let (present, retention) =
+            (self.catalog().partitions(stream).len(), self.extent(id).retention);
+        for name in (0..count).skip(present).filter_map(|number| stream.partition(number)) {
+            self.create(&name, retention)?;
+        }
+        Ok(id)
     }
 
     fn create(&mut self, name: &Name, retention: Retention) -> Result<u64, StreamRefusal> {
@@ -252,7 +349,19 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
             "it always exists, and its limits are in [retention] of the nodes' configuration"
         }
         Action::Delete if operation.stream.is_default() => "it cannot be deleted: trim it instead",
-        Action::Append { .. }
+        Action::Partition { create: None, .. } if operation.stream.is_default() => {
+            "it has one partition"
+        }
+        Action::Partition { count, .. } if !(1..=PARTITIONS_MAX).contains(count) => {
+            "a stream has 1 to 100 partitions"
+        }
+        Action::Configure(_) | Action::Delete | Action::Partition { .. }
+            if operation.stream.split().1 > 0 =>
+        {
+            "it is a partition: name the stream without its number, which changes all partitions"
+        }
+        Action::Partition { .. }
+        | Action::Append { .. }
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Create(_)
@@ -292,6 +401,10 @@ pub(crate) fn digest_of(operations: &[Operation]) -> u32 {
             Action::Create(retention) => (5, limits(retention)),
             Action::Configure(retention) => (6, limits(retention)),
             Action::Delete => (7, [None; 3]),
+            Action::Partition { count, create } => {
+                small.put_u32_le(*count);
+                create.as_ref().map_or((8, [None; 3]), |retention| (9, limits(retention)))
+            }
         };
         small.put_u8(tag);
         for number in numbers {

@@ -11,6 +11,7 @@ use super::IS_BUILT;
 use super::batch::{Batch, Span};
 use super::catalog::{Cut, DEFAULT_ID};
 use super::operation::{Name, Position};
+use super::producers::{Key, ProducerChange};
 use crate::client::ClientName;
 use crate::config::Retention;
 use crate::request::RequestId;
@@ -56,6 +57,8 @@ pub(crate) enum Change {
     Trim(Cut),
     Position(Name, Option<Position>),
     Delete,
+    /// It belongs to no stream, and has the id of `default`.
+    Producer(Key, ProducerChange),
 }
 
 const CREATE: u8 = 1;
@@ -64,6 +67,7 @@ const TRIM: u8 = 3;
 const POSITION: u8 = 4;
 const NO_POSITION: u8 = 5;
 const DELETE: u8 = 6;
+const PRODUCER: u8 = 7;
 
 impl Change {
     pub(crate) fn encode(&self, id: u64, out: &mut Vec<u8>) {
@@ -88,6 +92,10 @@ impl Change {
                 position.iter().for_each(|position| put_position(out, position));
             }
             Self::Delete => out.put_u8(DELETE),
+            Self::Producer(key, change) => {
+                out.put_u8(PRODUCER);
+                change.encode(key, out);
+            }
         }
     }
 
@@ -100,6 +108,7 @@ impl Change {
             POSITION => Self::Position(get_name(rest)?, Some(get_position(rest)?)),
             NO_POSITION => Self::Position(get_name(rest)?, None),
             DELETE if id != DEFAULT_ID => Self::Delete,
+            PRODUCER => ProducerChange::decode(rest).map(|(key, it)| Self::Producer(key, it))?,
             _ => return None,
         };
         Some((id, change))

@@ -27,6 +27,7 @@ pub(crate) mod index;
 pub(crate) mod index_file;
 pub(crate) mod operation;
 pub(crate) mod plain_sizes;
+pub(crate) mod producers;
 pub(crate) mod replay;
 mod runs;
 pub(crate) mod salvage;

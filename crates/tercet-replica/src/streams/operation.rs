@@ -15,10 +15,13 @@ pub const NAME_BYTES_MAX: usize = 249;
 pub const NOTE_BYTES_MAX: usize = 255;
 /// The maximum number of operations in a request: 100 each of appends, positions and trims.
 pub const OPERATIONS_MAX: usize = 300;
+/// The maximum number of partitions of a stream.
+pub const PARTITIONS_MAX: u32 = 100;
 /// The name of the stream that a request without a name is for.
 pub const DEFAULT_STREAM: &str = "default";
 
-/// The valid name of a stream or a consumer.
+/// The valid name of a stream or a consumer. Partition 3 of the stream `orders` is the stream `orders:3`, and
+/// partition 0 is `orders` itself.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Name(Arc<str>);
 
@@ -37,6 +40,28 @@ impl Name {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// Returns the name without the number of its partition, and that number.
+    pub fn split(&self) -> (&str, u32) {
+        split_partition(&self.0)
+    }
+
+    /// Returns the name of another partition of the same stream, or `None` if there can be none.
+    pub fn partition(&self, number: u32) -> Option<Self> {
+        match (self.split(), number) {
+            ((_, own), _) if own == number => Some(self.clone()),
+            ((first, _), 0) => Some(Self(first.into())),
+            ((first, _), 1..PARTITIONS_MAX) => Some(Self(format!("{first}:{number}").into())),
+            _ => None,
+        }
+    }
+}
+
+/// Splits off the number of a partition, if it is written in its one way.
+fn split_partition(text: &str) -> (&str, u32) {
+    let suffix = text.split_once(':').filter(|(_, digits)| !digits.starts_with(['0', '+']));
+    let found = suffix.and_then(|(first, digits)| Some((first, digits.parse().ok()?)));
+    found.filter(|(_, number)| *number < PARTITIONS_MAX).unwrap_or((text, 0))
 }
 
 impl FromStr for Name {
@@ -44,8 +69,9 @@ impl FromStr for Name {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-        let fits = (1..=NAME_BYTES_MAX).contains(&text.len());
-        if fits && text.bytes().all(is_allowed) && text != "." && text != ".." {
+        let (first, _) = split_partition(text);
+        let fits = (1..=NAME_BYTES_MAX).contains(&first.len());
+        if fits && first.bytes().all(is_allowed) && first != "." && first != ".." {
             return Ok(Self(text.into()));
         }
         Err(format!(
@@ -181,10 +207,18 @@ pub enum Action {
     Trim(TrimTo),
     /// Creates the stream, unless it exists with the same limits. The result is its id.
     Create(Retention),
-    /// Changes the limits that are set here, and removes those that are 0. The result is the id.
+    /// Changes the limits that are set here, and removes those that are 0, for all partitions. The result is
+    /// the id.
     Configure(Retention),
-    /// Deletes the stream with its positions. The result is its id.
+    /// Deletes the stream with its positions and its partitions. The result is its id.
     Delete,
+    /// Adds partitions with the limits of the stream. The result is its id.
+    Partition {
+        /// The number of partitions afterwards.
+        count: u32,
+        /// If set, the stream must not exist, and is created with these limits.
+        create: Option<Retention>,
+    },
 }
 
 /// The records that a trim removes.
@@ -277,6 +311,21 @@ pub enum StreamRefusal {
         /// The size that the stream keeps.
         limit: u64,
     },
+    /// A producer's batch is neither its next one nor one of its last five.
+    #[error("the producer's next record has the number {expected}: an earlier batch is missing")]
+    OutOfOrder {
+        /// The producer's number that the first record must have.
+        expected: u32,
+    },
+    /// A producer has written with a higher epoch.
+    #[error("the producer has a higher epoch by now")]
+    StaleEpoch,
+    /// The catalog has no room for another producer, or for another stream of this one.
+    #[error(
+        "the idempotent producers of the last ten minutes fill the memory that is meant for them, or this \
+         client's share of it: try again later, and keep producers open instead of making new ones"
+    )]
+    TooManyProducers,
     /// The operation can never succeed.
     #[error("{0}")]
     Invalid(&'static str),

@@ -13,6 +13,7 @@ use tercet_wal::{Disk, Entry, Wal, WalError};
 use super::catalog::{Catalog, Cut, DEFAULT_ID, Edit, Extent};
 use super::entry::{Body, Change};
 use super::operation::Name;
+use super::producers::Producers;
 use super::runs::{Run, Runs};
 use crate::log_head::{LogHead, trimmed_head};
 
@@ -122,6 +123,8 @@ impl Salvage {
         let catalog = &mut self.catalog;
         (catalog.at, catalog.cleaned, catalog.changed) = (last, 0, last.index.0);
         catalog.since = catalog.since.min(last.index.0);
+        // A repetition of a lost batch must not pass for written.
+        catalog.producers = Producers::NONE;
         (self.catalog, losses)
     }
 }

@@ -106,7 +106,7 @@ impl Connection {
         Ok(())
     }
 
-    fn budget(&self) -> &Budget {
+    pub(super) fn budget(&self) -> &Budget {
         let own = self.owner.get().map(|(budget, _)| budget);
         own.or(self.of_strangers.as_ref()).unwrap_or(&self.budget)
     }
@@ -161,10 +161,10 @@ impl Connection {
 /// A mark that this node waits for the client to send or to receive data. It lasts until it is
 /// dropped.
 #[derive(Debug)]
-struct PeerWait(Arc<Connection>);
+pub(super) struct PeerWait(Arc<Connection>);
 
 impl PeerWait {
-    fn new(connection: &Arc<Connection>) -> Self {
+    pub(super) fn new(connection: &Arc<Connection>) -> Self {
         connection.awaited.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(connection))
     }

@@ -56,7 +56,7 @@ impl Intake {
     }
 
     /// Checks operations against the limits. Returns their size with their framing, in bytes.
-    fn check_operations(&self, operations: &[Operation]) -> Result<usize, ApiError> {
+    pub(super) fn check_operations(&self, operations: &[Operation]) -> Result<usize, ApiError> {
         let (of_operation, of_record, of_header) = FRAMING_BYTES;
         let (mut total, mut framing) = ((0, 0), 0);
         for operation in operations {

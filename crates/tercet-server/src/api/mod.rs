@@ -1,4 +1,5 @@
-//! The client port: gRPC, HTTP/JSON, XML-RPC and the pages for operators, all on one port.
+//! The client port: gRPC, HTTP/JSON, XML-RPC and the pages for operators, all on one port. Kafka's
+//! protocol has a port of its own (`kafka/`).
 //!
 //! Requests are checked against the limits here, before they use memory.
 //! [`NodeHandle`](crate::NodeHandle) carries them out.
@@ -13,6 +14,7 @@ mod grpc_streams;
 mod http;
 mod intake;
 mod json;
+mod kafka;
 #[cfg(test)]
 mod openapi;
 mod origin;
@@ -126,12 +128,18 @@ impl Context {
     /// Returns the context for the client of a request. A handler that asks the node for something
     /// must use it.
     pub(crate) fn of(&self, request: &Extensions) -> Self {
-        let mut context = self.clone();
-        if let Some(principal) = request.get::<Principal>() {
-            context.node = context.node.for_client(&principal.name);
-            context.principal = Some(Arc::new(principal.clone()));
-        }
+        let mut context = match request.get::<Principal>() {
+            Some(principal) => self.for_principal(Arc::new(principal.clone())),
+            None => self.clone(),
+        };
         context.node.generation = request.get().map(|pin::Generation(number)| *number);
+        context
+    }
+
+    fn for_principal(&self, principal: Arc<Principal>) -> Self {
+        let mut context = self.clone();
+        context.node = context.node.for_client(&principal.name);
+        context.principal = Some(principal);
         context
     }
 }
@@ -147,6 +155,7 @@ impl FromRequestParts<Self> for Context {
 /// Serves clients until `shutdown` completes, then finishes the requests in flight.
 pub(crate) async fn serve(
     listener: TcpListener,
+    kafka_listener: Option<TcpListener>,
     node: NodeHandle,
     intake: Arc<Intake>,
     connections_max: usize,
@@ -161,19 +170,26 @@ pub(crate) async fn serve(
     let of_strangers = Budget::new(Gauge::default(), STRANGERS_BYTES);
     let graceful = GracefulShutdown::new();
     let builder = builder();
+    let kafka = kafka_listener.map(|listener| (listener, kafka::Port::start(context.clone())));
     tokio::pin!(shutdown);
     loop {
-        let stream = tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => stream,
-                Err(error) => {
-                    // The process is probably out of file descriptors, which passes.
-                    tracing::warn!("a client could not be accepted: {error}");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                    continue;
-                }
-            },
+        let for_kafka = async {
+            let (listener, port) = kafka.as_ref()?;
+            Some((listener.accept().await, Arc::clone(port)))
+        };
+        let (accepted, kafka_port) = tokio::select! {
+            accepted = listener.accept() => (accepted, None),
+            Some((accepted, port)) = for_kafka => (accepted, Some(port)),
             () = &mut shutdown => break,
+        };
+        let stream = match accepted {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                // The process is probably out of file descriptors, which passes.
+                tracing::warn!("a client could not be accepted: {error}");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
         };
         if stream.set_nodelay(true).is_err() {
             continue;
@@ -182,17 +198,20 @@ pub(crate) async fn serve(
         let guard = node.guard.clone();
         let of_strangers = guard.trust().clients.requires_tls.then(|| of_strangers.clone());
         let connection = Connection::new(node.budget.clone(), shares.clone(), of_strangers);
-        let router = if places.admit(&connection) { &for_all } else { &for_operators }.clone();
-        let counted = CountedConnection::new(Arc::clone(node.metrics()));
-        let served = Served {
-            builder: builder.clone(),
-            router,
-            connection: Arc::clone(&connection),
-            stop: graceful.watcher(),
+        let served = match (kafka_port, places.admit(&connection)) {
+            (Some(port), true) => Served::Kafka(port),
+            (Some(_), false) => continue,
+            (None, has_place) => Served::Http(Box::new(Http {
+                builder: builder.clone(),
+                router: if has_place { &for_all } else { &for_operators }.clone(),
+                stop: graceful.watcher(),
+            })),
         };
+        let (counted, own) =
+            (CountedConnection::new(Arc::clone(node.metrics())), Arc::clone(&connection));
         let mut serving = tokio::spawn(async move {
             // An error on a connection is usually the client's, so it is logged only for debugging.
-            if let Err(error) = greet(stream, &node, served).await {
+            if let Err(error) = greet(stream, &node, own, served).await {
                 tracing::debug!("a client connection ended: {error}");
             }
             drop(counted);
@@ -208,15 +227,19 @@ pub(crate) async fn serve(
             }
         });
     }
-    drop(listener);
+    drop((listener, kafka));
     let _ = tokio::time::timeout(DRAIN, graceful.shutdown()).await;
     Ok(())
 }
 
 /// Begins TLS if the client asks for it, and serves the client.
-async fn greet(mut stream: TcpStream, node: &NodeHandle, served: Served) -> Result<(), BoxError> {
+async fn greet(
+    mut stream: TcpStream,
+    node: &NodeHandle,
+    connection: Arc<Connection>,
+    served: Served,
+) -> Result<(), BoxError> {
     let (mut first, from) = ([0], stream.peer_addr()?.ip().to_canonical());
-    let connection = Arc::clone(&served.connection);
     if stream.peek(&mut first).await? == 0 || first != [TLS_HANDSHAKE] {
         return served
             .serve(Box::new(stream), Arrival { connection, from, proof: Proof::Plain })
@@ -231,10 +254,14 @@ async fn greet(mut stream: TcpStream, node: &NodeHandle, served: Served) -> Resu
     };
     let trust = node.guard.trust();
     if !trust.clients.has_tls() {
-        refuse(
-            "a client uses TLS, but this node has no secret: the client needs http:// and no \
-             TERCET_URL, or this node the configuration file of the others",
-        );
+        let needs = match served {
+            Served::Http(_) => "http:// and no TERCET_URL",
+            Served::Kafka(_) => "security.protocol=PLAINTEXT",
+        };
+        refuse(&format!(
+            "a client uses TLS, but this node has no secret: the client needs {needs}, or this node the \
+             configuration file of the others"
+        ));
         return Ok(stream.write_all(NO_TLS).await?);
     }
     let (stream, proof) = trust.clients.accept(stream).await.inspect_err(|error| {
@@ -246,10 +273,14 @@ async fn greet(mut stream: TcpStream, node: &NodeHandle, served: Served) -> Resu
 }
 
 /// Everything that serves a client but its socket.
-struct Served {
+enum Served {
+    Http(Box<Http>),
+    Kafka(Arc<kafka::Port>),
+}
+
+struct Http {
     builder: auto::Builder<TokioExecutor>,
     router: axum::Router,
-    connection: Arc<Connection>,
     stop: Watcher,
 }
 
@@ -260,9 +291,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
 impl Served {
     async fn serve(self, stream: Box<dyn Socket>, arrival: Arrival) -> Result<(), BoxError> {
-        let Self { builder, router, connection, stop } = self;
+        let Http { builder, router, stop } = match self {
+            Self::Http(http) => *http,
+            Self::Kafka(port) => {
+                Box::pin(kafka::serve(port, stream, arrival)).await;
+                return Ok(());
+            }
+        };
         let service = service_fn(move |request| {
-            let of = Arc::clone(&connection);
+            let of = Arc::clone(&arrival.connection);
             let mut request = of.receive(request);
             request.extensions_mut().insert(arrival.clone());
             let answer = router.clone().call(request);

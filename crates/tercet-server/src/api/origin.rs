@@ -228,6 +228,7 @@ mod tests {
             let _progress = progress;
             let served = crate::api::serve(
                 listener,
+                None,
                 node,
                 Arc::new(Intake::new(Limits::default(), Arc::default())),
                 10,

@@ -369,7 +369,7 @@ mod tests {
         config.security.secrets.push(secret.clone());
         let progress = watch::channel(Progress::default()).1;
         let mut node = NodeHandle::of_stand_in(mpsc::unbounded_channel().0, progress);
-        node.guard = Guard::new(Trust::new(&config).unwrap());
+        node.guard = Guard::new(Trust::new(&config, &Default::default()).unwrap());
         node
     }
 

@@ -188,9 +188,11 @@ const fn right_for(action: &Action) -> Right {
     match action {
         Action::Append { .. } => Right::Append,
         Action::Position { .. } => Right::Read,
-        Action::Trim(_) | Action::Create(_) | Action::Configure(_) | Action::Delete => {
-            Right::Operate
-        }
+        Action::Trim(_)
+        | Action::Create(_)
+        | Action::Configure(_)
+        | Action::Delete
+        | Action::Partition { .. } => Right::Operate,
     }
 }
 
@@ -201,7 +203,10 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
         Action::Trim(to) => {
             format!("delete {} in the stream {stream}", which_records(trim_of(*to)))
         }
-        Action::Create(_) => format!("create the stream {stream}"),
+        Action::Partition { count, create: None } => {
+            format!("give the stream {stream} {count} partitions")
+        }
+        Action::Create(_) | Action::Partition { .. } => format!("create the stream {stream}"),
         Action::Configure(_) => format!("change the limits of the stream {stream}"),
         Action::Delete => format!("delete the stream {stream}"),
     })

@@ -65,7 +65,7 @@ impl Port {
         let (stop, places) = (std::future::pending(), limits.connections_max);
         let intake = Arc::new(Intake::new(limits, Arc::clone(node.metrics())));
         let history = Arc::clone(&node.history);
-        tokio::spawn(super::serve(listener, node, intake, places, stop));
+        tokio::spawn(super::serve(listener, None, node, intake, places, stop));
         Self { address, submits, history, _progress: progress }
     }
 
@@ -122,6 +122,7 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         | Command::Look { .. }
         | Command::Interfere { .. }
         | Command::Entries { .. }
+        | Command::Kafka(_)
         | Command::Suspect { .. }
         | Command::Upgrade { .. }
         | Command::Transfer { .. } => panic!("nobody asks for {command:?}"),

@@ -161,6 +161,10 @@ impl Driver<'_> {
             SubmitError::CatchingUp => {
                 ApiError::new(Reason::NoLeader, "the leader is still reading its log")
             }
+            SubmitError::Fenced => ApiError::new(
+                Reason::NotLeader,
+                "an earlier request was refused, or the term has changed: send this one again",
+            ),
             SubmitError::Member(error) => member_error(error),
             SubmitError::LeadershipLost => ApiError::new(
                 Reason::LeadershipLost,
@@ -267,6 +271,9 @@ fn stream_error(error: &StreamError) -> ApiError {
         StreamRefusal::TooManyStreams | StreamRefusal::TooManyPositions => {
             (Reason::TooMany, None, None)
         }
+        StreamRefusal::OutOfOrder { .. } => (Reason::Conflict, None, None),
+        StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
+        StreamRefusal::TooManyProducers => (Reason::Overloaded, None, None),
         StreamRefusal::TooLarge { .. } => (Reason::TooLarge, None, None),
         StreamRefusal::Invalid(_) => (Reason::Invalid, None, None),
     };

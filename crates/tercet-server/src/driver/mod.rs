@@ -15,6 +15,7 @@
 mod diagnosis;
 mod disk;
 mod errors;
+mod kafka;
 mod notes;
 mod peers;
 mod reads;
@@ -34,14 +35,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tercet_client::ApiError;
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
-    ClientName, CompletedJob, CompletedRead, Effect, Fatal, Identity, Migration, Notice, OpenError,
-    PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig,
+    ClientName, CompletedJob, CompletedRead, Effect, Fatal, Fence, Identity, Migration, Notice,
+    OpenError, PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig, Submitted,
 };
 use tercet_wal::{FileDisk, WalOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use self::errors::read_error;
+pub(crate) use self::kafka::{Bounds, KafkaCommand, Memory};
 use self::peers::{Forwarded, PeerLink};
 use self::reads::{BarrierWaiter, read_records};
 use self::streams::CatalogWaiters;
@@ -136,6 +138,8 @@ enum ReplyTo {
     Here(oneshot::Sender<Answered>),
     /// A peer that forwarded the submit. `id` is the peer's number for it.
     Peer { node: NodeId, id: u64, _taken: Reservation },
+    /// A client of Kafka.
+    Kafka { reply: oneshot::Sender<Result<Submitted, ApiError>>, _memory: Arc<Memory> },
 }
 
 struct Driver<'a> {
@@ -239,6 +243,7 @@ pub(crate) async fn run(
         has_cluster_id: desk.options.cluster_id.is_some(),
         version: Cell::new(replica.versions().cluster),
         client_address: config.client_address(),
+        kafka_address: desk.options.kafka_address(config).unwrap_or_default(),
         profile: replica.config().profile,
         guard: desk.guard.clone(),
     });
@@ -506,7 +511,13 @@ impl Driver<'_> {
         self.next_tag
     }
 
-    fn enqueue(&mut self, client: ClientName, submit: Proposal, reply: ReplyTo) {
+    fn enqueue(
+        &mut self,
+        client: ClientName,
+        submit: Proposal,
+        fence: Option<Fence>,
+        reply: ReplyTo,
+    ) {
         let tag = self.tag();
         self.replies.insert(tag, (reply, submit.record_count()));
         self.submits.push(tercet_replica::Submit {
@@ -517,6 +528,7 @@ impl Driver<'_> {
             request: submit.request.expect("a submit has a name when it reaches the driver"),
             expect_next: submit.expect_next,
             wait_all: submit.wait_all,
+            fence,
         });
     }
 
@@ -524,7 +536,7 @@ impl Driver<'_> {
         match command {
             Command::Submit { client, submit, handed_over, reply } => {
                 self.timing.queued.get_or_insert((self.next_tag + 1, handed_over));
-                self.enqueue(client, submit, ReplyTo::Here(reply));
+                self.enqueue(client, submit, None, ReplyTo::Here(reply));
             }
             Command::Forward { to, client, submit, reply } => {
                 self.forward(to, &client, &submit, reply);
@@ -552,6 +564,7 @@ impl Driver<'_> {
             Command::Entries { from, reply } => {
                 let _ = reply.send(self.entries(from));
             }
+            Command::Kafka(command) => self.on_kafka(command),
             Command::Suspect { index } => self.replica.suspect(index),
             Command::Upgrade { reply } => {
                 let _ = reply.send(self.upgrade()?);
@@ -606,6 +619,7 @@ impl Driver<'_> {
                             let _ = reply.send(Answered { result, at });
                         }
                         ReplyTo::Peer { node, id, .. } => self.answer_forwarded(node, id, &result),
+                        ReplyTo::Kafka { reply, .. } => drop(reply.send(result)),
                     }
                 }
                 Effect::BarrierDone { tag, confirmed } => {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason};
 use tercet_raft::{NodeId, Profile};
-use tercet_replica::{ClientName, Fatal, Submitted};
+use tercet_replica::{ClientName, Fatal, RequestId, Submitted};
 use tokio::sync::oneshot;
 
 use super::errors::upgrade_needed;
@@ -29,6 +29,8 @@ pub(super) struct PeerLink {
     pub(super) up: u32,
     /// The address at which the peer serves clients; empty until the peer has announced it.
     pub(super) client_address: String,
+    /// The same for Kafka's clients; empty if it serves none.
+    pub(super) kafka_address: String,
     /// Why a link failed last; empty if all links are up.
     pub(super) error: String,
     /// The version of the protocol on the last link that came up.
@@ -96,7 +98,12 @@ impl Driver<'_> {
                 Ok((id, client, submit)) => {
                     match self.desk.intake.take(&self.desk.budget.share_of(&client), &submit) {
                         Ok(_taken) => {
-                            self.enqueue(client, submit, ReplyTo::Peer { node: from, id, _taken });
+                            self.enqueue(
+                                client,
+                                submit,
+                                None,
+                                ReplyTo::Peer { node: from, id, _taken },
+                            );
                         }
                         Err(error) => self.answer_forwarded(from, id, &Err(error)),
                     }
@@ -135,7 +142,8 @@ impl Driver<'_> {
             return;
         };
         // The leader may run a program that knows no operations.
-        if !submit.operations.is_empty() && !self.has_streams() {
+        let is_unlisted = matches!(submit.request, Some(RequestId::Unlisted(_)));
+        if (is_unlisted || !submit.operations.is_empty()) && !self.has_streams() {
             let _ = reply.send(Err(upgrade_needed()).into());
             return;
         }
@@ -206,6 +214,7 @@ impl Driver<'_> {
                 let link = self.peers.entry(remote.node).or_default();
                 link.up += 1;
                 link.client_address = remote.client_address;
+                link.kafka_address = remote.kafka_address;
                 (link.protocol, link.since) = (remote.protocol, Some(Instant::now()));
                 link.profile = remote.profile;
                 if link.is_up() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
-use tercet_replica::{ReadError, StreamInfo, VERSION_STREAMS};
+use tercet_replica::{PARTITIONS_MAX, ReadError, StreamInfo, VERSION_STREAMS};
 use tokio::sync::watch;
 
 use super::errors::upgrade_needed;
@@ -99,6 +99,19 @@ impl Driver<'_> {
                     self.check_streams()?;
                 }
                 found.push(self.replica.stream(name).map_err(read_error)?);
+            }
+            Query::Named { names, with_partitions } => {
+                let count = if *with_partitions { PARTITIONS_MAX } else { 1 };
+                for name in names {
+                    let further = (1..count).filter_map(|number| name.partition(number));
+                    for name in std::iter::once(name.clone()).chain(further) {
+                        match self.replica.stream(&name) {
+                            Ok(stream) => found.push(stream),
+                            Err(ReadError::Stream(_)) => break,
+                            Err(error) => return Err(read_error(error)),
+                        }
+                    }
+                }
             }
             Query::List { prefixes, after, limit } => {
                 for prefix in prefixes {

@@ -225,6 +225,7 @@ impl Driver<'_> {
             unwritable: status.is_unwritable,
             cluster_version: self.replica.versions().cluster,
             cluster_version_max: self.replica.versions().program,
+            kafka_address: self.local.kafka_address.clone(),
             free_bytes: self.replica.free_bytes(),
             log_bytes: self.replica.log_bytes(),
             cautions: trust.cautions(),

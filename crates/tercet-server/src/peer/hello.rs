@@ -88,6 +88,9 @@ pub(crate) struct Hello {
     /// The newest version of a cluster that the dialler speaks; 0 for the first one.
     #[prost(uint32, tag = "15")]
     version_max: u32,
+    /// The address at which the dialler serves Kafka's clients; empty if it does not.
+    #[prost(string, tag = "16")]
+    kafka_address: String,
 }
 
 /// The answer to [`Hello`].
@@ -111,6 +114,9 @@ pub(crate) struct HelloReply {
     /// Whether this side runs the Raft of the paper. Release 7b2ceea does not say.
     #[prost(bool, optional, tag = "7")]
     is_paper: Option<bool>,
+    /// As in [`Hello`].
+    #[prost(string, tag = "8")]
+    kafka_address: String,
 }
 
 /// The other side of a link, as it described itself.
@@ -120,6 +126,7 @@ pub(crate) struct Remote {
     pub(crate) incarnation: Incarnation,
     pub(crate) channel: Channel,
     pub(crate) client_address: String,
+    pub(crate) kafka_address: String,
     /// The peer address at which it lives.
     pub(crate) home: String,
     /// The version of the protocol on this link.
@@ -165,6 +172,7 @@ pub(crate) struct Local {
     /// The version of the cluster.
     pub(crate) version: Cell<u32>,
     pub(crate) client_address: String,
+    pub(crate) kafka_address: String,
     pub(crate) profile: Profile,
     pub(crate) guard: Guard,
 }
@@ -205,6 +213,7 @@ impl Local {
             origin: self.origin_bytes(),
             channel: channel.to_wire(),
             client_address: self.client_address.clone(),
+            kafka_address: self.kafka_address.clone(),
             home: self.home(),
             logged_members: lines_of(&self.introduction.borrow().members),
             claimed: self.introduction.borrow().claimed.bits(),
@@ -228,6 +237,7 @@ impl Local {
             incarnation: id_bytes(self.incarnation.0),
             origin: self.origin_bytes(),
             client_address: self.client_address.clone(),
+            kafka_address: self.kafka_address.clone(),
             version_max: VERSION_MAX,
             is_paper: Some(self.profile == Profile::Paper),
         };
@@ -340,6 +350,7 @@ impl Local {
             incarnation: Incarnation(incarnation),
             channel,
             client_address: hello.client_address.clone(),
+            kafka_address: hello.kafka_address.clone(),
             home: hello.home.clone(),
             protocol: PROTOCOL_MAX.min(hello.protocol_max),
             version_max: hello.version_max.max(VERSION_MIN),
@@ -382,6 +393,7 @@ impl Local {
             incarnation: Incarnation(incarnation),
             channel,
             client_address: reply.client_address.clone(),
+            kafka_address: reply.kafka_address.clone(),
             home: address.to_owned(),
             protocol: reply.protocol,
             version_max: reply.version_max.max(VERSION_MIN),
@@ -405,6 +417,7 @@ pub(super) mod tests {
             has_cluster_id: false,
             version: Cell::new(VERSION_MIN),
             client_address: format!("h{slot}:8"),
+            kafka_address: format!("h{slot}:9"),
             profile: Profile::Modern,
             guard: Guard::default(),
         }
@@ -447,7 +460,7 @@ pub(super) mod tests {
         let (reply, remote) = two.answer(&one.hello(two.node, Channel::Bulk), Some(one.node));
         let remote = remote.unwrap();
         assert_eq!((remote.node, remote.channel), (one.node, Channel::Bulk));
-        assert_eq!(remote.client_address, "h1:8");
+        assert_eq!((&*remote.client_address, &*remote.kafka_address), ("h1:8", "h1:9"));
         assert_eq!(
             one.accept(two.node, Channel::Bulk, "h2:7", &reply).unwrap().incarnation,
             two.incarnation

@@ -23,7 +23,7 @@ pub(crate) use self::clients::Proof;
 pub use self::secret::Secret;
 pub use self::token::{Prefix, Right};
 pub(crate) use self::token::{Principal, Scope, token_of};
-use crate::config::ServerConfig;
+use crate::config::{ServerConfig, ServerOptions};
 use crate::peer::transport::PeerTrust;
 
 /// The secrets and certificates of a node. The default has none, which is enough on loopback.
@@ -92,7 +92,7 @@ impl Trust {
     ///
     /// # Errors
     /// Returns a sentence if a certificate of a PKI cannot be used.
-    pub(crate) fn new(config: &ServerConfig) -> Result<Self, String> {
+    pub(crate) fn new(config: &ServerConfig, options: &ServerOptions) -> Result<Self, String> {
         let (security, node) = (&config.security, config.node);
         let pkis = security.client_pki.iter().chain(&security.peer_pki);
         let own = pkis.map(|pki| Subject::of(&pki.chain)).collect::<Result<Vec<_>, _>>()?;
@@ -107,7 +107,7 @@ impl Trust {
             }
         }
         Ok(Self {
-            clients: ClientTrust::new(config)?,
+            clients: ClientTrust::new(config, options.kafka_address(config))?,
             peers: PeerTrust::new(security, node)?,
             accesses: security.accesses("node", &[Right::Read]),
             is_open: config.insecure || security.accept_plain,
@@ -150,12 +150,12 @@ impl Guard {
     }
 
     /// Replaces the trust whenever [`ServerConfig::security_changes`] has a new value.
-    pub(crate) async fn follow_changes(self, mut config: ServerConfig) {
+    pub(crate) async fn follow_changes(self, mut config: ServerConfig, options: ServerOptions) {
         let Some(mut changes) = config.security_changes.take() else { return };
         while changes.changed().await.is_ok() {
             let next =
                 ServerConfig { security: changes.borrow_and_update().clone(), ..config.clone() };
-            match self.replace(next) {
+            match self.replace(next, &options) {
                 Ok(security) => {
                     tracing::info!("from now on this node accepts {}", security.describe());
                 }
@@ -164,7 +164,11 @@ impl Guard {
         }
     }
 
-    fn replace(&self, mut config: ServerConfig) -> Result<Security, String> {
+    fn replace(
+        &self,
+        mut config: ServerConfig,
+        options: &ServerOptions,
+    ) -> Result<Security, String> {
         let (before, security) = (self.trust(), &config.security);
         // A file that has lost a line must not open a node to everybody.
         if before.clients.requires_tls && !security.covers_clients()
@@ -172,9 +176,10 @@ impl Guard {
         {
             return Err("to give up TLS, first set accept_plain = true on all nodes".to_owned());
         }
-        config.insecure = !security.covers_clients() && !config.listen.ip().is_loopback()
+        let mut ports = options.kafka_listen.into_iter().chain([config.listen]);
+        config.insecure = !security.covers_clients() && ports.any(|port| !port.ip().is_loopback())
             || !security.covers_peers() && !config.has_local_peers();
-        self.set_trust(Arc::new(Trust::new(&config)?));
+        self.set_trust(Arc::new(Trust::new(&config, options)?));
         Ok(config.security)
     }
 

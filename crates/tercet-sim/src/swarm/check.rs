@@ -33,7 +33,10 @@ fn check_changes(world: &World, log: &[LoggedEntry]) -> Found {
             RequestId::Member(MemberRequest::Add { node, is_learner, .. }) => {
                 (format!("an addition or move of {node}"), if *is_learner { 1 } else { 2 })
             }
-            RequestId::Key(_) | RequestId::Numbered(_) | RequestId::OpenSession { .. } => continue,
+            RequestId::Key(_)
+            | RequestId::Numbered(_)
+            | RequestId::Unlisted(_)
+            | RequestId::OpenSession { .. } => continue,
         };
         *left.entry(what).or_default() += entries;
     }

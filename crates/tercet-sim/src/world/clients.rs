@@ -91,6 +91,7 @@ impl World {
             request,
             expect_next: None,
             wait_all: false,
+            fence: None,
         }
     }
 

@@ -27,6 +27,10 @@ pub(crate) struct DevArgs {
     /// 7211 … if another cluster uses it]
     #[arg(long, value_name = "PORT")]
     pub(crate) peer_port: Option<u16>,
+    /// Port of the first node for Kafka's clients; the other nodes use the next ones [default: 9092, or
+    /// free ones]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) kafka_port: Option<u16>,
     /// Open the page that shows the nodes in the browser
     #[arg(long)]
     pub(crate) open: bool,

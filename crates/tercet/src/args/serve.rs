@@ -45,6 +45,13 @@ pub(crate) struct ServeArgs {
     /// Client address that other nodes and clients are given [default: the one listened on]
     #[arg(long, env = "TERCET_ADVERTISE", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) advertise: Option<String>,
+    /// Address to listen on for Kafka's clients, such as 127.0.0.1:9092 [default: none]
+    #[arg(long, env = "TERCET_KAFKA_LISTEN", value_name = "ADDR", value_parser = parse_listen)]
+    pub(crate) kafka_listen: Option<SocketAddr>,
+    /// Address that Kafka's clients are given for this node [default: the one listened on, with the host
+    /// of --advertise if that stands for it]
+    #[arg(long, env = "TERCET_KAFKA_ADVERTISE", value_name = "ADDR", value_parser = parse_address)]
+    pub(crate) kafka_advertise: Option<String>,
     /// Origins (scheme, host and port) whose web pages may use this node; requests may also address
     /// the node by the host names of these origins
     #[arg(long, env = "TERCET_ORIGINS", value_delimiter = ',', value_name = "ORIGIN,…")]

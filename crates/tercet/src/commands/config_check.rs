@@ -9,7 +9,7 @@ use crate::args::{CheckArgs, ServeArgs};
 use crate::{config, output};
 
 pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
-    let (config, _, mut warnings) = match config::with_warnings(&args.into()) {
+    let (config, options, mut warnings) = match config::with_warnings(&args.into()) {
         Err(errors) if json => {
             let errors = errors.to_string();
             let errors: Vec<&str> = errors.lines().collect();
@@ -20,6 +20,7 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
     };
     warnings.extend(overriding_variables());
     let (data, accepted) = (std::path::absolute(&config.data)?, config.security.describe());
+    let kafka = options.kafka_address(&config);
     if json {
         let Retention { age, bytes, records } = config.retention;
         let age_ms = age.and_then(|age| u64::try_from(age.as_millis()).ok());
@@ -30,6 +31,7 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
             "cluster_name": config.cluster_name,
             "data": data.to_string_lossy(),
             "listen": config.listen.to_string(),
+            "kafka_address": kafka,
             "accepts": accepted,
             "retention": {"age_ms": age_ms, "bytes": bytes, "records": records},
             "warnings": warnings,
@@ -41,12 +43,13 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
         output::note(&format!("warning: {warning}"));
     }
     output::text(format!(
-        "ok: node {} of {} in \"{}\", data in {}, clients at {}; it accepts {accepted}\nretention: {}",
+        "ok: node {} of {} in \"{}\", data in {}, clients at {}{}; it accepts {accepted}\nretention: {}",
         config.node,
         config.members.len(),
         config.cluster_name,
         data.display(),
         config.listen,
+        kafka.map_or(String::new(), |address| format!(", Kafka's at {address}")),
         in_words(&config.retention)
     ))?;
     Ok(0)

@@ -37,6 +37,9 @@ pub(crate) fn run(
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+    if let Some(address) = options.kafka_address(&config) {
+        tracing::info!("Kafka's clients find this node at {address}");
+    }
     let with_stdin = args.stop_with_stdin;
     let on_ready = move |listening: Listening| {
         let Listening { node, client, peer, data } = listening;
@@ -50,11 +53,12 @@ pub(crate) fn run(
         // The node works without a reader of its output, and with one that has stalled.
         std::thread::spawn(move || output::line(text));
     };
-    if config.insecure && !config.listen.ip().is_loopback() {
-        tracing::warn!(
-            "this node is insecure: anyone who can reach {} can read and append",
-            config.listen
-        );
+    for address in std::iter::once(config.listen).chain(options.kafka_listen) {
+        if config.insecure && !address.ip().is_loopback() {
+            tracing::warn!(
+                "this node is insecure: anyone who can reach {address} can read and append"
+            );
+        }
     }
     if config.security != Security::default() {
         tracing::info!("this node accepts {}", config.security.describe());

@@ -79,6 +79,10 @@ pub(super) struct NodeSection {
     pub(super) peer_listen: Option<SocketAddr>,
     #[serde(default, deserialize_with = "optional_address")]
     pub(super) advertise: Option<String>,
+    #[serde(default, deserialize_with = "listen")]
+    pub(super) kafka_listen: Option<SocketAddr>,
+    #[serde(default, deserialize_with = "optional_address")]
+    pub(super) kafka_advertise: Option<String>,
     pub(super) insecure: Option<bool>,
     /// See [`crate::compat::API_THREADS`].
     pub(super) api_threads: Option<usize>,

@@ -115,7 +115,7 @@ pub(crate) fn with_warnings(
     let mut warnings = Vec::new();
     let options = options(args, &file, &mut report);
     let config = combine(args, file, &mut report, &mut warnings);
-    for mistake in config.check() {
+    for mistake in config.check().into_iter().chain(options.check(&config)) {
         report.add(mistake.settings, mistake.why);
     }
     report.finish(path).map_err(|why| Failure::new(2, why))?;
@@ -170,6 +170,11 @@ fn options(args: &ServeArgs, file: &File, report: &mut Report<'_>) -> ServerOpti
     let mut options = ServerOptions::default();
     options.cluster_id = args.cluster_id.or(id).or(pasted);
     options.unpack_json = args.unpack_json || file.api.unpack_json;
+    options.kafka_listen =
+        report.pick("node.kafka_listen", args.kafka_listen, file.node.kafka_listen);
+    let advertised = file.node.kafka_advertise.clone();
+    options.kafka_advertise =
+        report.pick("node.kafka_advertise", args.kafka_advertise.clone(), advertised);
     options
 }
 

@@ -12,7 +12,7 @@ use crate::error::Fatal;
 use crate::io::{Effect, Submit, SubmitError};
 use crate::replica::submit::Prepared;
 use crate::replica::{Incoming, Log, Phase, Replica};
-use crate::request::RequestId;
+use crate::request::{RequestId, Unlisted};
 use crate::streams::IS_BUILT;
 use crate::streams::batch::Span;
 use crate::streams::catalog::{Catalog, Cut, DEFAULT_ID, Extent};
@@ -129,8 +129,16 @@ impl<D: Disk> Log<D> {
     ) -> Result<Prepared, SubmitError> {
         self.draft_with(submit, digest, |log, draft| {
             let find_cut = |id, extent: &Extent, to| log.find_cut(id, extent, to);
-            if !submit.operations.is_empty() {
-                return draft.add_all(&submit.operations, &find_cut);
+            match (&submit.request, &submit.operations[..]) {
+                (RequestId::Unlisted(Unlisted::Register(id)), []) => return draft.register(*id),
+                (RequestId::Unlisted(Unlisted::Batch(sequence)), [append])
+                    if !append.records().is_empty() =>
+                {
+                    return draft.add_batch(*sequence, append, &find_cut);
+                }
+                (RequestId::Unlisted(_), []) => return Err(SubmitError::KeyExpired),
+                (_, []) => {}
+                (_, operations) => return draft.add_all(operations, &find_cut),
             }
             let RequestId::Trim { before } = submit.request else {
                 return draft.add_values(&submit.records, submit.expect_next);

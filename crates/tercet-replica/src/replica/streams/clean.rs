@@ -160,7 +160,8 @@ impl<D: Disk> Log<D> {
     /// Returns about how many bytes the catalog and the requests take in a head.
     fn head_bytes(&self) -> (usize, usize) {
         let (streams, positions) = self.catalog().map_or((0, 0), Catalog::bytes);
-        (streams + positions, self.requests.table().bytes())
+        let producers = self.catalog().map_or(0, |catalog| catalog.producers.bytes());
+        (streams + positions + producers, self.requests.table().bytes())
     }
 
     fn head_size(&self) -> u64 {

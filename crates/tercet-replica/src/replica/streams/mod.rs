@@ -12,6 +12,7 @@ mod append;
 mod clean;
 mod expire;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use tercet_raft::{Index, LogPos, RoleKind, Time};
@@ -344,6 +345,19 @@ impl<D: Disk> Replica<D> {
             return Some(self.next_seq());
         }
         Some(self.log()?.complete_catalog().ok()??.get(id)?.extent.next_seq)
+    }
+
+    /// Returns the id of a stream and the records that it holds, or `None` if there is no such stream.
+    ///
+    /// # Errors
+    /// Returns [`ReadError::Repairing`] if this node is incomplete.
+    pub fn bounds_of(&self, name: &Name) -> Result<Option<(u64, Range<u64>)>, ReadError> {
+        if name.is_default() {
+            return Ok(Some((DEFAULT_ID, self.first_seq()..self.next_seq())));
+        }
+        let catalog = self.log().map_or(Ok(None), Log::complete_catalog)?;
+        let found = catalog.and_then(|catalog| catalog.find(name.as_str()));
+        Ok(found.map(|(id, stream)| (id, stream.extent.cut.first_seq..stream.extent.next_seq)))
     }
 
     /// Describes a stream.

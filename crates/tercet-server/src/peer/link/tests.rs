@@ -115,7 +115,10 @@ fn a_full_socket_loses_nothing() {
             let [one, two] = [1, 2].map(|slot| {
                 let mut config = ServerConfig::new(slot, [(slot, "h:7")], "", ([127, 0, 0, 1], 8));
                 config.security.secrets.extend(secret.clone());
-                Rc::new(Local { guard: Guard::new(Trust::new(&config).unwrap()), ..local(slot) })
+                Rc::new(Local {
+                    guard: Guard::new(Trust::new(&config, &Default::default()).unwrap()),
+                    ..local(slot)
+                })
             });
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap().to_string();

@@ -241,6 +241,7 @@ impl State {
             Action::Create(_) => {}
             Action::Configure(limits) => stream.limits = changed(stream.limits, limits),
             Action::Delete => drop(self.streams.remove(name)),
+            Action::Partition { .. } => unreachable!("no client of the swarm asks for partitions"),
         }
         Ok(Outcome::Id(list))
     }
@@ -254,6 +255,7 @@ fn is_invalid(operation: &Operation, earlier: &[Operation]) -> bool {
             .iter()
             .any(|other| other.stream == operation.stream && !other.records().is_empty()),
         Action::Create(_) | Action::Configure(_) | Action::Delete => operation.stream.is_default(),
+        Action::Partition { .. } => false,
     }
 }
 

@@ -254,6 +254,7 @@ impl Oracle {
             RequestId::Key(_)
             | RequestId::Numbered(_)
             | RequestId::Member(_)
+            | RequestId::Unlisted(_)
             | RequestId::Revoke(_) => {
                 let probe = || {
                     let mut probes = load.requests.iter().rev();

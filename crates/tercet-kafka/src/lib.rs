@@ -1,0 +1,28 @@
+//! The part of Kafka's protocol that Tercet speaks, without sockets, clocks or a log.
+//!
+//! ```text
+//!  frame ─► decode ─► Request ─► (the server, or the Coordinator) ─► Response ─► encode ─► frame
+//! ```
+//!
+//! Nothing here trusts a length: memory is taken only for bytes that have arrived, and the number of
+//! elements in a request and the size of a decompressed batch are limited.
+//!
+//! [`Api::ALL`] lists the versions. None of them has the "flexible" encoding, except the answer to
+//! `ApiVersions` 3. docs/kafka.md says how Kafka's terms map to streams.
+
+pub mod admin;
+mod api;
+pub mod cluster;
+mod code;
+mod coordinator;
+pub mod data;
+mod decompress;
+pub mod groups;
+mod records;
+mod wire;
+
+pub use api::{Api, DecodeError, Header, Request, Response, decode};
+pub use code::{Code, Refusal};
+pub use coordinator::{Coordinator, Joiner};
+pub use records::{Batch, BatchLimits, RawBatch, encode_batch};
+pub use wire::{ELEMENTS_MAX, Topics};

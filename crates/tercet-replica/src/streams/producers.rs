@@ -1,0 +1,346 @@
+//! Idempotent producers, as Kafka's clients have them: each numbers its records for each stream, and the
+//! catalog remembers its last batches there.
+//!
+//! The table of requests cannot do this. It changes before a commit, and a truncation could not bring back
+//! a batch that a newer one has displaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Buf as _, BufMut as _};
+
+use super::entry::{get_name, get_number};
+use super::operation::{Name, StreamRefusal};
+use crate::client::ClientName;
+use crate::text::{get_text, put_text};
+
+/// The most bytes that the producers take in an encoded catalog.
+const BYTES_MAX: usize = 2 << 20;
+/// The number of batches that are remembered. A client has no more in flight.
+const BATCHES_KEPT: usize = 5;
+/// The log time for which an unused producer is remembered, in milliseconds.
+const KEPT_MS: u64 = 24 * 60 * 60 * 1000;
+/// The same, when another one needs its room.
+const KEPT_WHEN_FULL_MS: u64 = 10 * 60 * 1000;
+/// Sequences wrap at 2³¹.
+const SEQUENCE_MASK: u32 = u32::MAX >> 1;
+
+/// The name that a producer gives a batch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Sequence {
+    /// The id of the producer.
+    pub producer: u64,
+    /// A producer that raises its epoch numbers its records from 0 again.
+    pub epoch: u16,
+    /// The producer's number for the first record, below 2³¹.
+    pub first: u32,
+}
+
+impl Sequence {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.producer);
+        out.put_u16_le(self.epoch);
+        out.put_u32_le(self.first);
+    }
+
+    pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let (producer, epoch) = (rest.try_get_u64_le().ok()?, rest.try_get_u16_le().ok()?);
+        Some(Self { producer, epoch, first: rest.try_get_u32_le().ok()? })
+    }
+}
+
+/// Each client has its own producers, so that it cannot disturb those of another.
+pub(crate) type Key = (ClientName, u64);
+
+/// A batch that is in the log.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Written {
+    /// The producer's number for the first record.
+    pub(crate) first: u32,
+    /// The number of records; 0 in an unused slot of a window.
+    pub(crate) count: u32,
+    /// The sequence number of the first record in its stream.
+    pub(crate) first_seq: u64,
+}
+
+impl Written {
+    fn encode(self, out: &mut Vec<u8>) {
+        out.put_u32_le(self.first);
+        out.put_u32_le(self.count);
+        out.put_u64_le(self.first_seq);
+    }
+
+    fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let (first, count) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
+        Some(Self { first, count, first_seq: get_number(rest)? })
+    }
+}
+
+/// The last batches of a producer in one stream, the newest first.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Window {
+    epoch: u16,
+    batches: [Written; BATCHES_KEPT],
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Producer {
+    /// The log time of its last batch.
+    used_ms: u64,
+    /// Whether it is known since it got its id. Otherwise it may have written to any stream before.
+    is_registered: bool,
+    /// By name, because a producer counts on when its stream is deleted and created again.
+    windows: BTreeMap<Name, Window>,
+}
+
+/// A change of one producer, as an entry states it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum ProducerChange {
+    Add { log_ms: u64, is_registered: bool },
+    Write { log_ms: u64, stream: Name, epoch: u16, batch: Written },
+    Forget,
+}
+
+impl ProducerChange {
+    pub(crate) fn encode(&self, key: &Key, out: &mut Vec<u8>) {
+        put_key(out, key);
+        match self {
+            Self::Forget => out.put_u8(0),
+            Self::Add { log_ms, is_registered } => {
+                out.put_u8(1 + u8::from(*is_registered));
+                out.put_u64_le(*log_ms);
+            }
+            Self::Write { log_ms, stream, epoch, batch } => {
+                out.put_u8(3);
+                out.put_u64_le(*log_ms);
+                put_text(out, stream.as_str());
+                out.put_u16_le(*epoch);
+                batch.encode(out);
+            }
+        }
+    }
+
+    pub(crate) fn decode(rest: &mut &[u8]) -> Option<(Key, Self)> {
+        let key = get_key(rest)?;
+        let change = match rest.try_get_u8().ok()? {
+            0 => Self::Forget,
+            tag @ (1 | 2) => Self::Add { log_ms: get_number(rest)?, is_registered: tag == 2 },
+            3 => Self::Write {
+                log_ms: get_number(rest)?,
+                stream: get_name(rest)?,
+                epoch: rest.try_get_u16_le().ok()?,
+                batch: Written::decode(rest)?,
+            },
+            _ => return None,
+        };
+        Some((key, change))
+    }
+}
+
+fn put_key(out: &mut Vec<u8>, (client, id): &Key) {
+    put_text(out, client.as_str());
+    out.put_u64_le(*id);
+}
+
+fn get_key(rest: &mut &[u8]) -> Option<Key> {
+    let client = match get_text(rest)? {
+        "" => ClientName::ANONYMOUS,
+        name => ClientName::new(name)?,
+    };
+    Some((client, rest.try_get_u64_le().ok()?))
+}
+
+/// The smallest step by which the producers change. Each one has an inverse.
+#[derive(Debug)]
+pub(crate) enum ProducerEdit {
+    Whole(Key, Option<Producer>),
+    Window { key: Key, used_ms: u64, stream: Name, window: Option<Window> },
+}
+
+/// Returns the size of a producer without its windows in an encoded catalog.
+fn producer_bytes((client, _): &Key) -> usize {
+    1 + client.as_str().len() + 8 + 8 + 1 + 4
+}
+
+/// Returns the size of a window there.
+fn window_bytes(stream: &Name) -> usize {
+    1 + stream.as_str().len() + 2 + 16 * BATCHES_KEPT
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Producers {
+    by_key: BTreeMap<Key, Producer>,
+    by_age: BTreeSet<(u64, Key)>,
+    /// The encoded size of the producers of each client that has some.
+    shares: BTreeMap<ClientName, usize>,
+    bytes: usize,
+}
+
+impl Producers {
+    pub(crate) const NONE: Self = Self {
+        by_key: BTreeMap::new(),
+        by_age: BTreeSet::new(),
+        shares: BTreeMap::new(),
+        bytes: 0,
+    };
+
+    /// Returns the size of the producers in an encoded catalog.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn knows(&self, key: &Key) -> bool {
+        self.by_key.contains_key(key)
+    }
+
+    /// Returns the sequence number that a batch got before, or `None` if it is the next one.
+    pub(crate) fn check(
+        &self,
+        key: &Key,
+        stream: &Name,
+        Sequence { epoch, first, .. }: Sequence,
+        count: u32,
+    ) -> Result<Option<u64>, StreamRefusal> {
+        let Some(producer) = self.by_key.get(key) else { return Ok(None) };
+        let expected = match producer.windows.get(stream) {
+            None if !producer.is_registered => first,
+            Some(window) if epoch < window.epoch => return Err(StreamRefusal::StaleEpoch),
+            Some(Window { epoch: own, batches }) if epoch == *own => {
+                if let Some(old) =
+                    batches.iter().find(|old| (old.first, old.count) == (first, count))
+                {
+                    return Ok(Some(old.first_seq));
+                }
+                batches[0].first.wrapping_add(batches[0].count) & SEQUENCE_MASK
+            }
+            // Otherwise the second batch could overtake the first, which would then be lost.
+            Some(_) | None => 0,
+        };
+        if first == expected { Ok(None) } else { Err(StreamRefusal::OutOfOrder { expected }) }
+    }
+
+    /// Returns the size that a producer adds by its registration, or by a batch for this stream.
+    pub(crate) fn growth(&self, key: &Key, stream: Option<&Name>) -> usize {
+        let known = self.by_key.get(key);
+        let is_new = |name: &&Name| known.is_none_or(|known| !known.windows.contains_key(*name));
+        known.map_or(producer_bytes(key), |_| 0) + stream.filter(is_new).map_or(0, window_bytes)
+    }
+
+    /// Returns whether a client may add so many bytes. One with a name gets at most half of the room that
+    /// the others leave.
+    pub(crate) fn has_room(&self, client: &ClientName, bytes: usize) -> bool {
+        let own = self.shares.get(client).map_or(0, |own| own + bytes);
+        self.bytes + bytes + if client.is_anonymous() { 0 } else { own } <= BYTES_MAX
+    }
+
+    /// Returns the producer that is forgotten next at this log time, when `key` is to add `bytes`.
+    pub(crate) fn next_to_forget(&self, key: &Key, bytes: usize, log_ms: u64) -> Option<Key> {
+        let (used_ms, oldest) = self.by_age.iter().find(|(_, other)| other != key)?;
+        let kept_ms = if self.has_room(&key.0, bytes) { KEPT_MS } else { KEPT_WHEN_FULL_MS };
+        (used_ms + kept_ms < log_ms).then(|| oldest.clone())
+    }
+
+    /// Applies a change, and returns the edit that takes it back.
+    pub(crate) fn change(&mut self, key: Key, change: ProducerChange) -> Option<ProducerEdit> {
+        let edit = match change {
+            ProducerChange::Forget => ProducerEdit::Whole(key, None),
+            ProducerChange::Add { log_ms: used_ms, is_registered } => {
+                let windows = BTreeMap::new();
+                ProducerEdit::Whole(key, Some(Producer { used_ms, is_registered, windows }))
+            }
+            ProducerChange::Write { log_ms: used_ms, stream, epoch, batch } => {
+                let old = self.by_key.get(&key)?.windows.get(&stream);
+                let old = old.filter(|old| old.epoch == epoch);
+                let mut batches = old.map(|old| old.batches).unwrap_or_default();
+                batches.rotate_right(1);
+                batches[0] = batch;
+                ProducerEdit::Window {
+                    key,
+                    used_ms,
+                    stream,
+                    window: Some(Window { epoch, batches }),
+                }
+            }
+        };
+        self.edit(edit)
+    }
+
+    /// Makes an edit and returns its inverse, or `None` if it has changed nothing.
+    pub(crate) fn edit(&mut self, edit: ProducerEdit) -> Option<ProducerEdit> {
+        match edit {
+            ProducerEdit::Whole(key, new) => {
+                let size = |producer: Option<&Producer>| {
+                    let windows =
+                        |of: &Producer| of.windows.keys().map(window_bytes).sum::<usize>();
+                    producer.map_or(0, |producer| producer_bytes(&key) + windows(producer))
+                };
+                let old = self.by_key.remove(&key);
+                let used_ms = |of: &Option<Producer>| of.as_ref().map(|producer| producer.used_ms);
+                self.note_use(&key, used_ms(&old), used_ms(&new));
+                self.note_size(&key.0, size(old.as_ref()), size(new.as_ref()));
+                self.by_key.extend(new.map(|new| (key.clone(), new)));
+                Some(ProducerEdit::Whole(key, old))
+            }
+            ProducerEdit::Window { key, used_ms, stream, window } => {
+                let producer = self.by_key.get_mut(&key)?;
+                let old_ms = std::mem::replace(&mut producer.used_ms, used_ms);
+                let old = match window {
+                    Some(window) => producer.windows.insert(stream.clone(), window),
+                    None => producer.windows.remove(&stream),
+                };
+                let size = |window: Option<Window>| window.map_or(0, |_| window_bytes(&stream));
+                self.note_use(&key, Some(old_ms), Some(used_ms));
+                self.note_size(&key.0, size(old), size(window));
+                Some(ProducerEdit::Window { key, used_ms: old_ms, stream, window: old })
+            }
+        }
+    }
+
+    fn note_use(&mut self, key: &Key, old_ms: Option<u64>, new_ms: Option<u64>) {
+        if old_ms != new_ms {
+            old_ms.inspect(|old_ms| _ = self.by_age.remove(&(*old_ms, key.clone())));
+            self.by_age.extend(new_ms.map(|new_ms| (new_ms, key.clone())));
+        }
+    }
+
+    fn note_size(&mut self, client: &ClientName, old: usize, new: usize) {
+        if old != new {
+            self.bytes = self.bytes - old + new;
+            let share = self.shares.remove(client).unwrap_or(0) - old + new;
+            self.shares.extend((share > 0).then(|| (client.clone(), share)));
+        }
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.by_key.len() as u64);
+        for (key, Producer { used_ms, is_registered, windows }) in &self.by_key {
+            put_key(out, key);
+            out.put_u64_le(*used_ms);
+            out.put_u8(u8::from(*is_registered));
+            out.put_u32_le(u32::try_from(windows.len()).expect("windows are limited"));
+            for (stream, Window { epoch, batches }) in windows {
+                put_text(out, stream.as_str());
+                out.put_u16_le(*epoch);
+                batches.iter().for_each(|batch| batch.encode(out));
+            }
+        }
+    }
+
+    pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let mut producers = Self::NONE;
+        for _ in 0..get_number(rest)? {
+            let (key, used_ms) = (get_key(rest)?, get_number(rest)?);
+            let (is_registered, mut windows) = (rest.try_get_u8().ok()? == 1, BTreeMap::new());
+            for _ in 0..rest.try_get_u32_le().ok()? {
+                let (stream, epoch) = (get_name(rest)?, rest.try_get_u16_le().ok()?);
+                let mut batches = [Written::default(); BATCHES_KEPT];
+                for batch in &mut batches {
+                    *batch = Written::decode(rest)?;
+                }
+                windows.insert(stream, Window { epoch, batches });
+            }
+            let producer = Producer { used_ms, is_registered, windows };
+            producers.edit(ProducerEdit::Whole(key, Some(producer)));
+        }
+        Some(producers)
+    }
+}

@@ -1,0 +1,112 @@
+//! The frames of a connection: a length of four bytes, and so many bytes. They are counted in the budget,
+//! and a client that stalls within one is noticed.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut as _, Bytes};
+use tercet_kafka::Api;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, ReadHalf, WriteHalf};
+
+use crate::api::Socket;
+use crate::api::connection::{Connection, PeerWait};
+use crate::budget::Reservation;
+
+/// How long a connection may be without a request. Clients expect this of a broker.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
+/// So many bytes of a frame must arrive before its length is believed.
+const FIRST_BYTES: usize = 4 << 10;
+/// The memory of a decoded request for each byte on the wire. That of `Produce` is counted exactly.
+const DECODED_WEIGHT: usize = 16;
+/// The pause between two attempts to get memory for a frame.
+const PAUSE: Duration = Duration::from_millis(5);
+/// How long a connection that ends waits for the client to read the last responses.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The receiving half of a connection.
+pub(super) struct Input {
+    socket: BufReader<ReadHalf<Box<dyn Socket>>>,
+    connection: Arc<Connection>,
+}
+
+/// The sending half.
+pub(super) struct Output {
+    socket: WriteHalf<Box<dyn Socket>>,
+    connection: Arc<Connection>,
+}
+
+pub(super) fn split(socket: Box<dyn Socket>, connection: &Arc<Connection>) -> (Input, Output) {
+    let (input, output) = tokio::io::split(socket);
+    let input = Input { socket: BufReader::new(input), connection: Arc::clone(connection) };
+    (input, Output { socket: output, connection: Arc::clone(connection) })
+}
+
+impl Input {
+    /// Returns the next frame without its length.
+    ///
+    /// # Errors
+    /// `InvalidData` with a sentence if it is longer than `bytes_max`; another kind at the end.
+    pub(super) async fn next(&mut self, bytes_max: usize) -> io::Result<(Bytes, Reservation)> {
+        let length = tokio::time::timeout(IDLE_TIMEOUT, self.socket.read_u32()).await?? as usize;
+        if length > bytes_max {
+            let why = match &(length as u64).to_be_bytes()[4..] {
+                b"GET " | b"POST" | b"PUT " | b"PRI " => {
+                    "this port speaks Kafka's protocol: HTTP and gRPC use the client port"
+                        .to_owned()
+                }
+                _ => {
+                    format!("a request of {length} bytes; {bytes_max} are allowed (limits.request)")
+                }
+            };
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        let mut frame = Vec::new();
+        self.fill(&mut frame, length.min(FIRST_BYTES)).await?;
+        let is_produce = frame.starts_with(&(Api::Produce as i16).to_be_bytes());
+        let bytes = if is_produce { length } else { length * DECODED_WEIGHT };
+        let taken = loop {
+            match self.connection.budget().take(bytes) {
+                Ok(taken) => break taken,
+                Err(_) => tokio::time::sleep(PAUSE).await,
+            }
+        };
+        self.fill(&mut frame, length).await?;
+        Ok((frame.into(), taken))
+    }
+
+    async fn fill(&mut self, frame: &mut Vec<u8>, length: usize) -> io::Result<()> {
+        frame.reserve_exact(length - frame.len());
+        while frame.len() < length {
+            let (_awaited, left) = (PeerWait::new(&self.connection), length - frame.len());
+            if self.socket.read_buf(&mut (&mut *frame).limit(left)).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Output {
+    pub(super) async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
+        let (_taken, mut rest) = (self.connection.budget().take_anyway(frame.len()), frame);
+        while !rest.is_empty() {
+            let _awaited = PeerWait::new(&self.connection);
+            if self.socket.write_buf(&mut rest).await? == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+        }
+        let _awaited = PeerWait::new(&self.connection);
+        self.socket.flush().await
+    }
+}
+
+/// Ends a connection. If requests were left unread, the system would reset it, and the last responses could
+/// be lost.
+pub(super) async fn close(mut input: Input, mut output: Output) {
+    let linger = async {
+        output.socket.shutdown().await?;
+        tokio::io::copy_buf(&mut input.socket, &mut tokio::io::sink()).await
+    };
+    let _ = tokio::time::timeout(LINGER, linger).await;
+}

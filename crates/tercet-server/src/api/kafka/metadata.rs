@@ -1,0 +1,121 @@
+//! Tells a client the nodes, the leader and the topics.
+//!
+//! A node that no leader confirms names none, and ends the connection. The client would otherwise ask it again
+//! and again, while the other nodes have a leader.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use tercet_client::{ApiError, Reason};
+use tercet_kafka::cluster::{Metadata, MetadataRequest};
+use tercet_kafka::{Code, Response};
+use tercet_replica::{Action, Name, Operation, Retention, StreamInfo};
+
+use super::errors::refusal_of;
+use super::{Client, Reply, distinct, topic_name};
+use crate::driver::KafkaCommand;
+use crate::node::{Command, Proposal, Query};
+use crate::security::{Right, Scope};
+
+/// The number of partitions of each topic.
+type Counts = BTreeMap<String, u32>;
+
+fn counts_of(streams: &[StreamInfo]) -> Counts {
+    let mut counts = Counts::new();
+    for stream in streams {
+        *counts.entry(stream.name.split().0.to_owned()).or_default() += 1;
+    }
+    counts
+}
+
+impl Client {
+    pub(super) async fn nodes(&self, is_current: bool) -> Result<Metadata, ApiError> {
+        let command = |reply| Command::Kafka(KafkaCommand::Nodes { is_current, reply });
+        self.node().ask(self.deadline(), command).await
+    }
+
+    pub(super) async fn find_coordinator(&self) -> Reply {
+        let nodes = self.nodes(self.barrier().await.is_ok()).await.unwrap_or_default();
+        let leader = nodes.brokers.into_iter().find(|broker| Some(broker.id) == nodes.leader);
+        let why = "this node knows no leader with a Kafka address: see tercet explain";
+        let result = leader.ok_or_else(|| Code::CoordinatorNotAvailable.because(why));
+        Reply { is_last: result.is_err(), response: Some(Response::FindCoordinator(result)) }
+    }
+
+    pub(super) async fn metadata(&self, request: MetadataRequest) -> Reply {
+        let named = request.topics.map(|topics| {
+            let checked = distinct(topics).into_iter().map(|topic| (self.visible(&topic), topic));
+            checked.collect::<Vec<_>>()
+        });
+        let query = named.as_ref().map_or_else(
+            || self.all_streams(),
+            |named| {
+                let names = named.iter().filter_map(|(name, _)| name.clone().ok()).collect();
+                Query::Named { names, with_partitions: true }
+            },
+        );
+        let current = self.describe(query.clone()).await;
+        let Ok(mut metadata) = self.nodes(current.is_ok()).await else { return Reply::HANG_UP };
+        let is_current = current.is_ok();
+        let streams = match current {
+            Ok(streams) => Ok(streams),
+            Err(_) => self.node().describe(query, false, self.deadline()).await,
+        };
+        match (named, streams.map(|streams| counts_of(&streams))) {
+            (None, Ok(counts)) => {
+                metadata.topics =
+                    counts.into_iter().map(|(name, count)| (name, Ok(count))).collect();
+            }
+            // An empty list would make consumers of a pattern give up their topics.
+            (None, Err(_)) => return Reply::HANG_UP,
+            (Some(named), counts) => {
+                let (counts, deadline) = (counts.unwrap_or_default(), self.deadline());
+                for (name, topic) in named {
+                    let count = match (name, counts.get(&topic)) {
+                        (Err(code), _) => Err(code),
+                        (Ok(_), Some(count)) => Ok(*count),
+                        (Ok(_), None) if !is_current => Err(Code::LeaderNotAvailable),
+                        (Ok(name), None) if request.creates => {
+                            self.create_for_use(name, deadline).await
+                        }
+                        (Ok(_), None) => Err(Code::UnknownTopicOrPartition),
+                    };
+                    metadata.topics.push((topic, count));
+                }
+            }
+        }
+        Reply { response: Some(Response::Metadata(metadata)), is_last: !is_current }
+    }
+
+    /// Returns the stream of a topic that the client may read or append to.
+    fn visible(&self, topic: &str) -> Result<Name, Code> {
+        let may_append =
+            |name: &Name| self.principal.check(Right::Append, Scope::Stream(name)).is_ok();
+        let name = topic_name(topic).ok().filter(may_append);
+        name.map_or_else(|| self.stream(Right::Read, topic, 0), Ok).map_err(|refusal| refusal.code)
+    }
+
+    /// Creates a topic, if an append of the client would. Returns the number of its partitions.
+    async fn create_for_use(&self, name: Name, deadline: Instant) -> Result<u32, Code> {
+        self.principal
+            .check(Right::Append, Scope::Stream(&name))
+            .map_err(|_| Code::UnknownTopicOrPartition)?;
+        if Instant::now() >= deadline {
+            return Err(Code::LeaderNotAvailable);
+        }
+        let create = Action::Partition { count: 1, create: Some(Retention::default()) };
+        let proposal = Proposal {
+            operations: vec![Operation::new(name, create)],
+            ..Proposal::empty(deadline)
+        };
+        match self.context.intake.submit(self.node(), proposal, Instant::now()).await {
+            Ok(_) => Ok(1),
+            // Another client was faster.
+            Err(error) if error.reason == Reason::Exists => Err(Code::LeaderNotAvailable),
+            Err(error) => {
+                let code = self.logged(refusal_of(error)).code;
+                Err(if code == Code::PolicyViolation { code } else { Code::LeaderNotAvailable })
+            }
+        }
+    }
+}
