@@ -1,0 +1,344 @@
+//! Record batches, their compressions and their limits.
+
+use std::io::Write as _;
+
+use bytes::{BufMut as _, Bytes};
+use kafka_protocol::records::{
+    Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
+};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::Index;
+use ruzstd::encoding::{CompressionLevel, compress_to_vec};
+use tercet_kafka::{Batch, BatchLimits, Code, RawBatch, encode_batch};
+use tercet_replica::{Header, NewRecord, Sequence, StreamRecord};
+
+use crate::seeded;
+
+const LIMITS: BatchLimits = BatchLimits { bytes_max: 4096, records_max: 8 };
+/// The places of fields in a batch.
+const VERSION: usize = 16;
+const ATTRIBUTES: usize = 21;
+const FIRST_TIME: usize = 27;
+const PRODUCER: usize = 43;
+const COUNT: usize = 57;
+const RECORDS: usize = 61;
+
+type Compress = fn(&[u8]) -> Vec<u8>;
+
+const COMPRESSIONS: [(&str, u8, Compress); 5] = [
+    ("gzip", 1, gzip),
+    ("snappy", 2, snappy),
+    ("xerial", 2, xerial),
+    ("lz4", 3, lz4),
+    ("zstd", 4, zstd),
+];
+
+fn gzip(plain: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(plain).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn snappy(plain: &[u8]) -> Vec<u8> {
+    snap::raw::Encoder::new().compress_vec(plain).unwrap()
+}
+
+/// Each block is below the limit, so that only their sum can exceed it.
+fn xerial(plain: &[u8]) -> Vec<u8> {
+    let mut out = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec();
+    for block in plain.chunks(1000).map(snappy) {
+        out.put_u32(block.len().try_into().unwrap());
+        out.extend(block);
+    }
+    out
+}
+
+fn lz4(plain: &[u8]) -> Vec<u8> {
+    let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
+    encoder.write_all(plain).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn zstd(plain: &[u8]) -> Vec<u8> {
+    compress_to_vec(plain, CompressionLevel::Fastest)
+}
+
+fn record(value: impl Into<Bytes>) -> StreamRecord {
+    StreamRecord { seq: 1, time_ms: 7, value: Some(value.into()), key: None, headers: Vec::new() }
+}
+
+fn sample() -> Vec<StreamRecord> {
+    let headers = vec![Header { name: "name".to_owned(), value: Some("header".into()) }];
+    vec![
+        StreamRecord { key: Some("key".into()), headers, ..record("one") },
+        record("two ".repeat(8)),
+    ]
+}
+
+fn encoded(records: &[StreamRecord]) -> Vec<u8> {
+    let mut out = Vec::new();
+    encode_batch(&mut out, records);
+    out
+}
+
+fn as_new(records: &[StreamRecord]) -> Vec<NewRecord> {
+    let new = |StreamRecord { time_ms, value, key, headers, .. }| NewRecord {
+        value,
+        key,
+        headers,
+        time_ms: Some(time_ms),
+    };
+    records.iter().cloned().map(new).collect()
+}
+
+/// Sets the length and the checksum.
+fn repaired(mut batch: Vec<u8>) -> Vec<u8> {
+    let (size, checksum) = (u32::try_from(batch.len() - 12), crc32c::crc32c(&batch[ATTRIBUTES..]));
+    batch[8..12].copy_from_slice(&size.unwrap().to_be_bytes());
+    batch[VERSION + 1..ATTRIBUTES].copy_from_slice(&checksum.to_be_bytes());
+    batch
+}
+
+fn patched(mut batch: Vec<u8>, at: usize, bytes: &[u8]) -> Vec<u8> {
+    batch[at..at + bytes.len()].copy_from_slice(bytes);
+    repaired(batch)
+}
+
+fn compressed(batch: &[u8], codec: u8, compress: impl Fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
+    patched([&batch[..RECORDS], &compress(&batch[RECORDS..])].concat(), ATTRIBUTES, &[0, codec])
+}
+
+fn decode_within(batch: &[u8], limits: BatchLimits) -> Result<Batch, Code> {
+    let raw = RawBatch::new(&Bytes::copy_from_slice(batch), limits);
+    raw.and_then(RawBatch::decode).map_err(|refusal| refusal.code)
+}
+
+fn decode(batch: &[u8]) -> Result<Vec<NewRecord>, Code> {
+    decode_within(batch, LIMITS).map(|batch| batch.records)
+}
+
+/// Lengths around 64 need a second byte. Names of headers often repeat.
+fn records() -> impl Strategy<Value = Vec<StreamRecord>> {
+    let bytes = || {
+        let size = prop_oneof![Just(0), 1..4_usize, 62..66_usize];
+        prop::option::of((size, any::<u8>()).prop_map(|(size, byte)| Bytes::from(vec![byte; size])))
+    };
+    let header = (prop::sample::select(&["", "a", "größe"][..]), bytes())
+        .prop_map(|(name, value)| Header { name: name.to_owned(), value });
+    let time = prop_oneof![0..200_u64, 0..=i64::MAX.cast_unsigned()];
+    (1..1_u64 << 40, vec((time, bytes(), bytes(), vec(header, 0..4)), 1..6)).prop_map(
+        |(first, fields)| {
+            let record = |(seq, (time_ms, value, key, headers))| StreamRecord {
+                seq,
+                time_ms,
+                value,
+                key,
+                headers,
+            };
+            (first..).zip(fields).map(record).collect()
+        },
+    )
+}
+
+/// The other codec keeps headers in a map, and subtracts times in 32 bits.
+fn for_other_codec(mut records: Vec<StreamRecord>) -> Vec<StreamRecord> {
+    for record in &mut records {
+        record.time_ms = 1_700_000_000_000 + record.time_ms % (1 << 30);
+        record.headers.sort_by(|a, b| a.name.cmp(&b.name));
+        record.headers.dedup_by(|a, b| a.name == b.name);
+    }
+    records
+}
+
+fn foreign(record: &StreamRecord) -> Record {
+    let header = |header: &Header| (header.name.clone().into(), header.value.clone());
+    Record {
+        transactional: false,
+        control: false,
+        delete_horizon: false,
+        partition_leader_epoch: -1,
+        producer_id: -1,
+        producer_epoch: -1,
+        timestamp_type: TimestampType::Creation,
+        offset: record.seq.cast_signed() - 1,
+        sequence: -1,
+        timestamp: record.time_ms.cast_signed(),
+        key: record.key.clone(),
+        value: record.value.clone(),
+        headers: record.headers.iter().map(header).collect(),
+    }
+}
+
+proptest! {
+    #![proptest_config(seeded())]
+
+    #[test]
+    fn records_come_back_as_they_were(records in records()) {
+        let batch = decode_within(&encoded(&records), LIMITS).unwrap();
+        prop_assert_eq!((batch.sequence, batch.records), (None, as_new(&records)));
+    }
+
+    #[test]
+    fn another_codec_reads_our_batches(records in records().prop_map(for_other_codec)) {
+        // A response has other bytes before the batch.
+        let mut out = vec![9; 3];
+        encode_batch(&mut out, &records);
+        let mut rest = Bytes::from(out).slice(3..);
+        let read = RecordBatchDecoder::decode(&mut rest).unwrap().records;
+        let read: Vec<_> = read.into_iter().map(|it| Record { sequence: -1, ..it }).collect();
+        prop_assert_eq!(read, records.iter().map(foreign).collect::<Vec<_>>());
+        prop_assert!(rest.is_empty());
+    }
+
+    #[test]
+    fn we_read_the_batches_of_another_codec(records in records().prop_map(for_other_codec)) {
+        let idempotent = |(sequence, record)| {
+            Record { producer_id: 1 << 40, producer_epoch: 3, sequence, ..foreign(record) }
+        };
+        let written: Vec<_> = (50..).zip(&records).map(idempotent).collect();
+        let options = RecordEncodeOptions { version: 2, compression: Compression::None };
+        let mut out = Vec::new();
+        RecordBatchEncoder::encode(&mut out, &written, &options).unwrap();
+        let batch = decode_within(&out, LIMITS).unwrap();
+        prop_assert_eq!(batch.sequence, Some(Sequence { producer: 1 << 40, epoch: 3, first: 50 }));
+        prop_assert_eq!(batch.records, as_new(&records));
+    }
+}
+
+#[test]
+fn no_records_make_no_batch() {
+    assert!(encoded(&[]).is_empty());
+}
+
+#[test]
+fn a_record_without_a_time_is_left_to_the_leader() {
+    let batch = patched(encoded(&[record("a")]), FIRST_TIME, &[0xff; 8]);
+    assert_eq!(decode(&batch).unwrap()[0].time_ms, None);
+}
+
+#[test]
+fn each_compression_is_decoded_up_to_the_limit() {
+    let records = [sample(), vec![record("long ".repeat(500))]].concat();
+    let plain = encoded(&records);
+    let limits = |bytes_max| BatchLimits { bytes_max, ..LIMITS };
+    let size = plain.len() - RECORDS;
+    for (name, codec, compress) in COMPRESSIONS {
+        let batch = compressed(&plain, codec, compress);
+        let decoded = decode_within(&batch, limits(size)).expect(name);
+        assert_eq!(decoded.records, as_new(&records), "{name}");
+        assert!(decoded.memory > size, "{name}");
+        assert_eq!(decode_within(&batch, limits(size - 1)), Err(Code::MessageTooLarge), "{name}");
+        let cut = repaired(batch[..RECORDS.midpoint(batch.len())].to_vec());
+        assert_eq!(decode(&cut), Err(Code::InvalidRecord), "{name}");
+    }
+}
+
+#[test]
+fn gzip_and_zstd_may_have_several_frames() {
+    for (codec, compress) in [(1, gzip as Compress), (4, zstd)] {
+        let in_pieces = |plain: &[u8]| plain.chunks(30).flat_map(compress).collect();
+        assert_eq!(
+            decode(&compressed(&encoded(&sample()), codec, in_pieces)),
+            Ok(as_new(&sample()))
+        );
+    }
+}
+
+#[test]
+fn a_bomb_is_too_large_in_each_compression() {
+    let plain = encoded(&[record(vec![0; 12 * LIMITS.bytes_max])]);
+    for (name, codec, compress) in COMPRESSIONS {
+        let bomb = compressed(&plain, codec, compress);
+        assert!(bomb.len() < LIMITS.bytes_max, "{name}");
+        assert_eq!(decode(&bomb), Err(Code::MessageTooLarge), "{name}");
+    }
+}
+
+/// Neither input is complete, so a decoder that went on would find it corrupt.
+#[test]
+fn decompression_stops_at_the_limit() {
+    let snappy_of_4_gib = vec![0xff, 0xff, 0xff, 0xff, 0x0f, 0];
+    // A window of 8 MiB, and blocks that repeat one byte 128 Ki times.
+    let zstd_of_runs =
+        [&[0x28, 0xb5, 0x2f, 0xfd, 0, 0x68][..], &[2, 0, 0x10, 0].repeat(8)].concat();
+    for (codec, input) in [(2, snappy_of_4_gib), (4, zstd_of_runs)] {
+        let bomb = compressed(&encoded(&sample()), codec, |_| input.clone());
+        assert_eq!(decode(&bomb), Err(Code::MessageTooLarge), "codec {codec}");
+    }
+}
+
+#[test]
+fn the_headers_of_all_records_share_one_limit() {
+    let with = |count| {
+        let headers = vec![Header { name: String::new(), value: None }; count];
+        StreamRecord { headers, ..record("") }
+    };
+    let most = LIMITS.bytes_max / size_of::<Header>();
+    let full = [with(most - 1), with(1)];
+    assert_eq!(decode(&encoded(&full)), Ok(as_new(&full)));
+    assert_eq!(decode(&encoded(&[with(most), with(1)])), Err(Code::MessageTooLarge));
+}
+
+#[test]
+fn the_number_of_records_is_limited_and_must_be_true() {
+    let of = |count| decode(&encoded(&vec![record("a"); count])).map(|records| records.len());
+    assert_eq!(of(LIMITS.records_max), Ok(LIMITS.records_max));
+    assert_eq!(of(LIMITS.records_max + 1), Err(Code::MessageTooLarge));
+    for count in [-1_i32, 0, 1, 3] {
+        let batch = patched(encoded(&sample()), COUNT, &count.to_be_bytes());
+        assert_eq!(decode(&batch), Err(Code::InvalidRecord), "{count} instead of 2");
+    }
+}
+
+#[test]
+fn a_changed_byte_does_not_match_the_checksum() {
+    let batch = encoded(&sample());
+    for at in VERSION + 1..batch.len() {
+        let mut changed = batch.clone();
+        changed[at] ^= 1;
+        assert_eq!(decode(&changed), Err(Code::CorruptMessage), "byte {at}");
+    }
+}
+
+#[test]
+fn each_unusable_batch_has_its_code() {
+    let batch = encoded(&sample());
+    let name = batch.windows(4).position(|bytes| bytes == b"name").unwrap();
+    for (at, bytes, code) in [
+        (VERSION, &[0][..], Code::UnsupportedForMessageFormat),
+        (VERSION, &[1], Code::UnsupportedForMessageFormat),
+        (ATTRIBUTES, &[0, 0x10], Code::TransactionalIdAuthorizationFailed),
+        (ATTRIBUTES, &[0, 0x20], Code::TransactionalIdAuthorizationFailed),
+        (ATTRIBUTES, &[0, 5], Code::UnsupportedCompressionType),
+        (PRODUCER, &[0; 8], Code::InvalidRecord),
+        (name, &[0xff], Code::InvalidRecord),
+    ] {
+        assert_eq!(decode(&patched(batch.clone(), at, bytes)), Err(code), "{bytes:?} at {at}");
+    }
+    assert_eq!(decode(&batch.repeat(2)), Err(Code::InvalidRecord));
+    for size in 0..batch.len() {
+        assert_eq!(decode(&batch[..size]), Err(Code::InvalidRecord), "{size} bytes");
+    }
+}
+
+#[test]
+fn a_mutated_batch_is_refused_or_within_the_limits() {
+    let plain = encoded(&sample());
+    let mut batches = COMPRESSIONS.map(|(_, codec, with)| compressed(&plain, codec, with)).to_vec();
+    batches.push(plain);
+    let byte = prop_oneof![any::<u8>(), Just(0), Just(0x7f), Just(0xff)];
+    proptest!(seeded(), |(edits in vec((any::<Index>(), byte), 1..4))| {
+        for mut batch in batches.clone() {
+            // Most fields of the head mean nothing to the records.
+            let tail = &mut batch[COUNT + 3..];
+            for (at, byte) in &edits {
+                *at.get_mut(tail) = *byte;
+            }
+            match decode(&repaired(batch)) {
+                Ok(records) => prop_assert!((1..=LIMITS.records_max).contains(&records.len())),
+                Err(code) => prop_assert!(matches!(code, Code::InvalidRecord | Code::MessageTooLarge)),
+            }
+        }
+    });
+}
