@@ -9,7 +9,8 @@ use crate::{cargo, deploy, e2e_command, page, program, skipped, step, target, wa
 
 /// The end-to-end tests that keep the disk busy. Beside them, the syncs of other tests would stall and
 /// cause elections that no scenario expects.
-const HEAVY: [&str; 5] = ["memory::", "bench::", "doctor::", "a_long_read", "a_long_life"];
+const HEAVY: [&str; 6] =
+    ["memory::", "bench::", "doctor::", "a_long_read", "a_long_life", "kafka::idempotent"];
 
 pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
     if with_cargo_test {

@@ -10,6 +10,7 @@ mod deploy;
 mod dist;
 mod fuzz;
 mod guard;
+mod kafka;
 mod lint;
 mod mutants;
 mod nightly;
@@ -124,6 +125,8 @@ enum Task {
     Rolling,
     /// Back up into a bucket of SeaweedFS on this machine, and restore from it
     S3,
+    /// Install five clients of Kafka, and test a cluster with each
+    Kafka,
     /// Build the simulator for WebAssembly, and compare its traces with those of the native build
     Wasm,
     /// Everything that takes longer than a change can wait for, within hours; ends with a table
@@ -162,6 +165,7 @@ fn main() -> ExitCode {
         Task::Deploy(args) => deploy::run(&args),
         Task::Rolling => release::rolling(),
         Task::S3 => s3::run(),
+        Task::Kafka => kafka::run(),
         Task::Semver => semver::run(),
         Task::Wasm => wasm::check(),
         Task::Nightly(args) => nightly::run(&args),

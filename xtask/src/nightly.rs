@@ -14,13 +14,13 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use crate::{
-    cargo, comparisons, contract, deploy, dist, e2e_command, exists, fuzz, guard, lint,
+    cargo, comparisons, contract, deploy, dist, e2e_command, exists, fuzz, guard, kafka, lint,
     model_command, page, release, s3, seeded, semver, site, swarm_command, tables_command,
 };
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
 /// The ones that take longest come last: they have what the others leave.
-const PROCESSES: [(&str, &str); 23] = [
+const PROCESSES: [(&str, &str); 24] = [
     ("one_node_reports_what_happens_on_all", "kill -9 of a watched node"),
     ("a_submitter_keeps_its_order_through_leaders", "kill -9 under a submitter"),
     ("kill_under_a_backup", "kill -9 under a backup, then a restore"),
@@ -34,6 +34,10 @@ const PROCESSES: [(&str, &str); 23] = [
     ("faults_during_cleaning", "kills, wipes and a lost index while the log is cleaned"),
     ("cleaning_frees_full_disks", "full disks with streams"),
     ("each_record_is_processed_once", "kill -9 of a consumer and the leader"),
+    (
+        "idempotent_producers_lose_and_double_nothing",
+        "kills, wipes and cuts under Kafka's producers",
+    ),
     ("change_members_and_kill", "kill -9 while members change"),
     ("a_long_life_within_limits", "many times what the log may hold"),
     ("cut_all_but_a_bridge", "bridge partition"),
@@ -82,6 +86,8 @@ pub(crate) enum Part {
     Rolling,
     /// Backups work in a bucket of a real server
     S3,
+    /// Five clients of Kafka work with their defaults
+    Kafka,
     /// The packages of `cargo xtask dist` can be installed, and run a cluster
     Packages,
     /// The site of `cargo xtask site` works in a browser, and none of its links is dead
@@ -105,6 +111,7 @@ impl Part {
             | Self::Semver
             | Self::Rolling
             | Self::S3
+            | Self::Kafka
             | Self::Packages
             | Self::Site
             | Self::Benches => 0,
@@ -137,6 +144,7 @@ impl Part {
             | Self::Semver
             | Self::Rolling
             | Self::S3
+            | Self::Kafka
             | Self::Site
             | Self::Benches => Ok(()),
             Self::Swarm => build(swarm_command().arg("--list")),
@@ -174,6 +182,7 @@ impl Part {
                 out.once("up, back and up again", release::obstacle(), release::rolling)
             }
             Self::S3 => out.once("a backup and a restore", s3::obstacle(), s3::run),
+            Self::Kafka => out.once("five clients", kafka::obstacle(), kafka::run),
             Self::Packages => {
                 out.asked = "every package".to_owned();
                 out.not_run = dist::test()?;

@@ -110,7 +110,11 @@ impl Submit {
 
     /// Returns whether only a log with a catalog can take the request.
     pub(crate) const fn needs_catalog(&self) -> bool {
-        IS_BUILT && (!self.operations.is_empty() || matches!(self.request, RequestId::Unlisted(_)))
+        IS_BUILT && !self.operations.is_empty() || self.is_unlisted()
+    }
+
+    pub(crate) const fn is_unlisted(&self) -> bool {
+        IS_BUILT && matches!(self.request, RequestId::Unlisted(_))
     }
 
     /// Returns whether the request has neither records nor operations.

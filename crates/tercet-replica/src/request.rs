@@ -247,7 +247,7 @@ impl RequestId {
             Self::Key(key) => 1 + 1 + key.len(),
             Self::Member(request) => 1 + 3 + request.address().len(),
             Self::Revoke(name) => 1 + name.bytes(),
-            Self::Unlisted(request) => 1 + request.bytes(),
+            Self::Unlisted(request) => 1 + if IS_BUILT { request.bytes() } else { 0 },
         }
     }
 
@@ -281,6 +281,7 @@ impl RequestId {
                 out.put_u8(REVOKE);
                 name.encode(out);
             }
+            Self::Unlisted(_) if !IS_BUILT => {}
             Self::Unlisted(request) => {
                 out.put_u8(UNLISTED);
                 request.encode(out);

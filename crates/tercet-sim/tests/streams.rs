@@ -8,9 +8,9 @@ use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId, Random};
 use tercet_replica::gate::GateChange;
 use tercet_replica::{
-    Action, CleaningStatus, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, ReadError, Reading,
-    Replica, Retention, Start, StreamError, StreamRefusal, Submit, SubmitError, TrimTo,
-    VERSION_STREAMS, recover, survey,
+    Action, CleaningStatus, Fence, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, ReadError,
+    Reading, Replica, RequestId, Retention, Sequence, Start, StreamError, StreamRefusal, Submit,
+    SubmitError, TrimTo, Unlisted, VERSION_STREAMS, recover, survey,
 };
 use tercet_sim::swarm::{self, Limits, Options};
 use tercet_sim::{Answer, Link, World, WorldConfig};
@@ -606,4 +606,57 @@ fn a_leader_that_cannot_write_refuses_a_deletion() {
     cluster.settle();
     cluster.check("large", 1);
     cluster.delete("large");
+}
+
+#[test]
+fn a_fence_admits_nothing_after_a_refusal_or_in_another_term() {
+    let mut cluster = Cluster::new(config(1));
+    cluster.write("a", 1, 0);
+    let behind = |fence: &Fence, expect_next| Submit {
+        operations: vec![append("a", Bytes::new(), expect_next)],
+        fence: Some(fence.clone()),
+        ..World::request(RequestId::Unlisted(Unlisted::Unnamed), Vec::new())
+    };
+    let (fence, leader) = (Fence::default(), await_leader(&mut cluster.world));
+    let submits = [None, Some(9), None].map(|expect_next| behind(&fence, expect_next));
+    let ops = cluster.world.submit_all(leader, submits.into());
+    let answers: Vec<_> = ops.into_iter().map(|op| await_answer(&mut cluster.world, op)).collect();
+    assert!(matches!(answers[0], Answer::Submitted(_)), "{answers:?}");
+    assert!(matches!(answers[2], Answer::Refused { why: SubmitError::Fenced, .. }), "{answers:?}");
+    fence.renew();
+    assert_eq!(cluster.send(&behind(&fence, None)), Err(SubmitError::Fenced));
+
+    let (busy, idle) = (Fence::default(), Fence::default());
+    assert_eq!(cluster.send(&behind(&busy, None)), Ok(vec![3]));
+    assert_eq!(cluster.send(&behind(&idle, None)), Ok(vec![4]));
+    cluster.world.crash(leader, CrashSurvival::None);
+    run_ms(&mut cluster.world, 2_000);
+    idle.renew();
+    assert_eq!(cluster.send(&behind(&busy, None)), Err(SubmitError::Fenced));
+    assert_eq!(cluster.send(&behind(&idle, None)), Ok(vec![5]));
+}
+
+/// After the wipes, each node knows the producer only from a head.
+#[test]
+fn a_repeated_batch_is_recognised_after_its_entry_was_cleaned() {
+    let mut cluster = Cluster::new(config(2));
+    let unlisted = |request| World::request(RequestId::Unlisted(request), Vec::new());
+    let batch = |first| Submit {
+        operations: vec![append("a", Bytes::new(), None)],
+        ..unlisted(Unlisted::Batch(Sequence { producer: 7, epoch: 0, first }))
+    };
+    cluster.send(&unlisted(Unlisted::Register(7))).unwrap();
+    assert_eq!(cluster.send(&batch(0)), Ok(vec![1]));
+    cluster.churn(10, &[]);
+    cluster.settle();
+    assert!(cluster.base(node(1)) > 10);
+    for id in cluster.world.node_ids() {
+        restart_wiped(&mut cluster.world, id, Wipe::Directory);
+        cluster.settle();
+    }
+    assert_eq!(
+        cluster.send(&batch(2)),
+        Err(refusal("a", StreamRefusal::OutOfOrder { expected: 1 }))
+    );
+    assert_eq!([0, 1].map(|first| cluster.send(&batch(first))), [Ok(vec![1]), Ok(vec![2])]);
 }

@@ -372,10 +372,10 @@ fn handle_signals(with_hangup: bool, end: impl FnOnce(i32) + Send + 'static) -> 
 /// Describes where clients and people find the cluster.
 fn places(addresses: &[String], kafka: &[String], page: &str, dir: &Path) -> String {
     let mut text = format!(
-        "clients: {}\nkafka:   echo hello | kcat -P -t default -b {}\npage:    {page}\ndata:    {}",
+        "clients: {}\npage:    {page}\ndata:    {}\nkafka:   echo hello | kcat -P -t default -b {}",
         addresses.join(" "),
-        kafka.join(","),
-        dir.join("n*/values.log").display()
+        dir.join("n*/values.log").display(),
+        kafka.join(",")
     );
     if addresses[0] != format!("127.0.0.1:{CLIENT_PORT}") {
         // Without this, commands ask another cluster.

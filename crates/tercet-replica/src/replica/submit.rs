@@ -79,7 +79,7 @@ impl Proposals {
             None => records_bytes(&submit),
         };
         self.sizes.push((ENTRY_HEADER_BYTES + body) as u64);
-        if !matches!(submit.request, RequestId::Unlisted(_)) {
+        if !submit.is_unlisted() {
             self.requests.insert(submit.request.clone());
         }
         self.record_count += submit.records.len() as u64;
@@ -128,7 +128,7 @@ impl<D: Disk> Replica<D> {
         let Phase::Running(log) = &mut self.phase else { unreachable!("still running") };
         let digest = match &submit.operations[..] {
             // Nobody compares it.
-            _ if matches!(submit.request, RequestId::Unlisted(_)) => 0,
+            _ if submit.is_unlisted() => 0,
             [_, ..] if IS_BUILT => draft::digest_of(&submit.operations),
             _ => digest_of(&submit.records),
         };

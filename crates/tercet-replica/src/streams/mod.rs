@@ -27,6 +27,8 @@ pub(crate) mod index;
 pub(crate) mod index_file;
 pub(crate) mod operation;
 pub(crate) mod plain_sizes;
+#[cfg(test)]
+mod producer_tests;
 pub(crate) mod producers;
 pub(crate) mod replay;
 mod runs;

@@ -15,7 +15,12 @@ use super::index::{Bounds, Index};
 use super::operation::*;
 use crate::{ClientName, RequestId, Retention, SubmitError};
 
-fn entry(index: u64, kind: u8, (first_seq, record_count): (u64, u32), body: &[&[u8]]) -> Entry {
+pub(super) fn entry(
+    index: u64,
+    kind: u8,
+    (first_seq, record_count): (u64, u32),
+    body: &[&[u8]],
+) -> Entry {
     let header = EntryHeader {
         term: 1,
         index,
@@ -31,7 +36,7 @@ fn entry(index: u64, kind: u8, (first_seq, record_count): (u64, u32), body: &[&[
     Entry::new(&header, body)
 }
 
-fn begun() -> Catalog {
+pub(super) fn begun() -> Catalog {
     let mut catalog = Catalog::before(1);
     let beginning = Beginning { first_seq: 1, record_bytes: 0, greatest_ms: 0 };
     catalog.apply(&entry(1, KIND_CATALOG, (1, 0), &[&beginning.encode()]));
@@ -68,7 +73,7 @@ fn records() -> impl Strategy<Value = Vec<NewRecord>> {
 
 fn operations() -> impl Strategy<Value = Vec<Operation>> {
     let name = || {
-        prop::sample::select(vec!["a", "b", "default"])
+        prop::sample::select(vec!["a", "a:1", "b", "default"])
             .prop_map(|name| name.parse::<Name>().unwrap())
     };
     let number = || prop::option::of(0..4_u64);
@@ -82,6 +87,7 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
         1 => limits().prop_map(Action::Create),
         1 => limits().prop_map(Action::Configure),
         1 => Just(Action::Delete),
+        2 => (0..4_u32, prop::option::of(limits())).prop_map(|(count, create)| Action::Partition { count, create }),
     ];
     prop::collection::vec(
         (name(), action).prop_map(|(name, action)| Operation::new(name, action)),
@@ -145,6 +151,44 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn a_partition_has_one_name() {
+    let name = |text: &str| text.parse::<Name>().ok();
+    assert_eq!(name("a").unwrap().partition(99), name("a:99"));
+    assert_eq!(name("a:7").unwrap().split(), ("a", 7));
+    assert!(name(&format!("{}:99", "a".repeat(NAME_BYTES_MAX))).is_some());
+    for text in ["a:0", "a:01", "a:+1", "a:100", "a:", ":1", "a:1:2", "..:1"] {
+        assert_eq!(name(text), None, "{text}");
+    }
+}
+
+#[test]
+fn partitions_are_created_changed_and_deleted_together() {
+    let tip = &mut Tip::new(begun());
+    let mut ask = |stream: &str, action| {
+        decide(tip, &[Operation::new(stream.parse().unwrap(), action)]).ok()?;
+        let limit = |info: StreamInfo| format!("{} {:?}", info.name, info.retention.records);
+        Some(infos(&tip.catalog).into_iter().map(limit).collect::<Vec<_>>().join(", "))
+    };
+    let keep = |count| Retention { records: Some(count), ..Retention::default() };
+    let append = Action::Append { records: vec![NewRecord::default()], expect_next: None };
+    let create = Action::Partition { count: 2, create: Some(keep(5)) };
+    assert_eq!(ask("a", create.clone()).unwrap(), "a Some(5), a:1 Some(5), default None");
+    let grow = |count| Action::Partition { count, create: None };
+    for (stream, refused) in [
+        ("a", create),
+        ("a", grow(2)),
+        ("a:2", append),
+        ("a:1", Action::Delete),
+        ("default", grow(2)),
+    ] {
+        assert_eq!(ask(stream, refused), None, "{stream}");
+    }
+    ask("a", Action::Configure(keep(7))).unwrap();
+    assert_eq!(ask("a", grow(3)).unwrap(), "a Some(7), a:1 Some(7), a:2 Some(7), default None");
+    assert_eq!(ask("a", Action::Delete).unwrap(), "default None");
 }
 
 #[test]

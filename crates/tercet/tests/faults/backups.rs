@@ -12,7 +12,7 @@ use crate::foreign::{expect, expect_of};
 use crate::{PATIENCE, TERCET, on_disk, on_three, on_three_with};
 
 /// Gives up all directories and addresses, and restores these nodes with these flags.
-fn restore(cluster: &mut Cluster, nodes: &[usize], flags: &str) -> anyhow::Result<()> {
+pub(crate) fn restore(cluster: &mut Cluster, nodes: &[usize], flags: &str) -> anyhow::Result<()> {
     cluster.stop_all()?;
     for id in 1..=3 {
         cluster.wipe(id)?;

@@ -29,6 +29,7 @@ mod exactly_once;
 mod foreign;
 mod inputs;
 mod installations;
+mod kafka;
 mod kills;
 mod lab;
 mod lab_hosts;

@@ -1,0 +1,124 @@
+//! Tests of a leader's decisions on the batches of idempotent producers.
+
+use tercet_wal::KIND_APPEND;
+
+use super::catalog::Catalog;
+use super::draft::{Draft, Tip};
+use super::entry::{Receipt, is_valid};
+use super::operation::{Action, NewRecord, Operation, StreamRefusal};
+use super::producers::Sequence;
+use super::tests::{begun, entry};
+use crate::{ClientName, RequestId, SubmitError, Unlisted};
+
+const MINUTE_MS: u64 = 60_000;
+
+/// A leader, and a follower that applies its entries.
+struct Pair {
+    tip: Tip,
+    follower: Catalog,
+    client: ClientName,
+    log_ms: u64,
+}
+
+impl Pair {
+    fn new() -> Self {
+        Self { tip: Tip::new(begun()), follower: begun(), client: ClientName::ANONYMOUS, log_ms: 1 }
+    }
+
+    fn decide(
+        &mut self,
+        fill: impl FnOnce(&mut Draft<'_>) -> Result<(), SubmitError>,
+    ) -> Result<Vec<u64>, StreamRefusal> {
+        let (client, request) = (self.client.clone(), RequestId::Unlisted(Unlisted::Unnamed));
+        let receipt = Receipt { time_of_day_ms: 5, client, request, digest: 0 };
+        let mut draft = Draft::new(&mut self.tip, receipt, self.log_ms);
+        let (filled, drafted) = (fill(&mut draft), draft.finish());
+        if let Err(SubmitError::Stream(error)) = filled {
+            self.tip.roll_back(0);
+            return Err(error.why);
+        }
+        self.tip.release();
+        let body = drafted.pieces.each_ref().map(Vec::as_slice);
+        let entry = entry(self.follower.index() + 1, KIND_APPEND, (1, 0), &body);
+        assert!(is_valid(&entry));
+        self.follower.apply(&entry);
+        Ok(drafted.results)
+    }
+
+    fn register(&mut self, producer: u64) -> Result<(), StreamRefusal> {
+        self.decide(|draft| draft.register(producer)).map(drop)
+    }
+
+    /// Appends two records, and returns the sequence number of the first.
+    fn write(
+        &mut self,
+        stream: &str,
+        (producer, epoch, first): (u64, u16, u32),
+    ) -> Result<u64, StreamRefusal> {
+        let append = Action::Append { records: vec![NewRecord::default(); 2], expect_next: None };
+        let (sequence, append) =
+            (Sequence { producer, epoch, first }, Operation::new(stream.parse().unwrap(), append));
+        Ok(self.decide(|draft| draft.add_batch(sequence, &append, &|_, it, _| Ok(it.cut)))?[0])
+    }
+
+    /// Checks that both agree, and that a head would bring the same producers.
+    fn check(&self) {
+        assert!(self.tip.catalog.producers == self.follower.producers);
+        let mut bytes = Vec::new();
+        self.follower.encode(&mut bytes);
+        let (streams, positions) = self.follower.bytes();
+        assert_eq!(bytes.len(), 72 + streams + positions + self.follower.producers.bytes());
+        assert!(Catalog::decode(&mut &bytes[..]).as_ref() == Some(&self.follower));
+    }
+}
+
+#[test]
+fn a_batch_is_the_next_one_or_one_of_the_last_five() {
+    let mut pair = Pair::new();
+    pair.register(7).unwrap();
+    assert_eq!(pair.write("a", (7, 0, 2)), Err(StreamRefusal::OutOfOrder { expected: 0 }));
+    for batch in (0..6).chain(1..6) {
+        assert_eq!(pair.write("a", (7, 0, 2 * batch)), Ok(u64::from(2 * batch + 1)));
+    }
+    pair.register(7).unwrap();
+    for first in [0, 11, 14] {
+        assert_eq!(pair.write("a", (7, 0, first)), Err(StreamRefusal::OutOfOrder { expected: 12 }));
+    }
+    assert_eq!(pair.write("a", (7, 1, 12)), Err(StreamRefusal::OutOfOrder { expected: 0 }));
+    assert_eq!(pair.write("a", (7, 1, 0)), Ok(13));
+    assert_eq!(pair.write("a", (7, 0, 12)), Err(StreamRefusal::StaleEpoch));
+    assert_eq!(pair.write("a:1", (7, 1, 0)), Err(StreamRefusal::NotFound));
+    pair.client = "other".parse().unwrap();
+    assert_eq!(pair.write("a", (7, 1, 0)), Ok(15), "it has its own producers");
+    pair.check();
+}
+
+#[test]
+fn a_forgotten_producer_starts_anywhere_and_sequences_wrap() {
+    let mut pair = Pair::new();
+    pair.register(7).unwrap();
+    pair.log_ms += 24 * 60 * MINUTE_MS;
+    pair.register(8).unwrap();
+    assert!(pair.write("a", (7, 0, 40)).is_err());
+    pair.log_ms += 1;
+    pair.register(9).unwrap();
+    assert_eq!(pair.write("a", (7, 0, u32::MAX >> 1)), Ok(1));
+    assert_eq!(pair.write("a", (7, 0, 1)), Ok(3));
+    assert_eq!(pair.write("b", (7, 0, 40)), Ok(1));
+    pair.check();
+}
+
+#[test]
+fn one_client_leaves_room_and_idle_producers_give_theirs() {
+    let mut pair = Pair::new();
+    pair.client = "c".repeat(64).parse().unwrap();
+    let count = (0..).take_while(|id| pair.register(*id).is_ok()).count();
+    assert_eq!(count, (1 << 20) / 86);
+    assert_eq!(pair.write("a", (0, 0, 0)), Err(StreamRefusal::TooManyProducers));
+    let greedy = std::mem::replace(&mut pair.client, "other".parse().unwrap());
+    pair.register(1).unwrap();
+    (pair.client, pair.log_ms) = (greedy, pair.log_ms + 11 * MINUTE_MS);
+    assert_eq!(pair.write("a", (0, 0, 2)), Err(StreamRefusal::OutOfOrder { expected: 0 }));
+    assert_eq!(pair.write("a", (0, 0, 0)), Ok(1));
+    pair.check();
+}

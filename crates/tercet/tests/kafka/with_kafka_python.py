@@ -1,0 +1,92 @@
+"""The steps of suite.py with kafka-python."""
+
+import time
+from contextlib import closing
+
+import kafka
+from kafka.admin import ConfigResource
+from support import BROKERS, CA, TIMEOUT, TOKEN, Record
+
+COMPRESSIONS = ["gzip", "snappy", "lz4", "zstd"]
+LOGIN = {
+    "security_protocol": "SASL_SSL",
+    "ssl_cafile": CA,
+    "sasl_mechanism": "PLAIN",
+    "sasl_plain_username": "token",
+    "sasl_plain_password": TOKEN,
+}
+
+
+def client(kind, **settings):
+    return closing(kind(bootstrap_servers=BROKERS, **(LOGIN if CA else {}), **settings))
+
+
+def produce(topic, records, compression=None):
+    with client(kafka.KafkaProducer, compression_type=compression) as producer:
+        sent = [producer.send(topic, it.value, it.key, it.headers, it.partition) for it in records]
+        for future in sent:
+            future.get(TIMEOUT)
+
+
+def consume(topic, group, count):
+    records, deadline = [], time.monotonic() + TIMEOUT
+    with client(kafka.KafkaConsumer, group_id=group, auto_offset_reset="earliest") as consumer:
+        consumer.subscribe([topic])
+        while len(records) < count and time.monotonic() < deadline:
+            for batch in consumer.poll(1000).values():
+                records += [Record(it.partition, it.key, it.value, it.headers) for it in batch]
+    return records
+
+
+def offset_at(topic, time_ms):
+    with client(kafka.KafkaConsumer) as consumer:
+        (found,) = consumer.offsets_for_times({kafka.TopicPartition(topic, 0): time_ms}).values()
+    return found.offset
+
+
+def begin_transaction():
+    with client(kafka.KafkaProducer, transactional_id="t") as producer:
+        producer.init_transactions()
+
+
+def ask(method, *arguments):
+    with client(kafka.KafkaAdminClient) as admin:
+        return getattr(admin, method)(*arguments)
+
+
+def create(topic, partitions, configs):
+    options = {"num_partitions": partitions, "replication_factor": 3, "configs": configs}
+    ask("create_topics", {topic: options})
+
+
+def grow(topic, partitions):
+    ask("create_partitions", {topic: partitions})
+
+
+def delete(topic):
+    ask("delete_topics", [topic])
+
+
+def topics():
+    return {topic["name"]: len(topic["partitions"]) for topic in ask("describe_topics")}
+
+
+def set_retention(topic, value):
+    ask("alter_configs", [ConfigResource("topic", topic, {"retention.ms": value})])
+
+
+def retention(topic):
+    found = ask("describe_configs", [ConfigResource("topic", topic)])
+    return found["topic"][topic]["retention.ms"]["value"]
+
+
+def delete_records(topic, offset):
+    ask("delete_records", {kafka.TopicPartition(topic, 0): offset})
+
+
+def groups():
+    return [group["group_id"] for group in ask("list_groups")]
+
+
+def delete_group(group):
+    ask("delete_groups", [group])
