@@ -6,6 +6,7 @@ mod clients;
 mod directory;
 mod entries;
 mod identity;
+mod kafka;
 mod lab;
 mod peers;
 mod streams;
@@ -21,6 +22,7 @@ const MIB: usize = 1 << 20;
 pub const TARGETS: &[Target] = &[
     clients::REQUESTS,
     clients::XML_RPC,
+    kafka::REQUEST,
     peers::HANDSHAKE,
     peers::FRAMES,
     peers::MESSAGES,

@@ -17,7 +17,7 @@ use crate::backups::restore;
 use crate::operator::{at, says};
 use crate::partitions::{Gates, node};
 use crate::secrets::{init, told};
-use crate::{await_logged, has, metric, not_run, on_three, on_three_with};
+use crate::{await_logged, has, not_run, on_three, on_three_with};
 
 /// How long a client may print nothing. It outlasts faults on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(150);
@@ -222,11 +222,12 @@ fn idempotent_producers_lose_and_double_nothing() {
         target.call("confluent.create('orders', 6, {}); confluent.create('ballast', 1, {'retention.bytes': '3000000'})")?;
         let mut producers =
             [target.spawn(&["producer.py", "a"])?, target.spawn(&["producer.py", "b"])?];
-        let (mut told, mut has_cleaned) = ([0; 2], false);
+        let mut told = [0; 2];
         run.variants(10);
         while run.again() {
             let leader = cluster.await_leader()?;
-            let before = cluster.status(leader).context("it answers")?.commit_index;
+            let before =
+                cluster.statuses().iter().flatten().map(|it| it.commit_index).max().unwrap_or(0);
             producers.iter_mut().try_for_each(|producer| producer.produce(RECORDS))?;
             // A round has more than 500 entries, so the fault meets batches in flight.
             let due = before + 20 + run.random.below(200);
@@ -255,8 +256,6 @@ fn idempotent_producers_lose_and_double_nothing() {
             }
             cluster.start_all()?;
             cluster.await_healed()?;
-            has_cleaned |=
-                metric(cluster, cluster.await_leader()?, "tercet_relocated_bytes_total")? > 0.0;
         }
         let count = run.begun * RECORDS;
         let expected = [("a".to_owned(), (count, told[0])), ("b".to_owned(), (count, told[1]))];
@@ -265,7 +264,10 @@ fn idempotent_producers_lose_and_double_nothing() {
             found == BTreeMap::from(expected),
             "{found:?}; {count} were acknowledged, with the offsets {told:?}"
         );
-        ensure!(has_cleaned || run.begun < 10, "the log was never cleaned");
+        ensure!(
+            run.begun < 10 || cluster.data(1).join("wal/head").exists(),
+            "the log was never cleaned"
+        );
         run.note(format!("{} records", 2 * count));
         Ok(())
     });
@@ -342,13 +344,14 @@ fn consumers_come_and_go_and_skip_nothing() {
             cluster.start_all()?;
         }
         let is_committed = |partition| {
-            let info = cluster.run(cluster.client().stream(&stream_of(partition)).info());
+            let info = cluster.run(cluster.client().stream(stream_of(partition)).info());
             info.is_ok_and(|info| info.position("billing") == Some(written / 6 + 1))
         };
         cluster.await_statuses("the offsets are positions", |_| (0..6).all(is_committed))?;
 
         // After a restore, a new member reads the new records, and no others.
         group.members.clear();
+        cluster.run(cluster.client().submit(["a record of default"]))?;
         let backup = cluster.dir().join("b");
         says(&format!("backup {} {}", backup.display(), at(cluster, &[1, 2, 3])), 0, "backed up")?;
         restore(cluster, &[1, 2, 3], "")?;

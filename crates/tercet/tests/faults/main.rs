@@ -30,6 +30,7 @@ mod foreign;
 mod inputs;
 mod installations;
 mod kafka;
+mod kafka_frames;
 mod kills;
 mod lab;
 mod lab_hosts;

@@ -12,6 +12,7 @@ settings = {
     "enable.auto.commit": False,
     "session.timeout.ms": 3000,
     "heartbeat.interval.ms": 200,
+    "log_level": 2,
 }
 consumer, stops = kafka.Consumer(librdkafka() | settings), []
 signal.signal(signal.SIGTERM, lambda *_: stops.append(True))

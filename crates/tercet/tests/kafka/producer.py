@@ -7,7 +7,9 @@ import confluent_kafka as kafka
 from support import librdkafka
 
 name, sent, offsets, errors = sys.argv[1], 0, 0, []
-producer = kafka.Producer(librdkafka() | {"enable.idempotence": True, "batch.num.messages": 200})
+producer = kafka.Producer(
+    librdkafka() | {"enable.idempotence": True, "batch.num.messages": 200, "log_level": 2}
+)
 
 
 def on_delivery(error, message):

@@ -1,0 +1,159 @@
+//! The port for Kafka's clients, with frames that no real client sends.
+
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+
+use anyhow::ensure;
+use bytes::{Buf as _, BufMut as _};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use tercet_kafka::{Code, encode_batch};
+use tercet_replica::StreamRecord;
+use tercet_testkit::Cluster;
+
+use crate::{PATIENCE, await_logged, await_metric, on_three};
+
+/// The places of the attributes and of the records in a batch.
+const ATTRIBUTES_AT: usize = 21;
+const RECORDS_AT: usize = 61;
+
+fn batch(value_bytes: usize) -> Vec<u8> {
+    let value = Some(vec![b'x'; value_bytes].into());
+    let mut batch = Vec::new();
+    encode_batch(
+        &mut batch,
+        &[StreamRecord { seq: 1, time_ms: 1, value, key: None, headers: Vec::new() }],
+    );
+    batch
+}
+
+/// Returns a batch of about 1 MiB that has 1 GiB of zeros in the place of its records.
+fn bomb() -> anyhow::Result<Vec<u8>> {
+    let mut member = GzEncoder::new(Vec::new(), Compression::default());
+    member.write_all(&vec![0; 1 << 20])?;
+    let mut bomb = [&batch(0)[..RECORDS_AT], &member.finish()?.repeat(1024)].concat();
+    bomb[ATTRIBUTES_AT + 1] = 1;
+    let (length, checksum) =
+        (u32::try_from(bomb.len() - 12)?, crc32c::crc32c(&bomb[ATTRIBUTES_AT..]));
+    bomb[8..12].copy_from_slice(&length.to_be_bytes());
+    bomb[ATTRIBUTES_AT - 4..ATTRIBUTES_AT].copy_from_slice(&checksum.to_be_bytes());
+    Ok(bomb)
+}
+
+/// Returns the frame of a `Produce` 3 for a partition of the topic `t`.
+fn produce(acks: i16, partition: i32, batch: &[u8]) -> Vec<u8> {
+    let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("it is short").to_be_bytes();
+    // The key, the version, the correlation id, and neither a client id nor a transactional one.
+    let mut body = vec![0, 0, 0, 3, 0, 0, 0, 7, 0xff, 0xff, 0xff, 0xff];
+    body.put_i16(acks);
+    body.put_i32(20_000);
+    body.put_slice(b"\0\0\0\x01\0\x01t\0\0\0\x01");
+    body.put_i32(partition);
+    body.extend([&length(batch)[..], batch].concat());
+    [&length(&body)[..], &body].concat()
+}
+
+fn send(address: &str, frames: &[Vec<u8>]) -> anyhow::Result<TcpStream> {
+    let mut socket = TcpStream::connect(address)?;
+    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.write_all(&frames.concat())?;
+    Ok(socket)
+}
+
+/// Returns the code of the next response to [`produce`], or `None` if the node has closed the connection.
+fn next_code(socket: &mut TcpStream) -> anyhow::Result<Option<i16>> {
+    let mut response = [0; 45];
+    match socket.read_exact(&mut response) {
+        Ok(()) => Ok(Some((&response[23..]).get_i16())),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the codes of all responses on a connection that the node must close.
+fn codes_until_closed(address: &str, frames: &[Vec<u8>]) -> anyhow::Result<Vec<i16>> {
+    let mut socket = send(address, frames)?;
+    std::iter::from_fn(|| next_code(&mut socket).transpose()).collect()
+}
+
+/// Starts the nodes, and returns the leader and the addresses.
+fn start(cluster: &mut Cluster) -> anyhow::Result<(usize, Vec<String>)> {
+    let addresses = cluster.enable_kafka()?;
+    cluster.start_all()?;
+    cluster.await_healed()?;
+    Ok((cluster.await_leader()?, addresses))
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn no_batch_overtakes_a_refused_one() {
+    on_three("no_batch_overtakes_a_refused_one", 1, |cluster, _| {
+        let (leader, addresses) = start(cluster)?;
+        let (at_leader, good) = (&addresses[leader - 1], produce(-1, 0, &batch(1)));
+        let codes = codes_until_closed(&addresses[leader % 3], std::slice::from_ref(&good))?;
+        ensure!(
+            codes == [Code::NotLeaderOrFollower as i16],
+            "a follower forwards nothing: {codes:?}"
+        );
+
+        let mut corrupt = batch(1);
+        corrupt[RECORDS_AT] ^= 1;
+        for (refused, code) in [
+            (produce(-1, 1, &batch(1)), Code::UnknownTopicOrPartition),
+            (produce(-1, 0, &corrupt), Code::CorruptMessage),
+        ] {
+            let codes = codes_until_closed(
+                at_leader,
+                &[good.clone(), refused, good.clone(), good.clone()],
+            )?;
+            ensure!(codes[..2] == [0, code as i16] && !codes[2..].contains(&0), "{codes:?}");
+        }
+        // A client does not send this one again, so the next may follow.
+        let too_large = batch((1 << 20) + 1);
+        let mut socket =
+            send(at_leader, &[produce(1, 0, &too_large), produce(0, 0, &batch(1)), good])?;
+        ensure!(
+            [next_code(&mut socket)?, next_code(&mut socket)?]
+                == [Some(Code::MessageTooLarge as i16), Some(0)]
+        );
+        ensure!(codes_until_closed(at_leader, &[produce(0, 0, &too_large)])?.is_empty());
+        let next_seq = cluster.run(cluster.client().stream("t").info())?.next_seq;
+        ensure!(next_seq == 5, "{next_seq}");
+        Ok(())
+    });
+}
+
+/// Returns the most memory that a node has had so far, in KiB.
+fn peak_kib(cluster: &Cluster, id: usize) -> anyhow::Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(id)?))?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or_default();
+    Ok(line.trim().trim_end_matches(" kB").parse()?)
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_false_length_or_a_bomb_costs_one_connection() {
+    on_three("a_false_length_or_a_bomb_costs_one_connection", 1, |cluster, _| {
+        let (leader, addresses) = start(cluster)?;
+        let (address, before) = (&addresses[leader - 1], peak_kib(cluster, leader)?);
+        let many_topics = b"\0\0\0\x0e\0\x03\0\x01\0\0\0\x07\xff\xff\x7f\xff\xff\xff";
+        for (frame, says) in [
+            (&b"\x7f\xff\xff\xff"[..], "2147483647 bytes"),
+            (many_topics, "Metadata is malformed"),
+            (b"GET / HTTP/1.1\r\n\r\n", "use the client port"),
+        ] {
+            ensure!(codes_until_closed(address, &[frame.to_vec()])?.is_empty());
+            await_logged(cluster, leader, says, 1)?;
+        }
+        // Each announces 16 MB, and sends two bytes of them.
+        let stalled = (0..50).map(|_| send(address, &[vec![0, 0xf4, 0, 0, 0, 0]]));
+        let _stalled = stalled.collect::<anyhow::Result<Vec<_>>>()?;
+        let codes = codes_until_closed(address, &[produce(-1, 0, &bomb()?)])?;
+        ensure!(codes == [Code::MessageTooLarge as i16], "{codes:?}");
+        ensure!(next_code(&mut send(address, &[produce(-1, 0, &batch(1))])?)? == Some(0));
+        await_metric(cluster, leader, "tercet_inflight_bytes", 0.0)?;
+        let grown_kib = peak_kib(cluster, leader)? - before;
+        ensure!(grown_kib < 100 << 10, "the node has decompressed {grown_kib} KiB");
+        Ok(())
+    });
+}

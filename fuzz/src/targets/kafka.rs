@@ -1,0 +1,97 @@
+//! The requests of Kafka's clients, and the batches in them.
+
+use bytes::Bytes;
+use tercet_kafka::{Api, BatchLimits, RawBatch, Request, decode, encode_batch};
+use tercet_replica::{Header, NewRecord, StreamRecord};
+
+use super::{KIB, MIB, no_words};
+use crate::Target;
+
+pub(super) const REQUEST: Target = Target {
+    name: "kafka_request",
+    about: "a request of Kafka, or a batch in any compression: refused, or its records are served as they came",
+    run,
+    seeds,
+    words: no_words,
+    bytes_max: 8 * KIB,
+    // The blocks of LZ4 have up to 4 MiB, or 8 in its legacy frames, and its decoder holds up to three.
+    memory_max: 20 * MIB,
+};
+
+const LIMITS: BatchLimits = BatchLimits { bytes_max: 64 * KIB, records_max: 1000 };
+/// The places of the attributes and of the records in a batch.
+const ATTRIBUTES_AT: usize = 21;
+const RECORDS_AT: usize = 61;
+
+fn run(input: &[u8]) {
+    read_batch(input);
+    let Ok((_, request)) = decode(Bytes::copy_from_slice(input)) else { return };
+    if let Request::JoinGroup(join) = &request {
+        assert!(join.topics().is_sorted());
+    }
+    if let Request::Produce(produce) = request {
+        produce.batches.iter().flat_map(|(_, batches)| batches).for_each(|(_, it)| read_batch(it));
+    }
+}
+
+/// Corrects the length and the checksum of a batch, and decodes it.
+fn records_of(batch: &[u8]) -> Option<Vec<NewRecord>> {
+    let checksum = crc32c::crc32c(batch.get(ATTRIBUTES_AT..)?);
+    let (length, mut batch) = (u32::try_from(batch.len() - 12).ok()?, batch.to_vec());
+    batch[8..12].copy_from_slice(&length.to_be_bytes());
+    batch[ATTRIBUTES_AT - 4..ATTRIBUTES_AT].copy_from_slice(&checksum.to_be_bytes());
+    Some(RawBatch::new(&batch.into(), LIMITS).ok()?.decode().ok()?.records)
+}
+
+fn batch_of(records: &[NewRecord]) -> Vec<u8> {
+    let stored = |(seq, NewRecord { value, key, headers, time_ms })| StreamRecord {
+        seq,
+        time_ms: time_ms.unwrap_or_default(),
+        value,
+        key,
+        headers,
+    };
+    let mut batch = Vec::new();
+    encode_batch(&mut batch, &(1..).zip(records.iter().cloned()).map(stored).collect::<Vec<_>>());
+    batch
+}
+
+fn read_batch(batch: &[u8]) {
+    let Some(mut records) = records_of(batch) else { return };
+    records.iter_mut().for_each(|record| _ = record.time_ms.get_or_insert(5));
+    assert_eq!(records_of(&batch_of(&records)), Some(records));
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let headers = vec![Header { name: "h".to_owned(), value: None }];
+    let record =
+        NewRecord { key: Some(Bytes::new()), headers, ..Bytes::from_static(b"value").into() };
+    let batch = batch_of(&[record, NewRecord::default()]);
+    let (head, records) = batch.split_at(RECORDS_AT);
+    let size = u8::try_from(records.len()).expect("they are short");
+    // Each compression can store bytes as they are. The checksum of gzip is left wrong.
+    let stored: [(&[u8], &[u8]); 4] = [
+        (
+            &[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0, 1, size, 0, !size, 0xff],
+            &[0, 0, 0, 0, size, 0, 0, 0],
+        ),
+        (&[size, (size - 1) << 2], &[]),
+        (&[4, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82, size, 0, 0, 0x80], &[0; 4]),
+        (&[0x28, 0xb5, 0x2f, 0xfd, 0, 0, size << 3 | 1, size >> 5, 0], &[]),
+    ];
+    let mut seeds = vec![batch.clone()];
+    for (codec, (before, after)) in (1..).zip(stored) {
+        let mut seed = [head, before, records, after].concat();
+        seed[ATTRIBUTES_AT + 1] = codec;
+        assert_eq!(records_of(&seed).is_some(), codec > 1, "the seed of codec {codec}");
+        seeds.push(seed);
+    }
+    // Zeros are empty strings and arrays, and so make a valid body.
+    for (api, versions) in Api::ALL {
+        let header = |version: i16| [(api as i16).to_be_bytes(), version.to_be_bytes()].concat();
+        seeds.extend(
+            [*versions.start(), *versions.end()].map(|it| [header(it), vec![0; 64]].concat()),
+        );
+    }
+    seeds
+}
