@@ -12,6 +12,7 @@ mod catch_up;
 mod costs;
 mod failover;
 mod grow;
+mod kafka;
 mod load;
 mod members;
 mod output;
@@ -112,6 +113,10 @@ enum Figure {
     SparseRead,
     /// Memory and the time of a start with 30,000 streams
     ManyStreams,
+    /// Records per second of librdkafka next to those of the Rust client; it needs kcat
+    Kafka,
+    /// Time from the loss of the leader to the next record of librdkafka; it needs kcat
+    KafkaFailover,
     /// The size of a log with a quiet stream and a busy one, next to its bound
     Cleaning,
 }
@@ -172,6 +177,8 @@ fn main() -> anyhow::Result<()> {
             Figure::Streams => streams::throughput(&program, &settings)?,
             Figure::SparseRead => streams::sparse_read(&program, &settings)?,
             Figure::ManyStreams => streams::many(&program)?,
+            Figure::Kafka => kafka::throughput(&program, &settings)?,
+            Figure::KafkaFailover => kafka::failover(&program)?,
             Figure::Cleaning => streams::cleaning(&program, &settings)?,
             Figure::Against => against::against(&program, &settings)?,
         }

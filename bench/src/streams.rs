@@ -16,7 +16,7 @@ use crate::{mib, per_second, resident, write_back};
 
 /// Runs `request` with the numbers `0..count` on several tasks, or until `length` has passed. Returns how
 /// many were done.
-fn drive<F: Future<Output = anyhow::Result<()>> + Send>(
+pub(crate) fn drive<F: Future<Output = anyhow::Result<()>> + Send>(
     cluster: &Cluster,
     (tasks, count, length): (u64, u64, Duration),
     request: impl Fn(Client, u64) -> F + Clone + Send + 'static,

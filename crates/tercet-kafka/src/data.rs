@@ -56,7 +56,7 @@ pub(crate) fn encode_produced<'w>(
 /// A request to read records.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetch {
-    /// How long to wait if there are none.
+    /// How long to wait for the first record.
     pub wait: Duration,
     /// The size of all records.
     pub bytes_max: usize,

@@ -255,7 +255,7 @@ fn put_record(out: &mut Vec<u8>, record: &StreamRecord, deltas: [i64; 2]) {
     }
 }
 
-/// Appends consecutive records to `out` as one batch without compression, or nothing if there are none.
+/// Appends consecutive records to `out` as one batch without compression. An empty list appends nothing.
 pub fn encode_batch(out: &mut Vec<u8>, records: &[StreamRecord]) {
     let Some(first) = records.first() else { return };
     let (start, first_ms) = (out.len(), signed(first.time_ms));

@@ -227,7 +227,7 @@ impl Range {
 #[derive(Clone, Debug)]
 pub(crate) enum Query {
     One(Name),
-    /// Those of these streams that exist, each perhaps followed by its further partitions.
+    /// The existing streams with these names, each perhaps followed by its further partitions.
     Named {
         names: Vec<Name>,
         with_partitions: bool,

@@ -165,10 +165,12 @@ pub(crate) fn stream_name(text: &str) -> Result<Name, ApiError> {
         .map_err(|error| error.with_stream(&text[..text.floor_char_boundary(NAME_BYTES_MAX)], None))
 }
 
-/// Checks the name of a stream or a consumer, as `kind` says.
+/// Checks the name of a stream, a consumer, a topic or a group, as `kind` says.
 pub(crate) fn name_of(kind: &str, text: &str) -> Result<Name, ApiError> {
     let bad = |why| format!("{kind} {}: {why}", crate::api::quoted(text));
-    text.parse().map_err(|why: String| ApiError::new(Reason::Invalid, bad(why)))
+    // Only a stream has partitions. The parser's message lists the characters, without the colon.
+    let checked = if kind != "stream" && text.contains(':') { ":" } else { text };
+    checked.parse().map_err(|why: String| ApiError::new(Reason::Invalid, bad(why)))
 }
 
 /// Names the stream that caused an error, in its message and in its fields.

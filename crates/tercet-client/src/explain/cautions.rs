@@ -84,9 +84,12 @@ impl Cluster<'_> {
                 ),
                 None => continue,
             };
-            cautions.push(format!(
-                "n{slot} {what}. Kafka's clients stop while it leads: set {flag} there."
-            ));
+            let stop = if status.role == "leader" {
+                "cannot work now, because it leads: run tercet transfer, and"
+            } else {
+                "stop while it leads:"
+            };
+            cautions.push(format!("n{slot} {what}. Kafka's clients {stop} set {flag} there."));
         }
         cautions
     }

@@ -177,10 +177,11 @@ fn add_names(method: &str, path: &str, operation: &mut Value, of_append: &[Value
     let parameters = operation["parameters"].as_array_mut().unwrap();
     for (name, of) in [("name", "stream"), ("consumer", "consumer")] {
         if path.contains(&format!("{{{name}}}")) {
+            let partition = if of == "stream" { "(:[1-9][0-9]?)?" } else { "" };
             parameters.push(json!({
                 "name": name, "in": "path", "required": true,
                 "description": format!("The name of the {of}."),
-                "schema": {"type": "string", "pattern": "^[A-Za-z0-9._-]{1,249}$"},
+                "schema": {"type": "string", "pattern": format!("^[A-Za-z0-9._-]{{1,249}}{partition}$")},
             }));
         }
     }

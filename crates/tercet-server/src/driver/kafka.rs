@@ -1,4 +1,4 @@
-//! What Kafka's clients need of the driver besides reads: submits that keep their order, the addresses of the
+//! The driver's commands for Kafka's clients: submits that keep their order, the addresses of the
 //! nodes, and the ends of many streams at once.
 
 use std::ops::Range;

@@ -96,6 +96,12 @@ fn no_batch_overtakes_a_refused_one() {
             "a follower forwards nothing: {codes:?}"
         );
 
+        // kafkajs asks on the same connection who leads.
+        let mut socket = send(&addresses[leader % 3], std::slice::from_ref(&good))?;
+        next_code(&mut socket)?;
+        socket.write_all(b"\0\0\0\x0e\0\x03\0\x01\0\0\0\x07\xff\xff\0\0\0\0")?;
+        ensure!(next_code(&mut socket)?.is_some(), "Metadata is not answered after a refusal");
+
         let mut corrupt = batch(1);
         corrupt[RECORDS_AT] ^= 1;
         for (refused, code) in [

@@ -67,7 +67,7 @@ def a_group_goes_on_at_its_offsets():
         client.produce(topic, records)
         found = sorted(client.consume(topic, group, 12), key=lambda it: it.partition)
         assert found == records, found
-    assert stored(f"{topic}:2", 2)[4:] == records[8:]
+    assert stored(f"{topic}%3A2", 2)[4:] == records[8:]
     assert http(f"/v1/streams/{topic}:2/consumers/{group}")["next_seq"] == 9
     if hasattr(client, "groups"):
         assert group in client.groups()
@@ -99,7 +99,9 @@ def topics_are_managed():
 
 
 def transactions_are_refused():
-    refused("no transactions|Transactional.?Id.?Authorization", client.begin_transaction)
+    # kafkajs drops the code and the message of this response.
+    says = "Failed to find group coordinator" if NAME == "kafkajs" else "Transactional.?Id.?Auth"
+    refused(says, client.begin_transaction)
 
 
 records_are_the_same_on_both_ports()

@@ -1,8 +1,9 @@
 //! The names in the path of a request. The check of rights and the handlers read them with the same
-//! function, so that they cannot mean different streams. A name needs no escapes, so none are decoded.
+//! function, so that they cannot mean different streams.
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use percent_encoding::percent_decode_str;
 use tercet_client::ApiError;
 use tercet_replica::Name;
 
@@ -28,7 +29,9 @@ pub(in crate::api) fn fits(pattern: &str, path: &str) -> bool {
 
 /// Returns the stream that a path names, if it names one.
 pub(in crate::api) fn stream_in(path: &str) -> Result<Option<Name>, ApiError> {
-    path.strip_prefix(STREAMS).and_then(|rest| rest.split('/').next()).map(stream_name).transpose()
+    let part = path.strip_prefix(STREAMS).and_then(|rest| rest.split('/').next());
+    // Libraries escape the colon of a partition.
+    part.map(|part| stream_name(&percent_decode_str(part).decode_utf8_lossy())).transpose()
 }
 
 /// Extracts `{name}`. A route without it is for `default`.

@@ -50,7 +50,7 @@ impl Client {
         self.context.change(proposal, Instant::now()).await.map_err(refusal_of)
     }
 
-    /// Returns the partitions of a topic. There are none if it does not exist.
+    /// Returns the partitions of a topic. The list is empty if it does not exist.
     async fn partitions_of(&self, name: &Name) -> Result<Vec<StreamInfo>, Refusal> {
         self.describe(Query::Named { names: vec![name.clone()], with_partitions: true })
             .await

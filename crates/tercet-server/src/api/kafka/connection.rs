@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -14,6 +15,7 @@ use tercet_kafka::cluster::Login;
 use tercet_kafka::{Code, Header, Request, Response, decode};
 use tercet_replica::ClientName;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::frames::{self, Input, Output};
 use super::produce::Pipeline;
@@ -25,6 +27,9 @@ use crate::security::Proof;
 
 /// The longest frame before a login, in bytes. It holds a token.
 const LOGIN_BYTES_MAX: usize = 16 << 10;
+/// How long a connection that must end still takes requests. After a refused batch, kafkajs asks on the same
+/// connection who leads, and would never find out otherwise.
+const GRACE: Duration = Duration::from_millis(500);
 /// The most requests of a connection that wait for their responses.
 const QUEUE_MAX: usize = 256;
 
@@ -197,12 +202,24 @@ async fn take_requests(
     std::future::pending().await
 }
 
-/// Answers the queued requests. After the last one, those that are queued already are still answered.
+/// Answers the queued requests. When the connection ends, those that are queued already are still answered.
 async fn send_responses(output: &mut Output, mut queued: mpsc::Receiver<Queued>) -> io::Result<()> {
-    while let Some(Some((header, reply))) = queued.recv().await {
+    let mut closes_at = None;
+    loop {
+        if closes_at.is_some_and(|at| Instant::now() >= at) {
+            queued.close();
+        }
+        let next = match closes_at.filter(|_| !queued.is_closed()) {
+            None => queued.recv().await,
+            Some(at) => match tokio::time::timeout_at(at, queued.recv()).await {
+                Ok(next) => next,
+                Err(_) => continue,
+            },
+        };
+        let Some(Some((header, reply))) = next else { break };
         let Reply { response, is_last } = reply.await;
         if is_last {
-            queued.close();
+            closes_at.get_or_insert_with(|| Instant::now() + GRACE);
         }
         match response.map(|response| response.encode(&header)) {
             Some(frame) => output.send(&frame).await?,

@@ -15,7 +15,7 @@ use crate::budget::Reservation;
 
 /// How long a connection may be without a request. Clients expect this of a broker.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
-/// So many bytes of a frame must arrive before its length is believed.
+/// The bytes of a frame that must arrive before memory is reserved for its length.
 const FIRST_BYTES: usize = 4 << 10;
 /// The memory of a decoded request for each byte on the wire. That of `Produce` is counted exactly.
 const DECODED_WEIGHT: usize = 16;

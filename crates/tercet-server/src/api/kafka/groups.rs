@@ -11,10 +11,11 @@ use tercet_kafka::{Code, Joiner, Response};
 use tercet_replica::Name;
 use tokio::sync::oneshot;
 
-use super::{Client, Port, distinct, plain_name, topic_name};
+use super::{Client, Port, distinct, topic_name};
 use crate::api::rights;
 use crate::budget::{Budget, Reservation};
 use crate::node::NodeHandle;
+use crate::operations::name_of;
 use crate::security::{Right, Scope};
 
 /// The memory for the members of all groups, in bytes. They keep it for long, so it is no part of the budget
@@ -83,8 +84,8 @@ impl Client {
         let what = format_args!("a request for a consumer group");
         rights::allow(self.node(), &self.principal, Right::Read, Scope::Any, what)
             .map_err(|_| Code::GroupAuthorizationFailed)?;
-        plain_name(name)
-            .map_err(|why| self.logged(Code::InvalidGroupId.because(format!("group {why}"))).code)
+        name_of("group", name)
+            .map_err(|error| self.logged(Code::InvalidGroupId.because(error.message)).code)
     }
 
     /// Checks that the client may read the topics of a group. It could then move the group's offsets anyway.

@@ -34,12 +34,12 @@ impl Client {
         self.node().ask(self.deadline(), command).await
     }
 
-    pub(super) async fn find_coordinator(&self) -> Reply {
+    pub(super) async fn find_coordinator(&self) -> Response {
         let nodes = self.nodes(self.barrier().await.is_ok()).await.unwrap_or_default();
         let leader = nodes.brokers.into_iter().find(|broker| Some(broker.id) == nodes.leader);
         let why = "this node knows no leader with a Kafka address: see tercet explain";
         let result = leader.ok_or_else(|| Code::CoordinatorNotAvailable.because(why));
-        Reply { is_last: result.is_err(), response: Some(Response::FindCoordinator(result)) }
+        Response::FindCoordinator(result)
     }
 
     pub(super) async fn metadata(&self, request: MetadataRequest) -> Reply {

@@ -30,8 +30,9 @@ use tokio::sync::Semaphore;
 pub(super) use self::connection::serve;
 use self::errors::refusal_of;
 use self::groups::Groups;
-use super::{Context, quoted, rights};
+use super::{Context, rights};
 use crate::node::{NodeHandle, Query};
+use crate::operations::name_of;
 use crate::security::{Principal, Right};
 
 /// How long a request waits for a leader to confirm a read. An election fits into it.
@@ -70,7 +71,7 @@ struct Client {
 #[derive(Debug)]
 struct Reply {
     response: Option<Response>,
-    /// Whether the connection ends after it.
+    /// Whether the connection ends: soon after the response, or at once if there is none.
     is_last: bool,
 }
 
@@ -102,7 +103,7 @@ impl Client {
             Request::FindCoordinator { is_transactional: true } => {
                 Response::FindCoordinator(Err(self.logged(Refusal::of_transactions())))
             }
-            Request::FindCoordinator { .. } => return self.find_coordinator().await,
+            Request::FindCoordinator { .. } => self.find_coordinator().await,
             Request::InitProducerId { is_transactional: true } => {
                 Response::InitProducerId(Err(self.logged(Refusal::of_transactions())))
             }
@@ -187,15 +188,8 @@ impl Client {
     }
 }
 
-/// Checks the name of a topic or a group. That of a partition is neither.
-fn plain_name(text: &str) -> Result<Name, String> {
-    // The parser's message lists the characters, which do not include the colon.
-    let name = if text.contains(':') { ":" } else { text }.parse();
-    name.map_err(|why| format!("{}: {why}", quoted(text)))
-}
-
 fn topic_name(text: &str) -> Result<Name, Refusal> {
-    plain_name(text).map_err(|why| Code::InvalidTopic.because(format!("topic {why}")))
+    name_of("topic", text).map_err(|error| Code::InvalidTopic.because(error.message))
 }
 
 fn no_such_partition() -> Refusal {

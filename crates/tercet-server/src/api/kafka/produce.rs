@@ -177,7 +177,7 @@ fn reply(acks: i16, offsets: Topics<Result<u64, Refusal>>, is_last: bool) -> Rep
 }
 
 impl Client {
-    /// Hands a submit to this node's driver at once. Those of earlier calls come before it.
+    /// Hands a submit to this node's driver at once. The driver gets them in the order of the calls.
     pub(super) fn submit_fenced(
         &self,
         submit: Proposal,

@@ -1,0 +1,164 @@
+//! Measures librdkafka, in the program `kcat`, next to the Rust client, and through the loss of the leader.
+
+use std::fs;
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use tercet_client::{Client, Start};
+use tercet_testkit::Cluster;
+
+use crate::load::Settings;
+use crate::output::{Runs, Table, note, paired_ratio, quantiles};
+use crate::streams::drive;
+use crate::{cluster, per_second, write_back};
+
+const RECORDS: u64 = 1_000_000;
+const VALUE_BYTES: usize = 256;
+const BATCH_RECORDS: u64 = 1000;
+/// The batches that an idempotent producer has in flight.
+const IN_FLIGHT: u64 = 5;
+const TOPIC: &str = "t";
+
+/// Starts a cluster with an empty topic, and returns it with the list of its brokers.
+fn started(program: &Path) -> anyhow::Result<(Cluster, String)> {
+    let mut cluster = cluster(program, 3)?;
+    let brokers = cluster.enable_kafka()?.join(",");
+    cluster.start_all()?;
+    cluster.await_healed()?;
+    cluster.run(cluster.client().stream(TOPIC).create(Default::default()))?;
+    Ok((cluster, brokers))
+}
+
+fn kcat(brokers: &str, arguments: &[&str]) -> Command {
+    let mut kcat = Command::new("kcat");
+    kcat.args(["-q", "-b", brokers, "-t", TOPIC]).args(arguments);
+    kcat
+}
+
+fn run_kcat(brokers: &str, arguments: &[&str]) -> anyhow::Result<()> {
+    let status = kcat(brokers, arguments).status().context("this figure needs the command kcat")?;
+    ensure!(status.success(), "kcat ({status})");
+    Ok(())
+}
+
+fn rate(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
+    let begun = Instant::now();
+    work()?;
+    Ok(per_second(RECORDS as f64, begun.elapsed()))
+}
+
+fn next_seq(cluster: &Cluster) -> anyhow::Result<u64> {
+    Ok(cluster.run(cluster.client().stream(TOPIC).info())?.next_seq)
+}
+
+/// Returns the records per second that the Rust client writes, and then reads.
+fn with_rust(cluster: &Cluster) -> anyhow::Result<[f64; 2]> {
+    let batch: Vec<Bytes> = (0..BATCH_RECORDS).map(|_| vec![b'x'; VALUE_BYTES].into()).collect();
+    let append = move |client: Client, _| {
+        let batch = batch.clone();
+        async move { Ok(client.stream(TOPIC).append(batch).await.map(drop)?) }
+    };
+    let written = rate(|| {
+        drive(cluster, (IN_FLIGHT, RECORDS / BATCH_RECORDS, Duration::MAX), append).map(drop)
+    })?;
+    write_back(cluster)?;
+    let leader = cluster.address(cluster.await_leader()?);
+    let read = async {
+        let (mut reader, mut count) =
+            (Client::new([leader])?.stream(TOPIC).read(Start::First).await?, 0);
+        while let Some(page) = reader.next_page().await? {
+            count += page.len() as u64;
+        }
+        ensure!(count == RECORDS, "{count} records were read");
+        Ok(())
+    };
+    Ok([written, rate(|| cluster.run(read))?])
+}
+
+/// Does the same with librdkafka.
+fn with_kcat(cluster: &Cluster, brokers: &str) -> anyhow::Result<[f64; 2]> {
+    let lines = cluster.dir().join("lines");
+    fs::write(&lines, format!("{}\n", "x".repeat(VALUE_BYTES)).repeat(usize::try_from(RECORDS)?))?;
+    fs::File::open(&lines)?.sync_all()?;
+    let (batch, file) =
+        (format!("-Xbatch.num.messages={BATCH_RECORDS}"), format!("{}", lines.display()));
+    let written =
+        rate(|| run_kcat(brokers, &["-P", "-Xenable.idempotence=true", &batch, "-l", &file]))?;
+    ensure!(next_seq(cluster)? == RECORDS + 1, "kcat has not written all records");
+    write_back(cluster)?;
+    // With its default queue, the library pauses for up to a second whenever it is ahead of its program.
+    let queue = ["-Xqueued.min.messages=10000000", "-Xqueued.max.messages.kbytes=1000000"];
+    let count = format!("-c{RECORDS}");
+    Ok([
+        written,
+        rate(|| {
+            run_kcat(brokers, &[&["-C", "-obeginning", "-f", "", &count], &queue[..]].concat())
+        })?,
+    ])
+}
+
+pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<()> {
+    let mut rates: [[Vec<f64>; 2]; 2] = Default::default();
+    for run in 1..=settings.runs {
+        note(&format!("run {run} of {}", settings.runs));
+        for is_kcat in [run % 2 == 0, run % 2 == 1] {
+            let (cluster, brokers) = started(program)?;
+            let found = if is_kcat { with_kcat(&cluster, &brokers) } else { with_rust(&cluster) }?;
+            rates
+                .iter_mut()
+                .zip(found)
+                .for_each(|(rates, rate)| rates[usize::from(is_kcat)].push(rate));
+        }
+    }
+    let mut table =
+        Table::new("records/s in batches of 1,000", &["", "librdkafka", "Rust", "ratio"]);
+    for (what, [rust, kcat]) in ["producer", "consumer"].into_iter().zip(&rates) {
+        let cell = |rates: &[f64]| {
+            let mut runs = Runs::default();
+            rates.iter().for_each(|rate| runs.add(*rate));
+            runs.cell()
+        };
+        table.row([what.into(), cell(kcat), cell(rust), paired_ratio(kcat, rust)]);
+    }
+    table.print();
+    Ok(())
+}
+
+/// The time ends when the new leader has committed a record that the old one did not have.
+pub(crate) fn failover(program: &Path) -> anyhow::Result<()> {
+    let (mut cluster, brokers) = started(program)?;
+    let mut producer = kcat(&brokers, &["-P", "-E", "-Xenable.idempotence=true"]);
+    let producer = producer.stdin(Stdio::piped()).stderr(Stdio::null());
+    let mut producer = producer.spawn().context("this figure needs the command kcat")?;
+    let mut input = producer.stdin.take().context("it is a pipe")?;
+    std::thread::spawn(move || {
+        while writeln!(input, "{}", "x".repeat(VALUE_BYTES)).is_ok() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    });
+    let await_record = |cluster: &Cluster| {
+        let before = next_seq(cluster)?;
+        cluster.await_statuses("the producer goes on", |_| {
+            next_seq(cluster).is_ok_and(|seq| seq > before)
+        })
+    };
+    let trial = |_| {
+        await_record(&cluster)?;
+        let (leader, begun) = (cluster.await_leader()?, Instant::now());
+        cluster.kill(leader)?;
+        await_record(&cluster)?;
+        let time = begun.elapsed();
+        cluster.start(leader)?;
+        std::thread::sleep(Duration::from_secs(1));
+        Ok(time)
+    };
+    let times: anyhow::Result<Vec<Duration>> = (0..20).map(trial).collect();
+    producer.kill()?;
+    producer.wait()?;
+    quantiles("kill -9 of the leader → next record of librdkafka's producer", times?);
+    Ok(())
+}
