@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -33,8 +34,10 @@ impl Stream {
 
     /// Waits for an item.
     fn expect(&self, what: &str, is_it: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
+        let deadline = Instant::now() + PATIENCE;
         loop {
-            let item = self.items.recv_timeout(PATIENCE).with_context(|| format!("no {what}"))?;
+            let left = deadline.saturating_duration_since(Instant::now());
+            let item = self.items.recv_timeout(left).with_context(|| format!("no {what}"))?;
             ensure!(item.is_object(), "this is no item: {item}");
             if is_it(&item) {
                 return Ok(item);
@@ -90,9 +93,10 @@ fn one_node_reports_what_happens_on_all() {
 
             // At rest, the last state that was reported is the one in the status.
             cluster.await_healed()?;
-            let stream =
-                Stream::open(&format!("http://{}/v1/watch?kinds=state", cluster.address(watched)))?;
+            let states = format!("http://{}/v1/watch?kinds=state", cluster.address(watched));
             for node in 1..=3 {
+                // The nodes report in any order, so the wait for one may pass the last state of another.
+                let stream = Stream::open(&states)?;
                 let status = cluster.status(node).context("the node answers")?;
                 stream.expect("state as in the status", |item| {
                     item["node"] == node
