@@ -5,7 +5,6 @@
 #[repr(i16)]
 #[allow(missing_docs, reason = "Kafka's protocol defines them by these names")]
 pub enum Code {
-    UnknownServerError = -1,
     None = 0,
     OffsetOutOfRange = 1,
     CorruptMessage = 2,
@@ -49,7 +48,6 @@ pub enum Code {
     NonEmptyGroup = 68,
     GroupIdNotFound = 69,
     UnsupportedCompressionType = 76,
-    GroupMaxSizeReached = 81,
     FencedInstanceId = 82,
     InvalidRecord = 87,
 }

@@ -71,7 +71,7 @@ struct Client {
 #[derive(Debug)]
 struct Reply {
     response: Option<Response>,
-    /// Whether the connection ends: soon after the response, or at once if there is none.
+    /// Whether the connection ends: soon after the response, or at once without one.
     is_last: bool,
 }
 
