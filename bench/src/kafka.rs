@@ -19,9 +19,23 @@ use crate::{cluster, per_second, write_back};
 const RECORDS: u64 = 1_000_000;
 const VALUE_BYTES: usize = 256;
 const BATCH_RECORDS: u64 = 1000;
-/// The batches that an idempotent producer has in flight.
-const IN_FLIGHT: u64 = 5;
 const TOPIC: &str = "t";
+const KILLS: u32 = 20;
+
+/// A client that writes all records, and then reads them.
+#[derive(Clone, Copy)]
+enum Contender {
+    Rust { in_flight: u64 },
+    Kcat { is_idempotent: bool },
+}
+
+/// With idempotence, librdkafka has one batch of a partition in flight, whatever `max.in.flight` says.
+const CONTENDERS: [Contender; 4] = [
+    Contender::Rust { in_flight: 5 },
+    Contender::Kcat { is_idempotent: false },
+    Contender::Rust { in_flight: 1 },
+    Contender::Kcat { is_idempotent: true },
+];
 
 /// Starts a cluster with an empty topic, and returns it with the list of its brokers.
 fn started(program: &Path) -> anyhow::Result<(Cluster, String)> {
@@ -56,14 +70,14 @@ fn next_seq(cluster: &Cluster) -> anyhow::Result<u64> {
 }
 
 /// Returns the records per second that the Rust client writes, and then reads.
-fn with_rust(cluster: &Cluster) -> anyhow::Result<[f64; 2]> {
+fn with_rust(cluster: &Cluster, in_flight: u64) -> anyhow::Result<[f64; 2]> {
     let batch: Vec<Bytes> = (0..BATCH_RECORDS).map(|_| vec![b'x'; VALUE_BYTES].into()).collect();
     let append = move |client: Client, _| {
         let batch = batch.clone();
         async move { Ok(client.stream(TOPIC).append(batch).await.map(drop)?) }
     };
     let written = rate(|| {
-        drive(cluster, (IN_FLIGHT, RECORDS / BATCH_RECORDS, Duration::MAX), append).map(drop)
+        drive(cluster, (in_flight, RECORDS / BATCH_RECORDS, Duration::MAX), append).map(drop)
     })?;
     write_back(cluster)?;
     let leader = cluster.address(cluster.await_leader()?);
@@ -80,14 +94,14 @@ fn with_rust(cluster: &Cluster) -> anyhow::Result<[f64; 2]> {
 }
 
 /// Does the same with librdkafka.
-fn with_kcat(cluster: &Cluster, brokers: &str) -> anyhow::Result<[f64; 2]> {
+fn with_kcat(cluster: &Cluster, brokers: &str, is_idempotent: bool) -> anyhow::Result<[f64; 2]> {
     let lines = cluster.dir().join("lines");
     fs::write(&lines, format!("{}\n", "x".repeat(VALUE_BYTES)).repeat(usize::try_from(RECORDS)?))?;
     fs::File::open(&lines)?.sync_all()?;
     let (batch, file) =
         (format!("-Xbatch.num.messages={BATCH_RECORDS}"), format!("{}", lines.display()));
-    let written =
-        rate(|| run_kcat(brokers, &["-P", "-Xenable.idempotence=true", &batch, "-l", &file]))?;
+    let idempotence = format!("-Xenable.idempotence={is_idempotent}");
+    let written = rate(|| run_kcat(brokers, &["-P", &idempotence, &batch, "-l", &file]))?;
     ensure!(next_seq(cluster)? == RECORDS + 1, "kcat has not written all records");
     write_back(cluster)?;
     // With its default queue, the library pauses for up to a second whenever it is ahead of its program.
@@ -102,63 +116,77 @@ fn with_kcat(cluster: &Cluster, brokers: &str) -> anyhow::Result<[f64; 2]> {
 }
 
 pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<()> {
-    let mut rates: [[Vec<f64>; 2]; 2] = Default::default();
-    for run in 1..=settings.runs {
-        note(&format!("run {run} of {}", settings.runs));
-        for is_kcat in [run % 2 == 0, run % 2 == 1] {
+    let (mut written, mut read) = <([Vec<f64>; 4], [Vec<f64>; 4])>::default();
+    for run in 0..settings.runs {
+        note(&format!("run {} of {}", run + 1, settings.runs));
+        for at in (0..CONTENDERS.len()).map(|turn| (turn + run as usize) % CONTENDERS.len()) {
             let (cluster, brokers) = started(program)?;
-            let found = if is_kcat { with_kcat(&cluster, &brokers) } else { with_rust(&cluster) }?;
-            rates
-                .iter_mut()
-                .zip(found)
-                .for_each(|(rates, rate)| rates[usize::from(is_kcat)].push(rate));
+            let rates = match CONTENDERS[at] {
+                Contender::Rust { in_flight } => with_rust(&cluster, in_flight),
+                Contender::Kcat { is_idempotent } => with_kcat(&cluster, &brokers, is_idempotent),
+            }?;
+            written[at].push(rates[0]);
+            read[at].push(rates[1]);
         }
     }
     let mut table =
         Table::new("records/s in batches of 1,000", &["", "librdkafka", "Rust", "ratio"]);
-    for (what, [rust, kcat]) in ["producer", "consumer"].into_iter().zip(&rates) {
-        let cell = |rates: &[f64]| {
-            let mut runs = Runs::default();
-            rates.iter().for_each(|rate| runs.add(*rate));
-            runs.cell()
-        };
+    let cell = |rates: &[f64]| {
+        let mut runs = Runs::default();
+        rates.iter().for_each(|rate| runs.add(*rate));
+        runs.cell()
+    };
+    for (what, kcat, rust) in [
+        ("producer; Rust with five batches in flight", &written[1], &written[0]),
+        ("idempotent producer; Rust with one", &written[3], &written[2]),
+        ("idempotent producer; Rust with five", &written[3], &written[0]),
+        ("consumer", &read[1], &read[0]),
+    ] {
         table.row([what.into(), cell(kcat), cell(rust), paired_ratio(kcat, rust)]);
     }
     table.print();
     Ok(())
 }
 
-/// The time ends when the new leader has committed a record that the old one did not have.
+/// Waits for a record that the leader does not have yet.
+fn await_record(cluster: &Cluster) -> anyhow::Result<()> {
+    let before = next_seq(cluster)?;
+    let has_more = |_: &_| next_seq(cluster).is_ok_and(|seq| seq > before);
+    cluster.await_statuses("the producer goes on", has_more).map(drop)
+}
+
+/// Kills the leader after a producer has worked for this time, and returns the time to its next record.
+fn kill_leader(cluster: &mut Cluster, after: Duration) -> anyhow::Result<Duration> {
+    await_record(cluster)?;
+    std::thread::sleep(after);
+    let (leader, begun) = (cluster.await_leader()?, Instant::now());
+    cluster.kill(leader)?;
+    await_record(cluster)?;
+    Ok(begun.elapsed())
+}
+
+/// Each kill meets a new producer. An old one would wait out its backoff for the node that was killed before.
 pub(crate) fn failover(program: &Path) -> anyhow::Result<()> {
     let (mut cluster, brokers) = started(program)?;
-    let mut producer = kcat(&brokers, &["-P", "-E", "-Xenable.idempotence=true"]);
-    let producer = producer.stdin(Stdio::piped()).stderr(Stdio::null());
-    let mut producer = producer.spawn().context("this figure needs the command kcat")?;
-    let mut input = producer.stdin.take().context("it is a pipe")?;
-    std::thread::spawn(move || {
-        while writeln!(input, "{}", "x".repeat(VALUE_BYTES)).is_ok() {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-    });
-    let await_record = |cluster: &Cluster| {
-        let before = next_seq(cluster)?;
-        cluster.await_statuses("the producer goes on", |_| {
-            next_seq(cluster).is_ok_and(|seq| seq > before)
-        })
+    let trial = |number| {
+        let mut producer = kcat(&brokers, &["-P", "-E", "-Xenable.idempotence=true"]);
+        let producer = producer.stdin(Stdio::piped()).stderr(Stdio::null());
+        let mut producer = producer.spawn().context("this figure needs the command kcat")?;
+        let mut input = producer.stdin.take().context("it is a pipe")?;
+        std::thread::spawn(move || {
+            while writeln!(input, "{}", "x".repeat(VALUE_BYTES)).is_ok() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        // The library looks for lost leaders once a second, so the kills are spread over one.
+        let time = kill_leader(&mut cluster, Duration::from_secs(1) * (KILLS + number) / KILLS);
+        producer.kill()?;
+        producer.wait()?;
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        time
     };
-    let trial = |_| {
-        await_record(&cluster)?;
-        let (leader, begun) = (cluster.await_leader()?, Instant::now());
-        cluster.kill(leader)?;
-        await_record(&cluster)?;
-        let time = begun.elapsed();
-        cluster.start(leader)?;
-        std::thread::sleep(Duration::from_secs(1));
-        Ok(time)
-    };
-    let times: anyhow::Result<Vec<Duration>> = (0..20).map(trial).collect();
-    producer.kill()?;
-    producer.wait()?;
+    let times: anyhow::Result<Vec<Duration>> = (0..KILLS).map(trial).collect();
     quantiles("kill -9 of the leader → next record of librdkafka's producer", times?);
     Ok(())
 }
