@@ -12,6 +12,7 @@ mod histories;
 mod lagging;
 mod members;
 mod migration;
+mod producers;
 mod quarantined;
 mod reads;
 mod recover;
