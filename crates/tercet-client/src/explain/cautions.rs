@@ -1,17 +1,8 @@
 //! Findings that leave a cluster healthy.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 use super::{Cluster, names, origin};
-
-/// The version of a cluster from which it has streams.
-const VERSION_STREAMS: u32 = 3;
-
-fn is_loopback(address: &str) -> bool {
-    address.starts_with("localhost:")
-        || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
-}
 
 impl Cluster<'_> {
     pub(super) fn cautions(&self) -> Vec<String> {
@@ -47,49 +38,12 @@ impl Cluster<'_> {
                 ));
             }
         }
-        cautions.extend(self.kafka_addresses());
+        cautions.extend(self.kafka_cautions());
         if self.leads() {
             // These links are needed only for the next election.
             let is_reached =
                 |slot| self.view.peers.iter().any(|peer| peer.id == slot && peer.reachable);
             cautions.extend(self.broken_links(is_reached));
-        }
-        cautions
-    }
-
-    /// Names the voters that Kafka's clients would not find as the leader. No other node forwards for them.
-    fn kafka_addresses(&self) -> Vec<String> {
-        let serving = || self.known.iter().filter(|status| !status.kafka_address.is_empty());
-        let is_voter =
-            |slot| self.view.members.iter().any(|it| it.id == slot && it.state != "learner");
-        let mut cautions = Vec::new();
-        if serving().any(|status| status.cluster_version < VERSION_STREAMS) {
-            cautions.push(
-                "Kafka's clients need a newer version of the cluster: tercet upgrade.".to_owned(),
-            );
-        }
-        for status in self.known.iter().filter(|it| is_voter(it.node) && serving().next().is_some())
-        {
-            let (slot, address) = (status.node, &status.kafka_address);
-            let twin = serving().find(|other| other.node < slot && other.kafka_address == *address);
-            let (what, flag) = match twin {
-                _ if address.is_empty() => ("has no Kafka address".to_owned(), "--kafka-listen"),
-                Some(twin) => (
-                    format!("has the Kafka address of n{}, {address}", twin.node),
-                    "--kafka-advertise",
-                ),
-                None if is_loopback(address) && !is_loopback(&status.peer_address) => (
-                    format!("has the Kafka address {address}, which only its machine reaches"),
-                    "--kafka-listen",
-                ),
-                None => continue,
-            };
-            let stop = if status.role == "leader" {
-                "cannot work now, because it leads: run tercet transfer, and"
-            } else {
-                "stop while it leads:"
-            };
-            cautions.push(format!("n{slot} {what}. Kafka's clients {stop} set {flag} there."));
         }
         cautions
     }

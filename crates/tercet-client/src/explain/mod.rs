@@ -3,6 +3,7 @@
 //! page.
 
 mod cautions;
+mod kafka;
 mod lab;
 #[cfg(test)]
 mod tests;
@@ -196,6 +197,7 @@ impl<'a> Cluster<'a> {
             findings.extend(lab_faults(slot, &status.lab_faults, &status.lab_remedies));
         }
         findings.extend(self.mixed_profiles());
+        findings.extend(self.kafka_outage());
         match self.view.leader {
             _ if self.leads() => self.with_leader(findings),
             // If only one node was asked and it knows a leader, that is sufficient.

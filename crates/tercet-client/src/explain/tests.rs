@@ -255,6 +255,17 @@ fn a_voter_that_clients_of_kafka_would_not_find_is_named() {
 }
 
 #[test]
+fn a_leader_without_a_kafka_address_degrades_the_cluster() {
+    let mut statuses = led(&["voter"; 3]);
+    for status in statuses.iter_mut().filter(|status| status.role != "leader") {
+        (status.kafka_address, status.cluster_version) = (format!("h{}:9092", status.node), 3);
+    }
+    let said = explain_up(statuses);
+    assert_eq!((said.level, said.findings.len()), (DEGRADED, 1), "{said:?}");
+    assert!(said.findings[0].contains("run tercet transfer"), "{said:?}");
+}
+
+#[test]
 fn without_a_leader_links_and_lab_faults_are_named() {
     let mut statuses = [1, 2, 3].map(|n| status(n, "pre-candidate", None));
     statuses[0].peers[1].reachable = false;

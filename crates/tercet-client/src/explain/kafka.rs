@@ -1,0 +1,69 @@
+//! The voters that Kafka's clients would not find as the leader. No other node forwards for them.
+
+use std::net::SocketAddr;
+
+use super::Cluster;
+use crate::v1::StatusResponse;
+
+/// The version of a cluster from which it has streams.
+const VERSION_STREAMS: u32 = 3;
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:")
+        || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+}
+
+impl Cluster<'_> {
+    fn brokers(&self) -> impl Iterator<Item = &&StatusResponse> {
+        self.known.iter().filter(|status| !status.kafka_address.is_empty())
+    }
+
+    /// Returns what is wrong with a node's address and the flag that corrects it, if any node has one.
+    fn address_fault(&self, status: &StatusResponse) -> Option<(String, &'static str)> {
+        self.brokers().next()?;
+        let address = &status.kafka_address;
+        let twin = self.brokers().find(|it| it.node < status.node && it.kafka_address == *address);
+        match twin {
+            _ if address.is_empty() => Some(("has no Kafka address".to_owned(), "--kafka-listen")),
+            Some(twin) => Some((
+                format!("has the Kafka address of n{}, {address}", twin.node),
+                "--kafka-advertise",
+            )),
+            None if is_loopback(address) && !is_loopback(&status.peer_address) => Some((
+                format!("has the Kafka address {address}, which only its machine reaches"),
+                "--kafka-listen",
+            )),
+            None => None,
+        }
+    }
+
+    /// Returns why the clients cannot work with the present leader.
+    pub(super) fn kafka_outage(&self) -> Option<String> {
+        let (what, flag) = self.address_fault(self.view).filter(|_| self.leads())?;
+        Some(format!(
+            "n{} {what}. Kafka's clients cannot work now, because it leads: run tercet transfer, and set \
+             {flag} there.",
+            self.view.node
+        ))
+    }
+
+    pub(super) fn kafka_cautions(&self) -> Vec<String> {
+        let mut cautions = Vec::new();
+        if self.brokers().any(|status| status.cluster_version < VERSION_STREAMS) {
+            cautions.push(
+                "Kafka's clients need a newer version of the cluster: tercet upgrade.".to_owned(),
+            );
+        }
+        let could_lead = |slot| {
+            self.view.members.iter().any(|it| it.id == slot && it.state != "learner")
+                && !(self.leads() && slot == self.view.node)
+        };
+        for status in self.known.iter().filter(|status| could_lead(status.node)) {
+            cautions.extend(self.address_fault(status).map(|(what, flag)| {
+                let slot = status.node;
+                format!("n{slot} {what}. Kafka's clients stop while it leads: set {flag} there.")
+            }));
+        }
+        cautions
+    }
+}
