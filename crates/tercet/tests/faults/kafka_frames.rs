@@ -8,13 +8,16 @@ use bytes::{Buf as _, BufMut as _};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use tercet_kafka::{Code, encode_batch};
+use tercet_lab::backend::GateChange;
 use tercet_replica::StreamRecord;
 use tercet_testkit::Cluster;
 
-use crate::{PATIENCE, await_logged, await_metric, on_three};
+use crate::partitions::{Gates, node};
+use crate::{PATIENCE, await_logged, await_metric, on_three, on_three_with};
 
-/// The places of the attributes and of the records in a batch.
+/// The places of the attributes, the producer and the records in a batch.
 const ATTRIBUTES_AT: usize = 21;
+const PRODUCER_AT: usize = 43;
 const RECORDS_AT: usize = 61;
 
 fn batch(value_bytes: usize) -> Vec<u8> {
@@ -33,11 +36,23 @@ fn bomb() -> anyhow::Result<Vec<u8>> {
     member.write_all(&vec![0; 1 << 20])?;
     let mut bomb = [&batch(0)[..RECORDS_AT], &member.finish()?.repeat(1024)].concat();
     bomb[ATTRIBUTES_AT + 1] = 1;
+    sealed(bomb)
+}
+
+/// Returns a batch of the producer 7.
+fn numbered(sequence: u8) -> anyhow::Result<Vec<u8>> {
+    let mut batch = batch(1);
+    batch[PRODUCER_AT..][..14].copy_from_slice(&[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, sequence]);
+    sealed(batch)
+}
+
+/// Sets the length and the checksum of a batch that was changed.
+fn sealed(mut batch: Vec<u8>) -> anyhow::Result<Vec<u8>> {
     let (length, checksum) =
-        (u32::try_from(bomb.len() - 12)?, crc32c::crc32c(&bomb[ATTRIBUTES_AT..]));
-    bomb[8..12].copy_from_slice(&length.to_be_bytes());
-    bomb[ATTRIBUTES_AT - 4..ATTRIBUTES_AT].copy_from_slice(&checksum.to_be_bytes());
-    Ok(bomb)
+        (u32::try_from(batch.len() - 12)?, crc32c::crc32c(&batch[ATTRIBUTES_AT..]));
+    batch[8..12].copy_from_slice(&length.to_be_bytes());
+    batch[ATTRIBUTES_AT - 4..ATTRIBUTES_AT].copy_from_slice(&checksum.to_be_bytes());
+    Ok(batch)
 }
 
 /// Returns the frame of a `Produce` 3 for a partition of the topic `t`.
@@ -125,6 +140,28 @@ fn no_batch_overtakes_a_refused_one() {
         ensure!(codes_until_closed(at_leader, &[produce(0, 0, &too_large)])?.is_empty());
         let next_seq = cluster.run(cluster.client().stream("t").info())?.next_seq;
         ensure!(next_seq == 5, "{next_seq}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn only_a_confirmed_leader_says_out_of_order() {
+    on_three_with("only_a_confirmed_leader_says_out_of_order", 1, &["--lab"], |cluster, _| {
+        let (leader, addresses) = start(cluster)?;
+        let code_of = |sequence| {
+            next_code(&mut send(&addresses[leader - 1], &[produce(-1, 0, &numbered(sequence)?)])?)
+        };
+        ensure!(
+            [code_of(0)?, code_of(2)?] == [Some(0), Some(Code::OutOfOrderSequenceNumber as i16)]
+        );
+        // Another leader could have the batch between.
+        let mut gates = Gates::of(cluster)?;
+        for id in (1..=3).filter(|id| *id != leader) {
+            gates.change(leader, GateChange::Cut(node(id)?))?;
+        }
+        let code = code_of(2)?;
+        ensure!(code == Some(Code::NotLeaderOrFollower as i16), "{code:?}");
         Ok(())
     });
 }

@@ -64,7 +64,7 @@ impl Pipeline {
     /// Hands the batches of a request to the driver. Returns the wait for its reply.
     pub(super) async fn submit(
         &mut self,
-        client: &Client,
+        client: &Arc<Client>,
         request: Produce,
         frame: Reservation,
     ) -> impl Future<Output = Reply> + use<> {
@@ -93,30 +93,29 @@ impl Pipeline {
         }
         let (memory, taken) =
             (Arc::new(memory), client.node().budget.take_anyway(proposals.len() * ANSWER_BYTES));
+        let term = client.node().progress.borrow().term;
         let submit = |proposal| client.submit_fenced(proposal, &self.fence, &memory);
         let answers: Vec<_> = proposals.into_iter().map(|proposal| proposal.map(submit)).collect();
         let deadline = client.context.intake.deadline(begun, Some(timeout.max(TIMEOUT_MIN)));
         let (fence, unanswered, mut is_last) =
             (self.fence.clone(), Arc::clone(&self.unanswered), self.is_broken);
-        let (topics, metrics) =
-            (map_partitions(batches, |_, _, _| ()), Arc::clone(client.node().metrics()));
+        let (topics, client) = (map_partitions(batches, |_, _, _| ()), Arc::clone(client));
         async move {
             let (_held, mut offsets) = ((unanswered, taken), Vec::new());
             for answer in answers {
                 offsets.push(match answer {
-                    Ok(answer) => {
-                        answer.get(deadline).await.map(|done| done.results[0] - 1).map_err(
-                            |error| {
-                                fence.close();
-                                is_last = true;
-                                refusal_of(error)
-                            },
-                        )
-                    }
+                    Ok(answer) => match answer.get(deadline).await {
+                        Ok(done) => Ok(done.results[0] - 1),
+                        Err(error) => {
+                            fence.close();
+                            is_last = true;
+                            Err(client.confirmed(refusal_of(error), term).await)
+                        }
+                    },
                     Err(refusal) => Err(refusal),
                 });
             }
-            metrics.observe_submit(begun.elapsed());
+            client.node().metrics().observe_submit(begun.elapsed());
             reply(acks, with_values(topics, offsets), is_last)
         }
     }
@@ -177,6 +176,18 @@ fn reply(acks: i16, offsets: Topics<Result<u64, Refusal>>, is_last: bool) -> Rep
 }
 
 impl Client {
+    /// Returns the refusal of a batch that was submitted in this term. A deposed leader lacks the producer's
+    /// last batches, and its "out of order" would end the producer, or make it write them twice.
+    async fn confirmed(&self, refusal: Refusal, term: u64) -> Refusal {
+        if refusal.code != Code::OutOfOrderSequenceNumber {
+            return refusal;
+        }
+        if self.barrier().await.is_ok() && self.node().progress.borrow().term == term {
+            return self.logged(refusal);
+        }
+        Code::NotLeaderOrFollower.because("this node may not lead any more")
+    }
+
     /// Hands a submit to this node's driver at once. The driver gets them in the order of the calls.
     pub(super) fn submit_fenced(
         &self,
