@@ -107,6 +107,9 @@ impl<'a> Draft<'a> {
                 (Some((id, _)), _) if stream_id.is_some_and(|named| named != id) => {
                     Err(StreamRefusal::Recreated)
                 }
+                (None, Action::Create(_)) if stream.split().1 > 0 => Err(StreamRefusal::Invalid(
+                    "this names a partition, which only Kafka's clients add: choose a name without a colon",
+                )),
                 (None, _) if stream.split().1 > 0 => Err(StreamRefusal::NotFound),
                 (None, Action::Append { records, expect_next }) if stream_id.is_none() => self
                     .create(stream, Retention::default())

@@ -74,9 +74,14 @@ impl FromStr for Name {
         if fits && first.bytes().all(is_allowed) && first != "." && first != ".." {
             return Ok(Self(text.into()));
         }
+        let hint = if text.contains(':') {
+            "; partition 3 of the stream a is a:3, and partition 0 is a"
+        } else {
+            ""
+        };
         Err(format!(
             "a name has 1 to {NAME_BYTES_MAX} of the characters A-Z, a-z, 0-9, '.', '_' and '-', and is \
-             neither \".\" nor \"..\""
+             neither \".\" nor \"..\"{hint}"
         ))
     }
 }

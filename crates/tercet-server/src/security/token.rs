@@ -69,7 +69,8 @@ impl FromStr for Prefix {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text.parse::<Name>().is_ok() || matches!(text, "." | "..") {
+        let begins_partition = text.ends_with(':') && format!("{text}1").parse::<Name>().is_ok();
+        if text.parse::<Name>().is_ok() || begins_partition || matches!(text, "." | "..") {
             return Ok(Self(text.to_owned()));
         }
         Err(format!(

@@ -37,7 +37,7 @@ It also succeeds if the stream exists with the same limits.")]
         after_help = "Example:\n  tercet stream set clicks --retention-size 10GiB --retention-age none"
     )]
     Set(StreamLimits),
-    /// Delete a stream with its records and the positions of its consumers
+    /// Delete a stream with its records, its partitions and the positions of its consumers
     #[command(after_help = "Only a backup brings it back: run `tercet backup` first.")]
     Delete {
         /// Name of the stream

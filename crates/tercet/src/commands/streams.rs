@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use comfy_table::{Table, presets};
 use serde_json::json;
-use tercet_client::{ListOptions, Position, v1};
+use tercet_client::{Client, ListOptions, Position, v1};
 use tercet_text::{show_duration, show_size, visible};
 
 use super::client::open;
@@ -39,7 +39,20 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     if !info.consumers.is_empty() {
         output::text(format!("\n{}", consumers_table(&info)))?;
     }
+    let name = &info.name;
+    if let count @ 2.. = count_partitions(&client, name, args.local).await {
+        output::text(format!(
+            "\nThis is the first of {count} partitions: see tercet streams --prefix {name}:"
+        ))?;
+    }
     Ok(0)
+}
+
+/// Returns the number of partitions of a stream. It only adds to a message, so an error counts as one.
+async fn count_partitions(client: &Client, name: &str, local: bool) -> usize {
+    let mut options = ListOptions::default();
+    (options.prefix, options.local) = (format!("{name}:"), local);
+    1 + client.streams_with(options).await.map_or(0, |others| others.len())
 }
 
 fn streams_table(streams: &[v1::StreamInfo]) -> String {
@@ -124,9 +137,13 @@ pub(crate) async fn change(command: StreamCommand, json: bool) -> anyhow::Result
             (json!({ "stream": name }), format!("the limits of {name} are set"))
         }
         StreamCommand::Delete { name, nodes } => {
-            let deleted = open(&nodes)?.stream(&name).delete().await;
-            deleted.map_err(|error| change_failure(&error))?;
-            (json!({ "stream": name }), format!("the stream {name} is deleted"))
+            let client = open(&nodes)?;
+            let with = match count_partitions(&client, &name, true).await {
+                1 => String::new(),
+                count => format!(", with all {count} partitions"),
+            };
+            client.stream(&name).delete().await.map_err(|error| change_failure(&error))?;
+            (json!({ "stream": name }), format!("the stream {name} is deleted{with}"))
         }
     };
     output::text(if json { object.to_string() } else { sentence })?;

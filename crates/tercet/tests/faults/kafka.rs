@@ -149,6 +149,30 @@ fn clients_work_with_their_defaults() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn the_command_line_knows_partitions() {
+    let name = "the_command_line_knows_partitions";
+    if !has_clients(name) {
+        return;
+    }
+    on_three(name, 1, |cluster, _| {
+        Target::start(cluster)?.call("confluent.create('orders', 3, {})")?;
+        let at = at(cluster, &[cluster.await_leader()?]);
+        for (command, code, text) in [
+            ("streams orders", 0, "the first of 3 partitions"),
+            ("submit 1 --stream orders:2", 0, ""),
+            ("submit 1 --stream orders:0", 1, "partition 0 is a"),
+            ("stream create orders:3", 1, "only Kafka's clients add"),
+            ("stream delete orders:1", 1, "without its number"),
+            ("stream delete orders", 0, "with all 3 partitions"),
+        ] {
+            says(&format!("{command} {at}"), code, text)?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn clients_log_in_and_keep_to_their_rights() {
     let name = "clients_log_in_and_keep_to_their_rights";
     if !has_clients(name) {
@@ -169,6 +193,8 @@ fn clients_log_in_and_keep_to_their_rights() {
         reader.call("assert len(kcat.consume('shop.a', 'g', 1)) == 1")?;
         shop.refuses(&write("pay.in"), "Topic authorization failed")?;
         reader.refuses(&write("shop.a"), "Topic authorization failed")?;
+        reader.call("assert b'Unknown topic' in kcat.kcat('-L', '-tnew')")?;
+        ensure!((1..=3).any(|id| cluster.log(id).contains("there is no topic new, and only")));
         shop.refuses("confluent.delete('shop.a')", "TOPIC_AUTHORIZATION_FAILED")?;
         plain.refuses("kcat.kcat('-L', '-m1')", "Failed to acquire metadata")?;
         ensure!((1..=3).any(|id| cluster.log(id).contains("needs security.protocol=SASL_SSL")));

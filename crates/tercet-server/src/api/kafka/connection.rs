@@ -4,7 +4,7 @@
 //! are carried out when their turn to be answered has come.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -90,7 +90,8 @@ fn admit(port: &Arc<Port>, arrival: &Arrival) -> Result<Arc<Client>, ApiError> {
     arrival.connection.assign(&principal.name)?;
     let principal = Arc::new(principal);
     let context = port.context.for_principal(Arc::clone(&principal));
-    Ok(Arc::new(Client { port: Arc::clone(port), context, principal, from: arrival.from }))
+    let (port, from) = (Arc::clone(port), arrival.from);
+    Ok(Arc::new(Client { port, context, principal, from, lacks_topic: Once::new() }))
 }
 
 /// Answers the requests that need no proof, and returns the first that does.

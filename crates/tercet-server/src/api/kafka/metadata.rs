@@ -97,9 +97,15 @@ impl Client {
 
     /// Creates a topic, if an append of the client would. Returns the number of its partitions.
     async fn create_for_use(&self, name: Name, deadline: Instant) -> Result<u32, Code> {
-        self.principal
-            .check(Right::Append, Scope::Stream(&name))
-            .map_err(|_| Code::UnknownTopicOrPartition)?;
+        // Consumers ask in the same way, and would give up after a refusal of their rights.
+        if self.principal.check(Right::Append, Scope::Stream(&name)).is_err() {
+            self.lacks_topic.call_once(|| {
+                self.log(&format_args!(
+                    "there is no topic {name}, and only the right append would create it"
+                ));
+            });
+            return Err(Code::UnknownTopicOrPartition);
+        }
         if Instant::now() >= deadline {
             return Err(Code::LeaderNotAvailable);
         }

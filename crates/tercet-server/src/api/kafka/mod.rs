@@ -19,7 +19,7 @@ mod settings;
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
@@ -65,6 +65,8 @@ struct Client {
     context: Context,
     principal: Arc<Principal>,
     from: IpAddr,
+    /// A client that waits for a topic asks again and again, and is logged once.
+    lacks_topic: Once,
 }
 
 /// The result of a request.
