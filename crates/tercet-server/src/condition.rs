@@ -25,6 +25,8 @@ pub(crate) struct Condition {
     pub(crate) generation: u64,
     /// Why the node serves nothing.
     pub(crate) fenced: Option<String>,
+    /// Whether its disk is full or takes no writes.
+    pub(crate) has_disk_trouble: bool,
     pub(crate) knows_revocations: bool,
     pub(crate) is_stopping: bool,
     /// When the driver published this. A new time alone wakes nobody.
@@ -39,6 +41,7 @@ impl Condition {
             origin: None,
             generation: 0,
             fenced: None,
+            has_disk_trouble: false,
             knows_revocations: false,
             is_stopping: false,
             at: Instant::now(),

@@ -170,13 +170,11 @@ pub(crate) async fn serve(
     let of_strangers = Budget::new(Gauge::default(), STRANGERS_BYTES);
     let graceful = GracefulShutdown::new();
     let builder = builder();
-    let kafka = kafka_listener.map(|listener| (listener, kafka::Port::start(context.clone())));
+    let mut kafka =
+        kafka_listener.map(|it| kafka::Listener::start(it, context.clone())).transpose()?;
     tokio::pin!(shutdown);
     loop {
-        let for_kafka = async {
-            let (listener, port) = kafka.as_ref()?;
-            Some((listener.accept().await, Arc::clone(port)))
-        };
+        let for_kafka = async { Some(kafka.as_mut()?.accept().await) };
         let (accepted, kafka_port) = tokio::select! {
             accepted = listener.accept() => (accepted, None),
             Some((accepted, port)) = for_kafka => (accepted, Some(port)),

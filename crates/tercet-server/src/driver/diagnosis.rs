@@ -65,6 +65,7 @@ impl Driver<'_> {
         let faults = lab_faults(status.node, &status.lab_faults, &status.lab_remedies);
         let said = explain(&[(self.local.node.to_string(), Ok(status))]);
         let (raft, is_stopping) = (self.replica.raft(), self.desk.progress.borrow().stopping);
+        let is_stalled = is_unwritable || self.desk.metrics.flush_running() > STALLED;
         let unready = if is_stopping {
             Some("this node is shutting down".to_owned())
         } else if said.level == NO_QUORUM && !refuses_records {
@@ -73,7 +74,6 @@ impl Driver<'_> {
         } else if raft.is_some_and(|raft| raft.role() == RoleKind::Quarantined) {
             Some("this node is not readmitted yet".to_owned())
         } else {
-            let is_stalled = is_unwritable || self.desk.metrics.flush_running() > STALLED;
             is_stalled.then(|| "the disk of this node takes no writes".to_owned())
         };
         self.desk.metrics.note_health(said.level, unready.is_none());
@@ -89,6 +89,7 @@ impl Driver<'_> {
             origin: raft.and(self.replica.origin()),
             generation: raft.map_or(0, |_| generation),
             fenced: self.replica.fenced().map(str::to_owned),
+            has_disk_trouble: is_stalled || self.replica.alarms().disk_full,
             knows_revocations,
             is_stopping,
             at: now,

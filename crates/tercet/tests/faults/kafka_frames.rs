@@ -12,8 +12,9 @@ use tercet_lab::backend::GateChange;
 use tercet_replica::StreamRecord;
 use tercet_testkit::Cluster;
 
+use crate::disks::SmallDisk;
 use crate::partitions::{Gates, node};
-use crate::{PATIENCE, await_logged, await_metric, on_three, on_three_with};
+use crate::{PATIENCE, await_logged, await_metric, not_run, on_three, on_three_with};
 
 /// The places of the attributes, the producer and the records in a batch.
 const ATTRIBUTES_AT: usize = 21;
@@ -96,6 +97,7 @@ fn start(cluster: &mut Cluster) -> anyhow::Result<(usize, Vec<String>)> {
     let addresses = cluster.enable_kafka()?;
     cluster.start_all()?;
     cluster.await_healed()?;
+    addresses.iter().try_for_each(|address| await_port(cluster, address, true))?;
     Ok((cluster.await_leader()?, addresses))
 }
 
@@ -163,6 +165,49 @@ fn only_a_confirmed_leader_says_out_of_order() {
         let code = code_of(2)?;
         ensure!(code == Some(Code::NotLeaderOrFollower as i16), "{code:?}");
         Ok(())
+    });
+}
+
+fn await_port(cluster: &Cluster, address: &str, is_open: bool) -> anyhow::Result<()> {
+    let what = format!("the port {}", if is_open { "opens" } else { "closes" });
+    cluster.await_statuses(&what, |_| TcpStream::connect(address).is_ok() == is_open).map(drop)
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_node_without_a_leader_refuses_connections() {
+    on_three_with("a_node_without_a_leader_refuses_connections", 1, &["--lab"], |cluster, _| {
+        let (leader, addresses) = start(cluster)?;
+        let (mut gates, address) = (Gates::of(cluster)?, &addresses[leader - 1]);
+        let others = || (1..=3).filter(|id| *id != leader);
+        others().try_for_each(|id| gates.change(id, GateChange::Cut(node(leader)?)))?;
+        await_port(cluster, address, false)?;
+        others().try_for_each(|id| gates.change(id, GateChange::Heal))?;
+        await_port(cluster, address, true)?;
+        ensure!(next_code(&mut send(address, &[produce(-1, 0, &batch(1))])?)?.is_some());
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_full_node_that_falls_behind_refuses_connections() {
+    let name = "a_full_node_that_falls_behind_refuses_connections";
+    let probe = tempfile::tempdir().expect("a directory");
+    if let Err(error) = SmallDisk::mount(probe.path(), 1 << 20) {
+        return not_run(name, &format!("it needs root with the right to mount: {error:#}"));
+    }
+    on_three_with(name, 1, &["--segment=1MiB", "--disk-reserve=4MiB"], |cluster, _| {
+        let _disk = SmallDisk::mount(&cluster.data(1), 24 << 20)?;
+        let (_, addresses) = start(cluster)?;
+        let (client, ballast) = (cluster.client(), cluster.data(1).join("ballast"));
+        std::fs::write(&ballast, vec![0; 14 << 20])?;
+        for _ in 0..100 {
+            cluster.run(client.stream("t").append([vec![0; 100_000]]))?;
+        }
+        await_port(cluster, &addresses[0], false)?;
+        std::fs::remove_file(ballast)?;
+        await_port(cluster, &addresses[0], true)
     });
 }
 

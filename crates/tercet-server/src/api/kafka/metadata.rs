@@ -1,7 +1,7 @@
 //! Tells a client the nodes, the leader and the topics.
 //!
 //! A node that no leader confirms names none, and ends the connection. The client would otherwise ask it again
-//! and again, while the other nodes have a leader.
+//! and again, while the other nodes have a leader. If that lasts, the listener refuses new connections, too.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -12,6 +12,7 @@ mod errors;
 mod fetch;
 mod frames;
 mod groups;
+mod listener;
 mod metadata;
 mod offsets;
 mod produce;
@@ -30,6 +31,7 @@ use tokio::sync::Semaphore;
 pub(super) use self::connection::serve;
 use self::errors::refusal_of;
 use self::groups::Groups;
+pub(super) use self::listener::Listener;
 use super::{Context, rights};
 use crate::node::{NodeHandle, Query};
 use crate::operations::name_of;
@@ -49,7 +51,7 @@ pub(super) struct Port {
 }
 
 impl Port {
-    pub(super) fn start(context: Context) -> Arc<Self> {
+    fn start(context: Context) -> Arc<Self> {
         let port =
             Arc::new(Self { context, groups: Groups::new(), overdraft: Semaphore::new(1).into() });
         tokio::spawn(groups::keep_time(Arc::clone(&port)));
