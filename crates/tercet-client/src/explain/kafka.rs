@@ -18,6 +18,10 @@ impl Cluster<'_> {
         self.known.iter().filter(|status| !status.kafka_address.is_empty())
     }
 
+    fn votes(&self, slot: u32) -> bool {
+        self.view.members.iter().any(|it| it.id == slot && it.state != "learner")
+    }
+
     /// Returns what is wrong with a node's address and the flag that corrects it, if any node has one.
     fn address_fault(&self, status: &StatusResponse) -> Option<(String, &'static str)> {
         self.brokers().next()?;
@@ -40,10 +44,13 @@ impl Cluster<'_> {
     /// Returns why the clients cannot work with the present leader.
     pub(super) fn kafka_outage(&self) -> Option<String> {
         let (what, flag) = self.address_fault(self.view).filter(|_| self.leads())?;
+        let better =
+            self.brokers().find(|it| self.votes(it.node) && self.address_fault(it).is_none());
+        let transfer =
+            better.map_or(String::new(), |it| format!("run tercet transfer {}, and ", it.node));
+        let slot = self.view.node;
         Some(format!(
-            "n{} {what}. Kafka's clients cannot work now, because it leads: run tercet transfer, and set \
-             {flag} there.",
-            self.view.node
+            "n{slot} {what}. Kafka's clients cannot work now, because it leads: {transfer}set {flag} on n{slot}."
         ))
     }
 
@@ -54,10 +61,7 @@ impl Cluster<'_> {
                 "Kafka's clients need a newer version of the cluster: tercet upgrade.".to_owned(),
             );
         }
-        let could_lead = |slot| {
-            self.view.members.iter().any(|it| it.id == slot && it.state != "learner")
-                && !(self.leads() && slot == self.view.node)
-        };
+        let could_lead = |slot| self.votes(slot) && !(self.leads() && slot == self.view.node);
         for status in self.known.iter().filter(|status| could_lead(status.node)) {
             cautions.extend(self.address_fault(status).map(|(what, flag)| {
                 let slot = status.node;

@@ -257,12 +257,13 @@ fn a_voter_that_clients_of_kafka_would_not_find_is_named() {
 #[test]
 fn a_leader_without_a_kafka_address_degrades_the_cluster() {
     let mut statuses = led(&["voter"; 3]);
-    for status in statuses.iter_mut().filter(|status| status.role != "leader") {
-        (status.kafka_address, status.cluster_version) = (format!("h{}:9092", status.node), 3);
-    }
+    (statuses[2].kafka_address, statuses[2].cluster_version) = ("h3:9092".to_owned(), 3);
     let said = explain_up(statuses);
-    assert_eq!((said.level, said.findings.len()), (DEGRADED, 1), "{said:?}");
-    assert!(said.findings[0].contains("run tercet transfer"), "{said:?}");
+    assert_eq!((said.level, said.findings.len()), (DEGRADED, 2), "{said:?}");
+    assert!(
+        said.findings[0].contains("run tercet transfer 3, and set --kafka-listen on n1"),
+        "{said:?}"
+    );
 }
 
 #[test]
