@@ -128,12 +128,13 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
     let learners = others.clone().filter(|member| member.state == SlotState::Learner);
     let learners: Vec<String> = learners.map(|member| member.node.to_string()).collect();
     let others: Vec<String> = others.map(|member| member.node.to_string()).collect();
+    let of = if *has_streams { " of the stream default" } else { "" };
     let mut lines = vec![
         format!("node         {node} of \"{}\", generation {number}", identity.cluster_name),
         format!("term         {}, voted for {vote}", hard_state.term),
         format!("members      {}", describe_members(members)),
         format!("log          up to entry {}, which is of term {}", last.index, last.term),
-        format!("records      {last_seq}, of which {committed_seq} are known to be committed"),
+        format!("records      {last_seq}{of}, of which {committed_seq} are known to be committed"),
     ];
     if identity.state == IdentityState::Quarantined {
         lines.push(
@@ -150,7 +151,7 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
         ));
     }
     lines.push(format!(
-        "- whatever was acknowledged after record {last_seq} is gone for good, and its numbers are \
+        "- whatever was acknowledged after record {last_seq}{of} is gone for good, and its numbers are \
          given to other records;"
     ));
     if *has_streams {
