@@ -26,11 +26,14 @@ const CODEC: i16 = 0x07;
 const TRANSACTIONAL_OR_CONTROL: i16 = 0x30;
 /// The memory of a header without its content, in bytes. It takes only two on the wire.
 const HEADER_BYTES: usize = size_of::<Header>();
+/// A batch has one header for so many bytes of its limit. By default, that admits the megabyte that clients
+/// send, even if names and values have one byte each.
+const BYTES_PER_HEADER: usize = 32;
 
 /// The limits of one batch.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchLimits {
-    /// The size of its records without compression. The memory of their headers has the same limit.
+    /// The size of its records without compression. It also limits the number of their headers.
     pub bytes_max: usize,
     /// The number of its records.
     pub records_max: usize,
@@ -144,12 +147,14 @@ impl RawBatch {
         } else {
             (self.records, 0)
         };
-        let headers_max = bytes_max / HEADER_BYTES;
+        let headers_max = bytes_max / BYTES_PER_HEADER;
         let mut parser = Parser { owner: &owner, first_ms: self.first_ms, headers_max, headers: 0 };
         let (mut rest, mut records) = (&owner[..], Vec::with_capacity(self.count.min(owner.len())));
         records.extend((0..self.count).map_while(|_| parser.record(&mut rest)));
         if parser.headers > headers_max {
-            return Err(too_large());
+            let why =
+                format!("the batch has more than {headers_max} headers: send smaller batches");
+            return Err(Code::MessageTooLarge.because(why));
         }
         if records.len() < self.count || !rest.is_empty() {
             return Err(invalid(

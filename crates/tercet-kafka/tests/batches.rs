@@ -274,7 +274,7 @@ fn the_headers_of_all_records_share_one_limit() {
         let headers = vec![Header { name: String::new(), value: None }; count];
         StreamRecord { headers, ..record("") }
     };
-    let most = LIMITS.bytes_max / size_of::<Header>();
+    let most = LIMITS.bytes_max / 32;
     let full = [with(most - 1), with(1)];
     assert_eq!(decode(&encoded(&full)), Ok(as_new(&full)));
     assert_eq!(decode(&encoded(&[with(most), with(1)])), Err(Code::MessageTooLarge));

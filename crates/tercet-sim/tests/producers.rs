@@ -194,9 +194,9 @@ fn producers_lose_double_and_reorder_nothing() {
         }
         for round in 0..12 {
             if round % 2 == 1 {
-                cause_fault(&mut world, &mut random)
+                cause_fault(&mut world, &mut random);
             } else {
-                heal(&mut world)
+                heal(&mut world);
             }
             for _ in 0..20 + random.below(200) {
                 producers.iter_mut().for_each(|it| it.step(&mut world, &mut random, true));

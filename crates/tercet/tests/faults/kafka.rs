@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use rustix::process::{Pid, Signal, kill_process};
-use tercet_client::{ClusterUrl, Start};
+use tercet_client::Start;
 use tercet_lab::backend::GateChange;
 use tercet_testkit::Cluster;
 
@@ -56,12 +56,12 @@ impl Target {
     fn with_token(&self, dir: &Path, arguments: &str) -> anyhow::Result<Self> {
         let (file, authority) = (dir.join("demo.toml"), dir.join("ca.pem"));
         std::fs::write(&authority, told("ca", &file, &[])?)?;
-        let url = told("token", &file, &Vec::from_iter(arguments.split(' ')))?;
-        let url: ClusterUrl = url.parse().ok().context("tercet token prints a URL")?;
+        let token = told("token", &file, &Vec::from_iter(arguments.split(' ')))?;
         let mut target = self.clone();
-        target
-            .0
-            .extend([("KAFKA_CA", authority.display().to_string()), ("KAFKA_TOKEN", url.token)]);
+        target.0.extend([
+            ("KAFKA_CA", authority.display().to_string()),
+            ("KAFKA_TOKEN", token.trim().to_owned()),
+        ]);
         Ok(target)
     }
 
@@ -183,7 +183,7 @@ fn clients_log_in_and_keep_to_their_rights() {
     let config = format!("--config={}", dir.path().join("demo.toml").display());
     on_three_with(name, 1, &[&config], |cluster, _| {
         let plain = Target::start(cluster)?;
-        plain.with_token(dir.path(), "--name=ops --may=operate")?.run_suite()?;
+        plain.with_token(dir.path(), "--name=ops --may=operate --bearer")?.run_suite()?;
 
         let shop = plain.with_token(dir.path(), "--name=shop --may=append,read --prefix=shop.")?;
         let reader = plain.with_token(dir.path(), "--name=reader --may=read")?;

@@ -91,7 +91,8 @@ impl Client {
             );
             return Err(Code::InvalidReplicationFactor.because(why));
         }
-        let create = Some(settings::retention_of(&topic.configs, false, voters)?);
+        let limits = &self.context.intake.limits;
+        let create = Some(settings::retention_of(&topic.configs, false, voters, limits)?);
         if exists {
             return Err(
                 Code::TopicAlreadyExists.because(format!("the topic {name} exists already"))
@@ -238,8 +239,9 @@ impl Client {
             return Err(Code::InvalidConfig
                 .because("no setting of a topic is a list here: set or delete it"));
         }
+        let (voters, of_node) = (self.voters().await?, &self.context.intake.limits);
         let limits =
-            settings::retention_of(&change.configs, change.is_incremental, self.voters().await?)?;
+            settings::retention_of(&change.configs, change.is_incremental, voters, of_node)?;
         if validate_only {
             return self
                 .partitions_of(&name)

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use tercet_client::{ApiError, Reason};
+use tercet_client::{ApiError, ClusterUrl, Reason};
 use tercet_kafka::cluster::Login;
 use tercet_kafka::{Code, Header, Request, Response, decode};
 use tercet_replica::ClientName;
@@ -143,7 +143,11 @@ async fn authenticate(
     };
     // A node that needs no TLS needs no token either, as on its client port.
     if !matches!(arrival.proof, Proof::Plain) {
-        let token = login.password().map(|token| Proof::Token(token.trim().to_owned()));
+        // Without `--bearer`, `tercet token` prints a URL that holds the token.
+        let token_in = |text: &str| {
+            text.parse::<ClusterUrl>().map_or_else(|_| text.trim().to_owned(), |url| url.token)
+        };
+        let token = login.password().map(|password| Proof::Token(token_in(password)));
         arrival.proof = token.unwrap_or(Proof::Unreadable("this is no message of SASL PLAIN"));
     }
     let client = admit(port, arrival);

@@ -56,7 +56,9 @@ impl Input {
                         .to_owned()
                 }
                 _ => {
-                    format!("a request of {length} bytes; {bytes_max} are allowed (limits.request)")
+                    format!(
+                        "a request of {length} bytes, where {bytes_max} are allowed: send smaller batches"
+                    )
                 }
             };
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));

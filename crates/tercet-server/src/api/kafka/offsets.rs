@@ -71,7 +71,10 @@ impl Client {
                             error.reason,
                             Reason::TooMany | Reason::Future | Reason::UpgradeNeeded
                         ) {
-                            self.log(&error.message);
+                            self.log(&format_args!(
+                                "a commit of the group {}: {}",
+                                of.group, error.message
+                            ));
                         }
                         (error.stream().map(str::to_owned), group_code(&refusal_of(error)))
                     }

@@ -109,7 +109,7 @@ impl Pipeline {
                         Err(error) => {
                             fence.close();
                             is_last = true;
-                            Err(client.confirmed(refusal_of(error), term).await)
+                            Err(client.refusal_of_batch(error, term).await)
                         }
                     },
                     Err(refusal) => Err(refusal),
@@ -178,7 +178,14 @@ fn reply(acks: i16, offsets: Topics<Result<u64, Refusal>>, is_last: bool) -> Rep
 impl Client {
     /// Returns the refusal of a batch that was submitted in this term. A deposed leader lacks the producer's
     /// last batches, and its "out of order" would end the producer, or make it write them twice.
-    async fn confirmed(&self, refusal: Refusal, term: u64) -> Refusal {
+    async fn refusal_of_batch(&self, error: ApiError, term: u64) -> Refusal {
+        if matches!(
+            error.reason,
+            Reason::DiskFull | Reason::TooMany | Reason::TooLarge | Reason::UpgradeNeeded
+        ) {
+            self.log(&error.message);
+        }
+        let refusal = refusal_of(error);
         if refusal.code != Code::OutOfOrderSequenceNumber {
             return refusal;
         }

@@ -15,6 +15,7 @@ use crate::operations::millis;
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
 const MIN_REPLICAS: &str = "min.insync.replicas";
+const MESSAGE_BYTES: &str = "max.message.bytes";
 /// The settings that cannot be changed, with the values that are accepted. The first is the true one.
 const FIXED: [(&str, &[&str]); 4] = [
     ("cleanup.policy", &["delete"]),
@@ -29,6 +30,7 @@ pub(super) fn retention_of(
     configs: &Configs,
     is_incremental: bool,
     voters: usize,
+    limits: &Limits,
 ) -> Result<Retention, Refusal> {
     let unnamed = (!is_incremental).then_some(0);
     let (mut age_ms, mut bytes) = (unnamed, unnamed);
@@ -58,6 +60,13 @@ pub(super) fn retention_of(
             (MIN_REPLICAS, ..) => {
                 return Err(refuse(&format!("it is always a majority, here {}", quorum(voters))));
             }
+            (MESSAGE_BYTES, Some(value), _) if value.parse() == Ok(limits.value_bytes_max) => {}
+            (MESSAGE_BYTES, ..) => {
+                let bytes = limits.value_bytes_max;
+                return Err(refuse(&format!(
+                    "it is {bytes} for all topics (limits.value of the nodes)"
+                )));
+            }
             _ => {
                 return Err(refuse(
                     "only retention.ms and retention.bytes can be set: leave this out",
@@ -80,7 +89,7 @@ pub(super) fn of_topic(retention: Retention, voters: usize, limits: &Limits) -> 
         limit(RETENTION_MS, retention.age.map(millis)),
         limit(RETENTION_BYTES, retention.bytes),
         fixed(MIN_REPLICAS, quorum(voters).to_string()),
-        fixed("max.message.bytes", limits.value_bytes_max.to_string()),
+        fixed(MESSAGE_BYTES, limits.value_bytes_max.to_string()),
     ];
     settings.extend(FIXED.map(|(name, accepted)| fixed(name, accepted[0].to_owned())));
     settings
@@ -91,7 +100,12 @@ mod tests {
     use super::*;
 
     fn change(name: &str, value: Option<&str>, is_incremental: bool) -> Result<Retention, Refusal> {
-        retention_of(&vec![(name.to_owned(), value.map(str::to_owned))], is_incremental, 3)
+        retention_of(
+            &vec![(name.to_owned(), value.map(str::to_owned))],
+            is_incremental,
+            3,
+            &Limits::default(),
+        )
     }
 
     #[test]
@@ -103,7 +117,13 @@ mod tests {
         assert_eq!(change(RETENTION_MS, Some("0"), false), limits(Some(1), Some(0)));
         assert_eq!(change(RETENTION_BYTES, Some("-1"), true), limits(None, Some(0)));
         assert_eq!(change(RETENTION_BYTES, None, true), limits(None, Some(0)));
-        assert_eq!(change(MIN_REPLICAS, Some("2"), true), limits(None, None));
+    }
+
+    #[test]
+    fn each_setting_that_is_described_is_accepted() {
+        for Setting { name, value, .. } in of_topic(Retention::default(), 3, &Limits::default()) {
+            assert!(change(name, Some(&value), true).is_ok(), "{name} = {value}");
+        }
     }
 
     #[test]
@@ -112,6 +132,7 @@ mod tests {
             ("cleanup.policy", "compact,delete", "no compacted topics"),
             ("message.timestamp.type", "LogAppendTime", "always CreateTime"),
             (MIN_REPLICAS, "3", "here 2"),
+            (MESSAGE_BYTES, "5000000", "limits.value"),
             (RETENTION_MS, "7d", "whole number"),
             (RETENTION_MS, "-2", "whole number"),
             ("segment.ms", "1000", "leave this out"),
