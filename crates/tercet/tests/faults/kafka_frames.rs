@@ -179,9 +179,12 @@ fn a_node_without_a_leader_refuses_connections() {
     on_three_with("a_node_without_a_leader_refuses_connections", 1, &["--lab"], |cluster, _| {
         let (leader, addresses) = start(cluster)?;
         let (mut gates, address) = (Gates::of(cluster)?, &addresses[leader - 1]);
+        let mut idle = send(address, &[produce(-1, 0, &batch(1))])?;
+        ensure!(next_code(&mut idle)? == Some(0));
         let others = || (1..=3).filter(|id| *id != leader);
         others().try_for_each(|id| gates.change(id, GateChange::Cut(node(leader)?)))?;
         await_port(cluster, address, false)?;
+        ensure!(next_code(&mut idle)?.is_none());
         others().try_for_each(|id| gates.change(id, GateChange::Heal))?;
         await_port(cluster, address, true)?;
         ensure!(next_code(&mut send(address, &[produce(-1, 0, &batch(1))])?)?.is_some());

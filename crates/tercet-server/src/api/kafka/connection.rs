@@ -38,7 +38,7 @@ type Arrived = (Header, Request, Reservation);
 /// A request that waits for its turn, or `None` for the end of the connection.
 type Queued = Option<(Header, BoxFuture<'static, Reply>)>;
 
-/// Serves a client until it leaves, breaks the protocol, or loses its right.
+/// Serves a client until it leaves, breaks the protocol or loses its right, or until the port closes.
 pub(in crate::api) async fn serve(port: Arc<Port>, socket: Box<dyn Socket>, mut arrival: Arrival) {
     let (mut input, mut output) = frames::split(socket, &arrival.connection);
     let served = async {
@@ -49,6 +49,7 @@ pub(in crate::api) async fn serve(port: Arc<Port>, socket: Box<dyn Socket>, mut 
             refused = port.context.node.guard.clone().until_refused(arrival.proof.clone()) => {
                 Err(invalid(refused.message))
             }
+            () = port.closed() => Ok(()),
             ended = send_responses(&mut output, queued) => ended,
             ended = take_requests(client, first, &mut input, queue) => Err(ended),
         }

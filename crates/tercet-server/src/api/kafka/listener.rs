@@ -32,16 +32,16 @@ pub(in crate::api) struct Listener {
     port: Arc<Port>,
     address: SocketAddr,
     socket: Socket,
-    is_wanted: watch::Receiver<bool>,
+    is_open: watch::Receiver<bool>,
     has_warned: bool,
 }
 
 impl Listener {
     pub(in crate::api) fn start(listener: TcpListener, context: Context) -> io::Result<Self> {
-        let (address, (sender, is_wanted)) = (listener.local_addr()?, watch::channel(true));
+        let (address, (sender, is_open)) = (listener.local_addr()?, watch::channel(true));
         tokio::spawn(watch_node(context.node.clone(), sender));
-        let (port, socket) = (Port::start(context), Socket::Open(listener));
-        Ok(Self { port, address, socket, is_wanted, has_warned: false })
+        let (port, socket) = (Port::start(context, is_open.clone()), Socket::Open(listener));
+        Ok(Self { port, address, socket, is_open, has_warned: false })
     }
 
     /// Returns the next connection. The call may be cancelled.
@@ -49,11 +49,11 @@ impl Listener {
         &mut self,
     ) -> (io::Result<(TcpStream, SocketAddr)>, Arc<Port>) {
         loop {
-            let is_wanted = *self.is_wanted.borrow_and_update();
-            match (&mut self.socket, is_wanted) {
+            let is_open = *self.is_open.borrow_and_update();
+            match (&mut self.socket, is_open) {
                 (Socket::Open(listener), true) => tokio::select! {
                     accepted = listener.accept() => return (accepted, Arc::clone(&self.port)),
-                    Ok(()) = self.is_wanted.changed() => {}
+                    Ok(()) = self.is_open.changed() => {}
                 },
                 (Socket::Open(_), false) => {
                     // The listener must be gone before its address is bound again.
@@ -68,7 +68,7 @@ impl Listener {
                     self.open(socket).await;
                 }
                 (Socket::Closed(_), false) => {
-                    if self.is_wanted.changed().await.is_err() {
+                    if self.is_open.changed().await.is_err() {
                         std::future::pending::<()>().await;
                     }
                 }
@@ -101,15 +101,15 @@ fn bound(address: SocketAddr) -> io::Result<TcpSocket> {
     socket.bind(address).map(|()| socket)
 }
 
-/// Publishes whether clients should come. An election does not turn them away: their backoff would outlast it.
-async fn watch_node(node: NodeHandle, is_wanted: watch::Sender<bool>) {
+/// Publishes whether clients should come, until the node stops. An election does not turn them away: their backoff would outlast it.
+async fn watch_node(node: NodeHandle, is_open: watch::Sender<bool>) {
     let (mut progress, has_leader) =
         (node.progress(), |it: &Progress| it.serving && it.leader.is_some());
-    while !is_wanted.is_closed() {
+    while !progress.borrow().stopping {
         let is_led =
             tokio::time::timeout(BARRIER_TIMEOUT, progress.wait_for(has_leader)).await.is_ok();
         let is_current = is_led && keeps_up(&node).await;
-        is_wanted.send_if_modified(|old| std::mem::replace(old, is_current) != is_current);
+        is_open.send_if_modified(|old| std::mem::replace(old, is_current) != is_current);
         if is_led {
             tokio::time::sleep(CHECK_EVERY).await;
         }

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use tercet_client::ApiError;
 use tercet_kafka::{Code, Header, Refusal, Request, Response, Topics};
 use tercet_replica::{Name, StreamInfo};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 pub(super) use self::connection::serve;
 use self::errors::refusal_of;
@@ -48,14 +48,23 @@ pub(super) struct Port {
     /// The right to exceed the budget by the batches of one request. Without it, requests that have arrived
     /// could fill the budget, and none could be decoded.
     overdraft: Arc<Semaphore>,
+    /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
+    is_open: watch::Receiver<bool>,
 }
 
 impl Port {
-    fn start(context: Context) -> Arc<Self> {
-        let port =
-            Arc::new(Self { context, groups: Groups::new(), overdraft: Semaphore::new(1).into() });
+    fn start(context: Context, is_open: watch::Receiver<bool>) -> Arc<Self> {
+        let (groups, overdraft) = (Groups::new(), Semaphore::new(1).into());
+        let port = Arc::new(Self { context, groups, overdraft, is_open });
         tokio::spawn(groups::keep_time(Arc::clone(&port)));
         port
+    }
+
+    /// Completes when this node turns its clients away. One that stops still answers what it can.
+    async fn closed(&self) {
+        if self.is_open.clone().wait_for(|is_open| !is_open).await.is_err() {
+            std::future::pending::<()>().await;
+        }
     }
 }
 
