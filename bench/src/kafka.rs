@@ -1,6 +1,5 @@
-//! Measures librdkafka, in the program `kcat`, next to the Rust client, and through the loss of the leader.
+//! Measures librdkafka next to the Rust client, and through the loss of the leader.
 
-use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -26,15 +25,15 @@ const KILLS: u32 = 20;
 #[derive(Clone, Copy)]
 enum Contender {
     Rust { in_flight: u64 },
-    Kcat { is_idempotent: bool },
+    Librdkafka { is_idempotent: bool },
 }
 
 /// With idempotence, librdkafka has one batch of a partition in flight, whatever `max.in.flight` says.
 const CONTENDERS: [Contender; 4] = [
     Contender::Rust { in_flight: 5 },
-    Contender::Kcat { is_idempotent: false },
+    Contender::Librdkafka { is_idempotent: false },
     Contender::Rust { in_flight: 1 },
-    Contender::Kcat { is_idempotent: true },
+    Contender::Librdkafka { is_idempotent: true },
 ];
 
 /// Starts a cluster with an empty topic, and returns it with the list of its brokers.
@@ -94,15 +93,28 @@ fn with_rust(cluster: &Cluster, in_flight: u64) -> anyhow::Result<[f64; 2]> {
 }
 
 /// Does the same with librdkafka.
-fn with_kcat(cluster: &Cluster, brokers: &str, is_idempotent: bool) -> anyhow::Result<[f64; 2]> {
-    let lines = cluster.dir().join("lines");
-    fs::write(&lines, format!("{}\n", "x".repeat(VALUE_BYTES)).repeat(usize::try_from(RECORDS)?))?;
-    fs::File::open(&lines)?.sync_all()?;
-    let (batch, file) =
-        (format!("-Xbatch.num.messages={BATCH_RECORDS}"), format!("{}", lines.display()));
-    let idempotence = format!("-Xenable.idempotence={is_idempotent}");
-    let written = rate(|| run_kcat(brokers, &["-P", &idempotence, &batch, "-l", &file]))?;
-    ensure!(next_seq(cluster)? == RECORDS + 1, "kcat has not written all records");
+fn with_librdkafka(
+    cluster: &Cluster,
+    brokers: &str,
+    is_idempotent: bool,
+) -> anyhow::Result<[f64; 2]> {
+    let mut producer = Command::new("python3");
+    producer.args(["-c", include_str!("producer.py"), TOPIC]);
+    producer.args(
+        [RECORDS / BATCH_RECORDS, BATCH_RECORDS, VALUE_BYTES as u64].map(|it| it.to_string()),
+    );
+    producer.arg(format!("bootstrap.servers={brokers}"));
+    producer.arg(format!("batch.num.messages={BATCH_RECORDS}"));
+    producer.arg(format!("enable.idempotence={is_idempotent}"));
+    let output = producer.stderr(Stdio::inherit()).output().context("this figure needs python3")?;
+    ensure!(
+        output.status.success(),
+        "the producer ({}); it needs the library of kcat",
+        output.status
+    );
+    let seconds = String::from_utf8(output.stdout)?.trim().parse()?;
+    let written = per_second(RECORDS as f64, Duration::from_secs_f64(seconds));
+    ensure!(next_seq(cluster)? == RECORDS + 1, "librdkafka has not written all records");
     write_back(cluster)?;
     // With its default queue, the library pauses for up to a second whenever it is ahead of its program.
     let queue = ["-Xqueued.min.messages=10000000", "-Xqueued.max.messages.kbytes=1000000"];
@@ -123,7 +135,9 @@ pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<
             let (cluster, brokers) = started(program)?;
             let rates = match CONTENDERS[at] {
                 Contender::Rust { in_flight } => with_rust(&cluster, in_flight),
-                Contender::Kcat { is_idempotent } => with_kcat(&cluster, &brokers, is_idempotent),
+                Contender::Librdkafka { is_idempotent } => {
+                    with_librdkafka(&cluster, &brokers, is_idempotent)
+                }
             }?;
             written[at].push(rates[0]);
             read[at].push(rates[1]);
@@ -136,13 +150,13 @@ pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<
         rates.iter().for_each(|rate| runs.add(*rate));
         runs.cell()
     };
-    for (what, kcat, rust) in [
+    for (what, librdkafka, rust) in [
         ("producer; Rust with five batches in flight", &written[1], &written[0]),
         ("idempotent producer; Rust with one", &written[3], &written[2]),
         ("idempotent producer; Rust with five", &written[3], &written[0]),
         ("consumer", &read[1], &read[0]),
     ] {
-        table.row([what.into(), cell(kcat), cell(rust), paired_ratio(kcat, rust)]);
+        table.row([what.into(), cell(librdkafka), cell(rust), paired_ratio(librdkafka, rust)]);
     }
     table.print();
     Ok(())

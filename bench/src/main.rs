@@ -113,7 +113,7 @@ enum Figure {
     SparseRead,
     /// Memory and the time of a start with 30,000 streams
     ManyStreams,
-    /// Records per second of librdkafka next to those of the Rust client; it needs kcat
+    /// Records per second of librdkafka next to those of the Rust client; it needs kcat and Python
     Kafka,
     /// Time from the loss of the leader to the next record of librdkafka; it needs kcat
     KafkaFailover,
