@@ -101,7 +101,8 @@ fn bound(address: SocketAddr) -> io::Result<TcpSocket> {
     socket.bind(address).map(|()| socket)
 }
 
-/// Publishes whether clients should come, until the node stops. An election does not turn them away: their backoff would outlast it.
+/// Publishes whether clients should come, until the node stops. An election does not turn them away: their
+/// backoff would outlast it.
 async fn watch_node(node: NodeHandle, is_open: watch::Sender<bool>) {
     let (mut progress, has_leader) =
         (node.progress(), |it: &Progress| it.serving && it.leader.is_some());
