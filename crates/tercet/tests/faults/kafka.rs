@@ -121,9 +121,12 @@ impl Script {
         Ok(writeln!(self.child.stdin.as_mut().context("it is a pipe")?, "{count}")?)
     }
 
-    /// Waits until all are acknowledged, and returns the sum of all offsets so far.
-    fn acknowledged(&self) -> anyhow::Result<u64> {
-        Ok(self.lines.recv_timeout(TIMEOUT).context("the producer has failed")?.parse()?)
+    /// Waits until all are acknowledged. Returns the sum of all offsets so far, and the records without one,
+    /// each as its partition and its value.
+    fn acknowledged(&self) -> anyhow::Result<(u64, BTreeSet<String>)> {
+        let line = self.lines.recv_timeout(TIMEOUT).context("the producer has failed")?;
+        let mut parts = line.split(',');
+        Ok((parts.next().unwrap_or_default().parse()?, parts.map(str::to_owned).collect()))
     }
 }
 
@@ -211,10 +214,13 @@ fn clients_log_in_and_keep_to_their_rights() {
 }
 
 /// Checks that each partition has the records of each producer once and in order. Returns the number and the
-/// sum of the offsets of each producer.
-async fn read_orders(cluster: &Cluster) -> anyhow::Result<BTreeMap<String, (u64, u64)>> {
+/// sum of the offsets of each producer. The sum leaves out the `untold` records.
+async fn read_orders(
+    cluster: &Cluster,
+    untold: &BTreeSet<String>,
+) -> anyhow::Result<BTreeMap<String, (u64, u64)>> {
     let mut totals = BTreeMap::<String, (u64, u64)>::new();
-    for stream in (0..6).map(stream_of) {
+    for (partition, stream) in (0..6).map(|partition| (partition, stream_of(partition))) {
         let mut reader = cluster.client().stream(&stream).read(Start::First).await?;
         let mut next = BTreeMap::<String, u64>::new();
         while let Some(record) = reader.next().await? {
@@ -228,7 +234,10 @@ async fn read_orders(cluster: &Cluster) -> anyhow::Result<BTreeMap<String, (u64,
             );
             *due += 1;
             let (count, offsets) = totals.entry(producer.to_owned()).or_default();
-            (*count, *offsets) = (*count + 1, *offsets + record.seq - 1);
+            *count += 1;
+            if !untold.contains(&format!("{partition} {value}")) {
+                *offsets += record.seq - 1;
+            }
         }
     }
     Ok(totals)
@@ -248,7 +257,7 @@ fn idempotent_producers_lose_and_double_nothing() {
         target.call("confluent.create('orders', 6, {}); confluent.create('ballast', 1, {'retention.bytes': '3000000'})")?;
         let mut producers =
             [target.spawn(&["producer.py", "a"])?, target.spawn(&["producer.py", "b"])?];
-        let mut told = [0; 2];
+        let (mut told, mut untold) = ([0; 2], BTreeSet::new());
         run.variants(10);
         while run.again() {
             let leader = cluster.await_leader()?;
@@ -276,7 +285,11 @@ fn idempotent_producers_lose_and_double_nothing() {
                     gates.change(leader, GateChange::Cut(node(id)?))
                 })?,
             }
-            told = [producers[0].acknowledged()?, producers[1].acknowledged()?];
+            for (producer, sum) in producers.iter().zip(&mut told) {
+                let (offsets, without) = producer.acknowledged()?;
+                *sum = offsets;
+                untold.extend(without);
+            }
             if run.begun % 5 >= 3 {
                 (1..=3).try_for_each(|id| gates.change(id, GateChange::Heal))?;
             }
@@ -285,7 +298,7 @@ fn idempotent_producers_lose_and_double_nothing() {
         }
         let count = run.begun * RECORDS;
         let expected = [("a".to_owned(), (count, told[0])), ("b".to_owned(), (count, told[1]))];
-        let found = cluster.run(read_orders(cluster))?;
+        let found = cluster.run(read_orders(cluster, &untold))?;
         ensure!(
             found == BTreeMap::from(expected),
             "{found:?}; {count} were acknowledged, with the offsets {told:?}"
@@ -294,7 +307,7 @@ fn idempotent_producers_lose_and_double_nothing() {
             run.begun < 10 || cluster.data(1).join("wal/head").exists(),
             "the log was never cleaned"
         );
-        run.note(format!("{} records", 2 * count));
+        run.note(format!("{} records, {} of them without an offset", 2 * count, untold.len()));
         Ok(())
     });
 }
