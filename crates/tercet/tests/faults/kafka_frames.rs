@@ -148,22 +148,24 @@ fn no_batch_overtakes_a_refused_one() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
-fn only_a_confirmed_leader_says_out_of_order() {
-    on_three_with("only_a_confirmed_leader_says_out_of_order", 1, &["--lab"], |cluster, _| {
+fn only_a_lasting_gap_is_out_of_order() {
+    on_three_with("only_a_lasting_gap_is_out_of_order", 1, &["--lab"], |cluster, _| {
         let (leader, addresses) = start(cluster)?;
         let code_of = |sequence| {
             next_code(&mut send(&addresses[leader - 1], &[produce(-1, 0, &numbered(sequence)?)])?)
         };
-        ensure!(
-            [code_of(0)?, code_of(2)?] == [Some(0), Some(Code::OutOfOrderSequenceNumber as i16)]
-        );
+        let (retry, gap) =
+            (Code::NotLeaderOrFollower as i16, Code::OutOfOrderSequenceNumber as i16);
+        for (sequence, code) in [(0, 0), (2, retry), (1, 0), (2, 0), (4, retry), (4, gap)] {
+            ensure!(code_of(sequence)? == Some(code), "{sequence} does not get {code}");
+        }
         // Another leader could have the batch between.
         let mut gates = Gates::of(cluster)?;
         for id in (1..=3).filter(|id| *id != leader) {
             gates.change(leader, GateChange::Cut(node(id)?))?;
         }
-        let code = code_of(2)?;
-        ensure!(code == Some(Code::NotLeaderOrFollower as i16), "{code:?}");
+        let code = code_of(4)?;
+        ensure!(code == Some(retry), "{code:?}");
         Ok(())
     });
 }

@@ -11,6 +11,7 @@ mod connection;
 mod errors;
 mod fetch;
 mod frames;
+mod gaps;
 mod groups;
 mod listener;
 mod metadata;
@@ -30,6 +31,7 @@ use tokio::sync::{Semaphore, watch};
 
 pub(super) use self::connection::serve;
 use self::errors::refusal_of;
+use self::gaps::Gaps;
 use self::groups::Groups;
 pub(super) use self::listener::Listener;
 use super::{Context, rights};
@@ -45,6 +47,7 @@ const BARRIER_TIMEOUT: Duration = Duration::from_millis(1500);
 pub(super) struct Port {
     context: Context,
     groups: Groups,
+    gaps: Gaps,
     /// The right to exceed the budget by the batches of one request. Without it, requests that have arrived
     /// could fill the budget, and none could be decoded.
     overdraft: Arc<Semaphore>,
@@ -55,7 +58,7 @@ pub(super) struct Port {
 impl Port {
     fn start(context: Context, is_open: watch::Receiver<bool>) -> Arc<Self> {
         let (groups, overdraft) = (Groups::new(), Semaphore::new(1).into());
-        let port = Arc::new(Self { context, groups, overdraft, is_open });
+        let port = Arc::new(Self { context, groups, gaps: Gaps::default(), overdraft, is_open });
         tokio::spawn(groups::keep_time(Arc::clone(&port)));
         port
     }

@@ -14,6 +14,7 @@ use tercet_replica::{Action, Fence, Name, Operation, RequestId, Submitted, Unlis
 use tokio::sync::{Semaphore, oneshot};
 
 use super::errors::{group_code, refusal_of};
+use super::gaps::Attempt;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::api::rights;
 use crate::budget::Reservation;
@@ -94,7 +95,9 @@ impl Pipeline {
         let (memory, taken) =
             (Arc::new(memory), client.node().budget.take_anyway(proposals.len() * ANSWER_BYTES));
         let term = client.node().progress.borrow().term;
-        let submit = |proposal| client.submit_fenced(proposal, &self.fence, &memory);
+        let submit = |proposal| {
+            (attempt_of(&proposal, term), client.submit_fenced(proposal, &self.fence, &memory))
+        };
         let answers: Vec<_> = proposals.into_iter().map(|proposal| proposal.map(submit)).collect();
         let deadline = client.context.intake.deadline(begun, Some(timeout.max(TIMEOUT_MIN)));
         let (fence, unanswered, mut is_last) =
@@ -104,12 +107,12 @@ impl Pipeline {
             let (_held, mut offsets) = ((unanswered, taken), Vec::new());
             for answer in answers {
                 offsets.push(match answer {
-                    Ok(answer) => match answer.get(deadline).await {
+                    Ok((attempt, answer)) => match answer.get(deadline).await {
                         Ok(done) => Ok(done.results[0] - 1),
                         Err(error) => {
                             fence.close();
                             is_last = true;
-                            Err(client.refusal_of_batch(error, term).await)
+                            Err(client.refusal_of_batch(error, attempt).await)
                         }
                     },
                     Err(refusal) => Err(refusal),
@@ -167,6 +170,13 @@ impl Pipeline {
     }
 }
 
+fn attempt_of(proposal: &Proposal, term: u64) -> Option<Attempt> {
+    let Some(RequestId::Unlisted(Unlisted::Batch(sequence))) = proposal.request else {
+        return None;
+    };
+    Some(Attempt { term, sequence, stream: proposal.operations.first()?.stream.clone() })
+}
+
 /// A client that wants no response learns of an error only by the end of its connection.
 fn reply(acks: i16, offsets: Topics<Result<u64, Refusal>>, is_last: bool) -> Reply {
     if acks == 0 {
@@ -176,9 +186,7 @@ fn reply(acks: i16, offsets: Topics<Result<u64, Refusal>>, is_last: bool) -> Rep
 }
 
 impl Client {
-    /// Returns the refusal of a batch that was submitted in this term. A deposed leader lacks the producer's
-    /// last batches, and its "out of order" would end the producer, or make it write them twice.
-    async fn refusal_of_batch(&self, error: ApiError, term: u64) -> Refusal {
+    async fn refusal_of_batch(&self, error: ApiError, attempt: Option<Attempt>) -> Refusal {
         if matches!(
             error.reason,
             Reason::DiskFull | Reason::TooMany | Reason::TooLarge | Reason::UpgradeNeeded
@@ -186,13 +194,10 @@ impl Client {
             self.log(&error.message);
         }
         let refusal = refusal_of(error);
-        if refusal.code != Code::OutOfOrderSequenceNumber {
-            return refusal;
+        match attempt.filter(|_| refusal.code == Code::OutOfOrderSequenceNumber) {
+            Some(attempt) => self.refusal_of_gap(refusal, attempt).await,
+            None => refusal,
         }
-        if self.barrier().await.is_ok() && self.node().progress.borrow().term == term {
-            return self.logged(refusal);
-        }
-        Code::NotLeaderOrFollower.because("this node may not lead any more")
     }
 
     /// Hands a submit to this node's driver at once. The driver gets them in the order of the calls.
