@@ -1,7 +1,7 @@
 //! Decides when a producer hears that its batch is out of order.
 //!
 //! librdkafka then raises its epoch, and sends the batches whose outcome it does not know as new ones, in all
-//! partitions. Those that were written are doubled. So that answer is kept for a gap that no retry closes.
+//! partitions. It doubles the ones that were written. So only a gap that no retry closes gets this answer.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
