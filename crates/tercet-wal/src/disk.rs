@@ -76,6 +76,14 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Returns the file system's error. No part of the file remains.
     fn create_zeroed(&mut self, name: &str, bytes: u64) -> io::Result<Self::File>;
+    /// Does the same as [`Self::create_zeroed`], but may only allocate the space. That saves writing the
+    /// zeros, and each sync of new data then writes metadata, too.
+    ///
+    /// # Errors
+    /// Returns the file system's error. No part of the file remains.
+    fn create_allocated(&mut self, name: &str, bytes: u64) -> io::Result<Self::File> {
+        self.create_zeroed(name, bytes)
+    }
     /// Removes a file.
     ///
     /// # Errors

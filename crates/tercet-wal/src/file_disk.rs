@@ -210,21 +210,11 @@ fn with_descriptor(open: impl Fn() -> io::Result<File>) -> io::Result<File> {
     })
 }
 
-/// Creates a file of zeros and makes it and its directory entry durable. Once the log
-/// waits for the file, there are no syncs of the log to make way for, and one sync is enough.
-fn make_zeroed(path: &Path, bytes: u64, is_awaited: &AtomicBool) -> io::Result<File> {
+/// Creates a file, lets `fill` give it its length, and makes it and its directory entry durable.
+fn make_file(path: &Path, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<File> {
     let make = || {
         let file = open_file(options(true).truncate(true), path)?;
-        let zeros = vec![0; ZEROS_BYTES];
-        let mut at = 0;
-        while at < bytes {
-            let length = (bytes - at).min(ZEROS_BYTES as u64);
-            file.write_all_at(&zeros[..usize::try_from(length).expect("256 KiB")], at)?;
-            if !is_awaited.load(Ordering::Relaxed) {
-                file.sync_data()?;
-            }
-            at += length;
-        }
+        fill(&file)?;
         file.sync_all()?;
         sync_path(path.parent().expect("a file has a folder"))?;
         Ok(file)
@@ -233,6 +223,22 @@ fn make_zeroed(path: &Path, bytes: u64, is_awaited: &AtomicBool) -> io::Result<F
         // An incomplete file is useless and takes space, which may be what is missing.
         let _ = fs::remove_file(path);
     })
+}
+
+/// Fills a file with zeros. Once the log waits for the file, there are no syncs of the log to make way
+/// for, and one sync is enough.
+fn write_zeros(file: &File, bytes: u64, is_awaited: &AtomicBool) -> io::Result<()> {
+    let zeros = vec![0; ZEROS_BYTES];
+    let mut at = 0;
+    while at < bytes {
+        let length = (bytes - at).min(ZEROS_BYTES as u64);
+        file.write_all_at(&zeros[..usize::try_from(length).expect("256 KiB")], at)?;
+        if !is_awaited.load(Ordering::Relaxed) {
+            file.sync_data()?;
+        }
+        at += length;
+    }
+    Ok(())
 }
 
 impl Disk for FileDisk {
@@ -261,7 +267,7 @@ impl Disk for FileDisk {
         let prepared = PreparedFile { done, is_awaited: Arc::default() };
         let is_awaited = Arc::clone(&prepared.is_awaited);
         let spawned = thread.spawn(move || {
-            let _ = made.send(make_zeroed(&path, bytes, &is_awaited));
+            let _ = made.send(make_file(&path, |file| write_zeros(file, bytes, &is_awaited)));
         });
         if spawned.is_ok() {
             self.shared.prepared().insert(name.to_owned(), prepared);
@@ -277,7 +283,20 @@ impl Disk for FileDisk {
             return Ok(file);
         }
         self.make_folder(name)?;
-        make_zeroed(&self.dir.join(name), bytes, &AtomicBool::new(true))
+        make_file(&self.dir.join(name), |file| write_zeros(file, bytes, &AtomicBool::new(true)))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn create_allocated(&mut self, name: &str, bytes: u64) -> io::Result<File> {
+        if self.shared.prepared().contains_key(name) {
+            return self.create_zeroed(name, bytes);
+        }
+        self.make_folder(name)?;
+        make_file(&self.dir.join(name), |file| {
+            // Not every file system can allocate. If space or the disk is the cause, the zeros fail, too.
+            rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes)
+                .or_else(|_| write_zeros(file, bytes, &AtomicBool::new(true)))
+        })
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {

@@ -320,6 +320,12 @@ fn a_prepared_file_is_the_one_that_is_used() {
     // No file was prepared, but one with this name exists.
     fs::write(&path, [7; 1000]).unwrap();
     is_zeroed(&disk.create_zeroed(&segment(2), length as u64).unwrap());
+    // A file that is only allocated reads the same, and has its space.
+    fs::write(&path, [7; 1000]).unwrap();
+    is_zeroed(&disk.create_allocated(&segment(2), length as u64).unwrap());
+    assert!(fs::metadata(&path).unwrap().blocks() * 512 >= length as u64);
+    disk.prepare(&segment(2), 1000);
+    is_zeroed(&disk.create_allocated(&segment(2), length as u64).unwrap());
 }
 
 /// A caller that needs a file before all its zeros are written waits for them.

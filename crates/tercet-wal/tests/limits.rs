@@ -210,11 +210,12 @@ fn a_segment_is_filled_up_to_the_room_for_votes() {
     }
 }
 
-/// A disk that records which files it was asked to prepare.
+/// A disk that records which files it was asked to prepare or to allocate.
 #[derive(Debug, Default)]
 struct Watched {
     disk: MemDisk,
     prepared: Vec<(String, u64)>,
+    allocated: Vec<String>,
 }
 
 impl Disk for Watched {
@@ -234,6 +235,11 @@ impl Disk for Watched {
 
     fn create_zeroed(&mut self, name: &str, bytes: u64) -> io::Result<MemFile> {
         self.disk.create_zeroed(name, bytes)
+    }
+
+    fn create_allocated(&mut self, name: &str, bytes: u64) -> io::Result<MemFile> {
+        self.allocated.push(name.to_owned());
+        self.disk.create_allocated(name, bytes)
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
@@ -281,6 +287,23 @@ fn the_next_segment_is_prepared_at_half_of_one() {
         let expected = if has_room { vec![next] } else { vec![] };
         assert_eq!(disk.prepared, expected, "has room: {has_room}");
     }
+}
+
+#[test]
+fn no_zeros_are_written_ahead_of_large_frames() {
+    let mut disk = Watched::default();
+    let options = WalOptions { segment_bytes: 1 << 20, ..small() };
+    let mut wal = Wal::create(&mut disk, options).unwrap();
+    let mut fill_up_to = |disk: &mut Watched, number, body_bytes| {
+        while disk.open(&segment(number)).unwrap().is_none() {
+            let next = entry(1, wal.last_index() + 1, &vec![1; body_bytes]);
+            write(&mut wal, disk, append(vec![next]));
+        }
+    };
+    fill_up_to(&mut disk, 3, 70_000);
+    assert_eq!((&disk.prepared, &disk.allocated), (&vec![], &vec![segment(2), segment(3)]));
+    fill_up_to(&mut disk, 4, 60_000);
+    assert_eq!((disk.prepared, disk.allocated.len()), (vec![(segment(4), 1 << 20)], 2));
 }
 
 /// Stages an entry that needs a new segment, and `later` while that is made. Returns the log after

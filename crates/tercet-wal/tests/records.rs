@@ -54,6 +54,10 @@ fn every_record_is_found() {
             }
             wal.stage(batch);
             wal.commit(&mut disk).unwrap();
+            // The locations that this caches must not outlive a later truncation.
+            if rng.one_in(100) {
+                check(&wal, &format!("seed {seed}, while it grows"));
+            }
         }
         check(&wal, &format!("seed {seed}"));
         drop(wal);

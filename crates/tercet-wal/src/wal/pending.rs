@@ -38,6 +38,8 @@ pub(super) struct SegmentWrite<F> {
     pub(super) header: SegmentHeader,
     /// The size to try if the disk has no space for that in the header.
     pub(super) bytes_min: u64,
+    /// Whether its space is only allocated, and not filled with zeros.
+    pub(super) is_allocated: bool,
     pub(super) follows: Follows<F>,
 }
 
@@ -187,7 +189,8 @@ impl<F: DiskFile> SegmentWrite<F> {
     }
 
     fn create<D: Disk<File = F>>(&self, disk: &mut D, name: &str) -> io::Result<F> {
-        let file = disk.create_zeroed(name, self.header.bytes)?;
+        let create = if self.is_allocated { D::create_allocated } else { D::create_zeroed };
+        let file = create(disk, name, self.header.bytes)?;
         file.write_at(&self.header.encode(), 0)?;
         Ok(file)
     }

@@ -1,5 +1,6 @@
 //! Reads of entries, and the search for the place of an entry in its segment.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,6 +12,9 @@ use crate::format::{Descriptor, ID_BYTES};
 use crate::recover;
 use crate::segment_index::{EntryLocation, ScannedDescriptors, SegmentContents, walk};
 
+/// The number of blocks of locations that are kept. With one, each reader would evict those of the others.
+const BLOCKS_MAX: usize = 8;
+
 /// The locations of consecutive entries in a sealed segment.
 #[derive(Debug)]
 struct LocationBlock {
@@ -21,11 +25,19 @@ struct LocationBlock {
     places: Vec<EntryLocation>,
 }
 
+impl LocationBlock {
+    /// Returns the locations from an entry on, if the block has it.
+    fn from(&self, segment: usize, index: u64) -> Option<&[EntryLocation]> {
+        let from = usize::try_from(index.checked_sub(self.first)?).ok()?;
+        self.places.get(from..).filter(|rest| self.segment == segment && !rest.is_empty())
+    }
+}
+
 /// The entry locations that were looked up last.
 #[derive(Debug, Default)]
 pub(super) struct LocationCache {
-    /// Locations that were read from descriptors.
-    walked: Option<LocationBlock>,
+    /// Locations that were read from descriptors, the latest first.
+    walked: VecDeque<LocationBlock>,
     /// All locations of a segment with corrupt descriptors. They were found by a scan of the whole
     /// segment.
     scanned: Option<LocationBlock>,
@@ -126,21 +138,17 @@ impl<D: Disk> Wal<D> {
         }
         let mut blocks = self.blocks.borrow_mut();
         let LocationCache { walked, scanned } = &mut *blocks;
-        let known = |block: &Option<LocationBlock>| {
-            let block = block.as_ref().filter(|block| block.segment == position)?;
-            let from = usize::try_from(first.checked_sub(block.first)?).ok()?;
-            block.places.get(from..).filter(|rest| !rest.is_empty()).map(<[EntryLocation]>::to_vec)
-        };
         let count_max = last - first + 1;
-        if let Some(rest) = known(scanned) {
-            return Ok((position, fitting(&rest, count_max, bytes_max).0.to_vec()));
+        if let Some(rest) = scanned.as_ref().and_then(|block| block.from(position, first)) {
+            return Ok((position, fitting(rest, count_max, bytes_max).0.to_vec()));
         }
         // A sequential reader usually finds its next entries in the cache, but perhaps not all of
         // them.
-        let mut places = known(walked).unwrap_or_default();
-        if let (found, false) = fitting(&places, count_max, bytes_max) {
+        let known = walked.iter().find_map(|block| block.from(position, first)).unwrap_or_default();
+        if let (found, false) = fitting(known, count_max, bytes_max) {
             return Ok((position, found.to_vec()));
         }
+        let mut places = known.to_vec();
         let points = &self.segments[position].points;
         let from = points.before(first + places.len() as u64);
         // Read the descriptors up to the point that covers `last` or `bytes_max`.
@@ -156,7 +164,9 @@ impl<D: Disk> Wal<D> {
         let block = match self.walk(position, from, to)? {
             Some(ScannedDescriptors { contents, .. }) => {
                 places.extend(contents.places);
-                walked.insert(LocationBlock { segment: position, first: block_first, places })
+                walked.truncate(BLOCKS_MAX - 1);
+                walked.push_front(LocationBlock { segment: position, first: block_first, places });
+                &walked[0]
             }
             None => {
                 let found = recover::scan_sealed(&self.segments[position], self.options.log_id)?;
@@ -229,6 +239,9 @@ impl<D: Disk> Wal<D> {
         if in_newest > 0 {
             return Ok(self.contents.first + in_newest as u64 - 1);
         }
+        if let Some(index) = self.index_in_cache(seq) {
+            return Ok(index);
+        }
         // Invariant: entry `low` begins at or before the record, entry `high` after it.
         let (mut low, mut high) = (self.first_index(), self.contents.first);
         while let Some(middle) = self.point_between(low, high) {
@@ -247,6 +260,17 @@ impl<D: Disk> Wal<D> {
             low += before;
         }
         Ok(low - 1)
+    }
+
+    /// Returns the entry with a record, if the cache has its location and that of the next entry.
+    fn index_in_cache(&self, seq: u64) -> Option<u64> {
+        self.blocks.borrow().walked.iter().find_map(|block| {
+            let before = block.places.partition_point(|place| place.first_seq <= seq);
+            let next = block.first + before as u64;
+            // A later segment may have cut the last entries of the block.
+            let is_kept = next < self.segments.get(block.segment + 1)?.first;
+            (before > 0 && before < block.places.len() && is_kept).then(|| next - 1)
+        })
     }
 
     /// Returns the index of a point near the middle between `low` and `high`, or `None` if no point
@@ -313,7 +337,7 @@ fn fitting(places: &[EntryLocation], count_max: u64, bytes_max: u64) -> (&[Entry
         // Truncated entries between these locations count, too, because they are read.
         bytes <= bytes_max && u64::from(place.offset - places[0].offset) < bytes_max
     };
-    let count = places.iter().take_while(fits).count().max(1).min(places.len());
     let wanted = usize::try_from(count_max).unwrap_or(usize::MAX);
+    let count = places.iter().take(wanted).take_while(fits).count().max(1).min(places.len());
     (&places[..count.min(wanted)], count == places.len() && wanted > count)
 }

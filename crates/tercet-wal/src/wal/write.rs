@@ -22,6 +22,8 @@ const VOTES_RESERVE: u64 = 64 << 10;
 const GAP: u64 = 2 * BLOCK;
 /// The size of a segment that is taken from the reserve of the disk.
 const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
+/// From this mean size of frames on, writing zeros ahead of them costs more than it saves their syncs.
+const LARGE_FRAME_BYTES: u64 = 64 << 10;
 
 /// The result of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -237,12 +239,21 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns the number and the size of the next segment, when it is time to make its file: the
-    /// newest one is half full, and the reserve of the disk would stay free.
+    /// newest one is half full of small frames, and the reserve of the disk would stay free.
     fn plan_next_file(&mut self) -> Option<(u32, u64)> {
         let (segment, bytes) = (self.newest(), self.options.segment_bytes.max(segment_for(0)));
-        let is_due = segment.room() < segment.bytes / 2 && bytes <= self.spare_bytes();
+        let is_due = segment.room() < segment.bytes / 2
+            && bytes <= self.spare_bytes()
+            && !self.has_large_frames();
         (is_due && !std::mem::replace(&mut self.is_next_prepared, true))
             .then(|| (self.next_segment(), bytes))
+    }
+
+    fn has_large_frames(&self) -> bool {
+        self.segments.last().is_some_and(|newest| {
+            let frames = self.next_frame - newest.first_frame;
+            newest.end - SEGMENT_HEADER_BYTES > frames.saturating_mul(LARGE_FRAME_BYTES)
+        })
     }
 
     /// Returns the free space of the disk beyond its reserve.
@@ -289,7 +300,7 @@ impl<D: Disk> Wal<D> {
             }
             (None, None) => Follows::Nothing,
         };
-        SegmentWrite { header, bytes_min, follows }
+        SegmentWrite { header, bytes_min, is_allocated: self.has_large_frames(), follows }
     }
 
     fn end_segment(&mut self, file: D::File, made: SegmentWrite<D::File>) -> Result<(), WalError> {
