@@ -103,6 +103,16 @@ struct Parts<'a> {
     lengths: &'a [u8],
 }
 
+impl<'a> Parts<'a> {
+    /// Returns the values after the first `skipped` ones.
+    fn values(&self, skipped: usize) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let (before, lengths) = self.lengths.split_at(self.lengths.len().min(4 * skipped));
+        let start = self.lengths.len() + usize::try_from(sum_of(before)).expect("inside the body");
+        let mut rest = &self.lengths_and_values[start..];
+        lengths_in(lengths).map(move |length| rest.split_off(..length).expect("inside the body"))
+    }
+}
+
 fn parts_of(entry: &Entry) -> Result<Parts<'_>, RecordsError> {
     let body = entry.body();
     let error = RecordsError { index: entry.header.index, body_bytes: body.len() };
@@ -112,8 +122,9 @@ fn parts_of(entry: &Entry) -> Result<Parts<'_>, RecordsError> {
     let opens_session = matches!(request, RequestId::OpenSession { .. });
     let head_bytes = (entry.header.record_count as usize).checked_mul(4).ok_or(error)?;
     let lengths = rest.get(..head_bytes).ok_or(error)?;
-    let total = lengths_in(lengths).try_fold(head_bytes, usize::checked_add).ok_or(error)?;
-    if total == rest.len() && opens_session == lengths.is_empty() {
+    if head_bytes as u64 + sum_of(lengths) == rest.len() as u64
+        && opens_session == lengths.is_empty()
+    {
         Ok(Parts { client, request, lengths_and_values: rest, lengths })
     } else {
         Err(error)
@@ -123,6 +134,12 @@ fn parts_of(entry: &Entry) -> Result<Parts<'_>, RecordsError> {
 fn lengths_in(bytes: &[u8]) -> impl Iterator<Item = usize> {
     let length = |bytes: &[u8]| u32::from_le_bytes(bytes.try_into().expect("chunks of 4 bytes"));
     bytes.chunks_exact(4).map(move |bytes| length(bytes) as usize)
+}
+
+/// Adds lengths up. No entry has enough of them to overflow, and without the check the loop is vectorised.
+fn sum_of(lengths: &[u8]) -> u64 {
+    let add = |sum: u64, length: &[u8; 4]| sum.wrapping_add(u32::from_le_bytes(*length).into());
+    lengths.as_chunks().0.iter().fold(0, add)
 }
 
 /// Checks that the body of an entry with records matches its header.
@@ -139,19 +156,19 @@ pub(crate) fn request_of(entry: &Entry) -> Result<(ClientName, RequestId, u32), 
 /// Returns the new values of `default` in an entry with records, as slices of the entry's bytes.
 pub(crate) fn values_of(entry: &Entry) -> Result<impl Iterator<Item = &[u8]>, RecordsError> {
     let body = Body::of(entry);
-    let (bytes, lengths) = match body {
-        Some(_) => Default::default(),
-        None => parts_of(entry).map(|parts| (parts.lengths_and_values, parts.lengths))?,
-    };
-    let mut at = lengths.len();
-    let plain = lengths_in(lengths).map(move |length| {
-        at += length;
-        &bytes[at - length..at]
-    });
+    let plain = body.is_none().then(|| plain_values(entry, 0)).transpose()?.into_iter().flatten();
     let batches = body.into_iter().flat_map(Body::new_of_default);
     Ok(plain.chain(
         batches.flat_map(|batch| batch.records()).map(|record| record.value.unwrap_or_default()),
     ))
+}
+
+/// Returns the values of an entry without streams, after the first `skipped` ones.
+pub(crate) fn plain_values(
+    entry: &Entry,
+    skipped: usize,
+) -> Result<impl Iterator<Item = &[u8]>, RecordsError> {
+    parts_of(entry).map(|parts| parts.values(skipped))
 }
 
 /// Returns the leader's time of day in an entry with records, in milliseconds since 1970.

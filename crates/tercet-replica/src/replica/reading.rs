@@ -9,7 +9,7 @@ use tercet_wal::{Entry, EntryPlace, KIND_RECORDS};
 
 use crate::content::check_known;
 use crate::io::ReadError;
-use crate::record::{time_of_day_ms, values_of};
+use crate::record::{plain_values, time_of_day_ms};
 use crate::streams::batch::{Batch, RecordRef};
 use crate::streams::catalog::DEFAULT_ID;
 use crate::streams::entry::Body;
@@ -218,17 +218,16 @@ impl Reading {
                         Bytes::copy_from_slice(batch.bytes)
                     };
                     let batch = Batch::decode(&mut &owner[..]).expect("it was decoded before");
-                    self.take_batch(seqs, batch.greatest_ms, batch.records(), &owner);
+                    let records = batch.records().skip(self.unwanted(&seqs));
+                    self.take_batch(seqs, batch.greatest_ms, records, &owner);
                 }
             } else if id == DEFAULT_ID && entry.header.kind == KIND_RECORDS {
                 let time_ms = time_of_day_ms(entry).unwrap_or(0);
-                let records = values_of(entry)?.map(|value| RecordRef::plain(time_ms, value));
-                self.take_batch(
-                    entry.header.first_seq..entry.header.next_seq(),
-                    time_ms,
-                    records,
-                    &entry.frame,
-                );
+                let seqs = entry.header.first_seq..entry.header.next_seq();
+                let skipped = self.unwanted(&seqs);
+                let records = plain_values(entry, skipped)?;
+                let records = records.map(|value| RecordRef::plain(time_ms, value));
+                self.take_batch(seqs, time_ms, records, &entry.frame);
             }
         }
         // The same entries would come again and again.
@@ -236,6 +235,13 @@ impl Reading {
         if is_stuck && !entries.is_empty() { Err(ReadError::Repairing) } else { Ok(()) }
     }
 
+    /// Returns how many of these records are before the wanted one.
+    fn unwanted(&self, seqs: &Range<u64>) -> usize {
+        let before = self.wanted().0.clamp(seqs.start, seqs.end) - seqs.start;
+        usize::try_from(before).expect("a batch is in memory")
+    }
+
+    /// Takes the records of a batch. `records` begins with the wanted one.
     fn take_batch<'a>(
         &mut self,
         seqs: Range<u64>,
@@ -255,8 +261,7 @@ impl Reading {
             }
             return;
         }
-        let applied = seqs.start..seqs.end.min(self.end_seq);
-        for (seq, record) in applied.zip(records).skip_while(|(seq, _)| *seq < wanted) {
+        for (seq, record) in (wanted..seqs.end.min(self.end_seq)).zip(records) {
             self.since_ms.take_if(|since_ms| record.time_ms >= *since_ms);
             if self.since_ms.is_none() {
                 if self.is_full() {
