@@ -277,6 +277,19 @@ impl Client {
         Ok(stream.flat_map_records())
     }
 
+    /// Does the same as [`Self::read_stream`], but returns the records that arrive together at once.
+    ///
+    /// # Errors
+    /// [`ApiError::reason`] is the reason of the failure.
+    pub async fn read_pages(
+        &self,
+        request: v1::ReadRequest,
+    ) -> Result<impl Stream<Item = Result<Vec<v1::Record>, ApiError>> + Send + 'static, ApiError>
+    {
+        let stream = self.call(request, |node, call| begin_read(&node.channel, call)).await?;
+        Ok(stream.map(|page| page.map(|page| page.records).map_err(|status| from_status(&status))))
+    }
+
     /// Returns the records from `from_seq` on, and then new ones as they are committed, as
     /// [`Self::read_stream`] does. The stream also ends with an error if its node is cut off from the
     /// leader for some seconds.

@@ -1,7 +1,7 @@
 //! The commands of a client: submit, read, tail, transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufWriter, IsTerminal as _, Write as _};
+use std::io::{IsTerminal as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::ops::Range;
 use std::sync::mpsc::channel;
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde_json::json;
 use tercet_client::v1::{self, Trim};
 use tercet_client::{ApiError, Client, Outcome, Reason, Start, SubmitOptions, Submitted};
-use tercet_replica::unescape_value;
+use tercet_replica::{escape_line, unescape_value};
 use tokio_stream::StreamExt as _;
 
 use super::stream_records::{self, Selection};
@@ -173,6 +173,9 @@ pub(crate) fn submit_sentence(done: &v1::SubmitResponse) -> String {
 pub(crate) async fn read(args: ReadArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
     let mut format = Format::new(json, args.escaped);
+    // Once glibc has freed a block of this size, it keeps smaller ones. Otherwise it would return the
+    // buffers of each page to the system, and fault them in again.
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
     let ReadArgs { stream, consumer, from, since, last, limit, local, .. } = args;
     if stream.is_some() || consumer.is_some() || since.is_some() || last.is_some() {
         let start = from.map(start_at).or(since.map(Start::SinceMs)).or(last.map(Start::Last));
@@ -211,15 +214,32 @@ impl Format {
         }
     }
 
-    /// Returns a record as a line of output.
-    fn line(&mut self, record: &v1::Record) -> Vec<u8> {
-        self.value_line(record.seq, &record.value)
+    /// Adds records as lines of output.
+    fn add_page(&mut self, records: &[v1::Record], lines: &mut Vec<u8>) {
+        let start = lines.len();
+        for record in records {
+            self.add_value(record.seq, &record.value, lines);
+        }
+        self.note_breaks(&lines[start..], records.iter().map(|it| (it.seq, &it.value[..])));
     }
 
-    /// Returns a record of a stream as a line of output. With `is_whole`, JSON has all its parts.
-    pub(super) fn stream_line(&mut self, record: &v1::StreamRecord, is_whole: bool) -> Vec<u8> {
-        if *self != Self::Json || !is_whole {
-            return self.value_line(record.seq, record.value());
+    /// Adds records of a stream as lines of output. With `is_whole`, JSON has all their parts.
+    pub(super) fn add_stream_page(
+        &mut self,
+        records: &[v1::StreamRecord],
+        is_whole: bool,
+        lines: &mut Vec<u8>,
+    ) {
+        let start = lines.len();
+        for record in records {
+            self.add_record(record, is_whole, lines);
+        }
+        self.note_breaks(&lines[start..], records.iter().map(|it| (it.seq, it.value())));
+    }
+
+    fn add_record(self, record: &v1::StreamRecord, is_whole: bool, lines: &mut Vec<u8>) {
+        if !is_whole || !matches!(self, Self::Json) {
+            return self.add_value(record.seq, record.value(), lines);
         }
         let v1::StreamRecord { seq, time_ms, key, headers, value } = record;
         let or_null =
@@ -228,27 +248,40 @@ impl Format {
         let headers = serde_json::Value::Array(headers.iter().map(header).collect());
         let (key, value) = (or_null(key), or_null(value));
         let fields = format!(r#""time_ms":{time_ms},"key":{key},"headers":{headers}"#);
-        format!("{{\"seq\":{seq},{fields},\"value\":{value}}}\n").into_bytes()
+        lines.extend_from_slice(
+            format!("{{\"seq\":{seq},{fields},\"value\":{value}}}\n").as_bytes(),
+        );
     }
 
-    fn value_line(&mut self, seq: u64, value: &[u8]) -> Vec<u8> {
-        let mut line = match self {
+    fn add_value(self, seq: u64, value: &[u8], lines: &mut Vec<u8>) {
+        match self {
             Self::Json => {
                 // `json!` would build a map for each record, and this crate is not optimised.
-                format!(r#"{{"seq":{seq},"value":{}}}"#, value_to_json(value)).into_bytes()
+                let line = format!(r#"{{"seq":{seq},"value":{}}}"#, value_to_json(value));
+                lines.extend_from_slice(line.as_bytes());
             }
-            Self::Escaped => shown(value),
-            Self::Raw | Self::RawAfterWarning => value.to_vec(),
-        };
-        if *self == Self::Raw && value.contains(&b'\n') {
+            Self::Escaped => escape_line(value, lines),
+            Self::Raw | Self::RawAfterWarning => lines.extend_from_slice(value),
+        }
+        lines.push(b'\n');
+    }
+
+    /// Warns once if a value takes more than one of these lines.
+    fn note_breaks<'a>(
+        &mut self,
+        lines: &[u8],
+        mut values: impl ExactSizeIterator<Item = (u64, &'a [u8])>,
+    ) {
+        if *self == Self::Raw
+            && memchr::memchr_iter(b'\n', lines).count() > values.len()
+            && let Some((seq, _)) = values.find(|(_, value)| value.contains(&b'\n'))
+        {
             output::note(&format!(
                 "value {seq} has a line break, so it takes several lines: --escaped prints each \
                  value on one line"
             ));
             *self = Self::RawAfterWarning;
         }
-        line.push(b'\n');
-        line
     }
 }
 
@@ -262,18 +295,14 @@ async fn print_values(
 ) -> anyhow::Result<()> {
     let there = committed(client, from, limit, local).await?;
     let bar = progress_of_read(Some(there.end - there.start));
-    let (mut out, first) =
-        (BufWriter::with_capacity(1 << 16, std::io::stdout().lock()), there.start);
-    let mut print = |record: &v1::Record| {
-        out.write_all(&format.line(record))?;
-        // Each step of the bar reads the clock.
-        if record.seq.is_multiple_of(1024) {
-            bar.set_position(record.seq - first);
-        }
-        Ok(())
+    let mut lines = Vec::new();
+    let mut print = |records: &[v1::Record]| {
+        lines.clear();
+        format.add_page(records, &mut lines);
+        bar.inc(records.len() as u64);
+        Ok(std::io::stdout().write_all(&lines)?)
     };
-    read_each(client, there, local, &mut print).await?;
-    Ok(out.flush()?)
+    read_pages(client, there, local, &mut print).await
 }
 
 /// Returns a progress bar, which is hidden unless a known number of values goes to a file.
@@ -305,13 +334,13 @@ pub(crate) async fn committed(
     Ok(from..next.min(from.saturating_add(limit)))
 }
 
-/// Calls `show` for each committed value, in order. If the node fails, another one continues after
+/// Calls `show` for each page of committed values, in order. If the node fails, another one continues after
 /// the last value that was shown.
-pub(crate) async fn read_each(
+pub(crate) async fn read_pages(
     client: &Client,
     seqs: Range<u64>,
     local: bool,
-    show: &mut dyn FnMut(&v1::Record) -> anyhow::Result<()>,
+    show: &mut dyn FnMut(&[v1::Record]) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let consistency = if local { v1::Consistency::Local } else { v1::Consistency::Linearizable };
     let mut next = seqs.start;
@@ -323,14 +352,14 @@ pub(crate) async fn read_each(
             ..v1::ReadRequest::default()
         };
         let ended = format!("ended before record {next}");
-        let records = client.read_stream(request).await;
-        let mut records = records.map_err(|error| api_failure(&error).context(ended.clone()))?;
+        let pages = client.read_pages(request).await;
+        let mut pages = pages.map_err(|error| api_failure(&error).context(ended.clone()))?;
         let begun = next;
         loop {
-            match records.next().await {
-                Some(Ok(record)) => {
-                    show(&record)?;
-                    next = record.seq + 1;
+            match pages.next().await {
+                Some(Ok(records)) => {
+                    show(&records)?;
+                    next = records.last().map_or(next, |last| last.seq + 1);
                 }
                 None if next == begun => bail!("{ended}: the node has no more"),
                 // The connection ended. The next request continues on another node.
@@ -388,7 +417,9 @@ async fn follow(client: &Client, mut from: u64, mut format: Format) -> anyhow::R
         waiting.end();
         // After an error, the next request goes on at another node, or fails for the same reason.
         while let Some(Ok(record)) = records.next().await {
-            std::io::stdout().write_all(&format.line(&record))?;
+            let mut line = Vec::new();
+            format.add_page(std::slice::from_ref(&record), &mut line);
+            std::io::stdout().write_all(&line)?;
             from = record.seq + 1;
         }
     }
@@ -478,7 +509,8 @@ mod tests {
                 r#"{"seq":7,"value":{"base64":"Yf/+Cg==","escaped":"a\\xff\\xfe\\n"}}"#,
             ),
         ] {
-            let line = Format::Json.line(&v1::Record { seq: 7, value: Bytes::from_static(value) });
+            let mut line = Vec::new();
+            Format::Json.add_value(7, value, &mut line);
             assert_eq!(String::from_utf8(line).unwrap(), format!("{expected}\n"));
         }
     }

@@ -36,7 +36,7 @@ use crate::args::{Args, Command, ConfigCommand, LabCommand};
 use crate::{dev, output};
 
 pub(crate) use client::{
-    START_A_CLUSTER, check_reachable, committed, open, read_each, submit_sentence, value_to_json,
+    START_A_CLUSTER, check_reachable, committed, open, read_pages, submit_sentence, value_to_json,
 };
 pub(crate) use members::text_of as members_text;
 pub(crate) use node::{ELECTION, HEARTBEAT, node_command};

@@ -83,9 +83,7 @@ impl Printer {
                 waiting.end();
             }
             let mut lines = Vec::new();
-            for record in &page {
-                lines.append(&mut self.format.stream_line(record, self.is_named));
-            }
+            self.format.add_stream_page(&page, self.is_named, &mut lines);
             let mut out = std::io::stdout();
             out.write_all(&lines).and_then(|()| out.flush())?;
             bar.set_position(self.reader.position() - first);

@@ -23,7 +23,7 @@ use super::voice::Voice;
 use super::words::{Kind, needs_the_lab};
 use super::{SUBMIT_CANCELLED, World, ended};
 use crate::commands::{
-    START_A_CLUSTER, await_applied, check_reachable, committed, explain_of, leader_of, read_each,
+    START_A_CLUSTER, await_applied, check_reachable, committed, explain_of, leader_of, read_pages,
     status_of, submit_sentence, value_to_json,
 };
 use crate::dev::give_way_to_signal;
@@ -144,7 +144,8 @@ impl Plain {
             let shown = output::shown(&record.value);
             self.voice.say(String::from_utf8_lossy(&shown).into_owned())
         };
-        self.client.wait(read_each(&self.client.api, seqs, local, &mut show))??;
+        let mut show_page = |records: &[v1::Record]| records.iter().try_for_each(&mut show);
+        self.client.wait(read_pages(&self.client.api, seqs, local, &mut show_page))??;
         if self.voice.is_json() { self.voice.data(json!({ "values": values })) } else { Ok(()) }
     }
 
