@@ -25,37 +25,43 @@ type Count = Gauge<u64, AtomicU64>;
 /// The bytes that clients use, and their limit. Clones share the count.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
+    all: Arc<Total>,
+    /// The part that one client uses, if this budget is the share of a client.
+    own: Option<Count>,
+}
+
+#[derive(Debug)]
+struct Total {
     taken: Count,
     bytes_max: u64,
-    /// The part of `taken` that one client uses, if this budget is the share of a client.
-    own: Option<Count>,
     /// The parts of all clients that have made a request since the start.
-    shares: Arc<Mutex<BTreeMap<ClientName, Count>>>,
+    shares: Mutex<BTreeMap<ClientName, Count>>,
 }
 
 impl Budget {
     /// Creates a budget of `bytes_max` bytes that is counted in a metric.
     pub(crate) fn new(taken: Count, bytes_max: usize) -> Self {
-        Self { taken, bytes_max: bytes_max as u64, own: None, shares: Arc::default() }
+        let all = Total { taken, bytes_max: bytes_max as u64, shares: Mutex::default() };
+        Self { all: Arc::new(all), own: None }
     }
 
     /// Returns the share of a client. Anonymous clients have the whole budget.
     pub(crate) fn share_of(&self, client: &ClientName) -> Self {
         let own = (!client.is_anonymous()).then(|| {
-            let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut shares = self.all.shares.lock().unwrap_or_else(PoisonError::into_inner);
             shares.entry(client.clone()).or_default().clone()
         });
-        Self { own, ..self.clone() }
+        Self { all: Arc::clone(&self.all), own }
     }
 
     /// Counts more bytes. Returns how many all clients use then, and how many this one uses.
     fn add(&self, bytes: u64) -> (u64, u64) {
         let add = |count: &Count| count.inc_by(bytes) + bytes;
-        (add(&self.taken), self.own.as_ref().map_or(0, add))
+        (add(&self.all.taken), self.own.as_ref().map_or(0, add))
     }
 
     fn release(&self, bytes: u64) {
-        self.taken.dec_by(bytes);
+        self.all.taken.dec_by(bytes);
         if let Some(own) = &self.own {
             own.dec_by(bytes);
         }
@@ -109,7 +115,7 @@ impl Reservation {
             let (all, own) = budget.add(bytes - before);
             // A client must leave as much free as it uses, unless this is its only reservation.
             let kept_free = if own > bytes { own } else { 0 };
-            if all > bytes && all + kept_free > budget.bytes_max {
+            if all > bytes && all + kept_free > budget.all.bytes_max {
                 budget.release(bytes - before);
                 return Err(no_room());
             }
@@ -159,10 +165,10 @@ mod tests {
         drop(second);
         first.resize(1000).expect("there is room again");
         first.resize(100).expect("less is always granted");
-        assert_eq!(budget.taken.get(), 100);
+        assert_eq!(budget.all.taken.get(), 100);
         first.resize(5000).expect("who is alone has what it wants");
         drop(first);
         assert!(budget.take(5000).is_ok(), "one request is always admitted");
-        assert_eq!(budget.taken.get(), 0);
+        assert_eq!(budget.all.taken.get(), 0);
     }
 }

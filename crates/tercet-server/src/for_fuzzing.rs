@@ -114,10 +114,8 @@ impl ClientPort {
             stopping: false,
         };
         let (progress, seen) = watch::channel(state);
-        let node = NodeHandle {
-            lab: Some(LabAccess { token: "".into() }),
-            ..NodeHandle::of_stand_in(commands, seen)
-        };
+        let mut node = NodeHandle::of_stand_in(commands, seen);
+        node.shared_mut().lab = Some(LabAccess { token: "".into() });
         let metrics = Arc::clone(&node.metrics);
         runtime.spawn(async move {
             while let Some(command) = inbox.recv().await {

@@ -313,34 +313,63 @@ pub(crate) enum Command {
 /// A handle to a running node. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct NodeHandle {
-    pub(crate) commands: mpsc::UnboundedSender<Command>,
-    pub(crate) progress: watch::Receiver<Progress>,
-    pub(crate) condition: watch::Receiver<Condition>,
+    /// Every request clones a handle, and threads contend for each reference count.
+    shared: Arc<Shared>,
     /// The generation of the log that the client of this handle has read, if it says so.
     pub(crate) generation: Option<u64>,
     /// Whether this handle serves a stream of reads that are answered in order; see
     /// [`Self::pipelined`].
     pub(crate) is_pipelined: bool,
+    /// The client for which this handle makes requests.
+    pub(crate) client: ClientName,
+    pub(crate) budget: Budget,
+}
+
+/// The parts that all handles to a node have in common.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Shared {
+    pub(crate) commands: mpsc::UnboundedSender<Command>,
+    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) condition: watch::Receiver<Condition>,
     /// What happened on this node lately.
     pub(crate) history: Arc<History>,
     pub(crate) metrics: Arc<Metrics>,
-    /// The client for which this handle makes requests.
-    pub(crate) client: ClientName,
-    /// See [`Self::sessions`].
-    pub(crate) sessions: Arc<Mutex<BTreeMap<ClientName, Arc<[Sessions; 2]>>>>,
-    pub(crate) budget: Budget,
+    /// See [`NodeHandle::sessions`].
+    pub(crate) sessions: Mutex<BTreeMap<ClientName, Arc<[Sessions; 2]>>>,
     /// This node's slot.
     pub(crate) id: u8,
     /// The access control of the lab; `None` without `--lab`.
     #[cfg(feature = "lab")]
     pub(crate) lab: Option<crate::lab::LabAccess>,
     /// The web pages that may use this node.
-    pub(crate) origins: Arc<Origins>,
+    pub(crate) origins: Origins,
     /// The check of clients.
     pub(crate) guard: Guard,
 }
 
+#[doc(hidden)]
+impl std::ops::Deref for NodeHandle {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
 impl NodeHandle {
+    /// Returns the first handle to a node. Its client is anonymous.
+    pub(crate) fn new(shared: Shared, budget: Budget) -> Self {
+        let (shared, client) = (Arc::new(shared), ClientName::ANONYMOUS);
+        Self { shared, generation: None, is_pipelined: false, client, budget }
+    }
+
+    /// Returns the parts of a stand-in that has not been cloned yet.
+    #[cfg(any(test, feature = "fuzzing"))]
+    pub(crate) fn shared_mut(&mut self) -> &mut Shared {
+        Arc::get_mut(&mut self.shared).expect("it has no clones")
+    }
+
     /// Returns the handle of a node with slot 1 that has no driver. The caller answers the
     /// commands. It is used for tests and fuzzing.
     #[cfg(any(test, feature = "fuzzing"))]
@@ -361,23 +390,21 @@ impl NodeHandle {
             })
         });
         let metrics = Arc::<Metrics>::default();
-        Self {
+        let budget = metrics.budget(crate::Limits::default().inflight_bytes_max);
+        let shared = Shared {
             commands,
             progress,
             condition: STAND_IN.subscribe(),
-            generation: None,
-            is_pipelined: false,
             history: Arc::new(History::new(Instant::now())),
-            budget: metrics.budget(crate::Limits::default().inflight_bytes_max),
             metrics,
-            sessions: Arc::default(),
+            sessions: Mutex::default(),
             id: 1,
             #[cfg(feature = "lab")]
             lab: None,
-            origins: Arc::default(),
+            origins: Origins::default(),
             guard: Guard::default(),
-            client: ClientName::ANONYMOUS,
-        }
+        };
+        Self::new(shared, budget)
     }
 
     /// Returns a handle that makes requests in the name of a client, within that client's share of the

@@ -5,24 +5,24 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tercet_raft::NodeId;
-use tercet_replica::{ClientName, OpenError};
+use tercet_replica::OpenError;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
-use crate::api::{self, Intake};
+use crate::api::{self, ApiThread, Intake};
 use crate::condition::Condition;
 use crate::config::{ServerConfig, ServerOptions};
 use crate::driver::{self, DriverChannels, DriverError, Ended};
 use crate::history::{History, Reporter};
 use crate::lab;
 use crate::metrics::Metrics;
-use crate::node::{NodeHandle, Progress};
+use crate::node::{NodeHandle, Progress, Shared};
 use crate::security::{Guard, Trust};
 
 /// How often a node may lose its state within [`LOSSES_IN`]. After that it gives up, because
@@ -35,8 +35,8 @@ const LOSSES_IN: Duration = Duration::from_secs(60);
 const DESCRIPTORS_KEPT: usize = 256;
 /// How long the client API may take to answer pending requests when the node stops.
 const API_STOP: Duration = Duration::from_secs(5);
-/// How many threads serve clients.
-const API_THREADS: usize = 2;
+/// The most threads that serve clients.
+const API_THREADS_MAX: usize = 2;
 
 /// The addresses and the directory of a node that is ready.
 #[derive(Clone, Debug)]
@@ -146,12 +146,12 @@ fn run_boxed(
     }
     let descriptors_max = raise_descriptors();
     let internal = |error: std::io::Error| ServeError::Internal(error.to_string());
-    let api_runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(API_THREADS)
-        .thread_name("tercet-api")
-        .enable_all()
-        .build()
+    let api_threads: Vec<ApiThread> = (0..api_thread_count())
+        .map(|_| ApiThread::start())
+        .collect::<Result<_, _>>()
         .map_err(internal)?;
+    let runtimes: Vec<_> = api_threads.iter().map(|thread| thread.runtime.clone()).collect();
+    let api_runtime = &api_threads[0].runtime;
     let owner_runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(internal)?;
 
@@ -195,23 +195,20 @@ fn run_boxed(
     let (stop_tx, stop) = watch::channel(false);
     let guard = Guard::new(Trust::new(&config, &options).map_err(ServeError::Config)?);
     api_runtime.spawn(guard.clone().follow_changes(config.clone(), options.clone()));
-    let handle = NodeHandle {
+    let shared = Shared {
         commands: commands_tx,
         progress: progress_rx.clone(),
         condition: condition_rx,
-        generation: None,
-        is_pipelined: false,
         history: Arc::clone(&history),
-        budget: budget.clone(),
         metrics: Arc::clone(&metrics),
-        sessions: Arc::default(),
+        sessions: Mutex::default(),
         id: config.node,
         #[cfg(feature = "lab")]
         lab: config.lab.as_ref().map(|lab| lab::LabAccess { token: lab.token.as_str().into() }),
-        origins: Arc::new(api::Origins::new(&config)),
+        origins: api::Origins::new(&config),
         guard: guard.clone(),
-        client: ClientName::ANONYMOUS,
     };
+    let handle = NodeHandle::new(shared, budget.clone());
     let mut desk = DriverChannels {
         commands,
         progress,
@@ -245,9 +242,16 @@ fn run_boxed(
         let stopped = async {
             let _ = api_stop.await;
         };
-        let result =
-            api::serve(client_listener, kafka_listener, handle, intake, connections_max, stopped)
-                .await;
+        let result = api::serve(
+            client_listener,
+            kafka_listener,
+            handle,
+            intake,
+            connections_max,
+            &runtimes,
+            stopped,
+        )
+        .await;
         let _ = api_done_tx.send(result.map_err(|error| error.to_string()));
     });
 
@@ -263,8 +267,13 @@ fn run_boxed(
         drop(desk);
         let _ = owner_runtime.block_on(async { tokio::time::timeout(API_STOP, api_done).await });
     }
-    api_runtime.shutdown_timeout(Duration::from_millis(100));
+    drop(api_threads);
     outcome
+}
+
+/// Returns how many threads serve clients. Half of the cores are left to the driver and the disk.
+fn api_thread_count() -> usize {
+    (std::thread::available_parallelism().map_or(1, usize::from) / 2).clamp(1, API_THREADS_MAX)
 }
 
 /// Raises the limit of open file descriptors as far as possible, and returns it.

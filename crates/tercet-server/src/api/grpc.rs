@@ -123,15 +123,15 @@ pub(super) fn pipeline<
     shared: &Context,
     request: Request<Streaming<R>>,
     timeout_ms: fn(&R) -> u32,
-    answer: impl Fn(Context, R, Instant, Instant) -> F + Copy + Send + 'static,
+    answer: impl Fn(Arc<Context>, R, Instant, Instant) -> F + Copy + Send + 'static,
 ) -> Result<Response<BoxStream<A>>, Status> {
     let of_stream = timeout_of(&request)?;
     for name in ["Idempotency-Key", "Expect-Next"] {
         headers::absent(request.metadata().as_ref(), name).map_err(status)?;
     }
-    let context = shared.of(request.extensions());
+    let context = Arc::new(shared.of(request.extensions()));
     let submit = move |request: Result<R, Status>| {
-        let context = context.clone();
+        let context = Arc::clone(&context);
         async move {
             // This ends the stream, while earlier requests may be in flight.
             let ends = |error| status(from_status(&error).with_outcome(Outcome::Unknown));
@@ -244,11 +244,11 @@ impl v1::log_server::Log for LogService {
         let page = reading.first(node, deadline).await.map_err(status)?;
         // A read that does not follow the log ends where the log ended when the read began.
         reading.end = page.next_seq;
-        let node = node.clone().in_this_generation();
         let first = tokio_stream::iter(reading.take(page).map(Ok));
         if reading.is_done() {
             return Ok(Response::new(Box::pin(first)));
         }
+        let node = node.clone().in_this_generation();
         if reading.request.follow {
             let feed = Arc::clone(&self.context.feed);
             let is_local = reading.request.consistency() == v1::Consistency::Local;
@@ -266,9 +266,10 @@ impl v1::log_server::Log for LogService {
         request: Request<Streaming<v1::ReadRequest>>,
     ) -> Result<Response<Self::ReadStreamStream>, Status> {
         let node = self.context.of(request.extensions()).node.pipelined().in_this_generation();
-        let (context, timeout) = (Context { node, ..self.context.clone() }, timeout_of(&request)?);
+        let context = Arc::new(Context { node, ..self.context.clone() });
+        let timeout = timeout_of(&request)?;
         let read = move |request: Result<v1::ReadRequest, Status>| {
-            let context = context.clone();
+            let context = Arc::clone(&context);
             async move {
                 let deadline = context.intake.deadline(Instant::now(), timeout);
                 let mut reading = Reading::new(request?, &context.node);
@@ -460,21 +461,29 @@ impl Reading {
         self.left == 0 || (!self.request.follow && self.from >= self.end)
     }
 
-    /// Streams the rest of a read that ends with the log. Each page is read when the previous one
-    /// is in flight.
+    /// Asks the driver for the next page at once, if there is one.
+    fn read_ahead(&self, node: &NodeHandle) -> Option<PendingPage> {
+        let (node, range) = (node.clone(), (!self.is_done()).then(|| self.range())?);
+        let mut page = async move { node.read_local(range).await }.boxed();
+        Some(page.as_mut().now_or_never().map_or(page, |page| std::future::ready(page).boxed()))
+    }
+
+    /// Streams the rest of a read that ends with the log. Each page is read while the previous one
+    /// is encoded and sent.
     fn rest(self, node: NodeHandle) -> impl Stream<Item = Result<v1::ReadResponse, Status>> + Send {
-        stream::unfold((Some(self), node), |(reading, node)| async {
-            let mut reading = reading.filter(|reading| !reading.is_done())?;
-            match node.read_local(reading.range()).await {
-                Ok(page) if page.records.is_empty() => {
-                    Some((Err(status(lost_state())), (None, node)))
-                }
-                Ok(page) => reading.take(page).map(|answer| (Ok(answer), (Some(reading), node))),
-                Err(error) => Some((Err(status(error)), (None, node))),
-            }
+        stream::unfold((self.read_ahead(&node), self, node), |(page, mut reading, node)| async {
+            let answer = match page?.await {
+                Ok(page) if page.records.is_empty() => Err(status(lost_state())),
+                Ok(page) => Ok(reading.take(page)?),
+                Err(error) => Err(status(error)),
+            };
+            let next = answer.is_ok().then(|| reading.read_ahead(&node)).flatten();
+            Some((answer, (next, reading, node)))
         })
     }
 }
+
+type PendingPage = BoxFuture<'static, Result<Page, ApiError>>;
 
 /// A client that follows the log.
 struct TailReader {

@@ -7,6 +7,7 @@
 pub(crate) mod admin;
 pub(crate) mod compat;
 mod connection;
+mod cork;
 mod cursor;
 mod events;
 mod grpc;
@@ -25,6 +26,7 @@ mod streams;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod xml;
 pub(crate) mod xmlrpc;
 
@@ -33,11 +35,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::BoxError;
-use axum::extract::FromRequestParts;
+use axum::body::Body;
+use axum::extract::{FromRequestParts, Request};
 use axum::http::Extensions;
 use axum::http::request::Parts;
-use axum::middleware::from_fn_with_state;
-use futures_util::TryFutureExt as _;
+use axum::response::Response;
+use futures_util::FutureExt as _;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -50,6 +53,7 @@ use tercet_client::{tls_advice, tls_error, v1};
 use tercet_replica::ClientName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_reflection::server::Builder as Reflection;
 use tower::Service as _;
@@ -72,6 +76,7 @@ pub(crate) use places::OPERATORS;
 use places::Places;
 use rights::Arrival;
 use tail::TailBroadcaster;
+pub(crate) use threads::ApiThread;
 
 /// How long an HTTP/1 connection may be idle, up to the end of the next request's headers. It is longer
 /// than the minute after which load balancers close theirs. The first request has [`PATIENCE`].
@@ -128,8 +133,8 @@ impl Context {
     /// Returns the context for the client of a request. A handler that asks the node for something
     /// must use it.
     pub(crate) fn of(&self, request: &Extensions) -> Self {
-        let mut context = match request.get::<Principal>() {
-            Some(principal) => self.for_principal(Arc::new(principal.clone())),
+        let mut context = match request.get::<Arc<Principal>>() {
+            Some(principal) => self.for_principal(Arc::clone(principal)),
             None => self.clone(),
         };
         context.node.generation = request.get().map(|pin::Generation(number)| *number);
@@ -152,13 +157,15 @@ impl FromRequestParts<Self> for Context {
     }
 }
 
-/// Serves clients until `shutdown` completes, then finishes the requests in flight.
+/// Serves clients until `shutdown` completes, then finishes the requests in flight. The connections go to
+/// the `runtimes` in turn.
 pub(crate) async fn serve(
     listener: TcpListener,
     kafka_listener: Option<TcpListener>,
     node: NodeHandle,
     intake: Arc<Intake>,
     connections_max: usize,
+    runtimes: &[Handle],
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), std::io::Error> {
     let context = Context::new(node, intake);
@@ -173,7 +180,7 @@ pub(crate) async fn serve(
     let mut kafka =
         kafka_listener.map(|it| kafka::Listener::start(it, context.clone())).transpose()?;
     tokio::pin!(shutdown);
-    loop {
+    for runtime in runtimes.iter().cycle() {
         let for_kafka = async { Some(kafka.as_mut()?.accept().await) };
         let (accepted, kafka_port) = tokio::select! {
             accepted = listener.accept() => (accepted, None),
@@ -189,9 +196,10 @@ pub(crate) async fn serve(
                 continue;
             }
         };
-        if stream.set_nodelay(true).is_err() {
+        // The socket must be registered with the runtime that serves it.
+        let Ok(stream) = stream.set_nodelay(true).and_then(|()| stream.into_std()) else {
             continue;
-        }
+        };
         let node = context.node.clone();
         let guard = node.guard.clone();
         let of_strangers = guard.trust().clients.requires_tls.then(|| of_strangers.clone());
@@ -207,7 +215,7 @@ pub(crate) async fn serve(
         };
         let (counted, own) =
             (CountedConnection::new(Arc::clone(node.metrics())), Arc::clone(&connection));
-        let mut serving = tokio::spawn(async move {
+        let mut serving = runtime.spawn(async move {
             // An error on a connection is usually the client's, so it is logged only for debugging.
             if let Err(error) = greet(stream, &node, own, served).await {
                 tracing::debug!("a client connection ended: {error}");
@@ -232,11 +240,12 @@ pub(crate) async fn serve(
 
 /// Begins TLS if the client asks for it, and serves the client.
 async fn greet(
-    mut stream: TcpStream,
+    stream: std::net::TcpStream,
     node: &NodeHandle,
     connection: Arc<Connection>,
     served: Served,
 ) -> Result<(), BoxError> {
+    let mut stream = TcpStream::from_std(stream)?;
     let (mut first, from) = ([0], stream.peer_addr()?.ip().to_canonical());
     if stream.peek(&mut first).await? == 0 || first != [TLS_HANDSHAKE] {
         return served
@@ -278,7 +287,7 @@ enum Served {
 
 struct Http {
     builder: auto::Builder<TokioExecutor>,
-    router: axum::Router,
+    router: Arc<Routes>,
     stop: Watcher,
 }
 
@@ -300,11 +309,14 @@ impl Served {
             let of = Arc::clone(&arrival.connection);
             let mut request = of.receive(request);
             request.extensions_mut().insert(arrival.clone());
-            let answer = router.clone().call(request);
-            answer.map_ok(|answer| of.send(answer))
+            // Boxed, because the library copies the future several times.
+            let answer = Box::pin(Arc::clone(&router).call(request.map(Body::new)));
+            answer.map(|answer| Ok::<_, Infallible>(of.send(answer)))
         });
-        let served = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
-        stop.watch(served.into_owned()).await
+        let connection = |socket| {
+            stop.watch(builder.serve_connection(TokioIo::new(socket), service).into_owned())
+        };
+        cork::serve(stream, connection).await
     }
 }
 
@@ -363,7 +375,7 @@ fn cluster(context: &Context) -> ClusterServer<grpc::ClusterService> {
 fn router(
     context: &Context,
     health: HealthServer<impl Health>,
-) -> Result<axum::Router, std::io::Error> {
+) -> Result<Arc<Routes>, std::io::Error> {
     let log = grpc::LogService::new(context.clone());
     // A message that is too long for the decoder ends the whole stream of submits. Messages of a
     // usual length are therefore always decoded, and only a submit that exceeds its limits fails.
@@ -406,27 +418,40 @@ fn router(
         .into_axum_router()
         .route("/tercet.v1.Log/Submit", submit)
         .fallback(http::file);
-    let grpc = tower::util::MapResponse::new(grpc, grpc::explain_refusal);
-    Ok(checked(http::router(context.clone()).fallback_service(grpc), context))
+    Ok(Routes::new(context, http::router(context.clone()), grpc))
 }
 
 /// Returns the routes for connections beyond the limit: only what operators need.
-fn router_for_operators(context: &Context, health: HealthServer<impl Health>) -> axum::Router {
+fn router_for_operators(context: &Context, health: HealthServer<impl Health>) -> Arc<Routes> {
     let grpc = tonic::service::Routes::new(cluster(context))
         .add_service(health)
         .into_axum_router()
         .fallback(http::full);
-    checked(http::router_for_operators(context.clone()).fallback_service(grpc), context)
+    Routes::new(context, http::router_for_operators(context.clone()), grpc)
 }
 
-/// Adds the checks that come before every handler: first whether a foreign web page makes the
-/// request, then whether the client may, and then whether it means this cluster.
-fn checked(router: axum::Router, context: &Context) -> axum::Router {
-    let node = Arc::new(context.node.clone());
-    router
-        .layer(from_fn_with_state(Arc::clone(&node), pin::check))
-        .layer(from_fn_with_state(Arc::clone(&node), rights::check))
-        .layer(from_fn_with_state(node, origin::check))
+/// The handlers of the client port, behind their checks.
+struct Routes {
+    node: NodeHandle,
+    router: axum::Router,
+}
+
+impl Routes {
+    fn new(context: &Context, http: axum::Router, grpc: axum::Router) -> Arc<Self> {
+        let grpc = tower::util::MapResponse::new(grpc, grpc::explain_refusal);
+        // Without its state, a router prepares a handler anew for each request.
+        let router = http.fallback_service(grpc).with_state(());
+        Arc::new(Self { node: context.node.clone(), router })
+    }
+
+    /// Checks whether a foreign web page makes the request, then whether the client may, and then whether it
+    /// means this cluster. As layers, the checks would be cloned and boxed for each request.
+    async fn call(self: Arc<Self>, request: Request) -> Response {
+        let Self { node, router } = &*self;
+        let handle = |request: Request| router.clone().call(request).map(|Ok(response)| response);
+        let pinned = |request| pin::check(node, request, handle);
+        origin::check(node, request, |request| rights::check(node, request, pinned)).await
+    }
 }
 
 /// Returns the routes of the client port without a socket, for fuzzing.
@@ -438,5 +463,6 @@ pub(crate) fn for_fuzzing(
 ) -> Result<axum::Router, std::io::Error> {
     let intake = Arc::new(Intake::new(limits, metrics));
     let context = Context::new(node, intake);
-    router(&context, health(&context))
+    let routes = router(&context, health(&context))?;
+    Ok(axum::Router::new().fallback(move |request| routes.call(request)))
 }

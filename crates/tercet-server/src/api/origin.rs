@@ -6,13 +6,11 @@
 //! name that the node has.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use tercet_client::{ApiError, Reason, to_status};
 
@@ -53,27 +51,27 @@ impl Origins {
 
 /// Passes a request on if no page makes it or an allowed one does, and refuses it otherwise. The
 /// answer to an allowed page of another origin gets CORS headers.
-pub(super) async fn check(
-    State(node): State<Arc<NodeHandle>>,
+pub(super) async fn check<F: Future<Output = Response>>(
+    node: &NodeHandle,
     request: Request,
-    next: Next,
+    next: impl FnOnce(Request) -> F,
 ) -> Response {
     let (head, body) = request.into_parts();
-    let origin = match origin_of(&node, &head).await {
+    let origin = match origin_of(node, &head).await {
         Ok(origin) => origin,
         Err(why) => return refuse(&head.headers, why),
     };
     let is_preflight = head.method == Method::OPTIONS
         && head.headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
     let Some(origin) = origin else {
-        return next.run(Request::from_parts(head, body)).await;
+        return next(Request::from_parts(head, body)).await;
     };
     let is_for_stream = head.uri.path().starts_with(STREAMS);
     let methods = if is_for_stream { "GET, POST, PUT, PATCH, DELETE" } else { "GET, POST" };
     let mut response = if is_preflight {
         StatusCode::NO_CONTENT.into_response()
     } else {
-        next.run(Request::from_parts(head, body)).await
+        next(Request::from_parts(head, body)).await
     };
     let mut say = |name: HeaderName, value| response.headers_mut().insert(name, value);
     say(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
@@ -88,7 +86,7 @@ pub(super) async fn check(
 /// Refuses the requests of foreign web pages, for a service on this machine that is not a node. It
 /// has no name but `localhost` and its IP addresses, and no pages but its own.
 #[cfg(feature = "page")]
-pub(crate) async fn own_pages_only(request: Request, next: Next) -> Response {
+pub(crate) async fn own_pages_only(request: Request, next: axum::middleware::Next) -> Response {
     let (head, body) = request.into_parts();
     let why = match caller_of(&Origins::default(), &head) {
         Caller::Known => return next.run(Request::from_parts(head, body)).await,
@@ -194,6 +192,7 @@ fn refuse(headers: &HeaderMap, why: String) -> Response {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
@@ -218,20 +217,20 @@ mod tests {
             }
         });
         let (progress, seen) = watch::channel(Progress { next_seq: 4, ..Progress::default() });
-        let node = NodeHandle {
-            origins: Arc::new(Origins::new(&config)),
-            ..NodeHandle::of_stand_in(commands, seen)
-        };
+        let mut node = NodeHandle::of_stand_in(commands, seen);
+        node.shared_mut().origins = Origins::new(&config);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
             let _progress = progress;
+            let runtimes = [tokio::runtime::Handle::current()];
             let served = crate::api::serve(
                 listener,
                 None,
                 node,
                 Arc::new(Intake::new(Limits::default(), Arc::default())),
                 10,
+                &runtimes,
                 std::future::pending(),
             );
             served.await

@@ -1,10 +1,7 @@
 //! The headers by which a client keeps to one cluster and one generation, in every protocol.
 
-use std::sync::Arc;
-
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue};
-use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use tercet_client::{ApiError, CLUSTER_HEADER, GENERATION_HEADER, to_status};
 
@@ -16,17 +13,17 @@ use crate::node::NodeHandle;
 pub(super) struct Generation(pub(super) u64);
 
 /// Refuses a request for another cluster or generation, and names this node's in every answer.
-pub(super) async fn check(
-    State(node): State<Arc<NodeHandle>>,
+pub(super) async fn check<F: Future<Output = Response>>(
+    node: &NodeHandle,
     mut request: Request,
-    next: Next,
+    next: impl FnOnce(Request) -> F,
 ) -> Response {
-    let mut response = match admit(&node, request.headers()) {
+    let mut response = match admit(node, request.headers()) {
         Ok(generation) => {
             if let Some(generation) = generation {
                 request.extensions_mut().insert(Generation(generation));
             }
-            next.run(request).await
+            next(request).await
         }
         Err(error) if is_grpc(request.headers()) => to_status(&error).into_http(),
         Err(error) => Problem::from(error).into_response(),

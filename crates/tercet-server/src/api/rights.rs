@@ -11,9 +11,8 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -140,10 +139,10 @@ pub(super) struct Arrival {
 
 /// Finds out who makes a request, and passes it on if they may. Handlers find the [`Principal`] among its
 /// extensions.
-pub(super) async fn check(
-    State(node): State<Arc<NodeHandle>>,
+pub(super) async fn check<F: Future<Output = Response>>(
+    node: &NodeHandle,
     mut request: Request,
-    next: Next,
+    next: impl FnOnce(Request) -> F,
 ) -> Response {
     let Some(need) = need_of(request.method(), request.uri().path()) else {
         return without_handler(&request);
@@ -151,15 +150,15 @@ pub(super) async fn check(
     let arrival = request.extensions_mut().remove::<Arrival>();
     let proof = match arrival.as_ref().map(|arrival| &arrival.proof) {
         None | Some(Proof::Plain) => Proof::Plain,
-        Some(_) if need == Need::Nothing => return next.run(request).await,
+        Some(_) if need == Need::Nothing => return next(request).await,
         Some(shown) => match token_of(request.headers()) {
             Ok(token) => token.map_or_else(|| shown.clone(), Proof::Token),
             Err(why) => Proof::Unreadable(why),
         },
     };
     let is_grpc = is_grpc(request.headers());
-    match admit(&node, need, &request, &proof, arrival.as_ref()) {
-        Ok(principal) => drop(request.extensions_mut().insert(principal)),
+    match admit(node, need, &request, &proof, arrival.as_ref()) {
+        Ok(principal) => drop(request.extensions_mut().insert(Arc::new(principal))),
         Err(error) => {
             if !is_grpc {
                 // If the body of a short request is left unread, some clients report a broken
@@ -175,7 +174,7 @@ pub(super) async fn check(
     let response = tokio::select! {
         biased;
         error = &mut refused => return refuse(is_grpc, &proof, error.with_outcome(Outcome::Unknown)),
-        response = next.run(request) => response,
+        response = next(request) => response,
     };
     if response.body().size_hint().exact().is_some() {
         return response;
@@ -369,22 +368,20 @@ mod tests {
         config.security.secrets.push(secret.clone());
         let progress = watch::channel(Progress::default()).1;
         let mut node = NodeHandle::of_stand_in(mpsc::unbounded_channel().0, progress);
-        node.guard = Guard::new(Trust::new(&config, &Default::default()).unwrap());
+        node.shared_mut().guard = Guard::new(Trust::new(&config, &Default::default()).unwrap());
         node
     }
 
     #[tokio::test]
     async fn a_request_that_waits_ends_with_its_proof() {
         let mut node = guarded(&Secret::random());
-        let with_tls = std::mem::take(&mut node.guard);
+        let with_tls = std::mem::take(&mut node.shared_mut().guard);
         let guard = node.guard.clone();
-        let router = axum::Router::new()
-            .fallback(std::future::pending::<()>)
-            .layer(axum::middleware::from_fn_with_state(Arc::new(node), check));
-        let mut answer = router.oneshot(Request::post("/RPC2").body(Body::empty()).unwrap());
+        let request = Request::post("/RPC2").body(Body::empty()).unwrap();
+        let mut answer = Box::pin(check(&node, request, |_| std::future::pending()));
         assert!((&mut answer).now_or_never().is_none());
         guard.set_trust(with_tls.trust());
-        assert_eq!(answer.await.unwrap().status(), StatusCode::BAD_REQUEST);
+        assert_eq!(answer.await.status(), StatusCode::BAD_REQUEST);
     }
 
     /// Asks for every route with every proof that is not enough for it.
@@ -394,9 +391,9 @@ mod tests {
         let node = guarded(&secret);
         node.guard.note_revoked(&Arc::new([("gone".parse().unwrap(), 1)].into()));
         let connection = Connection::new(node.budget.clone(), node.budget.clone(), None);
-        let router = axum::Router::new()
-            .fallback(|| async { StatusCode::IM_A_TEAPOT })
-            .layer(axum::middleware::from_fn_with_state(Arc::new(node), check));
+        let router = axum::Router::new().fallback(async move |request| {
+            check(&node, request, async |_| StatusCode::IM_A_TEAPOT.into_response()).await
+        });
         let token = |secret: &Secret, name: &str, right| {
             secret.token(&name.parse().unwrap(), &[right], None)
         };

@@ -155,10 +155,7 @@ impl TailBroadcaster {
             if self.head.receiver_count() == 0 {
                 *self.kept() = RecentPages::default();
                 next_seq = 0;
-                tokio::select! {
-                    () = self.joined.notified() => {}
-                    _ = progress.wait_for(|progress| progress.stopping) => {}
-                }
+                self.joined.notified().await;
             }
             let now = *progress.borrow_and_update();
             if now.stopping {

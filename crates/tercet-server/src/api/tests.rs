@@ -16,6 +16,7 @@ use tercet_raft::NodeId;
 use tercet_replica::{RequestId, Submitted};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -24,7 +25,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tower::{Service as _, ServiceExt as _};
 
-use super::Intake;
+use super::{ApiThread, Intake};
 use crate::config::Limits;
 use crate::history::{History, Reporter};
 use crate::node::{Answered, Command, NodeHandle, Page, Progress, Proposal};
@@ -49,6 +50,10 @@ struct Port {
 
 impl Port {
     async fn open(limits: Limits) -> Self {
+        Self::open_on(limits, vec![Handle::current()]).await
+    }
+
+    async fn open_on(limits: Limits, runtimes: Vec<Handle>) -> Self {
         let (commands, mut inbox) = mpsc::unbounded_channel();
         let state = Progress { next_seq: NEXT_SEQ, leader: Some(1), ..Progress::default() };
         let progress = watch::Sender::new(state);
@@ -65,7 +70,9 @@ impl Port {
         let (stop, places) = (std::future::pending(), limits.connections_max);
         let intake = Arc::new(Intake::new(limits, Arc::clone(node.metrics())));
         let history = Arc::clone(&node.history);
-        tokio::spawn(super::serve(listener, None, node, intake, places, stop));
+        tokio::spawn(async move {
+            super::serve(listener, None, node, intake, places, &runtimes, stop).await
+        });
         Self { address, submits, history, _progress: progress }
     }
 
@@ -367,4 +374,19 @@ async fn events_begin_with_the_request() {
         "node": 1, "seq": 2, "at_us": at_us, "term": 3, "kind": "amnesia", "text": "after",
     });
     assert_eq!(event, expected);
+}
+
+#[tokio::test]
+async fn connections_go_to_the_threads_in_turn() {
+    let threads = [(); 2].map(|()| ApiThread::start().unwrap());
+    let runtimes = threads.iter().map(|thread| thread.runtime.clone()).collect();
+    let port = Port::open_on(Limits::default(), runtimes).await;
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    threads[0].runtime.spawn(async move { released.recv() });
+    let request = "GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+    let first = port.begin(request).await;
+    assert!(port.get("/metrics").await.starts_with("HTTP/1.1 200"));
+    assert!(first.try_read(&mut [0]).is_err(), "its thread is blocked");
+    drop(release);
+    assert!(all_of(first).await.starts_with("HTTP/1.1 200"));
 }

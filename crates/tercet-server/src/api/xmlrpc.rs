@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Extension;
@@ -153,7 +154,7 @@ static SYSTEM_METHODS: [Method; 3] = [
 ))]
 pub(super) async fn call(
     context: Context,
-    Extension(caller): Extension<Principal>,
+    Extension(caller): Extension<Arc<Principal>>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
