@@ -1,14 +1,16 @@
 //! etcd, loaded with puts of new keys and linearizable gets.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 
 use crate::System;
 use crate::grpc::Client;
+use crate::http::Posts;
 use crate::life::Restartable;
-use crate::load::{Kind, Load, Sample, VALUE, closed_loop};
+use crate::load::{Kind, Load, Run, Sample, closed_loop};
 use crate::peers::{Cluster, Peer, until};
 
 /// The part of etcd's schema that is used here (`etcdserverpb`, `mvccpb`).
@@ -94,18 +96,17 @@ impl System for Etcd {
         "etcd"
     }
 
-    fn knows(&self, load: &Load) -> bool {
-        matches!(load.kind, Kind::Append | Kind::Read)
+    fn title(&self) -> anyhow::Result<String> {
+        Ok(format!("etcd {}", self.peer.version()?))
     }
 
-    fn measure(
-        &self,
-        loads: &[Load],
-        warm_up: Duration,
-        length: Duration,
-    ) -> anyhow::Result<Vec<Sample>> {
+    fn knows(&self, load: &Load) -> bool {
+        matches!(load.kind, Kind::Append | Kind::Http | Kind::Read | Kind::Large)
+    }
+
+    fn measure(&self, loads: &[Load], run: Run<'_>) -> anyhow::Result<Vec<Sample>> {
         let (_cluster, leader) = self.start_with_leader()?;
-        loads.iter().map(|load| self.one(leader, *load, warm_up, length)).collect()
+        loads.iter().map(|load| self.one(leader, *load, run)).collect()
     }
 }
 
@@ -164,14 +165,8 @@ async fn leader(ports: &[u16]) -> anyhow::Result<usize> {
 }
 
 impl Etcd {
-    fn one(
-        &self,
-        leader: u16,
-        load: Load,
-        warm_up: Duration,
-        length: Duration,
-    ) -> anyhow::Result<Sample> {
-        let value = Bytes::from(vec![b'v'; VALUE]);
+    fn one(&self, leader: u16, load: Load, run: Run<'_>) -> anyhow::Result<Sample> {
+        let value = load.value();
         if load.kind == Kind::Read {
             tokio::runtime::Runtime::new()?.block_on(async {
                 let mut client = Client::new(leader)?;
@@ -182,7 +177,18 @@ impl Etcd {
             })?;
         }
         // Each run puts new keys.
-        let run = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos();
+        let begun = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos();
+        let key = move |number: usize, count: u64| format!("{begun}-{number}-{count}");
+        if load.kind == Kind::Http {
+            let value = BASE64_STANDARD.encode(&value);
+            let body = move |number, count| {
+                let key = BASE64_STANDARD.encode(key(number, count));
+                Bytes::from(format!(r#"{{"key":"{key}","value":"{value}"}}"#))
+            };
+            let posts =
+                Posts { port: leader, path: "/v3/kv/put", content_type: "application/json", body };
+            return posts.run(self.name(), load, run);
+        }
         let connect = async || Client::new(leader);
         let client = |client: Client, number: usize| {
             let value = value.clone();
@@ -192,11 +198,11 @@ impl Etcd {
                     if load.kind == Kind::Read {
                         client.get(format!("read-{}", count % KEYS)).await.is_ok()
                     } else {
-                        client.put(format!("{run}-{number}-{count}"), value).await.is_ok()
+                        client.put(key(number, count), value).await.is_ok()
                     }
                 }
             }
         };
-        closed_loop(self.name(), load, warm_up, length, connect, client)
+        closed_loop(self.name(), load, run, connect, client)
     }
 }

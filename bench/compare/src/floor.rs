@@ -19,7 +19,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use tercet_load::SampleSink;
 
 use crate::System;
-use crate::load::{Kind, Load, Sample, VALUE};
+use crate::load::{Kind, Load, Run, Sample, VALUE};
 use crate::peers::Peer;
 
 /// The size of a record on the wire to followers and on disk: sequence number, checksum, value.
@@ -307,16 +307,15 @@ impl System for Floor {
         "floor"
     }
 
+    fn title(&self) -> anyhow::Result<String> {
+        Ok("the floor".to_owned())
+    }
+
     fn knows(&self, load: &Load) -> bool {
         matches!(load.kind, Kind::Append | Kind::Stream)
     }
 
-    fn measure(
-        &self,
-        loads: &[Load],
-        warm_up: Duration,
-        length: Duration,
-    ) -> anyhow::Result<Vec<Sample>> {
+    fn measure(&self, loads: &[Load], run: Run<'_>) -> anyhow::Result<Vec<Sample>> {
         let cluster = self.peer.start(self.name(), |command, node| {
             command.args(["floor", "--file"]).arg(&node.data);
             if node.id == 1 {
@@ -327,25 +326,16 @@ impl System for Floor {
             }
             Ok(())
         })?;
-        loads.iter().map(|load| self.one(cluster.ports[0], *load, warm_up, length)).collect()
+        loads.iter().map(|load| self.one(cluster.ports[0], *load, run)).collect()
     }
 }
 
 impl Floor {
     /// Runs a load. Each connection has one value in flight, or several if the load is a stream.
-    fn one(
-        &self,
-        port: u16,
-        load: Load,
-        warm_up: Duration,
-        length: Duration,
-    ) -> anyhow::Result<Sample> {
-        let (connections, each) = match load.kind {
-            Kind::Stream | Kind::ReadStream => {
-                (load.connections, load.in_flight / load.connections)
-            }
-            Kind::Append | Kind::Read => (load.in_flight, 1),
-        };
+    fn one(&self, port: u16, load: Load, run: Run<'_>) -> anyhow::Result<Sample> {
+        let Run { warm_up, length, .. } = run;
+        let connections = if load.kind == Kind::Stream { load.connections } else { load.in_flight };
+        let each = load.in_flight / connections;
         let mut clients = Vec::new();
         let begun = Instant::now();
         while clients.len() < connections {

@@ -1,13 +1,15 @@
-//! Compares Tercet with etcd, NATS JetStream and the floor of this machine. They run one after the
-//! other, with the same loads. The result is a table with the ratios. `life` measures memory,
+//! Compares Tercet with its last release, etcd, NATS JetStream and the floor of this machine. They run one
+//! after the other, with the same loads. The result is a table with the ratios. `life` measures memory,
 //! restarts and failover.
 //!
 //! Each system has three processes on this machine, keeps its data on the same disk, and answers
-//! when a majority has synced. Only one system runs at a time. Values have 256 bytes.
+//! when a majority has synced. Only one system runs at a time.
 
+mod disk;
 mod etcd;
 mod floor;
 mod grpc;
+mod http;
 mod life;
 mod load;
 mod nats;
@@ -21,8 +23,11 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
-use load::{Load, Sample};
+use load::{Load, Run, Sample};
 use peers::{Peer, find};
+
+/// No load may be slower than this share of the last release.
+const SHARE_OF_RELEASE_MIN: f64 = 0.8;
 
 /// Compare Tercet with etcd and NATS JetStream on this machine.
 #[derive(Parser)]
@@ -42,6 +47,9 @@ struct Args {
     /// comparison
     #[arg(long, global = true, value_name = "FILE")]
     load: Option<PathBuf>,
+    /// The `tercet` program of the last release. The comparison fails if a load is below 0.8 of its rate
+    #[arg(long, value_name = "FILE")]
+    release: Option<PathBuf>,
     /// The server program of etcd
     #[arg(long, global = true, value_name = "FILE")]
     etcd: Option<PathBuf>,
@@ -61,9 +69,12 @@ struct Args {
     /// discards deleted blocks is slow meanwhile
     #[arg(long, global = true, default_value_t = 15, value_name = "SECONDS")]
     rest: u64,
-    /// Measure only these systems
+    /// Measure only these systems: tercet, release, etcd, nats, floor
     #[arg(long, global = true, value_delimiter = ',')]
     only: Vec<String>,
+    /// Measure only the loads whose names contain this text
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
+    rows: String,
     /// Also write the table as Markdown
     #[arg(long, global = true, value_name = "FILE")]
     markdown: Option<PathBuf>,
@@ -84,15 +95,12 @@ enum Command {
 /// A system that can be started, loaded and stopped.
 pub(crate) trait System {
     fn name(&self) -> &'static str;
+    /// Returns the heading of its column, with the version of another product.
+    fn title(&self) -> anyhow::Result<String>;
     /// Returns whether the system supports this load.
     fn knows(&self, load: &Load) -> bool;
     /// Starts three nodes, runs each load, and stops the nodes.
-    fn measure(
-        &self,
-        loads: &[Load],
-        warm_up: Duration,
-        length: Duration,
-    ) -> anyhow::Result<Vec<Sample>>;
+    fn measure(&self, loads: &[Load], run: Run<'_>) -> anyhow::Result<Vec<Sample>>;
 }
 
 /// The pause between two systems. A disk that discards deleted blocks is slow meanwhile. Without
@@ -111,6 +119,64 @@ impl Rest {
     }
 }
 
+/// Runs each group of loads on all systems in turn, and repeats that `runs` times.
+fn measure(
+    systems: &[&dyn System],
+    groups: &[Vec<Load>],
+    runs: usize,
+    run: Run<'_>,
+    rest: &Rest,
+) -> anyhow::Result<Vec<Sample>> {
+    let (mut systems, mut samples) = (systems.to_vec(), Vec::new());
+    for round in 1..=runs {
+        for (group, system) in
+            groups.iter().flat_map(|group| systems.iter().map(move |it| (group, it)))
+        {
+            let loads: Vec<Load> =
+                group.iter().copied().filter(|load| system.knows(load)).collect();
+            if loads.is_empty() {
+                continue;
+            }
+            rest.before_next();
+            eprintln!("run {round} of {runs}: {}", system.name());
+            for sample in system.measure(&loads, run)? {
+                eprintln!("  {sample}");
+                samples.push(sample);
+            }
+        }
+        // No system always follows the same one.
+        systems.reverse();
+    }
+    Ok(samples)
+}
+
+/// Returns the loads that are below the share of the last release, also in twice as many further runs. On a shared
+/// machine, some of many loads look slow by chance.
+fn confirmed_regressions(
+    systems: &[&dyn System],
+    samples: &[Sample],
+    runs: usize,
+    run: Run<'_>,
+    rest: &Rest,
+) -> anyhow::Result<Vec<String>> {
+    let below = |samples: &[Sample]| table::below(samples, "release", SHARE_OF_RELEASE_MIN);
+    let suspects: Vec<Load> = below(samples).into_iter().map(|(load, _)| load).collect();
+    let mut groups = Load::groups();
+    // The loads before a suspect stay, because they make the log that it finds.
+    for group in &mut groups {
+        group.truncate(group.iter().rposition(|it| suspects.contains(it)).map_or(0, |at| at + 1));
+        group.retain(|load| samples.iter().any(|sample| sample.load == *load));
+    }
+    for load in &suspects {
+        eprintln!("measured again, because it was slower than the last release: {load}");
+    }
+    let mut systems = systems.to_vec();
+    systems.retain(|system| matches!(system.name(), "tercet" | "release"));
+    let again = below(&measure(&systems, &groups, 2 * runs, run, rest)?);
+    let confirmed = again.into_iter().filter(|(load, _)| suspects.contains(load));
+    Ok(confirmed.map(|(load, ratio)| format!("{load}: {ratio:.2}×")).collect())
+}
+
 fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     if let Some(Command::Floor(floor)) = args.command {
@@ -126,9 +192,16 @@ fn main() -> anyhow::Result<()> {
         "{} is not there: cargo build --release, or give --tercet",
         program.display()
     );
+    let program = program.canonicalize()?;
     let load = args.load.unwrap_or_else(|| program.clone());
     let peer = |program| Peer { program, dir: dir.clone() };
-    let tercet = tercet::Tercet { peer: peer(program), load };
+    let tercet = tercet::Tercet { peer: peer(program), load, is_release: false };
+    let release = args.release.map(|given| find("tercet", Some(given))).transpose();
+    let release = release.map_err(anyhow::Error::msg)?.map(|load| tercet::Tercet {
+        peer: peer(load.clone()),
+        load,
+        is_release: true,
+    });
     let etcd = find("etcd", args.etcd).map(|program| etcd::Etcd { peer: peer(program) });
     let nats = find("nats-server", args.nats).map(|program| nats::Nats { peer: peer(program) });
     let absent: Vec<String> =
@@ -139,7 +212,18 @@ fn main() -> anyhow::Result<()> {
     let is_wanted = |name: &str| args.only.is_empty() || args.only.iter().any(|only| only == name);
     let rest = Rest { length: Duration::from_secs(args.rest), is_due: Cell::new(false) };
 
-    let (table, json) = if let Some(Command::Life(life)) = args.command {
+    let report = |table: table::Table, json: String| {
+        println!("{}", table.text());
+        for why in &absent {
+            println!("not compared: {why}");
+        }
+        println!("{}", peers::machine());
+        if let Some(path) = &args.markdown {
+            std::fs::write(path, table.markdown())?;
+        }
+        args.json.as_ref().map_or(Ok(()), |path| std::fs::write(path, json))
+    };
+    if let Some(Command::Life(life)) = args.command {
         let mut figures = Vec::new();
         if is_wanted("tercet") {
             figures.extend(life::measure(&tercet, &life, &rest)?);
@@ -150,40 +234,30 @@ fn main() -> anyhow::Result<()> {
         if let (Ok(nats), true) = (&nats, is_wanted("nats")) {
             figures.extend(life::measure(nats, &life, &rest)?);
         }
-        (table::Table::of_figures(&figures), serde_json::to_string_pretty(&figures)?)
+        report(table::Table::of_figures(&figures), serde_json::to_string_pretty(&figures)?)?;
     } else {
         let floor = floor::Floor { peer: peer(std::env::current_exe()?) };
         let mut systems: Vec<&dyn System> = vec![&tercet];
+        systems.extend(release.iter().map(|release| release as &dyn System));
         systems.extend(etcd.iter().map(|etcd| etcd as &dyn System));
         systems.extend(nats.iter().map(|nats| nats as &dyn System));
         systems.push(&floor);
         systems.retain(|system| is_wanted(system.name()));
-        let mut samples = Vec::new();
-        for run in 1..=args.runs {
-            for system in &systems {
-                let loads: Vec<Load> =
-                    Load::all().into_iter().filter(|load| system.knows(load)).collect();
-                rest.before_next();
-                eprintln!("run {run} of {}: {}", args.runs, system.name());
-                let length = Duration::from_secs(args.seconds);
-                for sample in system.measure(&loads, Duration::from_secs(1), length)? {
-                    eprintln!("  {sample}");
-                    samples.push(sample);
-                }
-            }
+        let mut groups = Load::groups();
+        for group in &mut groups {
+            group.retain(|load| load.to_string().contains(&args.rows));
         }
-        (table::Table::new(&samples), serde_json::to_string_pretty(&samples)?)
-    };
-    println!("{}", table.text());
-    for why in &absent {
-        println!("not compared: {why}");
-    }
-    println!("{}", peers::machine());
-    if let Some(path) = args.markdown {
-        std::fs::write(path, table.markdown())?;
-    }
-    if let Some(path) = args.json {
-        std::fs::write(path, json)?;
+        let length = Duration::from_secs(args.seconds);
+        let run = Run { warm_up: Duration::from_secs(1), length, dir: &dir };
+        let samples = measure(&systems, &groups, args.runs, run, &rest)?;
+        anyhow::ensure!(!samples.is_empty(), "--only and --rows leave nothing to measure");
+        report(table::Table::new(&systems, &samples)?, serde_json::to_string_pretty(&samples)?)?;
+        let regressions = confirmed_regressions(&systems, &samples, args.runs, run, &rest)?;
+        anyhow::ensure!(
+            regressions.is_empty(),
+            "below {SHARE_OF_RELEASE_MIN} of the last release: {}",
+            regressions.join("; ")
+        );
     }
     Ok(())
 }

@@ -2,7 +2,6 @@
 //! acknowledged.
 
 use std::fs;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use async_nats::jetstream;
@@ -11,7 +10,7 @@ use bytes::Bytes;
 
 use crate::System;
 use crate::life::Restartable;
-use crate::load::{Kind, Load, Sample, VALUE, closed_loop};
+use crate::load::{Kind, Load, Run, Sample, closed_loop};
 use crate::peers::{Cluster, Node, Peer, until};
 
 pub(crate) struct Nats {
@@ -23,18 +22,17 @@ impl System for Nats {
         "nats"
     }
 
-    fn knows(&self, load: &Load) -> bool {
-        load.kind == Kind::Append
+    fn title(&self) -> anyhow::Result<String> {
+        Ok(format!("NATS {}", self.peer.version()?))
     }
 
-    fn measure(
-        &self,
-        loads: &[Load],
-        warm_up: Duration,
-        length: Duration,
-    ) -> anyhow::Result<Vec<Sample>> {
+    fn knows(&self, load: &Load) -> bool {
+        matches!(load.kind, Kind::Append | Kind::Batch | Kind::Large)
+    }
+
+    fn measure(&self, loads: &[Load], run: Run<'_>) -> anyhow::Result<Vec<Sample>> {
         let (_cluster, leader) = self.start_with_leader()?;
-        loads.iter().map(|load| self.one(leader, *load, warm_up, length)).collect()
+        loads.iter().map(|load| self.one(leader, *load, run)).collect()
     }
 }
 
@@ -80,6 +78,23 @@ async fn connect(port: u16) -> anyhow::Result<async_nats::Client> {
     async_nats::connect(format!("nats://127.0.0.1:{port}")).await.map_err(anyhow::Error::from)
 }
 
+/// Publishes a value so many times without waiting, and then waits for all acknowledgements.
+async fn publish(
+    context: &jetstream::Context,
+    client: usize,
+    value: Bytes,
+    count: usize,
+) -> anyhow::Result<()> {
+    let mut answers = Vec::with_capacity(count);
+    for _ in 0..count {
+        answers.push(context.publish(format!("compare.{client}"), value.clone()).await?);
+    }
+    for answer in answers {
+        answer.await?;
+    }
+    Ok(())
+}
+
 /// Creates the stream, and returns the node that leads it.
 async fn make_stream(ports: &[u16]) -> anyhow::Result<usize> {
     let context = jetstream::new(connect(ports[0]).await?);
@@ -103,28 +118,15 @@ async fn make_stream(ports: &[u16]) -> anyhow::Result<usize> {
 }
 
 impl Nats {
-    fn one(
-        &self,
-        leader: u16,
-        load: Load,
-        warm_up: Duration,
-        length: Duration,
-    ) -> anyhow::Result<Sample> {
+    fn one(&self, leader: u16, load: Load, run: Run<'_>) -> anyhow::Result<Sample> {
         let connect = async || Self::connect(leader).await;
         let client = |context: jetstream::Context, number: usize| {
+            let value = load.value();
             move |_count: u64| {
-                let context = context.clone();
-                async move {
-                    let sent = context
-                        .publish(format!("compare.{number}"), vec![b'v'; VALUE].into())
-                        .await;
-                    match sent {
-                        Ok(answer) => answer.await.is_ok(),
-                        Err(_) => false,
-                    }
-                }
+                let (context, value) = (context.clone(), value.clone());
+                async move { publish(&context, number, value, load.values()).await.is_ok() }
             }
         };
-        closed_loop(self.name(), load, warm_up, length, connect, client)
+        closed_loop(self.name(), load, run, connect, client)
     }
 }

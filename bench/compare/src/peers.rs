@@ -119,6 +119,20 @@ pub(crate) struct Node<'a> {
 }
 
 impl Peer {
+    /// Returns the version of the program: the last word of the first line that it prints.
+    pub(crate) fn version(&self) -> anyhow::Result<String> {
+        let said = self.output(&["--version"], &self.dir)?;
+        let version = said.lines().next().and_then(|line| line.split_whitespace().last());
+        Ok(version.context("--version prints nothing")?.trim_start_matches('v').to_owned())
+    }
+
+    /// Runs the program in a directory, and returns what it prints.
+    pub(crate) fn output(&self, arguments: &[&str], dir: &Path) -> anyhow::Result<String> {
+        let output = Command::new(&self.program).args(arguments).current_dir(dir).output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
     /// Starts three nodes on free ports, in a new directory. `arguments` completes the command of
     /// each.
     pub(crate) fn start(

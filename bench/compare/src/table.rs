@@ -4,10 +4,9 @@ use std::fmt::Write as _;
 
 use comfy_table::{Table as Grid, presets};
 
+use crate::System;
 use crate::life::Figure;
 use crate::load::{Load, Sample};
-
-const SYSTEMS: [&str; 4] = ["tercet", "etcd", "nats", "floor"];
 
 /// The median, the lowest and the highest result of the runs.
 #[derive(Clone, Copy)]
@@ -24,63 +23,64 @@ fn spread(mut values: Vec<f64>) -> Option<Spread> {
     Some(Spread { low, median: middle, high })
 }
 
+/// Returns the spread of a figure over the runs of a system with a load.
+fn figure(
+    samples: &[Sample],
+    system: &str,
+    load: Load,
+    value: fn(&Sample) -> Option<f64>,
+) -> Option<Spread> {
+    let runs = samples.iter().filter(|sample| sample.system == system && sample.load == load);
+    spread(runs.filter_map(value).collect())
+}
+
+fn rate(samples: &[Sample], system: &str, load: Load) -> Option<Spread> {
+    figure(samples, system, load, |sample| Some(sample.per_second))
+}
+
+/// Returns the loads in which Tercet has less than this share of another system's rate, with that ratio.
+pub(crate) fn below(samples: &[Sample], other: &str, share: f64) -> Vec<(Load, f64)> {
+    let is_below = |load: Load| {
+        let ratio = rate(samples, "tercet", load)?.median / rate(samples, other, load)?.median;
+        (ratio < share).then_some((load, ratio))
+    };
+    Load::groups().into_iter().flatten().filter_map(is_below).collect()
+}
+
 pub(crate) struct Table {
     header: Vec<String>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// Creates the table of the loads. For a system without streams, a row shows the load that
-    /// replaces them.
-    pub(crate) fn new(samples: &[Sample]) -> Self {
-        let mut rows = Vec::new();
-        for load in Load::all() {
-            let of = |system: &str, value: &dyn Fn(&Sample) -> f64| {
-                let of_load = |wanted: Load| -> Vec<f64> {
-                    samples
-                        .iter()
-                        .filter(|sample| sample.system == system && sample.load == wanted)
-                        .map(value)
-                        .collect()
-                };
-                let direct = of_load(load);
-                spread(if direct.is_empty() { of_load(load.without_streams()) } else { direct })
-            };
-            let rate = |sample: &Sample| sample.per_second;
-            let median = |sample: &Sample| sample.p50_us / 1e3;
-            let tail = |sample: &Sample| sample.p99_us / 1e3;
-            let ours = of("tercet", &rate);
-            let mut row = vec![load.to_string()];
-            for system in SYSTEMS {
-                row.push(match (of(system, &rate), of(system, &median), of(system, &tail)) {
-                    (Some(rate), Some(median), Some(tail)) => format!(
-                        "{} ({}–{})/s, {:.2} / {:.2} ms",
-                        rounded(rate.median),
-                        rounded(rate.low),
-                        rounded(rate.high),
-                        median.median,
-                        tail.median
-                    ),
-                    _ => "–".to_owned(),
-                });
-            }
-            for system in &SYSTEMS[1..] {
-                row.push(ratio(ours, of(system, &rate)));
-            }
-            row.push(ratio(of("tercet", &median), of("etcd", &median)));
-            row.push(ratio(of("tercet", &tail), of("etcd", &tail)));
-            rows.push(row);
-        }
+    /// Creates the table of the loads. A cell of another system begins with the ratio of Tercet to it.
+    pub(crate) fn new(systems: &[&dyn System], samples: &[Sample]) -> anyhow::Result<Self> {
         let mut header = vec!["load".to_owned()];
-        header.extend(SYSTEMS.map(|system| format!("{system}: rate (range), p50 / p99")));
-        header.extend(SYSTEMS[1..].iter().map(|system| format!("rate to {system}")));
-        header.extend(["p50 to etcd".to_owned(), "p99 to etcd".to_owned()]);
-        Self { header, rows }
+        for system in systems {
+            header.push(system.title()?);
+        }
+        let (mut rows, mut on_disk) = (Vec::new(), Vec::new());
+        for load in Load::groups().into_iter().flatten() {
+            let row = |name: String, cell: &dyn Fn(&str) -> Option<String>| {
+                let cells: Vec<_> = systems.iter().map(|system| cell(system.name())).collect();
+                let is_measured = cells.iter().any(Option::is_some);
+                let cells = cells.into_iter().map(|cell| cell.unwrap_or_else(|| "–".to_owned()));
+                is_measured.then(|| [name].into_iter().chain(cells).collect())
+            };
+            rows.extend(row(load.to_string(), &|system| rate_cell(samples, system, load)));
+            on_disk.extend(row(format!("bytes on disk for each byte: {load}"), &|system| {
+                let Spread { low, median, high } =
+                    figure(samples, system, load, |sample| sample.amplification)?;
+                Some(format!("{median:.2} ({low:.2}–{high:.2})"))
+            }));
+        }
+        rows.append(&mut on_disk);
+        Ok(Self { header, rows })
     }
 
     /// Creates the table of memory, restarts and failover.
     pub(crate) fn of_figures(figures: &[Figure]) -> Self {
-        let systems = &SYSTEMS[..3];
+        let systems = ["tercet", "etcd", "nats"];
         let mut rows: Vec<Vec<String>> = Vec::new();
         for what in figures.iter().map(|figure| &figure.what) {
             if rows.iter().any(|row| row[0] == *what) {
@@ -109,7 +109,7 @@ impl Table {
     pub(crate) fn text(&self) -> String {
         let mut grid = Grid::new();
         grid.load_style(presets::UTF8_HORIZONTAL_ONLY).set_header(&self.header);
-        grid.add_rows(&self.rows);
+        grid.add_rows(self.rows.iter().map(|row| row.iter().map(|cell| cell.replace("**", ""))));
         grid.to_string()
     }
 
@@ -121,6 +121,24 @@ impl Table {
         }
         text
     }
+}
+
+fn rate_cell(samples: &[Sample], system: &str, load: Load) -> Option<String> {
+    let own = rate(samples, system, load)?;
+    let mut cell = match rate(samples, "tercet", load).filter(|_| system != "tercet") {
+        Some(ours) => format!("**{}** ", ratio(Some(ours), Some(own))),
+        None => String::new(),
+    };
+    let [low, median, high] = [own.low, own.median, own.high].map(|rate| short(rate / 1e3));
+    let _ = write!(cell, "{median} ({low}–{high})");
+    if let Some(us) = figure(samples, system, load, |sample| Some(sample.latency_us?.0)) {
+        let _ = write!(cell, ", {:.1} ms", us.median / 1e3);
+    }
+    let errors = figure(samples, system, load, |sample| Some(sample.errors as f64))?.high;
+    if errors > 0.0 {
+        let _ = write!(cell, ", up to {errors} errors");
+    }
+    Some(cell)
 }
 
 /// Returns the ratio of the median of `ours` to that of `theirs`.
@@ -137,6 +155,33 @@ fn short(value: f64) -> String {
     format!("{value:.digits$}")
 }
 
-fn rounded(rate: f64) -> String {
-    if rate < 10_000.0 { format!("{rate:.0}") } else { format!("{:.1}k", rate / 1000.0) }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_regression_is_judged_by_the_medians_of_a_load_that_both_ran() {
+        let loads = Load::groups().concat();
+        let runs = |system, load: usize, rates: [f64; 3]| {
+            let (load, latency_us, amplification) = (loads[load], None, None);
+            rates.map(|per_second| Sample {
+                system,
+                load,
+                per_second,
+                latency_us,
+                errors: 0,
+                amplification,
+            })
+        };
+        let samples = [
+            runs("tercet", 0, [1.0, 81.0, 82.0]),
+            runs("release", 0, [100.0, 100.0, 900.0]),
+            runs("tercet", 1, [78.0, 79.0, 900.0]),
+            runs("release", 1, [1.0, 100.0, 100.0]),
+            runs("tercet", 2, [1.0; 3]),
+        ]
+        .concat();
+        assert_eq!(below(&samples, "release", 0.8), [(loads[1], 0.79)]);
+        assert_eq!(rate_cell(&samples, "release", loads[2]), None);
+    }
 }

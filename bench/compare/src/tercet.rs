@@ -1,18 +1,23 @@
-//! Tercet, loaded by its own `tercet bench`. One cluster runs all loads, one after the other.
+//! Tercet, loaded by its own `tercet bench` where that has the load, and otherwise by the Rust client.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
+use std::io::Read as _;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-
 use bytes::Bytes;
+use tokio::task::JoinSet;
 
 use crate::System;
 use crate::grpc::Client;
+use crate::http::Posts;
 use crate::life::Restartable;
-use crate::load::{Kind, Load, Sample, VALUE};
+use crate::load::{BATCH, Kind, LONG_LOG, Load, Run, Sample, VALUE, closed_loop};
 use crate::peers::{Cluster, Peer, until};
+
+/// The number of clients that fill a long log.
+const WRITERS: usize = 16;
 
 /// The part of Tercet's schema that is used here (`tercet.v1`).
 mod schema {
@@ -43,28 +48,44 @@ pub(crate) struct Tercet {
     pub(crate) peer: Peer,
     /// The program whose `bench` is the load.
     pub(crate) load: PathBuf,
+    /// Whether this is the last release, and not the program under test.
+    pub(crate) is_release: bool,
 }
 
 impl System for Tercet {
     fn name(&self) -> &'static str {
-        "tercet"
+        if self.is_release { "release" } else { "tercet" }
     }
 
-    fn knows(&self, _load: &Load) -> bool {
-        true
+    fn title(&self) -> anyhow::Result<String> {
+        Ok(if self.is_release { "the last release" } else { "Tercet" }.to_owned())
     }
 
-    fn measure(
-        &self,
-        loads: &[Load],
-        warm_up: Duration,
-        length: Duration,
-    ) -> anyhow::Result<Vec<Sample>> {
-        let (cluster, _) = self.start_with_leader()?;
-        let nodes: Vec<String> =
-            cluster.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        let (nodes, dir) = (nodes.join(","), cluster.dir.path());
-        loads.iter().map(|load| self.one(&nodes, *load, warm_up, length, dir)).collect()
+    fn knows(&self, load: &Load) -> bool {
+        let has_streams = || self.peer.output(&["help", "stream"], &self.peer.dir).is_ok();
+        load.kind != Kind::LargeNamed || has_streams()
+    }
+
+    fn measure(&self, loads: &[Load], run: Run<'_>) -> anyhow::Result<Vec<Sample>> {
+        if let [load @ Load { kind: Kind::Tls, .. }] = loads {
+            return Ok(vec![self.with_tls(*load, run)?]);
+        }
+        let (cluster, leader) = self.start_with_leader()?;
+        let one = |load: &Load| match load.kind {
+            Kind::Http => {
+                let (value, content_type) = (load.value(), "application/octet-stream");
+                let body = move |_, _| value.clone();
+                Posts { port: leader, path: "/v1/records", content_type, body }.run(
+                    self.name(),
+                    *load,
+                    run,
+                )
+            }
+            Kind::Batch | Kind::Large | Kind::LargeNamed => self.bulk(leader, *load, run),
+            Kind::Scan => self.scan(leader, *load),
+            _ => self.bench(&cluster, None, *load, run),
+        };
+        loads.iter().map(one).collect()
     }
 }
 
@@ -115,16 +136,93 @@ async fn leader(ports: &[u16]) -> anyhow::Result<usize> {
     anyhow::bail!("none of them leads")
 }
 
+fn client_of(port: u16) -> anyhow::Result<tercet_client::Client> {
+    Ok(tercet_client::Client::new([format!("127.0.0.1:{port}")])?)
+}
+
+fn addresses(cluster: &Cluster) -> String {
+    let nodes: Vec<String> = cluster.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    nodes.join(",")
+}
+
 impl Tercet {
-    fn one(
+    /// Runs a load on a cluster with a secret.
+    fn with_tls(&self, load: Load, run: Run<'_>) -> anyhow::Result<Sample> {
+        let dir = tempfile::tempdir()?;
+        let tercet = |arguments: &[&str]| self.peer.output(arguments, dir.path());
+        tercet(&["init", "compare", "127.0.0.1"])?;
+        let config = format!("--config={}", dir.path().join("compare.toml").display());
+        let url = tercet(&["token", &config, "--name=compare", "--may=operate"])?;
+        let cluster = self.start(&[&config])?;
+        let access =
+            url.trim().parse::<tercet_client::ClusterUrl>().map_err(anyhow::Error::msg)?.access();
+        tokio::runtime::Runtime::new()?.block_on(async {
+            let client =
+                tercet_client::Client::with_access(addresses(&cluster).split(','), Some(&access))?;
+            until("Tercet's leader", || async { Ok(client.submit(["first"]).await?) }).await
+        })?;
+        self.bench(&cluster, Some(url.trim()), load, run)
+    }
+
+    fn bulk(&self, leader: u16, load: Load, run: Run<'_>) -> anyhow::Result<Sample> {
+        let client = |client: tercet_client::Client, _| {
+            let values = vec![load.value(); load.values()];
+            move |_| {
+                let (client, values) = (client.clone(), values.clone());
+                async move {
+                    match load.kind {
+                        Kind::LargeNamed => client.stream("compare").append(values).await.is_ok(),
+                        _ => client.submit(values).await.is_ok(),
+                    }
+                }
+            }
+        };
+        closed_loop(self.name(), load, run, async || client_of(leader), client)
+    }
+
+    /// Fills a log, and reads it through a pipe.
+    fn scan(&self, leader: u16, load: Load) -> anyhow::Result<Sample> {
+        tokio::runtime::Runtime::new()?.block_on(async {
+            let mut writers = JoinSet::new();
+            for _ in 0..WRITERS {
+                let (client, values) = (client_of(leader)?, vec![load.value(); BATCH]);
+                writers.spawn(async move {
+                    for _ in 0..LONG_LOG / BATCH / WRITERS {
+                        client.submit(values.clone()).await?;
+                    }
+                    anyhow::Ok(())
+                });
+            }
+            writers.join_all().await.into_iter().collect::<anyhow::Result<()>>()
+        })?;
+        rustix::fs::sync();
+        let begun = Instant::now();
+        let mut reader = Command::new(&self.peer.program)
+            .args(["read", "--node", &format!("127.0.0.1:{leader}")])
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let (mut lines, mut buffer) = (reader.stdout.take().context("a pipe")?, vec![0; 1 << 20]);
+        let mut bytes = 0;
+        while let count @ 1.. = lines.read(&mut buffer)? {
+            bytes += count;
+        }
+        ensure!(reader.wait()?.success(), "tercet read failed");
+        ensure!(bytes == LONG_LOG * (VALUE + 1), "tercet read printed {bytes} bytes");
+        let (system, per_second) = (self.name(), LONG_LOG as f64 / begun.elapsed().as_secs_f64());
+        Ok(Sample { system, load, per_second, latency_us: None, errors: 0, amplification: None })
+    }
+
+    /// Runs `tercet bench`. `url` is the access to a cluster with a secret.
+    fn bench(
         &self,
-        nodes: &str,
+        cluster: &Cluster,
+        url: Option<&str>,
         load: Load,
-        warm_up: Duration,
-        length: Duration,
-        dir: &Path,
+        run: Run<'_>,
     ) -> anyhow::Result<Sample> {
+        let (nodes, Run { warm_up, length, .. }) = (&addresses(cluster), run);
         let mut command = Command::new(&self.load);
+        command.env_remove("TERCET_URL").envs(url.map(|url| ("TERCET_URL", url)));
         let is_read = matches!(load.kind, Kind::Read | Kind::ReadStream);
         let what = if is_read { "read" } else { "submit" };
         command.args(["bench", what, "--json", "--node", nodes, "--size", &VALUE.to_string()]);
@@ -138,7 +236,7 @@ impl Tercet {
         } else {
             command.args(["--clients", &load.in_flight.to_string()]);
         }
-        let output = command.current_dir(dir).output()?;
+        let output = command.current_dir(cluster.dir.path()).output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let report: serde_json::Value = serde_json::from_slice(&output.stdout)?;
         let number = |pointer: &str| {
@@ -154,8 +252,8 @@ impl Tercet {
             system: self.name(),
             load,
             per_second: number("/records_per_second")?,
-            p50_us: number("/latency_us/p50")?,
-            p99_us: number("/latency_us/p99")?,
+            latency_us: Some((number("/latency_us/p50")?, number("/latency_us/p99")?)),
+            amplification: None,
             errors,
         })
     }
