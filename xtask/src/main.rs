@@ -123,6 +123,8 @@ enum Task {
     Semver,
     /// Build the last release, and upgrade and roll back a cluster under load
     Rolling,
+    /// Build the last release, and fail if a load runs below 0.8 of its rate
+    Speed,
     /// Back up into a bucket of SeaweedFS on this machine, and restore from it
     S3,
     /// Install five clients of Kafka, and test a cluster with each
@@ -164,6 +166,7 @@ fn main() -> ExitCode {
         Task::Contract { seed } => contract::run(seed),
         Task::Deploy(args) => deploy::run(&args),
         Task::Rolling => release::rolling(),
+        Task::Speed => release::speed(),
         Task::S3 => s3::run(),
         Task::Kafka => kafka::run(),
         Task::Semver => semver::run(),

@@ -84,6 +84,8 @@ pub(crate) enum Part {
     Semver,
     /// A cluster with TLS goes from the last release to this program and back, under load
     Rolling,
+    /// No load runs below 0.8 of the rate of the last release
+    Speed,
     /// Backups work in a bucket of a real server
     S3,
     /// Five clients of Kafka work with their defaults
@@ -110,6 +112,7 @@ impl Part {
             | Self::Deploy
             | Self::Semver
             | Self::Rolling
+            | Self::Speed
             | Self::S3
             | Self::Kafka
             | Self::Packages
@@ -143,6 +146,7 @@ impl Part {
             | Self::Contract
             | Self::Semver
             | Self::Rolling
+            | Self::Speed
             | Self::S3
             | Self::Kafka
             | Self::Site
@@ -181,6 +185,7 @@ impl Part {
             Self::Rolling => {
                 out.once("up, back and up again", release::obstacle(), release::rolling)
             }
+            Self::Speed => out.once("every load", release::obstacle(), release::speed),
             Self::S3 => out.once("a backup and a restore", s3::obstacle(), s3::run),
             Self::Kafka => out.once("five clients", kafka::obstacle(), kafka::run),
             Self::Packages => {

@@ -1,5 +1,4 @@
-//! The source of the last release, from git, and `cargo xtask rolling`: an upgrade from its program and
-//! back, under load.
+//! The last release, from git, and the checks against its program: `cargo xtask rolling` and `speed`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -27,13 +26,37 @@ pub(crate) fn source() -> anyhow::Result<PathBuf> {
     Ok(source)
 }
 
+/// Builds the program of the release, and returns its path.
+fn program() -> anyhow::Result<PathBuf> {
+    let source = source()?;
+    let mut build = cargo(&["build", "--release", "--locked", "--quiet", "--bin=tercet"]);
+    step(RELEASE, build.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;
+    Ok(source.join("target/release/tercet"))
+}
+
+/// Upgrades a cluster from the release and back, under load.
 pub(crate) fn rolling() -> anyhow::Result<()> {
     if let Some(why) = obstacle() {
         return skipped::add("the rolling upgrade", &why);
     }
-    let source = source()?;
-    let mut build = cargo(&["build", "--release", "--locked", "--quiet", "--bin=tercet"]);
-    step(RELEASE, build.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;
     let mut test = cargo(&["test", "--release", "--locked", "--test=rolling", "--", "--nocapture"]);
-    step("the rolling upgrade", test.env("TERCET_RELEASE", source.join("target/release/tercet")))
+    step("the rolling upgrade", test.env("TERCET_RELEASE", program()?))
+}
+
+/// Runs the loads of `bench/compare` on this program and on the release, in turn.
+pub(crate) fn speed() -> anyhow::Result<()> {
+    if let Some(why) = obstacle() {
+        return skipped::add("the comparison with the last release", &why);
+    }
+    step("build", &mut cargo(&["build", "--release", "--locked", "--quiet", "--bin=tercet"]))?;
+    let mut compare = cargo(&[
+        "run",
+        "--release",
+        "--locked",
+        "--quiet",
+        "--manifest-path=bench/compare/Cargo.toml",
+    ]);
+    compare.args(["--", "--only=tercet,release", "--runs=5", "--seconds=2", "--rest=5"]);
+    compare.arg("--tercet").arg(target().join("release/tercet")).arg("--dir").arg(target());
+    step("the comparison with the last release", compare.arg("--release").arg(program()?))
 }
