@@ -53,7 +53,7 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Returns the loads. Those of a group run on one cluster, one after the other, so the reads find a log
+    /// Returns the loads. The loads of a group run on one cluster, one after the other, so the reads find a log
     /// with some history.
     pub(crate) fn groups() -> Vec<Vec<Self>> {
         let load = |kind, in_flight, connections| Self { kind, in_flight, connections };
