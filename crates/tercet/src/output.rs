@@ -76,8 +76,30 @@ pub(crate) fn line(text: impl AsRef<[u8]>) -> io::Result<()> {
         {
             Ok(())
         }
-        written => written,
+        written => written.map_err(write_failure),
     }
+}
+
+/// Prints data as it is, and flushes it.
+pub(crate) fn data(bytes: &[u8]) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    out.write_all(bytes).and_then(|()| out.flush()).map_err(write_failure)
+}
+
+/// Syncs the file that standard output goes to.
+pub(crate) fn sync() -> io::Result<()> {
+    rustix::fs::fsync(io::stdout()).map_err(|error| write_failure(error.into()))
+}
+
+/// Names standard output in an error. A full disk could otherwise be taken for that of a node.
+fn write_failure(error: io::Error) -> io::Error {
+    let advice = match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            "; make room where it goes, or send it elsewhere"
+        }
+        _ => "",
+    };
+    io::Error::new(error.kind(), format!("cannot write to standard output: {error}{advice}"))
 }
 
 /// Prints lines for people, in which a user's value or script may stand.

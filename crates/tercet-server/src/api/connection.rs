@@ -3,6 +3,7 @@
 //!
 //! The bodies of all requests and answers pass through here, whatever the protocol.
 
+use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -11,10 +12,11 @@ use std::time::Duration;
 
 use axum::BoxError;
 use axum::body::Body;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tercet_client::{ApiError, to_status};
 use tercet_replica::ClientName;
+use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::budget::{Budget, Reservation};
@@ -22,6 +24,18 @@ use crate::security::{Guard, Proof};
 
 /// An answer of so many bytes is sent to a stranger even if strangers have used up their memory.
 const SHORT_ANSWER_BYTES: usize = 512;
+
+/// How many unsent bytes the system takes for a client. With its default, a socket is writable again only after
+/// more than a megabyte was received, and a slow client would seem to stall.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
+
+/// Prepares the socket of a client.
+pub(super) fn set_options(stream: &TcpStream) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+    stream.set_nodelay(true)
+}
 
 /// The state that all requests and answers of a client connection share.
 #[derive(Debug)]
@@ -278,23 +292,35 @@ pub(super) struct ResponseBody {
     connection: Arc<Connection>,
 }
 
-/// Bytes that are counted until the last reference to them is dropped.
-struct CountedBytes {
+/// Bytes that are counted until they are dropped. Every part that is sent shows that the client has not stalled.
+#[derive(Debug)]
+pub(super) struct CountedBytes {
     data: Bytes,
-    _taken: Reservation,
-    _awaited: PeerWait,
+    /// `None` if there was nothing to send.
+    counted: Option<(Reservation, PeerWait)>,
 }
 
-impl AsRef<[u8]> for CountedBytes {
-    fn as_ref(&self) -> &[u8] {
+impl Buf for CountedBytes {
+    fn remaining(&self) -> usize {
+        self.data.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
         &self.data
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.data.advance(count);
+        if let Some((_, PeerWait(connection))) = self.counted.as_ref().filter(|_| count > 0) {
+            connection.note_move();
+        }
     }
 }
 
 impl ResponseBody {
-    fn count(&self, data: Bytes) -> Bytes {
+    fn count(&self, data: Bytes) -> CountedBytes {
         if data.is_empty() {
-            return data;
+            return CountedBytes { data, counted: None };
         }
         // A stranger must not pile up refusals that it does not read.
         let to = &self.connection;
@@ -303,19 +329,19 @@ impl ResponseBody {
             to.displace();
         }
         // The bytes are already in memory. The handler that made them has checked the budget.
-        let _taken = self.connection.budget().take_anyway(data.len());
-        Bytes::from_owner(CountedBytes { data, _taken, _awaited: PeerWait::new(&self.connection) })
+        let taken = to.budget().take_anyway(data.len());
+        CountedBytes { data, counted: Some((taken, PeerWait::new(to))) }
     }
 }
 
 impl HttpBody for ResponseBody {
-    type Data = Bytes;
+    type Data = CountedBytes;
     type Error = axum::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+    ) -> Poll<Option<Result<Frame<CountedBytes>, axum::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(task)?);
         Poll::Ready(frame.map(|frame| Ok(frame.map_data(|data| self.count(data)))))
     }
@@ -357,8 +383,7 @@ mod tests {
             let connection =
                 Connection::new(of_clients.clone(), of_clients.clone(), Some(of_strangers.clone()));
             let body = ResponseBody { body: Body::empty(), connection };
-            let unread: Vec<Bytes> =
-                (0..count).map(|_| body.count(vec![0; bytes].into())).collect();
+            let unread: Vec<_> = (0..count).map(|_| body.count(vec![0; bytes].into())).collect();
             let closed =
                 futures_util::FutureExt::now_or_never(body.connection.displaced.notified());
             (closed.is_some(), unread)
@@ -380,5 +405,35 @@ mod tests {
         assert!(idle.is_err(), "nothing is awaited of it");
         let _awaited = PeerWait::new(&connection);
         connection.stalled(patience).await;
+    }
+
+    #[tokio::test]
+    async fn a_client_that_takes_a_long_answer_slowly_has_not_stalled() {
+        let timeout = Duration::from_millis(1);
+        let budget = crate::metrics::Metrics::default().budget(1000);
+        let connection = Connection::new(budget.clone(), budget, None);
+        let body = ResponseBody { body: Body::empty(), connection };
+        let mut answer = body.count(vec![0; 100].into());
+        let mut stalled = std::pin::pin!(body.connection.stalled(timeout));
+        for _ in 0..10 {
+            answer.advance(1);
+            assert!(futures_util::FutureExt::now_or_never(&mut stalled).is_none());
+            tokio::time::sleep(2 * timeout).await;
+        }
+        stalled.await;
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_system_takes_little_that_the_client_has_not_received() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = tokio::net::TcpSocket::new_v4().unwrap();
+        client.set_recv_buffer_size(64 << 10).unwrap();
+        let _client = client.connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        set_options(&stream).unwrap();
+        stream.writable().await.unwrap();
+        let taken: usize = std::iter::from_fn(|| stream.try_write(&vec![0; 64 << 10]).ok()).sum();
+        assert!((1..512 << 10).contains(&taken), "{taken}");
     }
 }

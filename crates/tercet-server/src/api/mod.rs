@@ -54,6 +54,7 @@ use tercet_replica::ClientName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_reflection::server::Builder as Reflection;
 use tower::Service as _;
@@ -176,6 +177,8 @@ pub(crate) async fn serve(
     let shares = Budget::new(Gauge::default(), connections_max);
     let of_strangers = Budget::new(Gauge::default(), STRANGERS_BYTES);
     let graceful = GracefulShutdown::new();
+    // Nothing is sent: the sender is dropped when the node stops accepting clients.
+    let (accepting, _) = watch::channel(());
     let builder = builder();
     let mut kafka =
         kafka_listener.map(|it| kafka::Listener::start(it, context.clone())).transpose()?;
@@ -197,7 +200,7 @@ pub(crate) async fn serve(
             }
         };
         // The socket must be registered with the runtime that serves it.
-        let Ok(stream) = stream.set_nodelay(true).and_then(|()| stream.into_std()) else {
+        let Ok(stream) = connection::set_options(&stream).and_then(|()| stream.into_std()) else {
             continue;
         };
         let node = context.node.clone();
@@ -215,9 +218,20 @@ pub(crate) async fn serve(
         };
         let (counted, own) =
             (CountedConnection::new(Arc::clone(node.metrics())), Arc::clone(&connection));
+        let mut accepting = accepting.subscribe();
         let mut serving = runtime.spawn(async move {
+            let greeted = tokio::select! {
+                biased;
+                greeted = greet(stream, &node, own, &served) => greeted,
+                // The client has no request in flight, so a stop need not wait for it.
+                _ = accepting.changed() => Ok(None),
+            };
+            let ended = match greeted {
+                Ok(Some((stream, arrival))) => served.serve(stream, arrival).await,
+                other => other.map(drop),
+            };
             // An error on a connection is usually the client's, so it is logged only for debugging.
-            if let Err(error) = greet(stream, &node, own, served).await {
+            if let Err(error) = ended {
                 tracing::debug!("a client connection ended: {error}");
             }
             drop(counted);
@@ -233,24 +247,22 @@ pub(crate) async fn serve(
             }
         });
     }
-    drop((listener, kafka));
+    drop((listener, kafka, accepting));
     let _ = tokio::time::timeout(DRAIN, graceful.shutdown()).await;
     Ok(())
 }
 
-/// Begins TLS if the client asks for it, and serves the client.
+/// Waits for the first byte, and begins TLS if the client asks for it. Returns `None` if this node has no TLS.
 async fn greet(
     stream: std::net::TcpStream,
     node: &NodeHandle,
     connection: Arc<Connection>,
-    served: Served,
-) -> Result<(), BoxError> {
+    served: &Served,
+) -> Result<Option<(Box<dyn Socket>, Arrival)>, BoxError> {
     let mut stream = TcpStream::from_std(stream)?;
     let (mut first, from) = ([0], stream.peer_addr()?.ip().to_canonical());
     if stream.peek(&mut first).await? == 0 || first != [TLS_HANDSHAKE] {
-        return served
-            .serve(Box::new(stream), Arrival { connection, from, proof: Proof::Plain })
-            .await;
+        return Ok(Some((Box::new(stream), Arrival { connection, from, proof: Proof::Plain })));
     }
     let refuse = |why: &str| {
         rights::audit_refusal(
@@ -269,14 +281,15 @@ async fn greet(
             "a client uses TLS, but this node has no secret: the client needs {needs}, or this node the \
              configuration file of the others"
         ));
-        return Ok(stream.write_all(NO_TLS).await?);
+        stream.write_all(NO_TLS).await?;
+        return Ok(None);
     }
     let (stream, proof) = trust.clients.accept(stream).await.inspect_err(|error| {
         if let Some(error) = tls_error(error) {
             refuse(&tls_advice(error));
         }
     })?;
-    served.serve(Box::new(stream), Arrival { connection, from, proof }).await
+    Ok(Some((Box::new(stream), Arrival { connection, from, proof })))
 }
 
 /// Everything that serves a client but its socket.

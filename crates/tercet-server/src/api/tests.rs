@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use tercet_client::v1::cluster_client::ClusterClient;
 use tercet_client::v1::log_client::LogClient;
 use tercet_client::{Reason, connect_lazy, from_status, v1};
@@ -33,8 +33,7 @@ use crate::node::{Answered, Command, NodeHandle, Page, Progress, Proposal};
 const MIB: usize = 1 << 20;
 /// How long to wait for an answer that must come.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The length of a record. The operating system buffers about 4 MiB of an answer, which is not a
-/// multiple of this.
+/// The length of a record. What the operating system buffers of an answer is not a multiple of this.
 const RECORD_BYTES: usize = MIB + MIB / 4;
 /// The sequence number after the last record of the stand-in's log.
 const NEXT_SEQ: u64 = 65;
@@ -45,6 +44,8 @@ struct Port {
     /// The submits that are not answered yet.
     submits: mpsc::UnboundedReceiver<Command>,
     history: Arc<History>,
+    /// Stops the port when it is dropped.
+    running: Option<oneshot::Sender<()>>,
     _progress: watch::Sender<Progress>,
 }
 
@@ -67,13 +68,14 @@ impl Port {
                 answer(command, &unanswered);
             }
         });
-        let (stop, places) = (std::future::pending(), limits.connections_max);
+        let (running, stopped) = oneshot::channel();
+        let (stop, places) = (stopped.map(drop), limits.connections_max);
         let intake = Arc::new(Intake::new(limits, Arc::clone(node.metrics())));
         let history = Arc::clone(&node.history);
         tokio::spawn(async move {
             super::serve(listener, None, node, intake, places, &runtimes, stop).await
         });
-        Self { address, submits, history, _progress: progress }
+        Self { address, submits, history, running: Some(running), _progress: progress }
     }
 
     /// Opens a connection with a small receive buffer, so that the system takes little data by
@@ -389,4 +391,16 @@ async fn connections_go_to_the_threads_in_turn() {
     assert!(first.try_read(&mut [0]).is_err(), "its thread is blocked");
     drop(release);
     assert!(all_of(first).await.starts_with("HTTP/1.1 200"));
+}
+
+#[tokio::test]
+async fn a_stop_closes_a_connection_that_has_sent_nothing() {
+    let mut port = Port::open(Limits::default()).await;
+    let silent = port.connect().await;
+    // Connections are accepted in order.
+    port.get("/livez").await;
+    port.running = None;
+    // A stalled connection is closed, too, but only after the timeout.
+    let closed = tokio::time::timeout(super::PATIENCE * 2 / 3, all_of(silent)).await;
+    assert_eq!(closed.expect("the stop closes it"), "");
 }

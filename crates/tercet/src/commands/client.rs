@@ -1,7 +1,7 @@
 //! The commands of a client: submit, read, tail, transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::ops::Range;
 use std::sync::mpsc::channel;
@@ -300,7 +300,7 @@ async fn print_values(
         lines.clear();
         format.add_page(records, &mut lines);
         bar.inc(records.len() as u64);
-        Ok(std::io::stdout().write_all(&lines)?)
+        Ok(output::data(&lines)?)
     };
     read_pages(client, there, local, &mut print).await
 }
@@ -419,7 +419,7 @@ async fn follow(client: &Client, mut from: u64, mut format: Format) -> anyhow::R
         while let Some(Ok(record)) = records.next().await {
             let mut line = Vec::new();
             format.add_page(std::slice::from_ref(&record), &mut line);
-            std::io::stdout().write_all(&line)?;
+            output::data(&line)?;
             from = record.seq + 1;
         }
     }

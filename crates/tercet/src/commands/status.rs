@@ -1,6 +1,6 @@
 //! `tercet status` and `tercet explain`.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use comfy_table::{Cell, Color, Table, presets};
@@ -24,7 +24,6 @@ pub(crate) async fn status(args: StatusArgs, json: bool) -> anyhow::Result<u8> {
             output::line("\x1b[2J\x1b[H")?;
         }
         print_status(&client, json).await?;
-        std::io::stdout().flush()?;
         tokio::select! {
             () = tokio::time::sleep(Duration::from_secs(1)) => {}
             _ = tokio::signal::ctrl_c() => return Ok(0),

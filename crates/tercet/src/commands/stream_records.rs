@@ -3,8 +3,6 @@
 //! A consumer's position is stored after the records before it have left the process. So a crash or a
 //! closed pipe repeats records, and skips none.
 
-use std::io::Write as _;
-
 use tercet_client::{
     ApiError, Client, Outcome, Position, ReadOptions, Reader, Reason, Start, StreamHandle,
 };
@@ -84,8 +82,7 @@ impl Printer {
             }
             let mut lines = Vec::new();
             self.format.add_stream_page(&page, self.is_named, &mut lines);
-            let mut out = std::io::stdout();
-            out.write_all(&lines).and_then(|()| out.flush())?;
+            output::data(&lines)?;
             bar.set_position(self.reader.position() - first);
             self.store_position().await?;
         }
@@ -94,7 +91,7 @@ impl Printer {
     async fn store_position(&mut self) -> anyhow::Result<()> {
         // Without this, a power cut could keep the position and lose the lines.
         if self.consumer.is_some() && output::goes_to_a_file() {
-            rustix::fs::fsync(std::io::stdout()).map_err(std::io::Error::from)?;
+            output::sync()?;
         }
         while let Some(consumer) = &mut self.consumer {
             consumer.printed = Some(self.reader.position());

@@ -311,6 +311,18 @@ fn a_backup_has_every_record() {
         ensure!(first.trim_end() == value(1) && ended.status.success(), "{ended:?}");
         ensure!(ended.stderr.is_empty(), "{}", String::from_utf8_lossy(&ended.stderr));
 
+        #[cfg(target_os = "linux")]
+        for command in ["read", "status"] {
+            let full = std::fs::File::create("/dev/full")?;
+            let ended =
+                Command::new(TERCET).args([command, "--node", &nodes]).stdout(full).output()?;
+            let said = String::from_utf8_lossy(&ended.stderr);
+            ensure!(
+                ended.status.code() == Some(1) && said.contains("standard output"),
+                "{ended:?}"
+            );
+        }
+
         let few = start(&["--json", "--from=9999", "--limit=1"])?.wait_with_output()?;
         let few: serde_json::Value = serde_json::from_slice(&few.stdout)?;
         ensure!(few["seq"] == 9999 && few["value"] == value(9999), "{few}");
