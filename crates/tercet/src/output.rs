@@ -1,9 +1,11 @@
 //! Output to the terminal: data goes to standard output, everything else to standard error.
 
+use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anyhow::Context as _;
 use tercet_client::{ApiError, Outcome};
 use tercet_text::visible_lines;
 
@@ -80,10 +82,15 @@ pub(crate) fn line(text: impl AsRef<[u8]>) -> io::Result<()> {
     }
 }
 
-/// Prints data as it is, and flushes it.
+/// Prints data as it is, without a buffer. `Stdout` would report success if it is not open for writing.
 pub(crate) fn data(bytes: &[u8]) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    out.write_all(bytes).and_then(|()| out.flush()).map_err(write_failure)
+    let out = io::stdout().as_fd().try_clone_to_owned();
+    out.and_then(|out| File::from(out).write_all(bytes)).map_err(write_failure)
+}
+
+/// Prints the result of a submit. If that fails, the error has the result, so that nobody submits again.
+pub(crate) fn receipt(text: &str) -> anyhow::Result<()> {
+    line(text).with_context(|| format!("the result is `{text}`, but it was not printed"))
 }
 
 /// Syncs the file that standard output goes to.

@@ -97,8 +97,9 @@ const FRAME_BYTES: u32 = 256 << 10;
 const HTTP1_BYTES: usize = 32 << 10;
 /// Messages up to this length are always decoded, even if the configured limits are lower.
 const MESSAGE_BYTES_MIN: usize = 1 << 20;
-/// The interval between HTTP/2 pings, and how long a client may take to answer one.
-const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(10));
+/// The interval between HTTP/2 pings, and how long a client may take to answer one. A slow client sees a ping only
+/// after the data before it.
+const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(120));
 /// The answer to a client that uses TLS where there is none. It recognises that this is no TLS.
 const NO_TLS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\nThere is no TLS here.\n";

@@ -147,9 +147,9 @@ async fn submit_values(
 ) -> anyhow::Result<u8> {
     let done = target.submit(values, options).await.map_err(|error| api_failure(&error))?;
     if json {
-        output::line(serde_json::to_string(&done.response)?)?;
+        output::receipt(&serde_json::to_string(&done.response)?)?;
     } else {
-        output::line(submit_sentence(&done.response))?;
+        output::receipt(&submit_sentence(&done.response))?;
     }
     Ok(0)
 }

@@ -40,9 +40,9 @@ pub(super) async fn run(
     let Sender { count, first_seq, last_seq, .. } = sender;
     if json {
         let summary = json!({"count": count, "first_seq": first_seq, "last_seq": last_seq});
-        output::line(summary.to_string())?;
+        output::receipt(&summary.to_string())?;
     } else if result.is_ok() {
-        output::line(format!("ok: {count} values, {} to {last_seq}", first_seq.unwrap_or(0)))?;
+        output::receipt(&format!("ok: {count} values, {} to {last_seq}", first_seq.unwrap_or(0)))?;
     }
     let Err(Failure { code, message }) = result else { return Ok(0) };
     let so_far = match (count, first_seq) {

@@ -311,18 +311,6 @@ fn a_backup_has_every_record() {
         ensure!(first.trim_end() == value(1) && ended.status.success(), "{ended:?}");
         ensure!(ended.stderr.is_empty(), "{}", String::from_utf8_lossy(&ended.stderr));
 
-        #[cfg(target_os = "linux")]
-        for command in ["read", "status"] {
-            let full = std::fs::File::create("/dev/full")?;
-            let ended =
-                Command::new(TERCET).args([command, "--node", &nodes]).stdout(full).output()?;
-            let said = String::from_utf8_lossy(&ended.stderr);
-            ensure!(
-                ended.status.code() == Some(1) && said.contains("standard output"),
-                "{ended:?}"
-            );
-        }
-
         let few = start(&["--json", "--from=9999", "--limit=1"])?.wait_with_output()?;
         let few: serde_json::Value = serde_json::from_slice(&few.stdout)?;
         ensure!(few["seq"] == 9999 && few["value"] == value(9999), "{few}");
@@ -385,6 +373,35 @@ fn a_redirect_keeps_the_path_and_the_query() {
         }
         let location = answer.lines().find_map(|line| line.strip_prefix("location: //"));
         ensure!(location.is_some_and(|location| location.ends_with(target)), "{answer}");
+        Ok(())
+    });
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "run by cargo xtask test"]
+fn output_that_cannot_be_written_is_an_error() {
+    on_three("output_that_cannot_be_written_is_an_error", 1, |cluster, _| {
+        cluster.start_all()?;
+        cluster.await_leader()?;
+        let nodes = cluster.addresses().join(",");
+        let error_of = |arguments: &[&str], out: std::fs::File| {
+            let mut command = Command::new(TERCET);
+            let ended = command.args(arguments).args(["--node", &nodes]).stdout(out).output()?;
+            let said = String::from_utf8_lossy(&ended.stderr).into_owned();
+            ensure!(
+                ended.status.code() == Some(1) && said.contains("standard output"),
+                "{ended:?}"
+            );
+            Ok(said)
+        };
+        let full = || std::fs::File::create("/dev/full");
+        let said = error_of(&["submit", "one"], full()?)?;
+        ensure!(said.contains("ok: 1 "), "{said}");
+        error_of(&["read"], full()?)?;
+        error_of(&["status"], full()?)?;
+        let read_only = std::fs::File::open("/dev/null")?;
+        error_of(&["read", "--last=1"], read_only)?;
         Ok(())
     });
 }
