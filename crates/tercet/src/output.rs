@@ -100,12 +100,8 @@ pub(crate) fn sync() -> io::Result<()> {
 
 /// Names standard output in an error. A full disk could otherwise be taken for that of a node.
 fn write_failure(error: io::Error) -> io::Error {
-    let advice = match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            "; make room where it goes, or send it elsewhere"
-        }
-        _ => "",
-    };
+    let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    let advice = if is_full { "; make room where it goes, or send it elsewhere" } else { "" };
     io::Error::new(error.kind(), format!("cannot write to standard output: {error}{advice}"))
 }
 

@@ -33,7 +33,7 @@ use crate::node::{Answered, Command, NodeHandle, Page, Progress, Proposal};
 const MIB: usize = 1 << 20;
 /// How long to wait for an answer that must come.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The length of a record. What the operating system buffers of an answer is not a multiple of this.
+/// The length of a record. The buffers of a socket do not hold a whole number of records.
 const RECORD_BYTES: usize = MIB + MIB / 4;
 /// The sequence number after the last record of the stand-in's log.
 const NEXT_SEQ: u64 = 65;
