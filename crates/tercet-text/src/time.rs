@@ -1,14 +1,72 @@
-//! Points in time, as RFC 3339 writes them.
+//! Points in time, as RFC 3339 writes them and as people abbreviate them.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::visible;
 
 /// The last millisecond of the year 9999, after which a time has no text.
 const MS_MAX: u64 = 253_402_300_799_999;
+const DAY_MS: u64 = 86_400_000;
+
+/// A time that a user gave.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Time {
+    /// The milliseconds since 1970.
+    pub ms: u64,
+    /// How the text was understood, if it left something open. The caller shows this to the user.
+    pub note: Option<String>,
+}
+
+/// Parses what [`parse_time`] does, and also `2026-12-24`, `2026-12-24 18:00`, `today` and `yesterday`.
+/// A day stands for its beginning. The zone is UTC unless the text has one, so that a script means the
+/// same on every machine.
+///
+/// # Errors
+/// Returns a sentence that quotes the text.
+pub fn interpret_time(text: &str, now: SystemTime) -> Result<Time, String> {
+    if let Ok(ms) = parse_time(text) {
+        return Ok(Time { ms, note: None });
+    }
+    let (shown, upper) = (visible(text.trim()), text.trim().to_ascii_uppercase());
+    let (day, rest) = upper.split_at(upper.find(' ').unwrap_or(upper.len()));
+    let now = u64::try_from(now.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis());
+    let date = |ago| show_time(now.unwrap_or(MS_MAX).saturating_sub(ago))[..10].to_owned();
+    let day = match day {
+        "TODAY" => date(0),
+        "YESTERDAY" => date(DAY_MS),
+        _ => day.to_owned(),
+    };
+    let read = |zone: &str| {
+        let zone_alone = || parse(&format!("{day}T00:00 {}{zone}", rest.trim_start()));
+        parse(&format!("{day}{rest}{zone}")).or_else(zone_alone)
+    };
+    let (ms, advice) = match (read(""), read("Z")) {
+        (Some(ms), _) => (ms, ""),
+        (None, Some(ms)) => (ms, " (UTC); for another zone, add its offset, such as +01:00"),
+        (None, None) => {
+            return Err(format!(
+                "\"{shown}\" is not a time such as 2026-12-24, 2026-12-24T18:00:00Z or 2026-12-24T19:00+01:00"
+            ));
+        }
+    };
+    Ok(Time { ms, note: Some(format!("\"{shown}\" is taken as {}{advice}", show_time(ms))) })
+}
+
+/// Returns a warning if milliseconds since 1970 are probably something else: they are before March 1973
+/// or after the year 5000. A number below 1000 passes, because it is a way to say "the beginning".
+pub fn suspect_millis(ms: u64) -> Option<String> {
+    let advice = match ms {
+        1000..100_000_000 => "it is not read as a year or a date",
+        100_000_000..100_000_000_000 => "if it counts seconds, multiply it by 1000",
+        100_000_000_000_000.. => "if it counts microseconds or nanoseconds, divide it",
+        _ => return None,
+    };
+    let time = if ms > MS_MAX { "after the year 9999".to_owned() } else { show_time(ms) };
+    Some(format!("{ms} is taken as milliseconds since 1970, which is {time}: {advice}"))
+}
 
 /// Parses a time such as `2026-12-24T18:00:00Z` or `2026-12-24 19:00+01:00`, and returns the milliseconds
-/// since 1970. The zone is required: a guess could be off by hours.
+/// since 1970. The text must be complete: [`interpret_time`] takes more.
 ///
 /// # Errors
 /// Returns a sentence that quotes the text.
@@ -23,7 +81,7 @@ pub fn parse_time(text: &str) -> Result<u64, String> {
 
 fn parse(text: &str) -> Option<u64> {
     let (date, rest) = text.split_once(['T', ' ']).filter(|_| text.is_ascii())?;
-    let (clock, zone) = rest.split_at(rest.find(['Z', 'U', '+', '-'])?);
+    let (clock, zone) = rest.split_at(rest.find(['Z', 'U', 'G', '+', '-'])?);
     // `date --iso-8601=ns` writes a comma.
     let clock = clock.trim_end().replace(',', ".");
     let seconds = if clock.len() == "18:00".len() { ":00" } else { "" };
@@ -33,7 +91,7 @@ fn parse(text: &str) -> Option<u64> {
 }
 
 fn offset_minutes(zone: &str) -> Option<i64> {
-    if zone == "Z" || zone == "UTC" {
+    if matches!(zone, "Z" | "UTC" | "GMT") {
         return Some(0);
     }
     let (sign, digits) =
@@ -64,6 +122,7 @@ mod tests {
         for text in [
             "2026-12-24T18:00:00Z",
             "2026-12-24t18:00z",
+            "2026-12-24 18:00 GMT",
             " 2026-12-24 18:00:00.000 UTC ",
             "2026-12-24T19:00:00+01:00",
             "2026-12-24 19:00:00 +0100",
@@ -91,6 +150,43 @@ mod tests {
         }
     }
 
+    #[test]
+    fn an_incomplete_time_comes_with_its_reading() {
+        let of = |text| interpret_time(text, UNIX_EPOCH + Duration::from_millis(1_798_135_200_001));
+        assert_eq!(of("2026-12-24T18:00Z"), Ok(Time { ms: 1_798_135_200_000, note: None }));
+        for (text, meant) in [
+            ("2026-12-28", "2026-12-28T00:00:00.000Z (UTC)"),
+            ("2026-12-28 09:00", "2026-12-28T09:00:00.000Z (UTC)"),
+            ("2026-12-28t09:00:01.5", "2026-12-28T09:00:01.500Z (UTC)"),
+            ("2026-12-28 GMT", "2026-12-28T00:00:00.000Z"),
+            ("2026-12-28 +01:00", "2026-12-27T23:00:00.000Z"),
+            ("Today", "2026-12-24T00:00:00.000Z (UTC)"),
+            ("yesterday", "2026-12-23T00:00:00.000Z (UTC)"),
+            ("yesterday 09:00-02:00", "2026-12-23T11:00:00.000Z"),
+        ] {
+            let Time { ms, note } = of(text).unwrap();
+            assert!(meant.starts_with(&show_time(ms)), "{text}");
+            assert!(note.unwrap().starts_with(&format!("\"{text}\" is taken as {meant}")));
+        }
+        for text in ["", "2026", "01/02/2026", "2026-02-30", "2026-12-28 09", "today 09:00 PM"] {
+            assert!(of(text).unwrap_err().contains("is not a time"), "{text}");
+        }
+        assert!(of("2026-12-28 09:00:00.5 CET").is_err() && of("2026-12-28 09:00 GMT+1").is_err());
+    }
+
+    #[test]
+    fn other_units_than_milliseconds_are_suspect() {
+        assert_eq!([0, 1, 1_798_135_200_000].map(suspect_millis), [None, None, None]);
+        for (ms, said) in [
+            (2026, "a year"),
+            (20_261_224, "a date"),
+            (1_798_135_200, "1970-01-21T19:28:55.200Z: if it counts seconds"),
+            (1_798_135_200_000_000, "after the year 9999: if it counts microseconds"),
+        ] {
+            assert!(suspect_millis(ms).unwrap().contains(said), "{ms}");
+        }
+    }
+
     proptest! {
         #![proptest_config(crate::seeded())]
 
@@ -100,8 +196,9 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics(text in "[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:.,Zé+-]{0,24}") {
-            let _ = parse_time(&text);
+        fn only_a_complete_time_has_no_note(text in "[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:.,Zé+-]{0,24}") {
+            let exact = interpret_time(&text, UNIX_EPOCH).ok().filter(|time| time.note.is_none());
+            prop_assert_eq!(exact.map(|time| time.ms), parse_time(&text).ok());
         }
     }
 }

@@ -14,10 +14,13 @@ pub(super) mod records;
 pub(super) mod streams;
 #[cfg(test)]
 mod tests;
+pub(super) mod warnings;
 
 use axum::Router;
 use axum::body::Body;
+use axum::extract::Request;
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use tercet_client::{ApiError, Reason, to_status};
@@ -50,7 +53,7 @@ pub(super) fn router(context: Context) -> Router {
         .route("/v1/revoke", post(cluster::revoke))
         .route("/v1/watch", get(cluster::watch_all))
         .route("/v1/events", get(compat::events))
-        .route_layer(axum::middleware::map_response(problem::locate))
+        .route_layer(from_fn(complete))
         .with_state(context.clone())
         .merge(router_for_operators(context))
 }
@@ -63,7 +66,14 @@ pub(super) fn router_for_operators(context: Context) -> Router {
         .route("/metrics", get(cluster::metrics))
         .route("/v1/status", get(cluster::status))
         .route("/v1/explain", get(cluster::explain))
+        .route_layer(from_fn(warnings::run))
         .with_state(context)
+}
+
+/// Runs a handler, and adds the warnings and the target of a redirect to its answer.
+async fn complete(request: Request, handler: Next) -> Response {
+    let uri = request.uri().clone();
+    problem::locate(&uri, warnings::run(request, handler).await)
 }
 
 /// Returns whether a request uses gRPC or gRPC-Web.

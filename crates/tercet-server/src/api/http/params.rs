@@ -2,7 +2,7 @@
 //! an error, because a typing error must not look like success.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use axum::body::to_bytes;
 use axum::extract::{FromRequest, FromRequestParts, Query, Request};
@@ -13,9 +13,10 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use tercet_client::ApiError;
 use tercet_replica::Name;
-use tercet_text::{parse_duration, parse_size, parse_time};
+use tercet_text::{interpret_time, parse_duration, parse_size, suspect_millis};
 
 use super::path::stream_in;
+use super::warnings::warn;
 use super::{Problem, invalid, quoted};
 
 /// Extracts the parameters. `T` must deny unknown fields.
@@ -157,12 +158,25 @@ pub(super) fn age<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>
     with(from, parse_duration)
 }
 
-/// Reads a time of RFC 3339, or milliseconds since 1970.
+/// Reads a time, a date, or milliseconds since 1970.
 pub(super) fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     with(from, |text| {
-        // The `+` of a zone arrives as a space, unless the client has escaped it.
-        let with_plus = || parse_time(&text.replace(' ', "+")).ok();
-        text.parse().or_else(|_| parse_time(text)).or_else(|why| with_plus().ok_or(why))
+        let (ms, note) = if let Ok(ms) = text.parse() {
+            (ms, suspect_millis(ms))
+        } else {
+            let read = |text: &str| interpret_time(text, SystemTime::now());
+            // The `+` of a zone arrives as a space, unless the client has escaped it.
+            let with_plus = || {
+                let (time, zone) = text.rsplit_once(' ')?;
+                read(&format!("{time}+{zone}")).ok()
+            };
+            let time = read(text).or_else(|why| with_plus().ok_or(why))?;
+            (time.ms, time.note)
+        };
+        if let Some(note) = note {
+            warn(note);
+        }
+        Ok(ms)
     })
 }
 

@@ -91,7 +91,7 @@ impl IntoResponse for Problem {
 struct RedirectTo(String);
 
 /// Adds the `Location` of a redirect: the same path and query, at the other node.
-pub(super) async fn locate(uri: Uri, mut response: Response) -> Response {
+pub(super) fn locate(uri: &Uri, mut response: Response) -> Response {
     if let Some(RedirectTo(address)) = response.extensions_mut().remove()
         && let Some(target) = uri.path_and_query()
         // Without a scheme, the client keeps to http or https.
