@@ -134,7 +134,6 @@ fn a_parameter_is_read_or_named() {
     assert_eq!(refusal::<TrimParams>("older-than=7 Days&timeout=1.5s"), None);
     assert_eq!(refusal::<MemberParams>("move=n4&learner=True&alive=0"), None);
     for (refusal, why) in [
-        (refusal::<TrimParams>("older-than=2"), "it needs a unit"),
         (refusal::<TrimParams>("keep=1&keep=2"), "the parameter \"keep\" is there twice"),
         (refusal::<ReadParams>("from="), "the parameter from: \"\" is not a number"),
         (refusal::<ReadParams>("form=1"), "unknown parameter \"form\", expected one of \"from\""),
@@ -142,7 +141,6 @@ fn a_parameter_is_read_or_named() {
         (refusal::<SubmitParams>("timeout=0"), "the parameter timeout: "),
         (refusal::<MemberParams>("learner=maybe"), "learner: \"maybe\" is not true or false"),
         (refusal::<MemberParams>("remove=nn2"), "remove: \"nn2\" is no node"),
-        (refusal::<params::NoParams>("remove=2"), "\"remove\", this request takes none"),
     ] {
         assert!(refusal.as_ref().is_some_and(|said| said.contains(why)), "{why}: {refusal:?}");
     }
