@@ -231,3 +231,74 @@ tests:
         eval_time: 6m
         exp_samples:
           - { labels: '{alertname="TercetKeysNearLimit", job="tercet", instance="n1"}', value: 1 }
+
+  - name: one disk lasts 17 hours, one 33, and one has little but its reserves
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="n1"}', values: 1x40 }
+      - { series: 'tercet_disk_free_bytes{job="tercet", instance="n1"}', values: 10e9-10e6x40 }
+      - { series: 'tercet_disk_reserve_bytes{job="tercet", instance="n1"}', values: 64e6x40 }
+      - { series: 'tercet_cleaning_reserve_bytes{job="tercet", instance="n1"}', values: 0x40 }
+      - { series: 'tercet_disk_free_bytes{job="tercet", instance="n2"}', values: 10e9-5e6x40 }
+      - { series: 'tercet_disk_reserve_bytes{job="tercet", instance="n2"}', values: 64e6x40 }
+      - { series: 'tercet_cleaning_reserve_bytes{job="tercet", instance="n2"}', values: 0x40 }
+      - { series: 'tercet_disk_free_bytes{job="tercet", instance="n3"}', values: 1e9x40 }
+      - { series: 'tercet_disk_reserve_bytes{job="tercet", instance="n3"}', values: 64e6x40 }
+      - { series: 'tercet_cleaning_reserve_bytes{job="tercet", instance="n3"}', values: 0x9 700e6x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="TercetDiskAlmostFull", job="tercet", instance="n3"}', value: 1 }
+      - expr: *firing
+        eval_time: 31m
+        exp_samples:
+          - { labels: '{alertname="TercetDiskAlmostFull", job="tercet", instance="n3"}', value: 1 }
+          - { labels: '{alertname="TercetDiskFilling", job="tercet", instance="n1"}', value: 1 }
+
+  - name: certificates expire, and one is renewed
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="n1"}', values: 1x40 }
+      - { series: 'tercet_certificate_renewal_timestamp_seconds{job="tercet", instance="n1", role="intermediate"}', values: 600x29 8e6x10 }
+      - { series: 'tercet_certificate_expiry_timestamp_seconds{job="tercet", instance="n1", role="intermediate"}', values: 1800x29 9e6x10 }
+      - { series: 'tercet_certificate_renewal_timestamp_seconds{job="tercet", instance="n2", role="other"}', values: 600x40 }
+      - { series: 'tercet_certificate_expiry_timestamp_seconds{job="tercet", instance="n2", role="other"}', values: 1800x40 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="TercetCertificateDue", job="tercet", instance="n1"}', value: 1 }
+          - { labels: '{alertname="TercetCertificateDue", job="tercet", instance="n2"}', value: 1 }
+      - expr: *firing
+        eval_time: 21m
+        exp_samples:
+          - { labels: '{alertname="TercetCertificateDue", job="tercet", instance="n1"}', value: 1 }
+          - { labels: '{alertname="TercetCertificateDue", job="tercet", instance="n2"}', value: 1 }
+          - { labels: '{alertname="TercetCertificateExpiring", job="tercet", instance="n1"}', value: 1 }
+      - expr: *firing
+        eval_time: 31m
+        exp_samples:
+          - { labels: '{alertname="TercetCertificateDue", job="tercet", instance="n2"}', value: 1 }
+
+  - name: a long-lived authority wakes somebody only in its last three days
+    interval: 1m
+    input_series:
+      - { series: 'tercet_certificate_renewal_timestamp_seconds{job="tercet", instance="n1", role="authority"}', values: -9e6x3 }
+      - { series: 'tercet_certificate_expiry_timestamp_seconds{job="tercet", instance="n1", role="authority"}', values: 259260x3 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - { labels: '{alertname="TercetCertificateDue", job="tercet", instance="n1"}', value: 1 }
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="TercetCertificateDue", job="tercet", instance="n1"}', value: 1 }
+          - { labels: '{alertname="TercetCertificateExpiring", job="tercet", instance="n1"}', value: 1 }

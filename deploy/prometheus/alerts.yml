@@ -1,4 +1,4 @@
-# One job is one cluster. docs/monitoring.md explains each alert, and alerts.test.yml tests it.
+# One job is one cluster. docs/monitoring.md explains each alert, and the files *.test.yml test it.
 groups:
   - name: tercet
     rules:
@@ -85,6 +85,27 @@ groups:
           summary: "The disk of {{ $labels.instance }} has become slow."
           description: "Check the disk, and what else uses it."
 
+      # A node refuses records when only its two reserves are left.
+      - alert: TercetDiskFilling
+        expr: >-
+          predict_linear(tercet_disk_free_bytes[6h], 24 * 3600)
+          < tercet_disk_reserve_bytes + tercet_cleaning_reserve_bytes
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within a day."
+          description: "Set or lower the limits of retention, or make space."
+
+      - alert: TercetDiskAlmostFull
+        expr: >-
+          tercet_disk_free_bytes - tercet_disk_reserve_bytes - tercet_cleaning_reserve_bytes
+          < 256 * 1024 * 1024
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has less than 256 MiB left for new records."
+          description: "Run `tercet trim`, or make space."
+
       - alert: TercetDiskFull
         expr: tercet_disk_full == 1
         labels: { severity: critical }
@@ -121,3 +142,32 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} will soon refuse new keys."
           description: "Raise `limits.keys` on all nodes."
+
+      # A backup reports to any one node, which forgets that when it restarts.
+      - alert: TercetBackupStale
+        expr: >-
+          time() - (max by (job) (max_over_time(tercet_backup_last_success_timestamp_seconds[14d])) > 0)
+          > 26 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "No backup of {{ $labels.job }} has succeeded for more than a day."
+          description: "Read the output of `tercet backup`, and run it again."
+
+      - alert: TercetCertificateDue
+        expr: tercet_certificate_renewal_timestamp_seconds < time()
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate {{ $labels.subject }} of {{ $labels.instance }} is due for renewal."
+          description: "Replace its file. The node needs no restart."
+
+      # Three days would be the whole life of a short-lived certificate.
+      - alert: TercetCertificateExpiring
+        expr: >-
+          tercet_certificate_expiry_timestamp_seconds{role!="other"} - time()
+          < clamp_max(
+            (tercet_certificate_expiry_timestamp_seconds - tercet_certificate_renewal_timestamp_seconds) / 2,
+            3 * 24 * 3600)
+        labels: { severity: critical }
+        annotations:
+          summary: "The certificate {{ $labels.subject }} of {{ $labels.instance }} is about to expire, or has."
+          description: "Replace its file, and leave the node running."

@@ -11,6 +11,7 @@ from support import DEPLOY, PATIENCE, PROGRAM, ROOT, Check, attempt, documented,
 
 FOLDER = DEPLOY / "prometheus"
 (GROUP,) = yaml.safe_load((FOLDER / "alerts.yml").read_text())["groups"]
+TESTS = ["alerts.test.yml", "alerts-long.test.yml"]
 DASHBOARD = json.loads((DEPLOY / "grafana/tercet.json").read_text())
 
 
@@ -44,7 +45,7 @@ class Queries(Check):
 
     def test_the_alerts_fire_when_they_should(self):
         self.copy()
-        self.passes("test", "rules", "alerts.test.yml")
+        self.passes("test", "rules", *TESTS)
         rules = self.dir / "alerts.yml"
         rules.write_text(rules.read_text().replace("tercet_leader == 1", "tercet_leader == 2"))
         done = self.promtool("test", "rules", "alerts.test.yml")
@@ -53,7 +54,8 @@ class Queries(Check):
 
     def test_each_alert_is_tested_and_documented(self):
         alerts = {rule["alert"]: rule["labels"]["severity"] for rule in GROUP["rules"]}
-        tested = re.findall(r'alertname="(\w+)"', (FOLDER / "alerts.test.yml").read_text())
+        tests = "".join((FOLDER / name).read_text() for name in TESTS)
+        tested = re.findall(r'alertname="(\w+)"', tests)
         self.assertEqual(set(tested), set(alerts))
         page = (ROOT / "docs/monitoring.md").read_text()
         self.assertEqual(dict(re.findall(r"\| `(Tercet\w+)` \| (\w+) \|", page)), alerts)
@@ -86,7 +88,9 @@ class Queries(Check):
         run(PROGRAM, "submit", "--node", address, "a")
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with direct.open(f"http://{address}/metrics", timeout=PATIENCE) as answer:
-            return set(re.findall(r"^\w+", answer.read().decode(), re.MULTILINE))
+            # Without a PKI, the gauges of certificates have no series.
+            names = r"^\w+|(?<=^# TYPE )\w+(?= gauge$)"
+            return set(re.findall(names, answer.read().decode(), re.MULTILINE))
 
     def test_each_query_names_metrics_that_exist(self):
         # Prometheus itself makes `up`.

@@ -193,6 +193,7 @@ impl Copier {
         let request = v1::ReadEntriesRequest {
             from_index: self.end.last.index.0 + u64::from(self.last_crc.is_none()),
             follow_ms: follow.map(|pause| u64::try_from(pause.as_millis()).unwrap_or(u64::MAX)),
+            report_stored: false,
         };
         let mut messages = client.read_entries(request).await.map_err(Break::Begin)?;
         while let Some(message) = messages.next().await {

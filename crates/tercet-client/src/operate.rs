@@ -11,6 +11,9 @@ use crate::status::{from_status, to_status};
 use crate::v1;
 use crate::v1::admin_client::AdminClient;
 
+/// The length of the longest message of entries. It must fit into one file of a backup.
+const MESSAGE_BYTES_MAX: usize = 112 << 20;
+
 /// The messages of [`Client::read_entries`].
 pub type Entries = BoxStream<'static, Result<v1::ReadEntriesResponse, ApiError>>;
 
@@ -64,7 +67,7 @@ impl Client {
         Box::pin(async move {
             let begun = self.call(request, |node, call| async move {
                 let mut admin =
-                    AdminClient::new(node.channel).max_decoding_message_size(usize::MAX);
+                    AdminClient::new(node.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
                 admin.read_entries(call).await.map_err(|status| {
                     let why = format!(
                         "the program at {} is too old for backups: install a newer one",

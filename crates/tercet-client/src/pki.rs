@@ -115,8 +115,13 @@ pub fn tls_advice(error: &Error) -> String {
                 "its certificate is of another authority: have it signed by one in the file ca"
                     .to_owned()
             }
-            Why::ExpiredContext { .. } | Why::NotValidYetContext { .. } => {
-                "its certificate has expired or is not valid yet: renew it, and check the clocks"
+            Why::ExpiredContext { not_after, .. } => format!(
+                "its certificate has expired, or an intermediate one has: renew the one that was valid \
+                 until {}, and check the clocks",
+                tercet_text::show_time(not_after.as_secs().saturating_mul(1000))
+            ),
+            Why::NotValidYetContext { .. } => {
+                "its certificate or an intermediate one is not valid yet: check the clocks"
                     .to_owned()
             }
             Why::NotValidForNameContext { expected, .. } => format!(

@@ -1,6 +1,8 @@
 //! The metrics of a node. Each node has its own registry, so that several nodes in one process do
 //! not mix.
 
+mod certificates;
+
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::{Duration, Instant};
@@ -12,9 +14,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use tercet_client::ApiError;
+use tercet_client::v1::CertificateStatus;
 use tercet_raft::Event;
 use tercet_replica::{Alarms, CleaningStatus, MemoryUse, Submitted};
 
+use self::certificates::Certificates;
 use crate::budget::Budget;
 
 /// How many of the latest syncs are kept to compute the 99th percentile.
@@ -101,6 +105,9 @@ pub struct Metrics {
     cluster_version_max: Gauge<i64, AtomicI64>,
     memory: Memory,
     space: Space,
+    certificates: Certificates,
+    /// When a backup last reported that it is durable, in seconds since 1970.
+    backup_stored: Gauge<u64, AtomicU64>,
     latest_syncs: Mutex<Ring>,
     /// When the running write was begun. The driver may be blocked by its disk, so the time is
     /// computed by whoever reads the metrics.
@@ -152,6 +159,8 @@ impl Default for Metrics {
             cluster_version_max: Gauge::default(),
             memory: Memory::default(),
             space: Space::default(),
+            certificates: Certificates::default(),
+            backup_stored: Gauge::default(),
             latest_syncs: Mutex::new(Ring::default()),
             flush_began: Mutex::new(None),
             registry: Registry::default(),
@@ -221,6 +230,13 @@ impl Default for Metrics {
         metrics.register_alarms(&mut registry);
         metrics.memory.register(&mut registry);
         metrics.space.register(&mut registry);
+        registry.register_collector(Box::new(metrics.certificates.clone()));
+        registry.register_with_unit(
+            "backup_last_success_timestamp",
+            "When a backup last told this node that it had stored the whole log; 0 if none has",
+            Unit::Seconds,
+            metrics.backup_stored.clone(),
+        );
         Self { registry, ..metrics }
     }
 }
@@ -279,6 +295,7 @@ impl Memory {
 #[derive(Debug, Default)]
 struct Space {
     free: Gauge<u64, AtomicU64>,
+    disk_reserve: Gauge<u64, AtomicU64>,
     used: Gauge<u64, AtomicU64>,
     live: Gauge<u64, AtomicU64>,
     index: Gauge<u64, AtomicU64>,
@@ -290,6 +307,7 @@ impl Space {
     fn register(&self, registry: &mut Registry) {
         for (name, help, gauge) in [
             ("disk_free", "Free space on the disk with the data directory", &self.free),
+            ("disk_reserve", "Free space that new records may not use", &self.disk_reserve),
             ("log_used", "What the log takes on the disk", &self.used),
             ("log_live", "The part of the log with records that streams keep", &self.live),
             ("stream_index", "What the index of the streams takes", &self.index),
@@ -409,6 +427,18 @@ impl Metrics {
     pub(crate) fn note_versions(&self, versions: tercet_replica::Versions) {
         self.cluster_version.set(versions.cluster.into());
         self.cluster_version_max.set(versions.program.into());
+    }
+
+    pub(crate) fn note_certificates(&self, certificates: &[CertificateStatus]) {
+        self.certificates.set(certificates);
+    }
+
+    pub(crate) fn note_disk_reserve(&self, bytes: u64) {
+        self.space.disk_reserve.set(bytes);
+    }
+
+    pub(crate) fn note_backup_stored(&self) {
+        self.backup_stored.set(crate::security::now_ms() / 1000);
     }
 
     pub(crate) fn note_health(&self, level: u32, is_ready: bool) {

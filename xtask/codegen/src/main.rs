@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 16] = [
+const SENT_AS_JSON: [&str; 17] = [
     "StatusResponse",
     "PeerStatus",
+    "CertificateStatus",
     "Retention",
     "MembersResponse",
     "Member",

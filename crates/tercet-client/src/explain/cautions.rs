@@ -38,6 +38,7 @@ impl Cluster<'_> {
                 ));
             }
         }
+        cautions.extend(self.certificate_cautions());
         cautions.extend(self.kafka_cautions());
         if self.leads() {
             // These links are needed only for the next election.

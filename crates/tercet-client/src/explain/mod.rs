@@ -3,6 +3,7 @@
 //! page.
 
 mod cautions;
+mod certificates;
 mod kafka;
 mod lab;
 #[cfg(test)]
@@ -42,7 +43,9 @@ pub fn explain(reports: &[Report]) -> ExplainResponse {
         None => {
             (NO_QUORUM, "no node answers".to_owned(), reports.iter().filter_map(silent).collect())
         }
-        Some(cluster) => cluster.several().unwrap_or_else(|| cluster.diagnose()),
+        Some(cluster) => {
+            cluster.several().unwrap_or_else(|| cluster.with_expiry(cluster.diagnose()))
+        }
     };
     findings.extend(cautions(reports));
     ExplainResponse { level, summary, findings }
@@ -75,6 +78,9 @@ struct Cluster<'a> {
 
 fn silent((address, report): &Report) -> Option<String> {
     let why = report.as_ref().err()?;
+    if let Some(finding) = certificates::refusal(address, why) {
+        return Some(finding);
+    }
     Some(format!(
         "{address} does not answer ({why}): is its process running? Start it again; its data is found \
          by the same command."

@@ -540,6 +540,10 @@ pub struct ReadEntriesRequest {
     /// If set, the stream does not end with the log, but goes on after a pause of so many milliseconds.
     #[prost(uint64, optional, tag = "2")]
     pub follow_ms: ::core::option::Option<u64>,
+    /// If true, nothing is read: the client reports that its backup has caught up and is durable. The node
+    /// shows the time of the last report as a metric. Release 0.2.0 ignores this field.
+    #[prost(bool, tag = "3")]
+    pub report_stored: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadEntriesResponse {
@@ -733,6 +737,39 @@ pub struct StatusResponse {
     /// The address at which this node serves Kafka's clients. Empty if it does not.
     #[prost(string, tag = "44")]
     pub kafka_address: ::prost::alloc::string::String,
+    /// The certificates of a user's own PKI that this node has loaded, in the order in which they expire.
+    #[prost(message, repeated, tag = "45")]
+    pub certificates: ::prost::alloc::vec::Vec<CertificateStatus>,
+    /// Whether no client can connect, because a certificate in the chain of the client port has expired.
+    #[prost(bool, tag = "46")]
+    pub unreachable_by_expiry: bool,
+    /// The first entry that is corrupt on this node and of which no member has an intact copy; 0 if there is none.
+    #[prost(uint64, tag = "47")]
+    pub unrepairable_index: u64,
+    /// For how long this node has waited in vain for a commit, in milliseconds; 0 until that is unusually long.
+    #[prost(uint64, tag = "48")]
+    pub commit_stalled_ms: u64,
+}
+/// A certificate in the files of a node.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertificateStatus {
+    /// Its place in the node's chain: node, intermediate or authority. Outside of that chain: other.
+    #[prost(string, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+    /// The distinguished name of its subject.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// Its serial number, in hexadecimal digits.
+    #[prost(string, tag = "3")]
+    pub serial: ::prost::alloc::string::String,
+    /// The time after which it is not valid, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub expiry_ms: u64,
+    /// The time from which the node warns, in milliseconds since 1970.
+    #[prost(uint64, tag = "5")]
+    pub renewal_ms: u64,
 }
 /// The limits of the log. The leader deletes what exceeds one of them. Without limits, all is kept.
 #[derive(serde::Serialize)]

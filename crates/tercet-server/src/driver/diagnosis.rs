@@ -80,6 +80,8 @@ impl Driver<'_> {
         let remembered = self.replica.status().remembered_requests;
         self.desk.metrics.note_requests(remembered, self.replica.memory());
         self.desk.metrics.note_versions(self.replica.versions());
+        self.desk.metrics.note_certificates(&self.desk.guard.trust().expiry.certificates);
+        self.desk.metrics.note_disk_reserve(self.config.disk_reserve_bytes);
         let cleaning = self.replica.cleaning();
         let before = std::mem::replace(&mut self.relocated_bytes, cleaning.relocated_bytes);
         self.desk.metrics.note_space(free_bytes, &cleaning, before);

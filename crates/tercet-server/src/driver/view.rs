@@ -11,6 +11,7 @@ use tercet_replica::{IdentityState, Member, ReplicaStatus, SlowDisk, UNKNOWN_VAL
 
 use super::{Driver, PeerLink};
 use crate::operations::retention_message;
+use crate::security::now_ms;
 
 /// The time that a peer has for its first answer on a new link.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
@@ -99,6 +100,7 @@ impl Driver<'_> {
             );
         }
         problems.extend(status.strangers.iter().cloned());
+        problems.extend(self.desk.guard.trust().expiry.problems(now_ms()));
         let writing = self.desk.metrics.flush_running().as_secs();
         if writing >= 3 {
             problems.push(format!("the disk is stalled: a write has taken {writing} s so far"));
@@ -223,12 +225,16 @@ impl Driver<'_> {
             could_form: self.could_form(),
             has_cluster_id: self.local.has_cluster_id,
             unwritable: status.is_unwritable,
+            unrepairable_index: 0,
+            commit_stalled_ms: 0,
             cluster_version: self.replica.versions().cluster,
             cluster_version_max: self.replica.versions().program,
             kafka_address: self.local.kafka_address.clone(),
             free_bytes: self.replica.free_bytes(),
             log_bytes: self.replica.log_bytes(),
             cautions: trust.cautions(),
+            certificates: trust.expiry.certificates.clone(),
+            unreachable_by_expiry: trust.expiry.shuts_out_clients(now_ms()),
             insecure: trust.is_open,
             revoked: revoked.map(ToString::to_string).collect(),
             pid: std::process::id(),

@@ -25,6 +25,8 @@ pub(crate) struct Subject {
     units: Vec<String>,
     begins: Time,
     ends: Time,
+    /// The next time at which a certificate of the chain expires. The chain is verified again then.
+    next_expiry: Duration,
 }
 
 impl Subject {
@@ -40,7 +42,13 @@ impl Subject {
             })
         };
         let (begins, ends) = (content.validity().not_before, content.validity().not_after);
-        Ok(Self { name: texts(CN).next(), units: texts(OU).collect(), begins, ends })
+        let issuers = chain[1..].iter().filter_map(|der| Certificate::from_der(der).ok());
+        let next_expiry = issuers
+            .map(|issuer| issuer.tbs_certificate().validity().not_after.to_unix_duration())
+            // The verifier counts whole seconds.
+            .filter(|expiry| expiry.as_secs() >= since_1970().as_secs())
+            .fold(ends.to_unix_duration(), Duration::min);
+        Ok(Self { name: texts(CN).next(), units: texts(OU).collect(), begins, ends, next_expiry })
     }
 
     /// Returns the node that the certificate is for.
@@ -51,7 +59,7 @@ impl Subject {
 
     /// Returns the client that the certificate is for. A node has all rights.
     pub(super) fn principal(&self) -> Result<Principal, String> {
-        let expires = Some(self.ends.to_unix_duration());
+        let expires = Some(self.next_expiry);
         if self.node().is_some() {
             return Ok(Principal {
                 name: ClientName::own("node"),
@@ -83,14 +91,6 @@ impl Subject {
             "the certificate is valid only from {begins} to {ends}: renew it, or correct this \
              machine's clock"
         ))
-    }
-
-    /// Returns a warning from the last tenth of the certificate's life on.
-    pub(super) fn caution(&self) -> Option<String> {
-        let ends = self.ends.to_unix_duration();
-        let life: Duration = ends.saturating_sub(self.begins.to_unix_duration());
-        (since_1970() + life / 10 > ends)
-            .then(|| format!("its certificate is valid only until {}: renew it", self.ends))
     }
 }
 

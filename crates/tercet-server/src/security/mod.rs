@@ -6,6 +6,7 @@
 
 pub(crate) mod certificate;
 mod clients;
+mod expiry;
 pub(crate) mod secret;
 mod token;
 
@@ -20,6 +21,8 @@ use tokio::sync::watch;
 use self::certificate::{Subject, verifier, verify};
 use self::clients::ClientTrust;
 pub(crate) use self::clients::Proof;
+use self::expiry::Expiry;
+pub(crate) use self::expiry::now_ms;
 pub use self::secret::Secret;
 pub use self::token::{Prefix, Right};
 pub(crate) use self::token::{Principal, Scope, token_of};
@@ -84,7 +87,7 @@ pub(crate) struct Trust {
     /// Whether the configuration lets strangers on the network in.
     pub(crate) is_open: bool,
     /// The certificates that this node has of a PKI.
-    own: Vec<Subject>,
+    pub(crate) expiry: Expiry,
 }
 
 impl Trust {
@@ -111,7 +114,7 @@ impl Trust {
             peers: PeerTrust::new(security, node)?,
             accesses: security.accesses("node", &[Right::Read]),
             is_open: config.insecure || security.accept_plain,
-            own,
+            expiry: Expiry::of(security),
         })
     }
 
@@ -119,7 +122,7 @@ impl Trust {
     pub(crate) fn cautions(&self) -> Vec<String> {
         let open = "insecure: anyone who reaches it can read and change the log";
         let open = self.is_open.then(|| open.to_owned());
-        open.into_iter().chain(self.own.iter().find_map(Subject::caution)).collect()
+        open.into_iter().chain(self.expiry.cautions(now_ms())).collect()
     }
 }
 

@@ -19,6 +19,8 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
         checked => checked?,
     };
     warnings.extend(overriding_variables());
+    warnings.extend(config.security.expiry_warnings());
+    let certificates = config.security.certificates();
     let (data, accepted) = (std::path::absolute(&config.data)?, config.security.describe());
     let kafka = options.kafka_address(&config);
     if json {
@@ -34,6 +36,7 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
             "kafka_address": kafka,
             "accepts": accepted,
             "retention": {"age_ms": age_ms, "bytes": bytes, "records": records},
+            "certificates": certificates,
             "warnings": warnings,
         });
         output::line(checked.to_string())?;
@@ -52,6 +55,7 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
         kafka.map_or(String::new(), |address| format!(", Kafka's at {address}")),
         in_words(&config.retention)
     ))?;
+    certificates.iter().try_for_each(|certificate| output::line(certificate.to_string()))?;
     Ok(0)
 }
 
