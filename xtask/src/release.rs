@@ -6,41 +6,49 @@ use std::process::Command;
 
 use crate::{cargo, output, skipped, step, target};
 
-/// The last release.
-pub(crate) const RELEASE: &str = "7b2ceea";
+/// The last release, 0.2.0.
+pub(crate) const RELEASE: &str = "75e7340";
+/// The releases from which a cluster is upgraded one node at a time, oldest first.
+const ROLLING: [&str; 2] = ["7b2ceea", RELEASE];
 
-/// Returns why the release cannot be had here, if there is a reason.
+/// Returns why the releases cannot be had here, if there is a reason.
 pub(crate) fn obstacle() -> Option<String> {
     let mut find = Command::new("git");
-    find.args(["cat-file", "-e", RELEASE]);
-    output(find).err().map(|_| format!("it needs git, and a clone with the revision {RELEASE}"))
+    let oldest = ROLLING[0];
+    find.args(["cat-file", "-e", oldest]);
+    output(find).err().map(|_| format!("it needs git, and a clone with the revision {oldest}"))
 }
 
-/// Unpacks the source of the release, and returns its directory.
-pub(crate) fn source() -> anyhow::Result<PathBuf> {
-    let source = std::path::absolute(target().join(RELEASE))?;
+/// Unpacks the source of a release, and returns its directory.
+pub(crate) fn source(release: &str) -> anyhow::Result<PathBuf> {
+    let source = std::path::absolute(target().join(release))?;
     let archive = source.with_extension("tar");
     fs::create_dir_all(&source)?;
-    step("archive", Command::new("git").args(["archive", RELEASE, "--output"]).arg(&archive))?;
+    step("archive", Command::new("git").args(["archive", release, "--output"]).arg(&archive))?;
     step("source", Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
     Ok(source)
 }
 
-/// Builds the program of the release, and returns its path.
-fn program() -> anyhow::Result<PathBuf> {
-    let source = source()?;
+/// Builds the program of a release, and returns its path.
+fn program(release: &str) -> anyhow::Result<PathBuf> {
+    let source = source(release)?;
     let mut build = cargo(&["build", "--release", "--locked", "--quiet", "--bin=tercet"]);
-    step(RELEASE, build.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;
+    step(release, build.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;
     Ok(source.join("target/release/tercet"))
 }
 
-/// Upgrades a cluster from the release and back, under load.
+/// Upgrades a cluster from each release and back, under load.
 pub(crate) fn rolling() -> anyhow::Result<()> {
     if let Some(why) = obstacle() {
         return skipped::add("the rolling upgrade", &why);
     }
     let mut test = cargo(&["test", "--release", "--locked", "--test=rolling", "--", "--nocapture"]);
-    step("the rolling upgrade", test.env("TERCET_RELEASE", program()?))
+    ROLLING.into_iter().try_for_each(|release| {
+        step(
+            &format!("the rolling upgrade from {release}"),
+            test.env("TERCET_RELEASE", program(release)?),
+        )
+    })
 }
 
 /// Runs the loads of `bench/compare` on this program and on the release, in turn.
@@ -58,5 +66,5 @@ pub(crate) fn speed() -> anyhow::Result<()> {
     ]);
     compare.args(["--", "--only=tercet,release", "--runs=5", "--seconds=2", "--rest=5"]);
     compare.arg("--tercet").arg(target().join("release/tercet")).arg("--dir").arg(target());
-    step("the comparison with the last release", compare.arg("--release").arg(program()?))
+    step("the comparison with the last release", compare.arg("--release").arg(program(RELEASE)?))
 }

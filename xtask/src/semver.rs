@@ -22,7 +22,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let dir = std::path::absolute(target().join("semver"))?;
     let mut install = cargo(&["install", TOOL, "--locked", "--debug", "--quiet", "--root"]);
     step(TOOL, install.arg(&dir).env("CARGO_PROFILE_DEV_DEBUG", "false"))?;
-    let source = release::source()?;
+    let source = release::source(RELEASE)?;
     // In one directory, Cargo could take the crates of one source for those of the other.
     let (released, current) = (source.join("target"), dir.join("current"));
     describe(&source, &released)?;

@@ -44,7 +44,7 @@ fn what_was_released_is_still_there() {
     }
     let entries = fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path());
     let releases: BTreeSet<PathBuf> = entries.filter(|path| path.is_dir()).collect();
-    assert!(releases.len() >= 2, "released/ lacks releases");
+    assert!(releases.len() >= 3, "released/ lacks releases");
     let mut problems = Vec::new();
     for release in releases {
         let name = release.file_name().unwrap().display();

@@ -6,6 +6,9 @@ use tercet_replica::report::is_worth_telling;
 use crate::ast::{ClientState, Script};
 use crate::backend::{LabEvent, NodeView};
 
+/// The first line of golden text. The releases up to 0.2.0 wrote none.
+const STAMP: &str = concat!("# written by tercet ", env!("CARGO_PKG_VERSION"));
+
 /// A report of a runner about its progress.
 #[derive(Clone, Debug)]
 pub enum Progress {
@@ -109,7 +112,7 @@ pub struct Report {
 impl Report {
     /// Returns the events that are shown to people, in the format of golden text.
     pub fn golden(&self) -> String {
-        let mut text = String::new();
+        let mut text = format!("{STAMP}\n");
         for (branch, events) in &self.events {
             if let Some(branch) = branch {
                 text.push_str(&format!("[{branch}]\n"));
@@ -122,24 +125,38 @@ impl Report {
         text
     }
 
-    /// Compares the events with the golden text of the script, if it has one. A difference becomes
-    /// a failure.
-    pub fn check_golden(&mut self, script: &Script) {
-        let Some(golden) = &script.golden else { return };
+    /// Describes the first difference between the events and a golden text.
+    fn difference(&self, golden: &str) -> Option<String> {
         let found = self.golden();
-        let mut lines = golden.trim().lines().zip(found.trim().lines()).zip(1..);
-        let differs = lines.find(|((wanted, is), _)| wanted.trim() != is.trim());
-        let found = match differs {
-            Some(((wanted, is), number)) => {
-                format!(
-                    "line {number} behind the --- is now \"{}\", not \"{}\"",
-                    is.trim(),
-                    wanted.trim()
-                )
+        let mut found = event_lines(&found).map(|(_, line)| line);
+        for (number, wanted) in event_lines(golden) {
+            let Some(is) = found.next() else {
+                return Some("there are fewer events than behind the ---".to_owned());
+            };
+            if is != wanted {
+                return Some(format!(
+                    "line {number} behind the --- is now \"{is}\", not \"{wanted}\""
+                ));
             }
-            None if golden.trim().lines().count() == found.trim().lines().count() => return,
-            None => "there are more events, or fewer, than behind the ---".to_owned(),
-        };
+        }
+        found.next().map(|_| "there are more events than behind the ---".to_owned())
+    }
+
+    /// Returns a warning if the events differ from golden text that another release wrote. That is no
+    /// failure, because the timing and the wording of events change between releases.
+    pub fn golden_warning(&self, script: &Script) -> Option<String> {
+        let golden = script.golden.as_deref().filter(|golden| !is_binding(golden))?;
+        let found = self.difference(golden)?;
+        Some(format!(
+            "the golden text is of another release, and differs ({found}): write it anew with --update"
+        ))
+    }
+
+    /// Compares the events with the golden text of the script, unless another release wrote that. A
+    /// difference becomes a failure.
+    pub fn check_golden(&mut self, script: &Script) {
+        let golden = script.golden.as_deref().filter(|golden| is_binding(golden));
+        let Some(found) = golden.and_then(|golden| self.difference(golden)) else { return };
         self.failures.push(Failure {
             branch: None,
             line: script.steps.last().map_or(1, |step| step.line) + 1,
@@ -154,4 +171,17 @@ impl Report {
     pub const fn passed(&self) -> bool {
         self.failures.is_empty()
     }
+}
+
+/// Returns whether golden text is of this release, or still to be written.
+fn is_binding(golden: &str) -> bool {
+    // An editor that changes the spaces must not turn the check off.
+    let is_stamp = |line: &str| line.split_whitespace().eq(STAMP.split(' '));
+    event_lines(golden).next().is_none() || golden.lines().any(is_stamp)
+}
+
+/// Returns the lines of golden text that are compared, with their numbers.
+fn event_lines(golden: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = (1..).zip(golden.lines().map(str::trim));
+    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }

@@ -228,15 +228,22 @@ fn run_scripts(args: &LabRunArgs, json: bool) -> anyhow::Result<u8> {
     }
     let begun = Instant::now();
     let mut suite = JUnit::default();
+    let checks_golden = seeds.is_none() && args.until.is_none() && program.is_none();
+    let uses_golden =
+        args.update || (checks_golden && loaded.iter().any(|it| it.script.golden.is_some()));
     let (reports, failed) =
-        if args.watch || program.is_some() || jobs.len() < 8 || args.junit.is_some() {
+        if uses_golden || args.watch || program.is_some() || jobs.len() < 8 || args.junit.is_some()
+        {
             let mut failed = 0;
             for job in &jobs {
                 let begun = Instant::now();
                 let (mut report, trace) = simulate(job, args.until, words_of(args))?;
                 if args.update {
                     update_golden(&job.loaded.name, &report)?;
-                } else if seeds.is_none() && args.until.is_none() && program.is_none() {
+                } else if checks_golden {
+                    if let Some(warning) = report.golden_warning(&job.loaded.script) {
+                        note(&format!("warning: {}: {warning}", job.loaded.name));
+                    }
                     report.check_golden(&job.loaded.script);
                 }
                 failed += usize::from(!report.passed());
@@ -467,8 +474,8 @@ fn update_golden(name: &str, report: &Report) -> anyhow::Result<()> {
         return Err(usage(format!("--update {name}: only a file can be written")));
     }
     let text = read_script(Path::new(name))?;
-    let steps = text.split("\n---\n").next().unwrap_or(&text).trim_end();
-    fs::write(name, format!("{steps}\n---\n{}", report.golden()))
+    let steps = text.lines().take_while(|line| line.trim() != "---").collect::<Vec<_>>().join("\n");
+    fs::write(name, format!("{}\n---\n{}", steps.trim_end(), report.golden()))
         .with_context(|| format!("{name} cannot be written"))
 }
 

@@ -92,6 +92,19 @@ fn codes_until_closed(address: &str, frames: &[Vec<u8>]) -> anyhow::Result<Vec<i
     std::iter::from_fn(|| next_code(&mut socket).transpose()).collect()
 }
 
+/// Sends the leader a batch of [`numbered`], which it must acknowledge.
+pub(crate) fn produce_numbered(
+    cluster: &mut Cluster,
+    addresses: &[String],
+    sequence: u8,
+) -> anyhow::Result<()> {
+    let address = &addresses[cluster.await_leader()? - 1];
+    await_port(cluster, address, true)?;
+    let code = next_code(&mut send(address, &[produce(-1, 0, &numbered(sequence)?)])?)?;
+    ensure!(code == Some(0), "{sequence} gets {code:?}");
+    Ok(())
+}
+
 /// Starts the nodes, and returns the leader and the addresses.
 fn start(cluster: &mut Cluster) -> anyhow::Result<(usize, Vec<String>)> {
     let addresses = cluster.enable_kafka()?;

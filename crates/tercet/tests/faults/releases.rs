@@ -1,12 +1,14 @@
-//! The data directories of earlier releases (`../directories/`) open, whole.
+//! The data directories of earlier releases (`../directories/`) open, whole, and their backups and
+//! scripts work.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use tercet_testkit::Cluster;
 
 use crate::foreign::{expect, expect_of};
+use crate::kafka_frames::produce_numbered;
 use crate::{on_three, on_three_with};
 
 const UUID: &str = "3f2b8c1e-5d4a-4e6f-9b1c-2f6e8a0d4b77";
@@ -26,8 +28,12 @@ fn unpack(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn folder_of(release: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories").join(release)
+}
+
 pub(crate) fn install(cluster: &Cluster, release: &str) -> anyhow::Result<()> {
-    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories").join(release);
+    let from = folder_of(release);
     (1..=3).try_for_each(|id| unpack(&from.join(format!("n{id}")), &cluster.data(id)))
 }
 
@@ -112,6 +118,65 @@ fn directories_of_7b2ceea_open() {
     });
 }
 
+/// Checks all that the cluster of 0.2.0 held, and that it goes on.
+fn check_streams_go_on(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Result<()> {
+    let again = "appended by an earlier request";
+    expect_of(
+        cluster,
+        &[
+            ("tercet read --escaped", "a\nb\nc\npaid\ntwo\\nlines\\xff\nshipped\nmüller\n"),
+            ("tercet read --from 1", "begins with 2"),
+            ("tercet submit --key order-4711 paid", again),
+            ("tercet submit --stream orders --key third o3", again),
+            ("tercet --json status", r#""revoked":["leaked"]"#),
+            ("tercet read --stream orders --from 1", "TRIMMED"),
+            (
+                "tercet --json read --stream orders",
+                r#""key":"4711","headers":[{"name":"type","value":"paid"}],"value":"o2""#,
+            ),
+            ("tercet streams orders", "1 GiB, 1000 records  billing (lag 1)"),
+            ("echo : $(tercet read --stream orders --consumer billing) .", ": o3 ."),
+            ("tercet streams gone", "NOT_FOUND"),
+            ("tercet submit next", "ok: 9 ("),
+            ("tercet submit --stream orders o4", "ok: 4 ("),
+        ],
+    )?;
+    // The first batch is a repetition.
+    for (sequence, next_seq) in [(1, 3), (2, 4)] {
+        produce_numbered(cluster, kafka, sequence)?;
+        ensure!(cluster.run(cluster.client().stream("t").info())?.next_seq == next_seq);
+    }
+    cluster.stop_all()?;
+    ensure!((1..=3).all(|id| !cluster.data(id).join("lost").exists()), "all keep their logs");
+    expect(cluster.dir(), &[], &[("tercet verify n1 n2 n3; echo $?", "agree\n0\n")])
+}
+
+#[test]
+fn directories_of_0_2_0_open() {
+    on_three("directories_of_0_2_0_open", 1, |cluster, _| {
+        let kafka = cluster.enable_kafka()?;
+        install(cluster, "75e7340")?;
+        unpack(&folder_of("75e7340").join("backup"), &cluster.dir().join("b"))?;
+        check_streams_go_on(cluster, &kafka)?;
+        expect_of(cluster, &[("tercet backup b && tercet verify b; echo $?", "\n0\n")])
+    });
+}
+
+#[test]
+fn a_backup_of_0_2_0_is_restored() {
+    on_three("a_backup_of_0_2_0_is_restored", 1, |cluster, _| {
+        let kafka = cluster.enable_kafka()?;
+        unpack(&folder_of("75e7340").join("backup"), &cluster.dir().join("b"))?;
+        for id in 1..=3 {
+            let restore = format!("tercet restore b --data n{id}; echo $?");
+            expect(cluster.dir(), &[], &[(&restore, "\n0\n")])?;
+        }
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        check_streams_go_on(cluster, &kafka)
+    });
+}
+
 #[test]
 fn a_migration_that_is_refused_changes_nothing() {
     on_three("a_migration_that_is_refused_changes_nothing", 1, |cluster, _| {
@@ -137,4 +202,32 @@ fn a_migration_that_is_refused_changes_nothing() {
         cluster.wipe(2)?;
         check_goes_on(cluster)
     });
+}
+
+#[test]
+fn only_golden_text_of_this_release_is_binding() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    for release in ["7b2ceea", "75e7340"] {
+        fs::copy(folder_of(release).join("golden.lab"), dir.path().join(format!("{release}.lab")))?;
+    }
+    let old = fs::read_to_string(dir.path().join("7b2ceea.lab"))?;
+    fs::write(dir.path().join("a.lab"), old.replace('\n', "\r\n"))?;
+    // Eight scripts without golden text would run in parallel.
+    let many = format!("tercet lab run {}", "election ".repeat(7));
+    let differs = "found:    line 2 behind the --- is now";
+    expect(
+        dir.path(),
+        &[],
+        &[
+            ("tercet lab run 7b2ceea.lab 75e7340.lab", "all passed"),
+            ("tercet lab run 7b2ceea.lab", "warning: 7b2ceea.lab: the golden text is of another"),
+            ("sed 's/-> ok/-> refused/' a.lab >b.lab; tercet lab run b.lab", "FAILED b.lab:3"),
+            ("tercet lab run a.lab --update; echo start; tercet lab run a.lab", "start\nok "),
+            ("sed s/candidate/leader/ a.lab >b.lab; tercet lab run b.lab", differs),
+            ("sed 's/by /by\u{a0}/' b.lab >c.lab; tercet lab run c.lab", differs),
+            (&format!("{many} b.lab"), differs),
+            ("sed '$d' a.lab >c.lab; tercet lab run c.lab", "found:    there are more events"),
+            ("sed 's/by tercet /&1/' b.lab >c.lab; tercet lab run c.lab", "all passed"),
+        ],
+    )
 }

@@ -1,4 +1,4 @@
-//! A cluster with TLS goes from release 7b2ceea to this program and back, one node at a time, under
+//! A cluster with TLS goes from an earlier release to this program and back, one node at a time, under
 //! load. `cargo xtask rolling` builds that release, and names it in `TERCET_RELEASE`.
 #![allow(clippy::print_stdout, reason = "tests talk to people")]
 
@@ -55,37 +55,8 @@ fn files(dir: &Path) -> anyhow::Result<[Vec<u8>; 3]> {
     ])
 }
 
-fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
-    // One founder is new, so the cluster must begin with the older version.
-    cluster.start(1)?;
-    (2..=3).try_for_each(|id| cluster.start_with(id, &with(old)))?;
-    cluster.await_healed()?;
-    let access = cluster.client().access().cloned();
-    let load = Load::start_with(
-        cluster.addresses(),
-        &LoadOptions { clients: 8, first: 0, readers: 0, seed: 1, access },
-    );
-    replace(cluster, &load, 1, old)?;
-    for (program, order) in [(TERCET, [1, 2, 3]), (old, [2, 1, 3]), (TERCET, [3, 2, 1])] {
-        for id in order {
-            let is_mixed =
-                cluster.statuses().iter().flatten().any(|it| it.cluster_version_max == 0);
-            if is_mixed {
-                let (code, said) = operate(cluster, config, &["upgrade"])?;
-                ensure!(code == 1 && said.contains("an older program runs"), "{said}");
-            }
-            // The node that leads is the hardest one to replace.
-            cluster.run(cluster.client().transfer(Some(u32::try_from(id)?))).ok();
-            replace(cluster, &load, id, program)?;
-            if program == TERCET {
-                let (code, said) = operate(cluster, config, &["backup", "backup"])?;
-                ensure!(code == 0, "one new node is enough for a backup: {said}");
-            }
-        }
-    }
-    let (code, said) = operate(cluster, config, &["upgrade"])?;
-    ensure!(code == 0 && said.contains("version 3"), "{said}");
-
+/// Checks that a program which lacks the version of the cluster changes nothing, and gets nothing.
+fn check_is_refused(cluster: &mut Cluster, load: &Load, old: &str) -> anyhow::Result<()> {
     cluster.stop(3)?;
     let before = files(&cluster.data(3))?;
     cluster.start_with(3, &with(old))?;
@@ -103,7 +74,51 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
         links.next_back() == Some(true)
     })?;
     ensure!(cluster.status(3).is_some_and(|it| it.role == "forming" && it.last_index == 0));
-    replace(cluster, &load, 3, TERCET)?;
+    replace(cluster, load, 3, TERCET)
+}
+
+fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
+    // One founder is new, so the cluster must begin with the older version.
+    cluster.start(1)?;
+    (2..=3).try_for_each(|id| cluster.start_with(id, &with(old)))?;
+    cluster.await_healed()?;
+    let has_streams = cluster.status(2).context("n2 is down")?.cluster_version_max >= 3;
+    let access = cluster.client().access().cloned();
+    let load = Load::start_with(
+        cluster.addresses(),
+        &LoadOptions { clients: 8, first: 0, readers: 0, seed: 1, access },
+    );
+    replace(cluster, &load, 1, old)?;
+    let mut appended = 0;
+    for (program, order) in [(TERCET, [1, 2, 3]), (old, [2, 1, 3]), (TERCET, [3, 2, 1])] {
+        for id in order {
+            let is_mixed =
+                cluster.statuses().iter().flatten().any(|it| it.cluster_version_max == 0);
+            if is_mixed {
+                let (code, said) = operate(cluster, config, &["upgrade"])?;
+                ensure!(code == 1 && said.contains("an older program runs"), "{said}");
+            }
+            // The node that leads is the hardest one to replace.
+            cluster.run(cluster.client().transfer(Some(u32::try_from(id)?))).ok();
+            replace(cluster, &load, id, program)?;
+            if has_streams {
+                appended += 1;
+                let stream = cluster.client().stream("orders");
+                cluster.run(stream.append(["paid"]))?;
+                ensure!(cluster.run(stream.info())?.next_seq == appended + 1);
+            }
+            if program == TERCET {
+                let (code, said) = operate(cluster, config, &["backup", "backup"])?;
+                ensure!(code == 0, "one new node is enough for a backup: {said}");
+            }
+        }
+    }
+    let (code, said) = operate(cluster, config, &["upgrade"])?;
+    ensure!(code == 0 && said.contains("version 3"), "{said}");
+
+    if !has_streams {
+        check_is_refused(cluster, &load, old)?;
+    }
 
     let (failed, history) = (load.failed(), load.finish());
     let acknowledged =
