@@ -100,7 +100,7 @@ pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, ClientName, Proposal
         return Err("it has too many operations".to_owned());
     }
     let operation = |WireOperation { step }| {
-        step.ok_or("an operation is unknown")?.into_operation().map_err(|error| error.message)
+        step.ok_or("an operation is unknown")?.into_forwarded().map_err(|error| error.message)
     };
     let submit = Proposal {
         operations: wire.operations.into_iter().map(operation).collect::<Result<_, String>>()?,

@@ -10,6 +10,9 @@ use tercet_replica::{
     Action, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, Operation, Retention, TrimTo,
 };
 
+/// What the smallest append adds to the size of a stream: one record without a value.
+const APPEND_BYTES_MIN: u64 = 313;
+
 /// An operation, as a client words it.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum Step {
@@ -39,11 +42,22 @@ pub(crate) struct Partitioning {
 }
 
 impl Step {
-    /// Checks the step.
+    /// Checks the step of a client.
     ///
     /// # Errors
     /// `INVALID` or `TOO_LARGE`, with the stream.
     pub(crate) fn into_operation(self) -> Result<Operation, ApiError> {
+        let operation = self.into_forwarded()?;
+        if let Action::Create(limits) | Action::Configure(limits) = &operation.action {
+            check_size_limit(limits.bytes)
+                .map_err(|why| of_stream(&operation.stream, ApiError::new(Reason::Invalid, why)))?;
+        }
+        Ok(operation)
+    }
+
+    /// Checks a step that a peer has forwarded. An error drops the link, so this must accept all that
+    /// an earlier release does.
+    pub(crate) fn into_forwarded(self) -> Result<Operation, ApiError> {
         let (stream, stream_id) = match &self {
             Self::Append(append) => (&append.stream, append.stream_id),
             Self::Position(position) => (&position.stream, position.stream_id),
@@ -154,6 +168,15 @@ impl From<&Operation> for Step {
         let change = Some(change);
         Self::Change(v1::ChangeStreamRequest { stream, stream_id, change, ..Default::default() })
     }
+}
+
+/// Refuses a limit of size that no append fits into. 0 stands for no limit.
+pub(crate) fn check_size_limit(bytes: Option<u64>) -> Result<(), String> {
+    let Some(bytes @ 1..APPEND_BYTES_MIN) = bytes else { return Ok(()) };
+    Err(format!(
+        "a limit of {bytes} bytes would delete all records, and refuse every append (the smallest takes \
+         {APPEND_BYTES_MIN} bytes): give a larger size, or empty the stream with a trim"
+    ))
 }
 
 /// Checks the name of a stream. An empty one means `default`.

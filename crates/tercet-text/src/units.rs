@@ -1,5 +1,6 @@
 //! The one grammar of durations and sizes, for files, flags, URLs and scripts.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use bytesize::ByteSize;
@@ -17,7 +18,7 @@ const FOREVER: Duration = Duration::from_hours(10_000 * 365 * 24);
 /// Returns a sentence that quotes the text.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let bad = || format!("\"{}\" is not a duration such as 500ms, 10s or 7d", visible(text));
-    let trimmed = text.trim();
+    let trimmed = &*with_point(text.trim()).map_err(|why| format!("{}: {why}", bad()))?;
     if trimmed != "0" && !trimmed.is_empty() && trimmed.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("{}: it needs a unit", bad()));
     }
@@ -52,6 +53,18 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Replaces a decimal comma in the first number. Refuses one that may separate thousands.
+fn with_point(text: &str) -> Result<Cow<'_, str>, &'static str> {
+    let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
+    let parts = text.split_once(',');
+    let parts = parts.filter(|(whole, _)| !whole.is_empty() && digits(whole) == whole.len());
+    match parts.map_or(0, |(_, rest)| digits(rest)) {
+        0 => Ok(text.into()),
+        1 | 2 => Ok(text.replacen(',', ".", 1).into()),
+        _ => Err("the comma is ambiguous, so write a point for a fraction, or leave it out"),
+    }
+}
+
 fn is_unit(unit: &str) -> bool {
     humantime::parse_duration(&format!("1{unit}")).is_ok()
 }
@@ -68,10 +81,17 @@ fn split(text: &str, is_part: impl Fn(char) -> bool) -> (&str, &str) {
 /// # Errors
 /// Returns a sentence that quotes the text.
 pub fn parse_size(text: &str) -> Result<u64, String> {
+    let bad = || format!("\"{}\" is not a size such as 64MiB, 1.5GB or 4096", visible(text));
+    let trimmed = with_point(text.trim()).map_err(|why| format!("{}: {why}", bad()))?;
     // The library saturates.
-    let size = text.trim().parse::<ByteSize>().ok().filter(|size| size.0 < u64::MAX);
-    size.map(|size| size.0)
-        .ok_or_else(|| format!("\"{}\" is not a size such as 64MiB, 1.5GB or 4096", visible(text)))
+    let size = trimmed.parse::<ByteSize>().ok().filter(|size| size.0 < u64::MAX);
+    size.map(|size| size.0).ok_or_else(bad)
+}
+
+/// Returns a warning for a size without a unit that is so small that the unit was probably forgotten.
+pub fn suspect_size(text: &str) -> Option<String> {
+    let bytes = text.trim().parse::<u64>().ok().filter(|bytes| (1..1_000_000).contains(bytes))?;
+    Some(format!("the size {bytes} has no unit, so it is {bytes} bytes: megabytes are {bytes}MB"))
 }
 
 /// Returns a duration in the words of [`parse_duration`], such as `6months` or `1h 30m`.
@@ -94,7 +114,8 @@ mod tests {
 
     #[test]
     fn durations_in_common_spellings() {
-        for text in ["90min", "1h30m", " 1 h 30 min ", "1.5h", "0s 5400000000µs", "1H 30 Minutes"]
+        for text in
+            ["90min", "1h30m", " 1 h 30 min ", "1.5h", "1,5h", "0s 5400000000µs", "1H 30 Minutes"]
         {
             assert_eq!(parse_duration(text), Ok(Duration::from_mins(90)), "{text}");
         }
@@ -111,9 +132,10 @@ mod tests {
     fn a_duration_is_not_guessed() {
         assert!(parse_duration("90").unwrap_err().ends_with("it needs a unit"));
         let huge = "99999999999999999999 bananas";
-        for text in
-            ["", "h", "1h 30", "1 5s", "0 5s", "1,5h", "-1s", "1.5ns", "1H30M", "1h30M", "0!", huge]
-        {
+        for text in [
+            "", "h", "1h 30", "1 5s", "0 5s", "1,500h", "-1s", "1.5ns", "1H30M", "1h30M", "0!",
+            huge,
+        ] {
             assert!(parse_duration(text).unwrap_err().contains("is not a duration"), "{text}");
         }
     }
@@ -132,7 +154,7 @@ mod tests {
         for (texts, bytes, shown) in [
             (&["1TB", "1 tb", "1T", "1000GB"][..], 1_000_000_000_000, "1 TB"),
             (&["1TiB", "1Ti"], 1 << 40, "1 TiB"),
-            (&["1.5GiB", "1536 MiB"], 3 << 29, "1.5 GiB"),
+            (&["1.5GiB", "1536 MiB", "1,5GiB", "1,50 Gi"], 3 << 29, "1.5 GiB"),
             (&["10Gi", "10gib"], 10 << 30, "10 GiB"),
             (&["10gb", "10G", " 10 GB "], 10_000_000_000, "10 GB"),
             (&["4096", "4096B", "4KiB"], 4096, "4 KiB"),
@@ -140,9 +162,27 @@ mod tests {
             texts.iter().for_each(|text| assert_eq!(parse_size(text), Ok(bytes), "{text}"));
             assert_eq!(show_size(bytes), shown);
         }
-        for text in ["", "GB", "1.5", "1,5GB", "-1", "64 bananas", "1 5GB", "99999999999TB"] {
+        for text in [
+            "",
+            "GB",
+            "1.5",
+            "1,5",
+            "1,500GB",
+            "1,50,000",
+            "-1",
+            "64 bananas",
+            "1 5GB",
+            "99999999999TB",
+        ] {
             assert!(parse_size(text).unwrap_err().contains("is not a size"), "{text}");
         }
+    }
+
+    #[test]
+    fn a_doubtful_size_names_its_cause() {
+        assert!(parse_size("1,024MB").unwrap_err().contains("the comma is ambiguous"));
+        assert!(suspect_size("500").unwrap().contains("it is 500 bytes"));
+        assert_eq!(["500B", "1000000", "none"].map(suspect_size), [None, None, None]);
     }
 
     proptest! {
@@ -155,7 +195,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in "([0-9]{0,21}[. ]?[0-9]{0,21}[a-zMµİ !]{0,3}){0,3}") {
+        fn any_text_is_read_or_refused(text in "([0-9]{0,21}[., ]?[0-9]{0,21}[a-zMµİ !]{0,3}){0,3}") {
             prop_assert!(parse_duration(&text).ok().is_none_or(|duration| duration <= FOREVER));
             prop_assert!(parse_size(&text).ok().is_none_or(|bytes| bytes < u64::MAX));
         }

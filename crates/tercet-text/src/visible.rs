@@ -6,12 +6,31 @@ use std::fmt::Write as _;
 /// Returns text on one line, with its control characters spelled as in `values.log`: `\n`, `\x1b`.
 /// Backslashes stay, so a second call changes nothing.
 pub fn visible(text: &str) -> Cow<'_, str> {
-    escaped(text, char::is_control)
+    escaped(text, is_control)
 }
 
 /// Does the same as [`visible`] for a message that may have several lines, and tabs.
 pub fn visible_lines(text: &str) -> Cow<'_, str> {
-    escaped(text, |c| c.is_control() && !matches!(c, '\n' | '\t'))
+    escaped(text, |c| is_control(c) && !matches!(c, '\n' | '\t'))
+}
+
+/// Escapes the control characters that JSON allows in a string, as `\u009b`. A document keeps its
+/// meaning.
+pub fn visible_json(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c > ' ' && is_control(c) {
+            write!(out, "\\u{:04x}", u32::from(c)).expect("a string takes everything");
+        } else {
+            out.push(c);
+        }
+    }
+    out
+}
+
+/// Bidirectional embeddings, overrides and isolates count, too: they reorder the rest of a line.
+fn is_control(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 fn escaped(text: &str, needs_escape: fn(char) -> bool) -> Cow<'_, str> {
@@ -39,6 +58,8 @@ mod tests {
     fn control_characters_become_text() {
         let text = "\x1b[31mä\\\r\n\t\u{9b}";
         assert_eq!(visible(text), r"\x1b[31mä\\r\n\t\xc2\x9b");
+        assert_eq!(visible("\u{202e}א"), r"\xe2\x80\xaeא");
+        assert_eq!(visible_json("\"ä\x7f\u{9b}\u{2066}\"\n"), "\"ä\\u007f\\u009b\\u2066\"\n");
         assert_eq!(visible_lines(text), "\\x1b[31mä\\\\r\n\t\\xc2\\x9b");
     }
 }

@@ -3,11 +3,12 @@
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use tercet_client::{ApiError, Outcome};
-use tercet_text::visible_lines;
+use tercet_text::{visible_json, visible_lines};
 
 /// An error with an exit code of its own.
 #[derive(Debug)]
@@ -60,6 +61,12 @@ pub(crate) fn change_failure(error: &ApiError) -> anyhow::Error {
     Failure::new(4, why).into()
 }
 
+/// Returns whether standard output is a terminal.
+pub(crate) fn goes_to_a_terminal() -> bool {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+    *IS_TERMINAL
+}
+
 static OUTLIVES_READER: AtomicBool = AtomicBool::new(false);
 
 /// Lets a command go on when the reader of its output has gone, because its exit code is a verdict.
@@ -70,8 +77,13 @@ pub(crate) fn outlive_reader() {
 /// Prints a line of data. Fails if the reader of the output went away, which is not an error of the
 /// program: see [`is_broken_pipe`].
 pub(crate) fn line(text: impl AsRef<[u8]>) -> io::Result<()> {
+    let text = text.as_ref();
+    let escaped = goes_to_a_terminal().then(|| visible_json(&String::from_utf8_lossy(text)));
     let mut out = io::stdout().lock();
-    match out.write_all(text.as_ref()).and_then(|()| out.write_all(b"\n")) {
+    match out
+        .write_all(escaped.as_ref().map_or(text, String::as_bytes))
+        .and_then(|()| out.write_all(b"\n"))
+    {
         Err(error)
             if error.kind() == io::ErrorKind::BrokenPipe
                 && OUTLIVES_READER.load(Ordering::Relaxed) =>

@@ -38,9 +38,12 @@ pub(crate) fn members_here(members: &BTreeMap<u8, String>) -> Vec<u8> {
     those(&|address| named(address).is_some_and(|(host, _)| label(host) == label(&own)))
 }
 
-/// Returns whether a member has a name, which may still come to stand for this machine.
-pub(crate) fn may_resolve_later(members: &BTreeMap<u8, String>) -> bool {
-    members.values().any(|address| named(address).is_some())
+/// Returns whether this machine lacks an address. An IPv6 address is missing until duplicate address
+/// detection has ended.
+pub(crate) fn is_missing(mut address: SocketAddr) -> bool {
+    address.set_port(0);
+    UdpSocket::bind(address)
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
 
 /// Returns the socket on all addresses of this machine, and a warning, if others could not reach a

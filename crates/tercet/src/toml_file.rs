@@ -44,7 +44,8 @@ impl<'a> Report<'a> {
         let mut report =
             Self { content, offsets: BTreeMap::new(), unknown: Vec::new(), errors: Vec::new() };
         if !unreadable.is_empty() {
-            report.errors = unreadable.iter().take(ERRORS_MAX + 1).map(error_at).collect();
+            let errors = unreadable.iter().take(ERRORS_MAX + 1);
+            report.errors = errors.map(|error| syntax_error(content, error)).collect();
             // Without its structure, nothing can be said about the rest.
             report.unknown.push(String::new());
             return (T::default(), report);
@@ -148,6 +149,16 @@ impl<'a> Report<'a> {
 
 fn error_at(error: &Error) -> (Option<usize>, String) {
     (error.span().map(|span| span.start), sentence(error))
+}
+
+/// Also names a space from a web page in the line of the error, which no editor shows.
+fn syntax_error(content: &str, error: &Error) -> (Option<usize>, String) {
+    let (offset, why) = error_at(error);
+    let line = offset.and_then(|offset| content.lines().nth(line_of(content, offset) - 1));
+    match line.and_then(|line| line.chars().find(|c| c.is_whitespace() && !c.is_ascii())) {
+        Some(c) => (offset, format!("{why}. Replace U+{:04X} with a plain space", u32::from(c))),
+        None => (offset, why),
+    }
 }
 
 fn line_of(content: &str, offset: usize) -> usize {

@@ -1,7 +1,10 @@
 //! The text of users: encodings, lines, durations and sizes.
 
+use std::time::UNIX_EPOCH;
+
 use tercet_text::{
-    Lines, decode, parse_duration, parse_size, parse_time, show_duration, show_time, visible,
+    Lines, Time, decode, interpret_time, parse_duration, parse_size, parse_time, show_duration,
+    show_time, visible,
 };
 
 use super::{KIB, MIB};
@@ -32,7 +35,8 @@ fn run(input: &[u8]) {
     if let Ok(duration) = parse_duration(&text) {
         assert_eq!(parse_duration(&show_duration(duration)), Ok(duration));
     }
-    if let Ok(ms) = parse_time(&text) {
+    if let Ok(Time { ms, note }) = interpret_time(&text, UNIX_EPOCH) {
+        assert_eq!(note.is_none(), parse_time(&text) == Ok(ms));
         assert!(parse_time(&show_time(ms)).is_ok_and(|again| again <= ms));
     }
     if let Ok(bytes) = parse_size(&text) {
@@ -53,5 +57,8 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 fn words() -> Vec<String> {
-    "ns us ms min days M years KiB TB Ei 18446744073709551615".split(' ').map(Into::into).collect()
+    "ns us ms min days M years KiB TB Ei GMT yesterday 18446744073709551615"
+        .split(' ')
+        .map(Into::into)
+        .collect()
 }

@@ -24,7 +24,7 @@ use tonic_prost::ProstCodec;
 
 use super::events::{COMMENT, CONTENT_TYPE, SILENCE_MAX};
 use super::grpc::LogService;
-use super::http::params::{NoParams, Params};
+use super::http::params::NoParams;
 use super::http::{Problem, invalid, streamed};
 use super::{Context, json};
 use crate::history::{History, Place, Report};
@@ -188,7 +188,7 @@ impl Message for SubmitRequest {
     responses((status = 200, description = "Server-sent events from now on, without an end.",
         body = String, content_type = "text/event-stream")),
 ))]
-pub(super) async fn events(context: Context, _: Params<NoParams>) -> Result<Response, Problem> {
+pub(super) async fn events(context: Context, _: NoParams) -> Result<Response, Problem> {
     let node = context.node;
     node.check_revocations()?;
     let follower =

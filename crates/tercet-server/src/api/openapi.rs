@@ -14,7 +14,8 @@ use super::{compat, json, xmlrpc};
 
 const ABOUT: &str = "A replicated log. Every error is `application/problem+json`, and says in \
     `outcome` whether the request may have taken effect. A cluster with a secret takes requests only \
-    with TLS and a token or a certificate; one without a secret needs neither.";
+    with TLS and a token or a certificate; one without a secret needs neither. \
+    A JSON answer with the header `Tercet-Warning` has the same texts in a further field, `warnings`.";
 
 #[derive(OpenApi)]
 #[openapi(
@@ -124,6 +125,10 @@ fn complete(method: &str, path: &str, operation: &mut Value) {
         (pin["name"], pin["in"]) = (name.into(), "header".into());
         let parameters = operation.as_object_mut().unwrap().entry("parameters");
         parameters.or_insert(json!([])).as_array_mut().unwrap().push(pin);
+    }
+    if path.starts_with("/v1/") {
+        operation["responses"]["200"]["headers"]["Tercet-Warning"] =
+            header("How a doubtful part of the request was understood.", "string");
     }
     for (status, reasons) in statuses {
         let schema = json!({"$ref": "#/components/schemas/Problem"});

@@ -70,10 +70,10 @@ pub(crate) struct ReadArgs {
     /// First sequence number [default: the first that is left]
     #[arg(long)]
     pub(crate) from: Option<u64>,
-    /// Begin with the first value of this time or later, such as 2026-12-24T18:00Z, or 15m for 15
-    /// minutes ago
+    /// Begin with the first value of this time or later, such as 2026-12-24T18:00Z, 2026-12-24,
+    /// yesterday, or 15m for 15 minutes ago. The zone is UTC unless the time has one
     #[arg(long, value_name = "TIME", value_parser = parse_since, conflicts_with = "from")]
-    pub(crate) since: Option<u64>,
+    pub(crate) since: Option<tercet_text::Time>,
     /// Begin with the last so many values
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "since"])]
     pub(crate) last: Option<u64>,

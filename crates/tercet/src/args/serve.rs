@@ -11,7 +11,7 @@ use tercet_text::{parse_duration, parse_size};
 
 use crate::config::{
     parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_range, parse_retention_age,
-    parse_retention_records, parse_retention_size, parse_segment,
+    parse_retention_records, parse_retention_size,
 };
 
 #[derive(ClapArgs, Clone, Debug, Default)]
@@ -70,7 +70,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "TERCET_ELECTION", value_name = "MIN..MAX", value_parser = parse_range)]
     pub(crate) election: Option<(Duration, Duration)>,
     /// Size of a segment of the log, such as 64MiB
-    #[arg(long, env = "TERCET_SEGMENT", value_name = "SIZE", value_parser = parse_segment)]
+    #[arg(long, env = "TERCET_SEGMENT", value_name = "SIZE", value_parser = parse_size)]
     pub(crate) segment: Option<u64>,
     /// Disk space to keep free, such as 64MiB
     #[arg(long, env = "TERCET_DISK_RESERVE", value_name = "SIZE", value_parser = parse_size)]

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args as ClapArgs, Subcommand};
 use tercet_client::v1;
-use tercet_text::{parse_duration, parse_size, parse_time};
+use tercet_text::{Time, interpret_time, parse_duration, parse_size, suspect_size};
 
 use super::Nodes;
 
@@ -59,12 +59,19 @@ pub(crate) struct StreamLimits {
     pub(crate) age_ms: Option<u64>,
     /// Size above which the oldest records are deleted, such as 10GiB, or none
     #[arg(long = "retention-size", value_name = "SIZE", value_parser = parse_size_limit)]
-    pub(crate) bytes: Option<u64>,
+    pub(crate) bytes: Option<SizeLimit>,
     /// Number of the latest records to keep, or none
     #[arg(long = "retention-records", value_name = "N", value_parser = parse_count_limit)]
     pub(crate) records: Option<u64>,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
+}
+
+/// A limit of size, with a warning if its unit may have been forgotten.
+#[derive(Clone, Debug)]
+pub(crate) struct SizeLimit {
+    pub(crate) bytes: u64,
+    pub(crate) warning: Option<String>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -113,10 +120,10 @@ fn parse_place(text: &str) -> Result<Place, String> {
 }
 
 fn parse_limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<u64, String> {
-    if text == "none" {
+    if text.trim().eq_ignore_ascii_case("none") {
         return Ok(0);
     }
-    match parse(text)? {
+    match parse(text).map_err(|why| format!("{why}; none stands for no limit"))? {
         0 => Err("0 would delete all records: none stands for no limit".to_owned()),
         limit => Ok(limit),
     }
@@ -132,8 +139,8 @@ fn parse_age_limit(text: &str) -> Result<u64, String> {
     })
 }
 
-fn parse_size_limit(text: &str) -> Result<u64, String> {
-    parse_limit(text, parse_size)
+fn parse_size_limit(text: &str) -> Result<SizeLimit, String> {
+    Ok(SizeLimit { bytes: parse_limit(text, parse_size)?, warning: suspect_size(text) })
 }
 
 fn parse_count_limit(text: &str) -> Result<u64, String> {
@@ -152,12 +159,13 @@ pub(super) fn parse_header(text: &str) -> Result<v1::Header, String> {
     Ok(v1::Header { name: name.to_owned(), value: Some(value.to_owned().into()) })
 }
 
-/// Parses a time, or a duration before now. Returns the milliseconds since 1970.
-pub(super) fn parse_since(text: &str) -> Result<u64, String> {
-    parse_time(text).or_else(|why| {
+/// Parses a time, or a duration before now.
+pub(super) fn parse_since(text: &str) -> Result<Time, String> {
+    interpret_time(text, SystemTime::now()).or_else(|why| {
         let age = parse_duration(text).map_err(|_| format!("{why}, nor an age such as 15m"))?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Ok(u64::try_from(now.saturating_sub(age).as_millis()).unwrap_or(u64::MAX))
+        let ms = u64::try_from(now.saturating_sub(age).as_millis()).unwrap_or(u64::MAX);
+        Ok(Time { ms, note: None })
     })
 }
 
@@ -167,11 +175,14 @@ mod tests {
 
     #[test]
     fn only_the_word_none_removes_a_limit() {
+        let parse_size_limit = |text: &str| parse_size_limit(text).map(|limit| limit.bytes);
         for parse in [parse_age_limit, parse_size_limit, parse_count_limit] {
-            assert_eq!(parse("none"), Ok(0));
-            assert!(["0", "", "-1", "never"].into_iter().all(|text| parse(text).is_err()));
+            assert_eq!(["none", "None"].map(parse), [Ok(0), Ok(0)]);
+            for text in ["0", "", "-1", "never"] {
+                assert!(parse(text).unwrap_err().ends_with("none stands for no limit"), "{text}");
+            }
         }
-        assert_eq!(parse_age_limit("10us").unwrap_err(), "the least age is 1ms");
+        assert!(parse_age_limit("10us").unwrap_err().starts_with("the least age is 1ms"));
         assert_eq!((parse_age_limit("2s"), parse_size_limit("1KiB")), (Ok(2000), Ok(1024)));
     }
 
@@ -185,11 +196,13 @@ mod tests {
 
     #[test]
     fn since_is_a_time_or_an_age() {
+        let parse_since = |text| parse_since(text).map(|time| time.ms);
+        assert_eq!(parse_since("1970-01-02"), Ok(86_400_000));
         assert_eq!(parse_since("1970-01-01T00:00:01Z"), Ok(1000));
         assert!(parse_since("2h").unwrap() + 3_600_000 <= parse_since("1h").unwrap());
         assert_eq!(parse_since("500years"), Ok(0));
-        for text in ["2026-12-24", "2026-12-24T18:00", "58", ""] {
-            assert!(parse_since(text).unwrap_err().contains("with its zone"), "{text}");
+        for text in ["20261224", "1798135200", "58", ""] {
+            assert!(parse_since(text).unwrap_err().contains("is not a time"), "{text}");
         }
     }
 }

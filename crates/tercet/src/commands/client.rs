@@ -1,7 +1,6 @@
 //! The commands of a client: submit, read, tail, transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::IsTerminal as _;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::ops::Range;
 use std::sync::mpsc::channel;
@@ -14,6 +13,7 @@ use serde_json::json;
 use tercet_client::v1::{self, Trim};
 use tercet_client::{ApiError, Client, Outcome, Reason, Start, SubmitOptions, Submitted};
 use tercet_replica::{escape_line, unescape_value};
+use tercet_text::{visible_json, visible_lines};
 use tokio_stream::StreamExt as _;
 
 use super::stream_records::{self, Selection};
@@ -177,6 +177,10 @@ pub(crate) async fn read(args: ReadArgs, json: bool) -> anyhow::Result<u8> {
     // buffers of each page to the system, and fault them in again.
     drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
     let ReadArgs { stream, consumer, from, since, last, limit, local, .. } = args;
+    if let Some(note) = since.as_ref().and_then(|time| time.note.as_ref()) {
+        output::note(&format!("--since {note}"));
+    }
+    let since = since.map(|time| time.ms);
     if stream.is_some() || consumer.is_some() || since.is_some() || last.is_some() {
         let start = from.map(start_at).or(since.map(Start::SinceMs)).or(last.map(Start::Last));
         let start = start.unwrap_or_default();
@@ -207,11 +211,22 @@ pub(super) enum Format {
 
 impl Format {
     fn new(json: bool, is_escaped: bool) -> Self {
-        match (json, is_escaped || std::io::stdout().is_terminal()) {
+        match (json, is_escaped || output::goes_to_a_terminal()) {
             (true, _) => Self::Json,
             (false, true) => Self::Escaped,
             (false, false) => Self::Raw,
         }
+    }
+
+    /// Prints lines of this format. A terminal gets further escapes, which stand for the same values.
+    pub(super) fn print(self, lines: &[u8]) -> std::io::Result<()> {
+        if !output::goes_to_a_terminal() {
+            return output::data(lines);
+        }
+        let text = String::from_utf8_lossy(lines);
+        let text =
+            if self == Self::Json { visible_json(&text).into() } else { visible_lines(&text) };
+        output::data(text.as_bytes())
     }
 
     /// Adds records as lines of output.
@@ -300,7 +315,7 @@ async fn print_values(
         lines.clear();
         format.add_page(records, &mut lines);
         bar.inc(records.len() as u64);
-        Ok(output::data(&lines)?)
+        Ok(format.print(&lines)?)
     };
     read_pages(client, there, local, &mut print).await
 }
@@ -419,7 +434,7 @@ async fn follow(client: &Client, mut from: u64, mut format: Format) -> anyhow::R
         while let Some(Ok(record)) = records.next().await {
             let mut line = Vec::new();
             format.add_page(std::slice::from_ref(&record), &mut line);
-            output::data(&line)?;
+            format.print(&line)?;
             from = record.seq + 1;
         }
     }

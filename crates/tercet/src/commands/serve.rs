@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
-use tercet_server::{ClassicOutput, Listening, Security};
+use tercet_server::{ClassicOutput, Listening, Security, ServerConfig, ServerOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tracing_subscriber::filter::Targets;
@@ -13,8 +13,8 @@ use tracing_subscriber::prelude::*;
 
 use super::log_queue::LogQueue;
 use crate::args::ServeArgs;
-use crate::config;
 use crate::output::{self, Failure};
+use crate::{config, own_address};
 
 /// The most classic lines that wait to be printed.
 const CLASSIC_LINES: usize = 1 << 16;
@@ -29,8 +29,16 @@ pub(crate) fn run(
     log_json: bool,
     json: bool,
 ) -> anyhow::Result<u8> {
-    await_own_name(args);
+    wait_while(
+        || config::awaits_member(args),
+        "no member has an address of this machine: waiting until it gets one, or one of their names \
+         resolves to it. If neither will happen, say --id, or id under [node]",
+    );
     let (mut config, options, warnings) = config::with_warnings(args)?;
+    // A person or a parent process watches such a node, and is better served by the error.
+    if !args.lab && !args.stop_with_stdin {
+        await_addresses(&config, &options);
+    }
     // The classic sentences say the same as the log at the level of info.
     let level = log.unwrap_or(if args.classic { "warn" } else { "info" });
     let log_queue = start_logging(level, log_json, !args.classic)?;
@@ -88,14 +96,24 @@ pub(crate) fn run(
     }
 }
 
-/// Waits until a member's name stands for this machine. A name server may learn of it late.
-fn await_own_name(args: &ServeArgs) {
-    for second in (0_u64..).take_while(|_| config::awaits_name(args)) {
+/// Waits until this machine has the addresses to listen on. DHCP or a VPN may assign them late.
+fn await_addresses(config: &ServerConfig, options: &ServerOptions) {
+    let peer = config.peer_listen.or_else(|| config.members.get(&config.node)?.parse().ok());
+    for address in [peer, Some(config.listen), options.kafka_listen].into_iter().flatten() {
+        let why = format!(
+            "this machine does not have the address {}: waiting until it does. If it never will, check \
+             the node's id and its addresses",
+            address.ip()
+        );
+        wait_while(|| own_address::is_missing(address), &why);
+    }
+}
+
+/// Polls a condition each second, and says once a minute why the node waits.
+fn wait_while(holds: impl Fn() -> bool, why: &str) {
+    for second in (0_u64..).take_while(|_| holds()) {
         if second.is_multiple_of(60) {
-            output::note(
-                "no member has an address of this machine: waiting until one of their names resolves \
-                 to it. With --id, or id under [node], the node starts at once",
-            );
+            output::note(why);
         }
         std::thread::sleep(Duration::from_secs(1));
     }

@@ -82,7 +82,7 @@ impl Printer {
             }
             let mut lines = Vec::new();
             self.format.add_stream_page(&page, self.is_named, &mut lines);
-            output::data(&lines)?;
+            self.format.print(&lines)?;
             bar.set_position(self.reader.position() - first);
             self.store_position().await?;
         }

@@ -116,25 +116,48 @@ fn consumers_text(consumers: &[v1::ConsumerInfo]) -> String {
     if parts.is_empty() { "-".to_owned() } else { parts.join(", ") }
 }
 
+/// Returns the limits that a command names, and prints their warning.
+fn retention_of(limits: &StreamLimits) -> v1::Retention {
+    let size = limits.bytes.as_ref();
+    if let Some(warning) = size.and_then(|size| size.warning.as_ref()) {
+        output::note(&format!("warning: {warning}"));
+    }
+    let bytes = size.map(|size| size.bytes);
+    v1::Retention { age_ms: limits.age_ms, bytes, records: limits.records }
+}
+
+fn without_zeros(v1::Retention { age_ms, bytes, records }: v1::Retention) -> v1::Retention {
+    let [age_ms, bytes, records] =
+        [age_ms, bytes, records].map(|limit| limit.filter(|limit| *limit > 0));
+    v1::Retention { age_ms, bytes, records }
+}
+
 /// Creates, configures or deletes a stream.
 pub(crate) async fn change(command: StreamCommand, json: bool) -> anyhow::Result<u8> {
     let (object, sentence) = match command {
-        StreamCommand::Create(StreamLimits { name, age_ms, bytes, records, nodes }) => {
-            let [age_ms, bytes, records] =
-                [age_ms, bytes, records].map(|limit| limit.filter(|limit| *limit > 0));
-            let retention = v1::Retention { age_ms, bytes, records };
-            let created = open(&nodes)?.stream(&name).create(retention).await;
+        StreamCommand::Create(limits) => {
+            let (name, retention) = (&limits.name, without_zeros(retention_of(&limits)));
+            let created = open(&limits.nodes)?.stream(name).create(retention).await;
             let id = created.map_err(|error| change_failure(&error))?;
             (
                 json!({ "stream": name, "stream_id": id }),
                 format!("the stream {name} exists (retention: {})", retention_text(retention)),
             )
         }
-        StreamCommand::Set(StreamLimits { name, age_ms, bytes, records, nodes }) => {
-            let stream = open(&nodes)?.stream(&name);
-            let changed = stream.configure(v1::Retention { age_ms, bytes, records }).await;
-            changed.map_err(|error| change_failure(&error))?;
-            (json!({ "stream": name }), format!("the limits of {name} are set"))
+        StreamCommand::Set(limits) => {
+            let (name, change) = (&limits.name, retention_of(&limits));
+            let stream = open(&limits.nodes)?.stream(name);
+            stream.configure(change).await.map_err(|error| change_failure(&error))?;
+            // The right to operate does not include reading the limits that have stayed.
+            let retention = stream.info().await.ok().map(|info| info.retention.unwrap_or_default());
+            let shown = match retention {
+                Some(all) => format!("retention: {}", retention_text(all)),
+                None => format!("changed to: {}", retention_text(without_zeros(change))),
+            };
+            (
+                json!({ "stream": name, "retention": retention }),
+                format!("the limits of {name} are set ({shown})"),
+            )
         }
         StreamCommand::Delete { name, nodes } => {
             let client = open(&nodes)?;

@@ -121,7 +121,7 @@ pub(super) struct LimitsSection {
 #[derive(Deserialize, Debug, Default)]
 #[serde(deny_unknown_fields)]
 pub(super) struct StorageSection {
-    #[serde(default, deserialize_with = "segment")]
+    #[serde(default, deserialize_with = "size")]
     pub(super) segment: Option<u64>,
     #[serde(default, deserialize_with = "size")]
     pub(super) disk_reserve: Option<u64>,
@@ -229,7 +229,6 @@ readers! {
     size -> u64 = parse_size;
     size_limit -> u64 = |text| values::limit(parse_size(text)?);
     count_limit -> u64 = |text| values::limit(values::parse_number(text)?);
-    segment -> u64 = values::parse_segment;
     retention_age -> Duration = values::parse_retention_age;
     retention_size -> u64 = values::parse_retention_size;
     retention_records -> u64 = values::parse_retention_records;

@@ -15,13 +15,12 @@ use tercet_server::{LabConfig, Retention, Secret, Security, ServerConfig, Server
 use crate::args::ServeArgs;
 use crate::compat;
 use crate::output::Failure;
-use crate::own_address::{instead_of, may_resolve_later, members_here};
+use crate::own_address::{instead_of, members_here};
 use crate::toml_file::{self, Report};
 use file::{ClusterSection, File, Member, Ports};
 pub(crate) use values::{
     parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_node, parse_number,
-    parse_range, parse_retention_age, parse_retention_records, parse_retention_size, parse_segment,
-    parse_timeout,
+    parse_range, parse_retention_age, parse_retention_records, parse_retention_size, parse_timeout,
 };
 
 /// The address for clients if neither the flags nor the file have one.
@@ -92,15 +91,15 @@ pub(crate) fn server_config(args: &ServeArgs) -> anyhow::Result<ServerConfig> {
     with_warnings(args).map(|(config, ..)| config)
 }
 
-/// Returns whether the node's number is not given, and no member's name stands for this machine yet.
-pub(crate) fn awaits_name(args: &ServeArgs) -> bool {
+/// Returns whether the node's number is not given, and no member has an address of this machine yet.
+pub(crate) fn awaits_member(args: &ServeArgs) -> bool {
     let content = args.config.as_deref().and_then(|path| text_of(path).ok()).unwrap_or_default();
     let (file, report) = parse(&content, args.config.as_deref());
     let listed = file.cluster.node.into_iter().map(|member| (*member.id.get_ref(), member.peer));
     let members = args.cluster.clone().unwrap_or_else(|| listed.collect());
     args.id.or(file.node.id).is_none()
         && report.finish(None).is_ok()
-        && may_resolve_later(&members)
+        && !members.is_empty()
         && members_here(&members).is_empty()
 }
 
@@ -309,7 +308,9 @@ fn combine(
         (config.timing.election_min, config.timing.election_max) = range;
     }
     if let Some(segment) = args.segment.or(file.storage.segment) {
-        config.segment_bytes = segment;
+        let (bytes, warning) = values::segment_in_range(segment);
+        config.segment_bytes = bytes;
+        warnings.extend(warning);
     }
     if let Some(reserve) = args.disk_reserve.or(file.storage.disk_reserve) {
         config.disk_reserve_bytes = reserve;
@@ -560,6 +561,26 @@ size = "10GiB"
     }
 
     #[test]
+    fn a_segment_is_brought_into_range_with_a_warning() {
+        for (given, bytes, used) in [
+            ("512KiB", 1 << 20, Some("1 MiB")),
+            ("4GiB", 2 << 30, Some("2 GiB")),
+            ("2GiB", 2 << 30, None),
+        ] {
+            let file = format!("{FILE}[storage]\nsegment = \"{given}\"\n");
+            let (config, _, warnings) = all_of(&file, ServeArgs::default()).unwrap();
+            let said = warnings.first().and_then(|warning| warning.rsplit(" uses ").next());
+            assert_eq!((config.segment_bytes, said), (bytes, used), "{given}");
+        }
+    }
+
+    #[test]
+    fn a_no_break_space_is_named() {
+        let errors = errors("[node]\nid =\u{a0}1\n");
+        assert!(errors[0].ends_with("Replace U+00A0 with a plain space"), "{errors:?}");
+    }
+
+    #[test]
     fn host_names_can_be_listened_on() {
         assert_eq!(parse_listen("localhost:7311"), Ok(([127, 0, 0, 1], 7311).into()));
         assert_eq!(parse_listen("[::1]:7311").map(|address| address.port()), Ok(7311));
@@ -608,8 +629,8 @@ size = "10GiB"
             (value, "connections = 0", "23: 0 would allow nothing"),
             (value, "deadline = \"0s\"", "23: 0 would allow nothing"),
             (value, "inflight = 0", "23: 0 would allow nothing"),
-            (value, "[storage]\nsegment = \"64\"", "24: a segment has 1MiB to 2GiB"),
-            (value, "[storage]\nsegment = \"10GiB\"", "24: a segment has 1MiB to 2GiB"),
+            ("\"10GiB\"", "10", "28: only whole files of the log are deleted"),
+            ("\"10GiB\"", "\"None\"", "28: for no limit, leave this out"),
         ] {
             let errors = errors(&FILE.replace(old, new));
             assert!(errors.len() == 1 && errors[0].starts_with(why), "{new}: {errors:?}");

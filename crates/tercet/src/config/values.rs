@@ -68,13 +68,14 @@ pub(crate) fn parse_address(text: &str) -> Result<String, String> {
     ))
 }
 
-/// Parses the size of a segment.
-pub(crate) fn parse_segment(text: &str) -> Result<u64, String> {
-    match parse_size(text)? {
-        // 1MB has always meant the smallest segment.
-        bytes @ 1_000_000..=0x8000_0000 => Ok(bytes.max(1 << 20)),
-        bytes => Err(format!("a segment has 1MiB to 2GiB, and not {}", show_size(bytes))),
-    }
+/// Brings the size of a segment into its range. Returns a warning if that changes it.
+pub(super) fn segment_in_range(bytes: u64) -> (u64, Option<String>) {
+    let used = bytes.clamp(1 << 20, 2 << 30);
+    let warning = (used != bytes).then(|| {
+        let (given, used) = (show_size(bytes), show_size(used));
+        format!("storage.segment is {given}, but a segment has 1MiB to 2GiB: this node uses {used}")
+    });
+    (used, warning)
 }
 
 /// Refuses a limit of 0, which stands for no limit in many programs.
@@ -83,9 +84,16 @@ pub(crate) fn limit<T: Default + PartialEq>(value: T) -> Result<T, String> {
     if value == T::default() { Err(why.to_owned()) } else { Ok(value) }
 }
 
-/// Refuses a retention of 0, which stands for no limit in many programs.
-fn retention<T: Default + PartialEq>(value: T) -> Result<T, String> {
-    limit(value).map_err(|_| "0 would delete all records: leave this out to keep them".to_owned())
+/// Parses a limit of retention. Refuses 0, which stands for no limit in many programs.
+fn retention<T: Default + PartialEq>(
+    text: &str,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<T, String> {
+    if text.trim().eq_ignore_ascii_case("none") {
+        return Err("for no limit, leave this out".to_owned());
+    }
+    limit(parse(text)?)
+        .map_err(|_| "0 would delete all records: leave this out to keep them".to_owned())
 }
 
 pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
@@ -93,15 +101,15 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) fn parse_retention_age(text: &str) -> Result<Duration, String> {
-    retention(parse_duration(text)?)
+    retention(text, parse_duration)
 }
 
 pub(crate) fn parse_retention_size(text: &str) -> Result<u64, String> {
-    retention(parse_size(text)?)
+    retention(text, parse_size)
 }
 
 pub(crate) fn parse_retention_records(text: &str) -> Result<u64, String> {
-    retention(parse_number(text)?)
+    retention(text, parse_number)
 }
 
 pub(crate) fn parse_number(text: &str) -> Result<u64, String> {

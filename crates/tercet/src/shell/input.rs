@@ -209,7 +209,9 @@ impl Terminal {
             |text| {
                 match above {
                     // The thread of the printer ends only with the terminal.
-                    Some(above) => drop(above.send(output::wrapped(&text, &stdout()))),
+                    Some(above) => drop(
+                        above.send(output::wrapped(&tercet_text::visible_lines(&text), &stdout())),
+                    ),
                     None => output::note(&text),
                 }
                 Ok(())

@@ -1,6 +1,8 @@
-//! Machines that move. A majority with whole disks and right files needs no command.
+//! Machines that move, or get their address late. A majority with whole disks and right files needs no command.
 
+use crate::foreign::expect;
 use crate::operator::{add, at, on_nodes, says, soon};
+use crate::{TERCET, has, is_root, not_run};
 
 #[test]
 #[ignore = "run by cargo xtask test"]
@@ -52,4 +54,33 @@ fn move_machines() {
         soon(|| says(&format!("explain {}", at(cluster, &[4])), 0, "n4 runs, but is no member"))
             .map(drop)
     });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_node_waits_for_its_address() -> anyhow::Result<()> {
+    if !is_root() || !has("ip") || !has("unshare") {
+        not_run("a_node_waits_for_its_address", "a network namespace needs root, ip and unshare");
+        return Ok(());
+    }
+    // The address comes once the node has said that it waits.
+    let script = r#"
+        ip link set lo up
+        mkfifo output
+        timeout 60 "$@" --insecure --data n1 --segment 1MiB >output 2>&1 &
+        exec <output
+        grep -m 1 'waiting until' && ip address add 192.0.2.1/32 dev lo && grep -m 1 'serves clients'
+        kill $!; wait"#;
+    for flags in [
+        "--cluster 1=192.0.2.1:7201",
+        "--cluster 1=192.0.2.1:7201 --id 1",
+        "--cluster 1=127.0.0.1:7201 --listen 192.0.2.1:7101",
+        "--cluster 1=127.0.0.1:7201 --kafka-listen 192.0.2.1:9092",
+    ] {
+        let dir = tempfile::tempdir()?;
+        std::fs::write(dir.path().join("late.sh"), script)?;
+        let line = format!("unshare --net sh late.sh '{TERCET}' serve {flags}");
+        expect(dir.path(), &[], &[(&line, "n1 serves clients at")])?;
+    }
+    Ok(())
 }

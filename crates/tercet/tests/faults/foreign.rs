@@ -93,13 +93,26 @@ fn http_requests_mean_what_they_say() {
                     "curl -sS -H 'Accept: text/event-stream' -H 'Last-Event-ID: abc' $R",
                     "Last-Event-ID",
                 ),
-                ("curl -sS -X DELETE \"$R?older-than=2\"", "it needs a unit"),
+                (
+                    "curl -sS -X DELETE \"$R?older-than=86400\"",
+                    r#"{"first_seq":1,"warnings":["older-than has no unit"#,
+                ),
+                (
+                    "curl -sSf \"$N/v1/status?t=1&t=2\"",
+                    r#""warnings":["the parameter \"t\" is ignored"#,
+                ),
+                ("curl -sSfi \"$N/v1/explain?17\"", "tercet-warning: the parameter \"17\""),
+                ("curl -sS \"$N/v1/tail?consistency=linearizable\"", r#"{"first_seq":1,"#),
+                (
+                    "curl -sSfI -H 'Accept: text/event-stream' \"$R?limit=1\"",
+                    "tercet-warning: the parameter limit is ignored",
+                ),
                 (
                     "curl -sS -X POST \"$N/v1/members?add=5&peer=127.0.0.1:1&remove=2\"",
                     "exactly one",
                 ),
                 ("curl -sS -X POST \"$N/v1/members?remove=2&learner=true\"", "only with add"),
-                ("curl -sS \"$N/v1/members?remove=2\"", "takes none"),
+                ("curl -sS \"$N/v1/members?remove=2\"", "is ignored: this request takes none"),
                 ("curl -sS -d to=n2 $N/v1/transfer", "takes no body"),
                 (
                     "curl -sS -X POST \"$N/v1/members?add=4&peer=127.0.0.1:1&learner=True\"",
@@ -154,6 +167,34 @@ fn a_value_does_not_steer_the_terminal_of_the_lab() {
                 (r"tercet submit --escaped --wait all '\x1b[31mred\nline'", "ok: 1"),
                 ("tercet do read", r"\x1b[31mred\nline"),
                 ("tercet do logs", r":\x1b[31mred\nline"),
+            ],
+        )
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn only_a_terminal_gets_further_escapes() {
+    const NAME: &str = "only_a_terminal_gets_further_escapes";
+    if !has("script") {
+        return not_run(NAME, "it needs the command script");
+    }
+    let (raw, json, text) = ("\u{9b}\u{202e}", r"\u009b\u202e", r"\xc2\x9b\xe2\x80\xae");
+    let shown = |words: &str| format!("script -qec \"'{TERCET}' {words}\" /dev/null");
+    on_three(NAME, 1, |cluster, _| {
+        expect_of(cluster, &[(&format!("tercet submit {raw}"), "ok: 1")])?;
+        let store = "PUT /v1/streams/default/consumers/c?next_seq=1&note=%C2%9B%E2%80%AE";
+        cluster.await_healed()?;
+        crate::http(&cluster.address(1), store, "text/plain", "")?;
+        expect_of(
+            cluster,
+            &[
+                (&shown("read"), text),
+                (&shown("read --json"), json),
+                (&shown("tail --stream default --json"), json),
+                (&shown("streams default"), text),
+                (&shown("streams default --json"), json),
+                ("tercet read --json", raw),
             ],
         )
     });

@@ -30,7 +30,7 @@ use crate::watch;
 ))]
 pub(in crate::api) async fn status(
     context: Context,
-    _: Params<NoParams>,
+    _: NoParams,
 ) -> Result<Json<v1::StatusResponse>, Problem> {
     Ok(Json(context.node.status().await?))
 }
@@ -42,7 +42,7 @@ pub(in crate::api) async fn status(
 ))]
 pub(in crate::api) async fn explain(
     context: Context,
-    _: Params<NoParams>,
+    _: NoParams,
 ) -> Result<Json<v1::ExplainResponse>, Problem> {
     Ok(Json(explained(&context.node).await?))
 }
@@ -54,7 +54,7 @@ pub(in crate::api) async fn explain(
 ))]
 pub(in crate::api) async fn members(
     context: Context,
-    _: Params<NoParams>,
+    _: NoParams,
 ) -> Result<Json<v1::MembersResponse>, Problem> {
     Ok(Json(context.node.members().await?))
 }

@@ -2,6 +2,7 @@
 //! an error, because a typing error must not look like success.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use axum::body::to_bytes;
@@ -13,7 +14,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use tercet_client::ApiError;
 use tercet_replica::Name;
-use tercet_text::{interpret_time, parse_duration, parse_size, suspect_millis};
+use tercet_text::{interpret_time, parse_duration, parse_size, suspect_millis, suspect_size};
 
 use super::path::stream_in;
 use super::warnings::warn;
@@ -69,10 +70,21 @@ fn pairs_of(request: &Parts) -> Result<Vec<(String, String)>, ApiError> {
     Ok(pairs)
 }
 
-/// The parameters of a request that takes none.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(in crate::api) struct NoParams {}
+/// Warns of parameters in a request that takes none and changes nothing. Release 7b2ceea ignored them.
+pub(in crate::api) struct NoParams;
+
+impl<S: Sync> FromRequestParts<S> for NoParams {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        let pairs = request.uri.query().unwrap_or_default().split('&');
+        let names = pairs.filter_map(|pair| pair.split('=').next());
+        for name in names.filter(|name| !matches!(*name, "" | "_")) {
+            warn(format!("the parameter {} is ignored: this request takes none", quoted(name)));
+        }
+        Ok(Self)
+    }
+}
 
 /// Refuses a body, because it would hold parameters that were meant for the URL.
 pub(in crate::api) struct NoBody;
@@ -99,7 +111,6 @@ pub(super) fn parse<T: DeserializeOwned>(mut pairs: Vec<(String, String)>) -> Re
     let pairs = MapDeserializer::<_, Error>::new(pairs.into_iter());
     serde_path_to_error::deserialize(pairs).map_err(|error| {
         let why = error.inner().to_string().replacen("unknown field", "unknown parameter", 1);
-        let why = why.replacen("there are no fields", "this request takes none", 1);
         let why = why.replacen("missing field", "missing parameter", 1).replace('`', "\"");
         let is_named = why.starts_with("unknown parameter") || why.starts_with("missing parameter");
         let why = if is_named { why } else { format!("the parameter {}: {why}", error.path()) };
@@ -153,9 +164,17 @@ pub(super) fn slot<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u8>, D::
     })
 }
 
-/// Reads a duration that must have a unit, because records are deleted by it.
-pub(super) fn age<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
-    with(from, parse_duration)
+/// Parses `older-than`. It needs a unit, because records are deleted by it. Only on the route that release
+/// 7b2ceea had does a bare number mean seconds, as it did then.
+pub(super) fn age(text: &str, is_of_log: bool) -> Result<Duration, ApiError> {
+    let parsed = match text.parse::<u64>() {
+        Ok(seconds @ 1..) if is_of_log => {
+            warn(format!("older-than has no unit, so it is {seconds} seconds: write {seconds}s"));
+            parse_duration(&format!("{seconds}s"))
+        }
+        _ => parse_duration(text),
+    };
+    parsed.map_err(|why| invalid(format!("the parameter older-than: {why}")))
 }
 
 /// Reads a time, a date, or milliseconds since 1970.
@@ -186,11 +205,14 @@ fn limit<'de, D: Deserializer<'de>>(
     from: D,
     parse: impl FnOnce(&str) -> Result<u64, String>,
 ) -> Result<Option<u64>, D::Error> {
-    with(from, |text| match text {
-        "none" => Ok(0),
-        _ => Some(parse(text)?)
-            .filter(|limit| *limit > 0)
-            .ok_or_else(|| "a limit is more than 0: say none to keep everything".to_owned()),
+    with(from, |text| {
+        if text.eq_ignore_ascii_case("none") {
+            return Ok(0);
+        }
+        match parse(text) {
+            Ok(0) => Err("a limit is more than 0: say none to keep everything".to_owned()),
+            limit => limit.map_err(|why| format!("{why}; none stands for no limit")),
+        }
     })
 }
 
@@ -199,7 +221,12 @@ pub(super) fn age_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64
 }
 
 pub(super) fn size_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    limit(from, parse_size)
+    limit(from, |text| {
+        if let Some(warning) = suspect_size(text) {
+            warn(warning);
+        }
+        parse_size(text)
+    })
 }
 
 pub(super) fn count_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
@@ -219,5 +246,38 @@ pub(super) fn timeout<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Durat
     match wait(from)? {
         Some(Duration::ZERO) => Err(D::Error::custom("nothing is done in no time: leave it out")),
         timeout => Ok(timeout),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::de::value::StrDeserializer;
+
+    use super::*;
+    use crate::api::http::warnings::collect;
+
+    #[test]
+    fn a_time_is_exact_or_has_a_warning() {
+        for (text, ms, warnings) in [
+            ("1798135200000", 1_798_135_200_000, 0),
+            ("2026-12-24T19:00 01:00", 1_798_135_200_000, 0),
+            ("2026-12-24T19:00:00 01:00", 1_798_135_200_000, 0),
+            ("2026-12-24 19:00:00.0 01", 1_798_135_200_000, 0),
+            ("2026-12-24 18:00", 1_798_135_200_000, 1),
+            ("1798135200", 1_798_135_200, 1),
+            ("20261224", 20_261_224, 1),
+            ("2026", 2026, 1),
+        ] {
+            let (read, said) = collect(|| time(StrDeserializer::<Error>::new(text)));
+            assert_eq!((read, said.len()), (Ok(Some(ms)), warnings), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_the_log_takes_an_age_without_a_unit() {
+        let (read, warnings) = collect(|| age("86400", true));
+        assert_eq!((read, warnings.len()), (Ok(Duration::from_hours(24)), 1));
+        assert_eq!(collect(|| age("1d", true)), (Ok(Duration::from_hours(24)), Vec::new()));
+        assert!(age("86400", false).unwrap_err().message.ends_with("it needs a unit"));
     }
 }

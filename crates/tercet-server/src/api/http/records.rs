@@ -14,7 +14,8 @@ use tercet_client::{ApiError, v1};
 use tercet_replica::{Action, NewRecord, Operation, Start, TrimTo};
 
 use super::body::{Format, whole_body};
-use super::params::{self, NoBody, NoParams, OfStream, Params, RecordParams};
+use super::params::{self, NoBody, NoParams, OfStream, RecordParams};
+use super::warnings::warn;
 use super::{Problem, headers, invalid};
 use crate::api::cursor::Cursor;
 use crate::api::intake::key;
@@ -180,7 +181,8 @@ pub(super) enum Consistency {
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(in crate::api) struct StreamReadParams {
-    /// Begins at the first record whose time is this or later: RFC 3339, or milliseconds since 1970.
+    /// Begins at the first record whose time is this or later: RFC 3339, a date, or milliseconds since
+    /// 1970. The zone is UTC unless the time has one.
     #[serde(default, deserialize_with = "params::time")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "2026-01-31T12:00:00Z"))]
     since: Option<u64>,
@@ -250,10 +252,10 @@ pub(in crate::api) async fn read(
     let cursor = Cursor::new(context.node.clone(), source, start);
     let mut response = if kind != events::CONTENT_TYPE {
         page(&context, cursor, &params, (kind != "text/plain").then_some(fields)).await?
-    } else if params.limit.is_some() {
-        let why = "a stream of events has no end: leave out the parameter limit, or accept JSON";
-        return Err(invalid(why).into());
     } else {
+        if params.limit.is_some() {
+            warn("the parameter limit is ignored: a stream of events has no end");
+        }
         events::follow(context, cursor, fields, params.consistency == Consistency::Local).await?
     };
     response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept"));
@@ -307,10 +309,10 @@ pub(in crate::api) struct TrimParams {
     /// How many of the latest records to keep.
     #[serde(default, deserialize_with = "params::number")]
     keep: Option<u64>,
-    /// The age from which records go. It needs a unit.
-    #[serde(default, deserialize_with = "params::age")]
+    /// The age from which records go. Give it a unit.
+    #[serde(default, deserialize_with = "params::text")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "7d"))]
-    older_than: Option<Duration>,
+    older_than: Option<String>,
     /// How long the node may try; at most an hour. The default is `limits.deadline`.
     #[serde(default, deserialize_with = "params::timeout")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
@@ -352,7 +354,8 @@ pub(in crate::api) async fn trim(
     _: NoBody,
 ) -> Result<Json<Trimmed>, Problem> {
     headers::absent(&headers, "Expect-Next")?;
-    let to = match (params.before, params.keep, params.older_than) {
+    let age = params.older_than.map(|text| params::age(&text, named.is_none())).transpose()?;
+    let to = match (params.before, params.keep, age) {
         (Some(before), None, None) => TrimTo::Before(before),
         (None, Some(count), None) => TrimTo::Keep(count),
         // A forwarded request has whole milliseconds, and its repetition must be the same.
@@ -380,7 +383,7 @@ pub(in crate::api) async fn trim(
 ))]
 pub(in crate::api) async fn tail(
     context: Context,
-    _: Params<NoParams>,
+    _: NoParams,
 ) -> Result<Json<v1::TailResponse>, Problem> {
     context.node.read_barrier(context.intake.deadline(Instant::now(), None)).await?;
     let progress = *context.node.progress().borrow();

@@ -10,7 +10,7 @@ use tercet_replica::Retention;
 
 use crate::api::quoted;
 use crate::config::Limits;
-use crate::operations::millis;
+use crate::operations::{check_size_limit, millis};
 
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
@@ -48,7 +48,10 @@ pub(super) fn retention_of(
         let accepted = FIXED.iter().find(|(fixed, _)| fixed == name).map(|(_, accepted)| accepted);
         match (name.as_str(), value, accepted) {
             (RETENTION_MS, ..) => age_ms = limit()?,
-            (RETENTION_BYTES, ..) => bytes = limit()?,
+            (RETENTION_BYTES, ..) => {
+                bytes = limit()?;
+                check_size_limit(bytes).map_err(|why| refuse(&why))?;
+            }
             (_, None, _) => {}
             (_, Some(value), Some(accepted)) if accepted.contains(&value) => {}
             ("cleanup.policy", ..) => {
@@ -135,6 +138,8 @@ mod tests {
             (MESSAGE_BYTES, "5000000", "limits.value"),
             (RETENTION_MS, "7d", "whole number"),
             (RETENTION_MS, "-2", "whole number"),
+            (RETENTION_BYTES, "0", "would delete all records"),
+            (RETENTION_BYTES, "100", "would delete all records"),
             ("segment.ms", "1000", "leave this out"),
         ] {
             let refusal = change(name, Some(value), false).unwrap_err();
