@@ -109,6 +109,8 @@ pub(crate) enum Edit {
     Extent(u64, Extent),
     Position(u64, Name, Option<Position>),
     Producer(Box<ProducerEdit>),
+    /// Edits that do not depend on each other.
+    All(Vec<Self>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -268,7 +270,11 @@ impl Catalog {
                 Edit::Extent(id, Extent { cut, ..extent })
             }
             Change::Position(consumer, position) => Edit::Position(id, consumer, position),
-            Change::Delete => Edit::Remove(id),
+            Change::Delete => {
+                let windows = self.producers.forget_stream(&self.streams.get(&id)?.name);
+                let windows = windows.into_iter().map(Box::new).map(Edit::Producer);
+                return Some(Edit::All(windows.chain(self.edit(Edit::Remove(id))).collect()));
+            }
             Change::Producer(key, change) => {
                 return self.producers.change(key, change).map(Box::new).map(Edit::Producer);
             }
@@ -326,6 +332,9 @@ impl Catalog {
                     consumers.insert(consumer.clone(), position);
                 }
                 Some(Edit::Position(id, consumer, before))
+            }
+            Edit::All(edits) => {
+                Some(Edit::All(edits.into_iter().filter_map(|edit| self.edit(edit)).collect()))
             }
             Edit::Producer(edit) => self.producers.edit(*edit).map(Box::new).map(Edit::Producer),
         }
@@ -387,7 +396,8 @@ impl Catalog {
             catalog.edit(Edit::Insert(id, Box::new(Stream { name, extent, consumers })))?;
         }
         if count & HAS_PRODUCERS != 0 {
-            catalog.producers = Producers::decode(rest)?;
+            let next_seq = |name: &Name| Some(catalog.find(name.as_str())?.1.extent.next_seq);
+            catalog.producers = Producers::decode(rest, next_seq)?;
         }
         (catalog.ids.get(DEFAULT_STREAM) == Some(&DEFAULT_ID)).then_some(catalog)
     }

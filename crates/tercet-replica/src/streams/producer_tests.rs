@@ -8,7 +8,7 @@ use super::entry::{Receipt, is_valid};
 use super::operation::{Action, NewRecord, Operation, StreamRefusal};
 use super::producers::Sequence;
 use super::tests::{begun, entry};
-use crate::{ClientName, RequestId, SubmitError, Unlisted};
+use crate::{ClientName, RequestId, Retention, SubmitError, Unlisted};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -59,6 +59,13 @@ impl Pair {
         let (sequence, append) =
             (Sequence { producer, epoch, first }, Operation::new(stream.parse().unwrap(), append));
         Ok(self.decide(|draft| draft.add_batch(sequence, &append, &|_, it, _| Ok(it.cut)))?[0])
+    }
+
+    fn change(&mut self, steps: &[(&str, Action)]) -> Result<(), StreamRefusal> {
+        let operation =
+            |(name, action): &(&str, Action)| Operation::new(name.parse().unwrap(), action.clone());
+        let operations: Vec<_> = steps.iter().map(operation).collect();
+        self.decide(|draft| draft.add_all(&operations, &|_, it, _| Ok(it.cut))).map(drop)
     }
 
     /// Checks that both agree, and that a head would bring the same producers.
@@ -121,4 +128,45 @@ fn one_client_leaves_room_and_idle_producers_give_theirs() {
     assert_eq!(pair.write("a", (0, 0, 2)), Err(StreamRefusal::OutOfOrder { expected: 0 }));
     assert_eq!(pair.write("a", (0, 0, 0)), Ok(1));
     pair.check();
+}
+
+#[test]
+fn a_stream_that_is_created_again_takes_any_first_sequence() {
+    let create = [("a", Action::Partition { count: 2, create: Some(Retention::default()) })];
+    for (stream, restart) in [("a", 0), ("a", 6), ("a:1", 0), ("a:1", 6)] {
+        let mut pair = Pair::new();
+        pair.register(7).unwrap();
+        assert_eq!(pair.write("other", (7, 0, 0)), Ok(1));
+        let bytes = pair.follower.producers.bytes();
+        for first in [0, restart] {
+            pair.change(&create).unwrap();
+            for at in [0, 2, 4] {
+                assert_eq!(pair.write(stream, (7, 0, first + at)), Ok(u64::from(at + 1)));
+            }
+            assert_eq!(pair.follower.find(stream).unwrap().1.extent.next_seq, 7);
+            let fails = [("a", Action::Delete), ("none", Action::Delete)];
+            assert_eq!(pair.change(&fails), Err(StreamRefusal::NotFound));
+            pair.check();
+            pair.change(&[("a", Action::Delete)]).unwrap();
+            assert_eq!(pair.follower.producers.bytes(), bytes);
+        }
+        assert_eq!(pair.write("other", (7, 0, 0)), Ok(1), "it is still a repetition");
+        pair.check();
+    }
+}
+
+#[test]
+fn an_old_catalog_loses_the_batches_of_deleted_streams() {
+    let mut pair = Pair::new();
+    pair.register(7).unwrap();
+    for stream in ["gone", "again", "kept"] {
+        pair.write(stream, (7, 0, 0)).unwrap();
+    }
+    let stale = pair.follower.producers.clone();
+    pair.change(&[("gone", Action::Delete), ("again", Action::Delete)]).unwrap();
+    pair.change(&[("again", Action::Create(Retention::default()))]).unwrap();
+    let (mut old, mut bytes) = (pair.follower.clone(), Vec::new());
+    old.producers = stale;
+    old.encode(&mut bytes);
+    assert!(Catalog::decode(&mut &bytes[..]) == Some(pair.follower));
 }

@@ -86,9 +86,10 @@ pub(crate) struct Window {
 pub(crate) struct Producer {
     /// The log time of its last batch.
     used_ms: u64,
-    /// Whether it is known since it got its id. Otherwise it may have written to any stream before.
+    /// Whether `windows` has each stream that it has ever written to. Otherwise its first batch for a
+    /// stream may have any sequence.
     is_registered: bool,
-    /// By name, because a producer counts on when its stream is deleted and created again.
+    /// Only streams that exist have a window.
     windows: BTreeMap<Name, Window>,
 }
 
@@ -154,6 +155,7 @@ fn get_key(rest: &mut &[u8]) -> Option<Key> {
 pub(crate) enum ProducerEdit {
     Whole(Key, Option<Producer>),
     Window { key: Key, used_ms: u64, stream: Name, window: Option<Window> },
+    Registered(Key, bool),
 }
 
 /// Returns the size of a producer without its windows in an encoded catalog.
@@ -264,9 +266,29 @@ impl Producers {
         self.edit(edit)
     }
 
+    /// Forgets the batches of a deleted stream, and returns the edits that bring them back. In a new stream
+    /// of that name, some clients count on and others begin at 0.
+    pub(crate) fn forget_stream(&mut self, stream: &Name) -> Vec<ProducerEdit> {
+        let writers =
+            self.by_key.iter().filter(|(_, producer)| producer.windows.contains_key(stream));
+        let forget = |(key, &Producer { used_ms, .. }): (&Key, &Producer)| {
+            let (key, stream) = (key.clone(), stream.clone());
+            [
+                ProducerEdit::Registered(key.clone(), false),
+                ProducerEdit::Window { key, used_ms, stream, window: None },
+            ]
+        };
+        let edits: Vec<_> = writers.flat_map(forget).collect();
+        edits.into_iter().filter_map(|edit| self.edit(edit)).collect()
+    }
+
     /// Makes an edit and returns its inverse, or `None` if it has changed nothing.
     pub(crate) fn edit(&mut self, edit: ProducerEdit) -> Option<ProducerEdit> {
         match edit {
+            ProducerEdit::Registered(key, new) => {
+                let old = std::mem::replace(&mut self.by_key.get_mut(&key)?.is_registered, new);
+                Some(ProducerEdit::Registered(key, old))
+            }
             ProducerEdit::Whole(key, new) => {
                 let size = |producer: Option<&Producer>| {
                     let windows =
@@ -325,18 +347,27 @@ impl Producers {
         }
     }
 
-    pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
+    /// Takes the producers from the beginning of `rest`. `next_seq` returns the end of a stream.
+    pub(crate) fn decode(
+        rest: &mut &[u8],
+        next_seq: impl Fn(&Name) -> Option<u64>,
+    ) -> Option<Self> {
         let mut producers = Self::NONE;
         for _ in 0..get_number(rest)? {
             let (key, used_ms) = (get_key(rest)?, get_number(rest)?);
-            let (is_registered, mut windows) = (rest.try_get_u8().ok()? == 1, BTreeMap::new());
+            let (mut is_registered, mut windows) = (rest.try_get_u8().ok()? == 1, BTreeMap::new());
             for _ in 0..rest.try_get_u32_le().ok()? {
                 let (stream, epoch) = (get_name(rest)?, rest.try_get_u16_le().ok()?);
                 let mut batches = [Written::default(); BATCHES_KEPT];
                 for batch in &mut batches {
                     *batch = Written::decode(rest)?;
                 }
-                windows.insert(stream, Window { epoch, batches });
+                // Release 0.2.0 kept the batches of deleted streams.
+                if next_seq(&stream).is_some_and(|end| batches[0].first_seq < end) {
+                    windows.insert(stream, Window { epoch, batches });
+                } else {
+                    is_registered = false;
+                }
             }
             let producer = Producer { used_ms, is_registered, windows };
             producers.edit(ProducerEdit::Whole(key, Some(producer)));
