@@ -102,10 +102,14 @@ impl Submit {
 
     /// Returns the answer to this request, which appends nothing, and closes the fence after a refusal.
     pub(crate) fn answer(&self, result: Result<Submitted, SubmitError>) -> Effect {
-        if IS_BUILT && result.is_err() {
-            self.fence.iter().for_each(Fence::close);
+        if result.is_err() {
+            self.close_fence();
         }
         Effect::Submitted { tag: self.tag, result }
+    }
+
+    pub(crate) fn close_fence(&self) {
+        self.fence.iter().filter(|_| IS_BUILT).for_each(Fence::close);
     }
 
     /// Returns whether only a log with a catalog can take the request.

@@ -16,6 +16,7 @@ mod producers;
 mod quarantined;
 mod reads;
 mod recover;
+mod refusals;
 mod restore;
 mod retention;
 mod scrub;

@@ -8,7 +8,7 @@ use tercet_raft::{NodeId, Random, RoleKind};
 use tercet_replica::gate::GateChange;
 use tercet_replica::{
     Action, Fence, Name, Operation, Reading, RequestId, Retention, Sequence, Start, StreamError,
-    StreamRefusal, Submit, SubmitError, Unlisted,
+    Submit, SubmitError, Unlisted,
 };
 use tercet_sim::{Answer, OpId, World, WorldConfig};
 use tercet_wal::CrashSurvival;
@@ -79,10 +79,7 @@ impl Producer {
             match answer {
                 Answer::Submitted(done) => self.told.push(done.results[0]),
                 Answer::Refused { why: SubmitError::Stream(StreamError { why, .. }), .. } => {
-                    // A server lets a majority confirm this refusal.
-                    let is_deposed = self.connection.as_ref().map(|it| it.0) != leader(world);
-                    assert!(is_deposed && matches!(why, StreamRefusal::OutOfOrder { .. }), "{why}");
-                    return false;
+                    panic!("a batch in the right order is refused: {why}");
                 }
                 Answer::Refused { .. } | Answer::Unknown | Answer::Read(_) => return false,
             }

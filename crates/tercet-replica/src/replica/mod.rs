@@ -17,6 +17,7 @@ mod open;
 mod outputs;
 mod read;
 mod reading;
+mod refusals;
 mod repair;
 mod requests;
 mod retention;
@@ -46,6 +47,7 @@ pub(crate) use self::members::PeerAddresses;
 use self::open::LOST_DIR;
 pub use self::read::{CommittedEntries, FoundRecords, PendingRecords};
 pub use self::reading::{Reading, RecordPage, Start};
+use self::refusals::{FIRST_BARRIER, Refusals};
 use self::repair::Repairs;
 use self::requests::Requests;
 use self::retention::RetentionTimer;
@@ -123,6 +125,7 @@ struct Log<D: Disk> {
     log_clock: LogClock,
     encoder: Encoder,
     waiters: Waiters,
+    refusals: Refusals,
     peer_reads: PeerReads<D::File>,
     repairs: Repairs,
     /// The catalog and the index, from the entry on that begins them.
@@ -490,6 +493,7 @@ impl<D: Disk> Replica<D> {
                 Ok(())
             }
             Phase::Running(_) => {
+                assert!(tag < FIRST_BARRIER, "a driver counts its tags from 1");
                 let input = Input::ReadBarrier { id: BarrierId(tag) };
                 self.step(now, input, Incoming::default())
             }

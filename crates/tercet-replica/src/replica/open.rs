@@ -8,6 +8,7 @@ use tercet_wal::{Disk, DiskFile, Entry, Recovered, Wal, WalError};
 use super::claims::read_mark;
 use super::encoder::Encoder;
 use super::members::{FoundChanges, PeerAddresses};
+use super::refusals::Refusals;
 use super::repair::{Repairs, entries};
 use super::requests::Requests;
 use super::retention::RetentionTimer;
@@ -315,6 +316,7 @@ impl<D: Disk> Replica<D> {
             log_clock: LogClock::new(now),
             encoder: Encoder::new(first_seq),
             waiters: Waiters::default(),
+            refusals: Refusals::default(),
             peer_reads: PeerReads::new(),
             repairs: Repairs::new(now),
             first_seq,

@@ -7,6 +7,7 @@ use tercet_raft::{
 };
 use tercet_wal::{Batch, Disk, Entry, HardState};
 
+use super::refusals::FIRST_BARRIER;
 use super::{Incoming, Log, Phase, Replica};
 use crate::content::KIND_TRIM;
 use crate::dedup::LoggedRequest;
@@ -89,6 +90,12 @@ impl<D: Disk> Replica<D> {
                     });
                     self.effects.push_back(proposing.submit.answer(result));
                 }
+                Output::BarrierReady { id, .. } if id.0 >= FIRST_BARRIER => {
+                    log.refusals.end_barrier(id, true);
+                }
+                Output::BarrierFailed { id } if id.0 >= FIRST_BARRIER => {
+                    log.refusals.end_barrier(id, false);
+                }
                 Output::BarrierReady { id, index } => {
                     if index.0 <= log.applied {
                         let done = Effect::BarrierDone { tag: id.0, confirmed: true };
@@ -124,6 +131,7 @@ impl<D: Disk> Replica<D> {
         }
         assert!(incoming.accepted.is_empty(), "every accepted proposal was written");
         log.waiters.answer_submits(&log.raft, log.encoder.log_time_ms, &mut self.effects);
+        log.refusals.answer(now, &log.raft, &mut self.effects);
         Ok(())
     }
 }

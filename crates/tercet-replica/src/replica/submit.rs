@@ -1,17 +1,18 @@
 //! The handling of a submit, from the check whether the log holds it to its entry. `waiters.rs`
-//! answers it.
+//! answers it, or `refusals.rs` if it gets no entry.
 
 use std::collections::BTreeSet;
 
 use tercet_raft::{EntryMeta, Index, Input, NodeId, RoleKind, SlotState, Time};
 use tercet_wal::{Disk, ENTRY_HEADER_BYTES, Entry, KIND_APPEND};
 
+use super::refusals::{Answer, is_read};
 use super::waiters::PendingSubmit;
 use super::{Incoming, Log, Phase, ProposedSubmit, Replica};
 use crate::content::KIND_REVOKE;
 use crate::dedup::{LoggedRequest, LookupResult, RequestRecord};
 use crate::error::Fatal;
-use crate::io::{Submit, SubmitError, Submitted};
+use crate::io::{Effect, Submit, SubmitError};
 use crate::log_head::LogHead;
 use crate::record::{digest_of, records_bytes};
 use crate::request::RequestId;
@@ -21,8 +22,8 @@ use crate::streams::operation::{Action, Operation};
 
 /// The decision how to handle a submit.
 pub(super) enum SubmitDecision {
-    /// Answer it at once.
-    Answer(Result<Submitted, SubmitError>),
+    /// Answer it without an entry.
+    Answer(Answer),
     /// Wait for the entry of an earlier attempt.
     Attach(PendingSubmit),
     /// Propose its records to the core.
@@ -70,6 +71,8 @@ struct Proposals {
     requests: BTreeSet<RequestId>,
     /// The number of plain records.
     record_count: u64,
+    /// The answers that depend on the log and on these proposals, with the tags of their submits.
+    reads: Vec<(u64, Answer)>,
 }
 
 impl Proposals {
@@ -132,7 +135,16 @@ impl<D: Disk> Replica<D> {
             [_, ..] if IS_BUILT => draft::digest_of(&submit.operations),
             _ => digest_of(&submit.records),
         };
+        // With frozen timers, the lab's script decides which messages arrive.
+        let confirm = !self.config.election_timer_frozen;
         match log.consider(&submit, digest, log.encoder.next_seq + batch.record_count) {
+            SubmitDecision::Answer(result)
+                if confirm && submit.tag != 0 && is_read(&submit, &result) =>
+            {
+                // No later request of the connection may overtake this one while its answer waits.
+                submit.close_fence();
+                batch.reads.push((submit.tag, result));
+            }
             SubmitDecision::Answer(result) => self.effects.push_back(submit.answer(result)),
             SubmitDecision::Attach(pending) => log.waiters.attach(pending),
             SubmitDecision::Propose => batch.push(submit, digest, None),
@@ -146,8 +158,6 @@ impl<D: Disk> Replica<D> {
             SubmitDecision::Change { node, state, fresh } => {
                 // The core answers in the order of the inputs.
                 self.propose(now, batch)?;
-                // With frozen timers, the lab's script decides which messages arrive.
-                let confirm = !self.config.election_timer_frozen;
                 let input = Input::ChangeMember { node, state, fresh, confirm };
                 let proposals = [ProposedSubmit { submit, digest, prepared: None }].into();
                 self.step(now, input, Incoming { proposals, ..Incoming::default() })?;
@@ -157,15 +167,36 @@ impl<D: Disk> Replica<D> {
     }
 
     fn propose(&mut self, now: Time, batch: &mut Proposals) -> Result<(), Fatal> {
-        let Proposals { sizes, incoming, .. } = std::mem::take(batch);
-        if sizes.is_empty() {
+        let Proposals { sizes, incoming, reads, .. } = std::mem::take(batch);
+        let end = self.raft().map_or(0, |raft| raft.last().index.0) + sizes.len() as u64;
+        if !sizes.is_empty() {
+            self.step(now, Input::Propose { sizes }, incoming)?;
+            if let Phase::Running(log) = &mut self.phase {
+                log.release_tip();
+            }
+        }
+        if reads.is_empty() { Ok(()) } else { self.confirm(now, end, reads) }
+    }
+
+    /// Begins the proof of answers that were decided for a log which ends at the index `end`.
+    fn confirm(&mut self, now: Time, end: u64, reads: Vec<(u64, Answer)>) -> Result<(), Fatal> {
+        let Phase::Running(log) = &mut self.phase else { unreachable!("still running") };
+        let (last, term) = (log.raft.last(), log.raft.term());
+        if last.index.0 < end {
+            // The core has refused a proposal on which they may depend.
+            let retry = |(tag, _)| Effect::Submitted { tag, result: Err(SubmitError::CatchingUp) };
+            self.effects.extend(reads.into_iter().map(retry));
             return Ok(());
         }
-        self.step(now, Input::Propose { sizes }, incoming)?;
-        if let Phase::Running(log) = &mut self.phase {
-            log.release_tip();
+        let id = log.refusals.hold(now, &log.raft, reads);
+        if last.term < term {
+            // A barrier needs an entry of this term, and a leader of the paper's Raft has none at first.
+            let (mut batch, request) =
+                (Proposals::default(), RequestId::OpenSession { nonce: term.0 });
+            batch.push(Submit { request, ..Submit::own_trim(0) }, digest_of(&[]), None);
+            self.propose(now, &mut batch)?;
         }
-        Ok(())
+        self.step(now, Input::ReadBarrier { id }, Incoming::default())
     }
 
     /// Proposes an entry for which no client waits. Returns whether it was appended.

@@ -22,8 +22,12 @@ impl<D: Disk> Log<D> {
             return refuse(SubmitError::Repairing);
         }
         let (next_seq, last) = (self.applied_next_seq, self.applied);
+        if before > self.encoder.next_seq {
+            return refuse(SubmitError::Conflict { next_seq: self.encoder.next_seq });
+        }
         if before > next_seq {
-            return refuse(SubmitError::Conflict { next_seq });
+            // The record may be acknowledged already: a leader does that before it applies.
+            return refuse(SubmitError::CatchingUp);
         }
         let first_left = match before {
             _ if before <= self.first_seq => Ok(self.wal.first_index()),

@@ -41,13 +41,10 @@ impl Gaps {
 
 impl Client {
     /// Returns the answer to a batch that this node has refused as out of order.
-    pub(super) async fn refusal_of_gap(&self, refusal: Refusal, attempt: Attempt) -> Refusal {
-        let term = attempt.term;
+    pub(super) fn refusal_of_gap(&self, refusal: Refusal, attempt: Attempt) -> Refusal {
         // When the leader changes, librdkafka can send a batch before it has taken back the one before. Its
         // retry has them in order.
-        let lasts = self.port.gaps.is_repeated(attempt);
-        // A deposed leader lacks the producer's last batches.
-        if lasts && self.barrier().await.is_ok() && self.node().progress.borrow().term == term {
+        if self.port.gaps.is_repeated(attempt) {
             return self.logged(refusal);
         }
         Code::NotLeaderOrFollower.because("an earlier batch is missing here: send them again")

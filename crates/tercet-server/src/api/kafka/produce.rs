@@ -112,7 +112,7 @@ impl Pipeline {
                         Err(error) => {
                             fence.close();
                             is_last = true;
-                            Err(client.refusal_of_batch(error, attempt).await)
+                            Err(client.refusal_of_batch(error, attempt))
                         }
                     },
                     Err(refusal) => Err(refusal),
@@ -186,7 +186,7 @@ fn reply(acks: i16, offsets: Topics<Result<u64, Refusal>>, is_last: bool) -> Rep
 }
 
 impl Client {
-    async fn refusal_of_batch(&self, error: ApiError, attempt: Option<Attempt>) -> Refusal {
+    fn refusal_of_batch(&self, error: ApiError, attempt: Option<Attempt>) -> Refusal {
         if matches!(
             error.reason,
             Reason::DiskFull | Reason::TooMany | Reason::TooLarge | Reason::UpgradeNeeded
@@ -195,7 +195,7 @@ impl Client {
         }
         let refusal = refusal_of(error);
         match attempt.filter(|_| refusal.code == Code::OutOfOrderSequenceNumber) {
-            Some(attempt) => self.refusal_of_gap(refusal, attempt).await,
+            Some(attempt) => self.refusal_of_gap(refusal, attempt),
             None => refusal,
         }
     }

@@ -63,8 +63,8 @@ pub(in crate::swarm) struct Clients {
     pub(super) requests: Requests,
     writers: Vec<Writer>,
     readers: Vec<(Time, Option<Read>)>,
-    /// The attempts without an answer, each with its writer.
-    attempts: BTreeMap<OpId, (usize, RequestId)>,
+    /// The attempts without an answer, each with its writer and the index that was committed before it.
+    attempts: BTreeMap<OpId, (usize, RequestId, u64)>,
     /// The acknowledged requests that have keys.
     pub(super) keyed: Vec<RequestId>,
     /// The highest index that an answer or a linearizable read has shown.
@@ -211,40 +211,47 @@ impl Clients {
             return Ok(());
         }
         self.writers[writer].next_at = world.now().after(TIMEOUT);
-        let last = |world: &World| world.replica(to)?.raft().map(tercet_raft::Raft::last);
-        let before = last(world);
+        let before = self.committed(world);
         let ops = world.submit_all(to, submits);
-        let refusal = |op: &OpId| match world.answer(*op) {
-            Some(Answer::Refused { why, .. }) => Some(why.clone()),
-            Some(_) | None => None,
+        let is_of_core = |op: &OpId| {
+            use SubmitError::{Overloaded, Transferring};
+            matches!(
+                world.answer(*op),
+                Some(Answer::Refused { why: Overloaded | Transferring, .. })
+            )
         };
-        let refusals: Vec<_> = ops.iter().map(refusal).collect();
-        let is_of_core =
-            |why: &SubmitError| matches!(why, SubmitError::Overloaded | SubmitError::Transferring);
-        // A decision may rest on an earlier request of the batch, which the core then refuses.
-        let is_firm = !refusals.iter().flatten().any(is_of_core);
-        if !is_firm && world.replica(to).is_some_and(Replica::uses_streams) {
+        if ops.iter().any(is_of_core) && world.replica(to).is_some_and(Replica::uses_streams) {
             watch.count("a draft taken back");
         }
-        for (name, why) in names.iter().zip(refusals) {
-            if let (Some(why), Some(before), Some(last), true) = (why, before, last(world), is_firm)
-                && matches!(why, SubmitError::Stream(_) | SubmitError::Conflict { .. })
-            {
-                watch.count("a refusal by a stream");
-                self.oracle.check(Seen::Refusal(name.clone(), why, before.index.0, last))?;
-            }
-        }
-        self.attempts.extend(ops.into_iter().zip(names.into_iter().map(|name| (writer, name))));
+        self.attempts
+            .extend(ops.into_iter().zip(names.into_iter().map(|name| (writer, name, before))));
         self.listen(world, watch)
+    }
+
+    /// Returns the highest index that is known to be committed.
+    fn committed(&self, world: &World) -> u64 {
+        let commit = |id| Some(world.replica(id)?.raft()?.commit().0);
+        world
+            .node_ids()
+            .into_iter()
+            .filter_map(commit)
+            .fold(self.floor.max(self.oracle.index()), u64::max)
     }
 
     /// Takes the answers of the writers.
     fn listen(&mut self, world: &mut World, watch: &mut Watch) -> Found {
         let answered: Vec<_> =
             self.attempts.extract_if(.., |op, _| world.answer(*op).is_some()).collect();
-        for (op, (at, name)) in answered {
+        for (op, (at, name, before)) in answered {
             let answer = world.answer(op).cloned().expect("it was answered");
             world.forget(op);
+            if let Answer::Refused { why, .. } = &answer
+                && matches!(why, SubmitError::Stream(_) | SubmitError::Conflict { .. })
+            {
+                watch.count("a refusal by a stream");
+                let after = self.committed(world).max(before);
+                self.oracle.check(Seen::Refusal(name.clone(), why.clone(), before, after))?;
+            }
             let is_decided = self.take_answer(at, &name, answer, world, watch)?;
             let pause_ms = if is_decided { self.rest_ms } else { 30 };
             let next_at = self.within(world.now(), pause_ms);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use tercet_raft::{Invariant, LogPos, Message, NodeId, Violation};
+use tercet_raft::{Invariant, Message, NodeId, Violation};
 use tercet_replica::{
     Action, Name, NewRecord, Operation, ReadError, RecordPage, Replica, RequestId, Retention,
     Start, StreamError, StreamInfo, StreamRefusal, Submit, SubmitError, Submitted, TrimTo,
@@ -62,8 +62,8 @@ pub(super) struct Query {
 pub(super) enum Seen {
     Catalog(NodeId, Moment, Vec<StreamInfo>),
     Answer(RequestId, Submitted),
-    /// A leader has refused a request while its log grew from this index to this position.
-    Refusal(RequestId, SubmitError, u64, LogPos),
+    /// A refusal, with the indexes that were committed when the request was sent and when it was answered.
+    Refusal(RequestId, SubmitError, u64, u64),
     /// A read with the moments of its beginning and its end.
     Read(NodeId, Query, [Moment; 2], Result<RecordPage, ReadError>),
 }
@@ -74,7 +74,7 @@ impl Seen {
         match self {
             Self::Catalog(_, moment, _) | Self::Read(_, _, [_, moment], _) => moment.applied,
             Self::Answer(_, done) => done.index,
-            Self::Refusal(.., last) => last.index.0,
+            Self::Refusal(.., last) => *last,
         }
     }
 }
@@ -313,7 +313,7 @@ impl Oracle {
 
     /// Checks that the log has every request that was acknowledged.
     pub(super) fn check_nothing_waits(&self) -> Found {
-        let lost = self.early.iter().find(|seen| !matches!(seen, Seen::Refusal(..)));
+        let lost = self.early.first();
         ensure(lost.is_none(), Invariant::Durability, || {
             format!("the log ends at {}, and a node has shown {lost:?}", self.index())
         })
@@ -412,11 +412,7 @@ impl Oracle {
     }
 
     #[allow(clippy::wildcard_enum_match_arm, reason = "only two refusals have details to drop")]
-    fn check_refusal(&self, name: &RequestId, why: SubmitError, from: u64, last: LogPos) -> Found {
-        // A leader decides by its whole log, which may never be committed.
-        if self.entry(last.index.0).0 != last.term.0 {
-            return Ok(());
-        }
+    fn check_refusal(&self, name: &RequestId, why: SubmitError, from: u64, last: u64) -> Found {
         let refused = match why {
             SubmitError::Stream(error) => error,
             SubmitError::Conflict { next_seq } => StreamError {
@@ -438,7 +434,7 @@ impl Oracle {
             State::clone(state).execute(&operations, (&self.lists, &self.ids), *log_ms).err()
         };
         let is_repeated = self.done.get(name).is_some_and(|(index, _)| *index <= from);
-        let is_true = (from..=last.index.0).any(|index| try_at(index).as_ref() == Some(&refused));
+        let is_true = (from..=last).any(|index| try_at(index).as_ref() == Some(&refused));
         ensure(is_true && !is_repeated, Invariant::Linearizability, || {
             let right = if is_repeated { None } else { try_at(from) };
             format!("{name:?} was refused after entry {from} with {refused:?}, and not {right:?}")
