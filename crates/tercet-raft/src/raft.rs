@@ -470,7 +470,7 @@ impl Raft {
 
     /// Returns whether the last committed entry is of the current term. A leader knows the commit
     /// index of the whole cluster only then (§8).
-    pub(crate) fn committed_own_term(&self) -> bool {
+    pub fn committed_own_term(&self) -> bool {
         self.log.term_at(self.commit) == Some(self.hard_state.term)
     }
 

@@ -135,6 +135,27 @@ impl Raft {
         self.repairs.wanted.contains_key(&index)
     }
 
+    /// Returns the first corrupt entry that no member has intact, and that may be committed. Only an
+    /// operator can end the wait for it.
+    pub fn unrepairable(&self) -> Option<Index> {
+        // A quarantined peer does not reply unless it has the entry.
+        let is_without = |peer, index| {
+            let Role::Leader(leader) = &self.role else { return false };
+            leader.peers.get(&peer).is_some_and(|peer| peer.quarantined && peer.stored() < index)
+        };
+        let is_hopeless = |(index, Wanted { absent, damaged, .. }): &(&Index, &Wanted)| {
+            let lacks =
+                |peer| absent.contains(peer) || damaged.contains(peer) || is_without(peer, **index);
+            self.peers().iter().all(lacks) && !self.table().is_majority(*absent)
+        };
+        self.repairs.wanted.iter().take(WINDOW).find(is_hopeless).map(|(index, _)| *index)
+    }
+
+    /// Returns whether a corrupt entry keeps this node from acknowledging the entries after it.
+    pub fn is_blocked_by_damage(&self) -> bool {
+        self.counted(self.log.last().index) < self.log.last().index
+    }
+
     fn pos_at(&self, index: Index) -> LogPos {
         LogPos { term: self.log.term_at(index).expect("a damaged entry is in the log"), index }
     }
@@ -333,7 +354,7 @@ impl Raft {
     /// Steps down if this leader has waited too long for its corrupt entries. Another leader may
     /// reach a copy that this one cannot reach.
     fn maybe_give_up(&mut self) {
-        if self.role() != RoleKind::Leader || self.repairs.is_empty() {
+        if self.role() != RoleKind::Leader || self.repairs.is_empty() || self.peers().is_empty() {
             self.repairs.waiting_since = None;
             return;
         }

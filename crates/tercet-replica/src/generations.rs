@@ -19,7 +19,7 @@ const SPOKEN_OF: Duration = Duration::from_secs(3);
 /// The state of a member's core at the time of a survivor's question.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CoreView {
-    /// Whether the member leads or hears a leader.
+    /// Whether the member leads or hears a leader, and that leader can commit.
     pub(crate) is_in_touch: bool,
     pub(crate) hard_state: HardState,
     /// The number of entries in the member's log that the survivor lacks.

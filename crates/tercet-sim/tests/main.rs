@@ -28,5 +28,6 @@ mod support;
 mod swarm;
 mod tables;
 mod trim;
+mod unrepairable;
 mod values;
 mod versions;

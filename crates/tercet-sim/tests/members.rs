@@ -497,7 +497,9 @@ fn two_operators_at_once() {
         let ops = [&first, &second].map(|request| world.change_member(node(1), request.clone()));
         assert_eq!(world.status(node(1)).unwrap().last.index, index, "{second:?}");
         let waiting = if why.is_none() { &ops[..] } else { &ops[..1] };
-        assert_eq!(world.answer(ops[1]).cloned(), why.map(refused), "{second:?}");
+        let answer =
+            why.map(|_| await_answer(&mut world, ops[1])).or(world.answer(ops[1]).cloned());
+        assert_eq!(answer, why.map(refused), "{second:?}");
         for op in waiting {
             let answer = await_answer(&mut world, *op);
             assert!(matches!(answer, Answer::Submitted(done) if done.index == index.0));

@@ -15,7 +15,7 @@ use tercet_sim::{What, World, WorldConfig};
 use tercet_wal::{CrashSurvival, Disk, MemDisk};
 
 /// Makes the directory of a node that is down the survivor's directory.
-fn make_survivor(world: &mut World, id: NodeId) -> Survey {
+pub(crate) fn make_survivor(world: &mut World, id: NodeId) -> Survey {
     let options = world.config().wal();
     let found = survey(world.disk(id), options.clone()).unwrap();
     let number = found.identity.generation.number;
@@ -24,7 +24,7 @@ fn make_survivor(world: &mut World, id: NodeId) -> Survey {
     found
 }
 
-fn crash_all(world: &mut World) {
+pub(crate) fn crash_all(world: &mut World) {
     for id in world.node_ids() {
         if world.is_up(id) {
             world.crash(id, CrashSurvival::None);
@@ -32,7 +32,7 @@ fn crash_all(world: &mut World) {
     }
 }
 
-fn start_all(world: &mut World) {
+pub(crate) fn start_all(world: &mut World) {
     for id in world.node_ids() {
         world.disk(id).crash_after(None);
         if !world.is_up(id) {
@@ -56,7 +56,7 @@ fn is_ahead(world: &World, id: NodeId) -> bool {
 
 /// Checks that all nodes are voters of this generation, with the records `first` at the start of
 /// their logs. Submits a further record, which all nodes must get.
-fn check_goes_on(world: &mut World, number: u64, first: &[Bytes]) -> Result<(), String> {
+pub(crate) fn check_goes_on(world: &mut World, number: u64, first: &[Bytes]) -> Result<(), String> {
     if !run_until(world, 30_000, converged) {
         let states = world.node_ids().into_iter();
         let states = states.map(|id| format!("{id}: {:?}", world.replica(id).map(|r| r.status())));

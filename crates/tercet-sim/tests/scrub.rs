@@ -28,7 +28,7 @@ fn filled(nodes: u8) -> (World, Vec<Bytes>) {
 }
 
 /// Returns the segment and the offset of a record in the durable state of a disk.
-fn place(disk: &MemDisk, record: &Bytes) -> Option<(String, usize)> {
+pub(crate) fn place(disk: &MemDisk, record: &Bytes) -> Option<(String, usize)> {
     let mut disk = disk.after_crash(CrashSurvival::None);
     disk.list("wal").unwrap().into_iter().find_map(|name| {
         let name = format!("wal/{name}");

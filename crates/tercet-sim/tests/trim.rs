@@ -273,7 +273,7 @@ fn a_log_can_be_emptied_and_numbers_go_on() {
     check(&mut world, &records, 21);
 }
 
-/// A leader has appended a record that is not committed. It cannot trim that record.
+/// A leader has appended a record that is not committed. It cannot trim that record yet.
 #[test]
 fn only_committed_records_are_trimmed() {
     let mut world = formed(WorldConfig::new(3, 6));
@@ -282,10 +282,7 @@ fn only_committed_records_are_trimmed() {
     let at = await_leader(&mut world);
     world.submit(at, 6, vec![value("pending")]);
     let refused = trim(&mut world, 7);
-    assert!(
-        matches!(refused, Answer::Refused { why: SubmitError::Conflict { next_seq: 6 }, .. }),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Answer::Refused { why: SubmitError::CatchingUp, .. }), "{refused:?}");
 }
 
 /// A node has got the head and none of the entries after it, and the log is trimmed again.

@@ -17,7 +17,9 @@
 //!
 //! The cargo feature `lab`, which is on by default, adds `MemDisk`: a disk in memory that can fail.
 
+mod cut;
 mod disk;
+mod dry_run;
 mod entry;
 mod entry_range;
 #[cfg(unix)]
@@ -32,7 +34,9 @@ mod recover;
 mod segment_index;
 mod wal;
 
+pub use cut::cut_at_damage;
 pub use disk::{Disk, DiskFile};
+pub use dry_run::{DryRun, DryRunFile};
 pub use entry::{
     ENTRY_BODY_BYTES_MAX, ENTRY_HEADER_BYTES, Entry, EntryError, EntryHeader, KIND_APPEND,
     KIND_RECORDS, KIND_RELOCATE,
@@ -46,5 +50,6 @@ pub use head::Head;
 pub use mem_disk::{CrashSurvival, MemDisk, MemFile};
 pub use wal::{
     Batch, CompletedWrite, EntryPlace, LoadedScrub, PendingScrub, PendingSync, PendingWrite,
-    Recovered, Room, ScatteredEntries, SegmentEnd, TornTail, Wal, WalError, WalOptions, Written,
+    Recovered, Room, ScatteredEntries, SegmentEnd, TornEntries, TornTail, Wal, WalError,
+    WalOptions, Written,
 };

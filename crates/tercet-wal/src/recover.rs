@@ -30,8 +30,8 @@ use crate::segment_index::{
     EntryLocation, SUMMARY_OFFSET, SegmentContents, SegmentIndex, SparseIndex, cut_lists,
 };
 use crate::wal::{
-    FOLDER, Recovered, Segment, TornTail, Wal, WalError, io_error, segment_name, to_usize,
-    write_over,
+    FOLDER, Recovered, Segment, TornEntries, TornTail, Wal, WalError, io_error, segment_name,
+    to_usize, write_over,
 };
 
 /// A frame, reconstructed from what is on disk.
@@ -260,6 +260,21 @@ impl Scan<'_> {
         header.entry_count = entry_count;
         let has_header = found.is_some();
         Ok(FoundFrame { header, offset, has_header, has_ids, entries })
+    }
+
+    /// Returns the faulty entries of the next frame, if the first of them lacks a sector.
+    fn torn_entries(&self, frame: &FoundFrame) -> Option<TornEntries> {
+        let FoundEntry { header, place, .. } =
+            frame.entries.iter().find(|entry| !entry.is_whole)?;
+        let (from, to) = (u64::from(*place), u64::from(*place) + header.frame_bytes() as u64);
+        let is_lost =
+            |sector: u64| self.is_empty((sector * SECTOR).max(frame.offset), (sector + 1) * SECTOR);
+        let mut slots =
+            (1..=1 + frame.entries.len()).map(|at| self.slot(self.ids - (at * ID_BYTES) as u64));
+        (from / SECTOR..to.div_ceil(SECTOR)).any(is_lost).then(|| TornEntries {
+            first: header.index,
+            is_unsynced: slots.any(|slot| matches!(slot, DescriptorSlot::Empty)),
+        })
     }
 
     fn is_expected(&self, header: &FrameHeader) -> bool {
@@ -815,6 +830,8 @@ fn read_segment<D: Disk>(
         wal.hard_state = header.hard_state;
     }
     wal.begin_segment(file, &header);
+    // A frame is synced before the next frame or segment begins.
+    recovered.torn_entries = None;
     let mut scan = scan_of(&header, bytes, unreadable);
     let segment = wal.segments.len() - 1;
     loop {
@@ -822,6 +839,7 @@ fn read_segment<D: Disk>(
             Next::Frame(frame) => {
                 apply(wal, recovered, &frame, scan.ids)
                     .map_err(|what| corrupt(frame.offset, what))?;
+                recovered.torn_entries = scan.torn_entries(&frame);
                 scan.pass(&frame);
                 for (offset, bytes) in frame_repairs(&frame, scan.ids) {
                     repairs.push(PendingRepair { segment, offset, bytes });
@@ -834,6 +852,7 @@ fn read_segment<D: Disk>(
                 let (offset, length) = (scan.end, to - scan.end);
                 let zeros = vec![0; usize::try_from(length).expect("a part of a segment")];
                 repairs.push(PendingRepair { segment, offset, bytes: zeros });
+                recovered.torn_entries = None;
                 recovered.torn_tail =
                     Some(TornTail { segment: name.clone(), offset, bytes: length });
                 break;

@@ -6,12 +6,14 @@ mod cautions;
 mod certificates;
 mod kafka;
 mod lab;
+mod stalls;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
 pub use self::lab::lab_faults;
+pub use self::stalls::no_intact_copy;
 use crate::v1::{ExplainResponse, StatusResponse};
 
 /// The level of a cluster without problems.
@@ -43,9 +45,9 @@ pub fn explain(reports: &[Report]) -> ExplainResponse {
         None => {
             (NO_QUORUM, "no node answers".to_owned(), reports.iter().filter_map(silent).collect())
         }
-        Some(cluster) => {
-            cluster.several().unwrap_or_else(|| cluster.with_expiry(cluster.diagnose()))
-        }
+        Some(cluster) => cluster
+            .several()
+            .unwrap_or_else(|| cluster.with_expiry(cluster.with_stalls(cluster.diagnose()))),
     };
     findings.extend(cautions(reports));
     ExplainResponse { level, summary, findings }
@@ -202,6 +204,7 @@ impl<'a> Cluster<'a> {
             findings.extend(status.problems.iter().map(|problem| format!("n{slot}: {problem}.")));
             findings.extend(lab_faults(slot, &status.lab_faults, &status.lab_remedies));
         }
+        findings.extend(self.stalled_followers());
         findings.extend(self.mixed_profiles());
         findings.extend(self.kafka_outage());
         match self.view.leader {

@@ -37,6 +37,23 @@ fn all_is_well() {
 }
 
 #[test]
+fn a_wait_in_vain_has_the_worst_level() {
+    let (leader, follower) = (status(1, "leader", Some(1)), status(2, "follower", Some(1)));
+    let stalled =
+        |of: &StatusResponse| up(StatusResponse { commit_stalled_ms: 6_000, ..of.clone() });
+    let corrupt = up(StatusResponse { unrepairable_index: 7, ..follower.clone() });
+    for (reports, level, text) in [
+        (vec![up(leader.clone()), corrupt], NO_QUORUM, "tercet recover"),
+        (vec![stalled(&leader), up(follower.clone())], NO_QUORUM, "MTU"),
+        (vec![stalled(&follower)], NO_QUORUM, "has seen no commit for 6 s"),
+        (vec![up(leader), stalled(&follower)], DEGRADED, "n2 has seen no commit"),
+    ] {
+        let said = explain(&reports);
+        assert!(said.level == level && format!("{said:?}").contains(text), "{said:?}");
+    }
+}
+
+#[test]
 fn one_node_down_is_degraded_and_named() {
     let mut leader = status(1, "leader", Some(1));
     leader.peers[0].reachable = false;

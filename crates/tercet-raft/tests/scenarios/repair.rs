@@ -261,8 +261,9 @@ fn all_copies_damaged() {
             assert!(commit(&net, slot) < index, "n{slot}");
             gave_up += net.count(slot, |e| e.kind() == "repair_given_up");
         }
-        assert!(gave_up > 0);
+        assert_eq!(gave_up > 0, count > 1, "a leader gives way only if another node could lead");
         let leader = net.leader().unwrap_or(1);
+        assert_eq!(net.raft(leader).unrepairable(), Some(Index(index)));
         let status = faulty(&net, leader);
         let others: Vec<u8> = (1..=count).filter(|slot| *slot != leader).collect();
         assert_eq!((status.len(), status[0].pos.index), (1, Index(index)));

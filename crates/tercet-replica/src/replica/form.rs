@@ -1,6 +1,6 @@
 //! Forming a cluster, and leaving it when it has another generation.
 
-use tercet_raft::{Incarnation, NodeId, Time};
+use tercet_raft::{Incarnation, NodeId, Profile, Time};
 use tercet_wal::Disk;
 
 use super::{LEADERLESS_TIMEOUTS, LOST_DIR, Phase, Replica};
@@ -26,10 +26,19 @@ impl<D: Disk> Replica<D> {
     ) -> Result<(), Fatal> {
         let Phase::Running(log) = &mut self.phase else { return Ok(()) };
         let (own, raft) = (&self.identity, &log.raft);
-        let core = |begins: &Generation| CoreView {
-            is_in_touch: raft.is_in_touch(),
-            hard_state: raft.hard_state(),
-            ahead: raft.count_after(begins.floor()),
+        // A leader that cannot commit must not undo a recovery. The paper's commits nothing unasked.
+        let commits = raft.committed_own_term()
+            || self.config.profile == Profile::Paper && !raft.is_blocked_by_damage();
+        let core = |begins: &Generation| {
+            let floor = begins.floor();
+            // A recovery from this directory would cut the log at the same place.
+            let is_cut =
+                raft.term_at(floor.index) == Some(floor.term) && raft.is_faulty(floor.index.next());
+            CoreView {
+                is_in_touch: raft.is_in_touch() && commits,
+                hard_state: raft.hard_state(),
+                ahead: if is_cut { 0 } else { raft.count_after(floor) },
+            }
         };
         match message {
             FormMessage::Ask { round, begins } => {

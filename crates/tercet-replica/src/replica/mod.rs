@@ -44,7 +44,7 @@ pub use self::claims::Introduction;
 use self::encoder::Encoder;
 pub use self::jobs::{CompletedJob, PendingJob};
 pub(crate) use self::members::PeerAddresses;
-use self::open::LOST_DIR;
+pub(crate) use self::open::LOST_DIR;
 pub use self::read::{CommittedEntries, FoundRecords, PendingRecords};
 pub use self::reading::{Reading, RecordPage, Start};
 use self::refusals::{FIRST_BARRIER, Refusals};
@@ -498,6 +498,11 @@ impl<D: Disk> Replica<D> {
                 self.step(now, input, Incoming::default())
             }
         }
+    }
+
+    /// Returns the lowest index that a confirmed read barrier waits for this node to apply.
+    pub fn awaited_by_reads(&self) -> Option<u64> {
+        self.log()?.waiters.first_barrier()
     }
 
     /// Transfers leadership to a node, or to the active peer with the most up-to-date log if `to`

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use tercet_raft::{Config, Incarnation, Index, LogPos, NodeId, NodeSet, Profile, Raft, Time};
-use tercet_wal::{Disk, DiskFile, Entry, Recovered, Wal, WalError};
+use tercet_wal::{Batch, Disk, DiskFile, Entry, Recovered, TornEntries, Wal, WalError};
 
 use super::claims::read_mark;
 use super::encoder::Encoder;
@@ -21,7 +21,7 @@ use super::{FILES_INTERVAL, Log, Phase, Replica};
 use crate::client::Revocations;
 use crate::config::ReplicaConfig;
 use crate::content::{
-    KIND_MEMBER, KIND_READMIT, KIND_REVOKE, KIND_TRIM, check_known, is_known, kind_of,
+    KIND_MEMBER, KIND_NOOP, KIND_READMIT, KIND_REVOKE, KIND_TRIM, check_known, is_known, kind_of,
 };
 use crate::dedup::{Checkpoint, KEPT_MS, LoggedRequest};
 use crate::error::{OpenError, Unsupported, io};
@@ -41,7 +41,7 @@ use crate::version::PeerVersions;
 const READ_BYTES: u64 = 4 << 20;
 /// The directory for the files of a node that lost its state. They are kept for people, and no node
 /// reads them.
-pub(super) const LOST_DIR: &str = "lost";
+pub(crate) const LOST_DIR: &str = "lost";
 
 impl<D: Disk> Replica<D> {
     /// Opens a node's directory. It may be new, or intact, or the node may have lost its state.
@@ -118,6 +118,9 @@ impl<D: Disk> Replica<D> {
         let is_member = matches!(identity.state, IdentityState::Voter | IdentityState::Quarantined)
             && identity.cluster_id.is_some();
         if identity.state == IdentityState::Survivor {
+            if cfg!(not(target_family = "wasm")) {
+                crate::recover::finish_cut(&mut disk, &config.wal)?;
+            }
             // The cluster is to begin again from this log. If the log is not intact, an operator
             // has to choose another survivor.
             let (mut wal, _) = Wal::open(&mut disk, config.wal.clone())?;
@@ -337,14 +340,8 @@ impl<D: Disk> Replica<D> {
         let table = head.as_ref().map(|head| head.table.clone()).unwrap_or_default();
         let changes = log.recall(now, checkpoint, head, &recovered.marks)?;
         let faulty: BTreeSet<Index> = log.wal.faulty().map(|(index, _)| Index(index)).collect();
-        if let Some(first) = faulty.first() {
-            self.effects.push_back(Effect::warning(format!(
-                "the log is damaged on this disk ({}, from entry {first} on): asking the others \
-                 for a copy",
-                entries(faulty.len())
-            )));
-        }
-        let marks = recovered.marks;
+        let (first_faulty, torn, marks) =
+            (faulty.first().copied(), recovered.torn_entries, recovered.marks);
         let recovered = tercet_raft::Recovered {
             hard_state: tercet_raft::HardState {
                 term: tercet_raft::Term(recovered.hard_state.term),
@@ -361,6 +358,30 @@ impl<D: Disk> Replica<D> {
             first_question: self.first_question,
         };
         log.raft = Raft::new(self.raft_config(), recovered, now);
+        if let Some(torn) =
+            torn.filter(|torn| log.may_drop(*torn, self.identity.generation.floor()))
+        {
+            log.wal.stage(Batch { truncate_from: Some(torn.first), ..Batch::default() });
+            log.wal.commit(&mut self.disk)?;
+            drop(log);
+            let text = format!(
+                "the log ended in a write that was cut short and never acknowledged: it is dropped from entry {} on",
+                torn.first
+            );
+            self.effects.push_back(Effect::notice(Level::Info, NoticeKind::TornTail, text));
+            let reopened = Wal::open(&mut self.disk, self.config.wal.clone())?;
+            return self.run(reopened, now);
+        }
+        if let Some(first) = first_faulty {
+            let next = match log.raft.member_count() {
+                1 => "see tercet explain",
+                _ => "asking the others for a copy",
+            };
+            self.effects.push_back(Effect::warning(format!(
+                "the log is damaged on this disk ({}, from entry {first} on): {next}",
+                entries(log.raft.faulty_count())
+            )));
+        }
         log.open_streams(&mut self.disk, catalog, &marks);
         log.check_free_space(&self.disk, &mut self.effects);
         self.phase = Phase::Running(Box::new(log));
@@ -395,6 +416,18 @@ impl<D: Disk> Replica<D> {
 }
 
 impl<D: Disk> Log<D> {
+    /// Returns whether this node has no peer to ask about torn entries, and can prove that no client got an
+    /// answer for them. That `values.log` lacks them proves nothing: it is written after the answer.
+    fn may_drop(&self, TornEntries { first, is_unsynced }: TornEntries, floor: LogPos) -> bool {
+        let is_noop = |index| self.wal.header(index).is_ok_and(|header| header.kind == KIND_NOOP);
+        // A corrupt entry that changes the members could hide a peer.
+        let is_only_damage = self.wal.faulty().next().is_some_and(|(index, _)| index == first);
+        self.raft.member_count() == 1
+            && is_only_damage
+            && first > floor.index.0
+            && (is_unsynced || (first..=self.wal.last_index()).all(is_noop))
+    }
+
     /// Reads the part of the log that must be known at the start. The changes of the members are
     /// returned, and the requests of the newest entries are added to the table. `head` is what is known of
     /// the trimmed entries. `marks` has the index and kind of each entry without records.

@@ -131,6 +131,10 @@ impl Waiters {
         self.barriers.entry(index).or_default().push(tag);
     }
 
+    pub(super) fn first_barrier(&self) -> Option<u64> {
+        self.barriers.keys().next().copied()
+    }
+
     /// Answers the read barriers that wait for an index up to `applied`.
     pub(super) fn answer_barriers(&mut self, applied: u64, effects: &mut VecDeque<Effect>) {
         let later = self.barriers.split_off(&(applied + 1));

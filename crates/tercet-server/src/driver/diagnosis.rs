@@ -58,6 +58,7 @@ impl Driver<'_> {
         }
         self.diagnosis_due = Some(now + EVERY);
         self.tell_of_standstill(now);
+        self.note_stalls(now);
         self.local.introduction.replace(self.replica.introduction());
         let status = self.status();
         let (refuses_records, generation) = (status.refuses_records, status.generation);
@@ -73,6 +74,8 @@ impl Driver<'_> {
             Some(said.summary.clone())
         } else if raft.is_some_and(|raft| raft.role() == RoleKind::Quarantined) {
             Some("this node is not readmitted yet".to_owned())
+        } else if self.are_reads_stalled() {
+            Some("this node is too far behind the leader to answer reads".to_owned())
         } else {
             is_stalled.then(|| "the disk of this node takes no writes".to_owned())
         };

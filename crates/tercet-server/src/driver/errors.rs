@@ -114,6 +114,11 @@ impl Driver<'_> {
                 error.retry_after_ms = Some(1000);
                 error
             }
+            SubmitError::Repairing | SubmitError::CatchingUp
+                if let Some(error) = self.unrepairable_error() =>
+            {
+                error
+            }
             SubmitError::Repairing => {
                 let why = "a part of the leader's log is damaged and being fetched from the others: \
                            try again later";

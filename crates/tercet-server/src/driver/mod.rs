@@ -19,6 +19,7 @@ mod kafka;
 mod notes;
 mod peers;
 mod reads;
+mod stalls;
 mod streams;
 mod transfers;
 mod upgrade;
@@ -164,6 +165,7 @@ struct Driver<'a> {
     diagnosis_due: Option<Instant>,
     /// Whether the cluster fails to begin, although all nodes have met.
     standstill: diagnosis::Standstill,
+    stalls: stalls::Stalls,
     /// The receivers of the answers to submits, by tag, each with the number of its records.
     replies: BTreeMap<u64, (ReplyTo, usize)>,
     /// The receivers of the answers to read barriers, by tag.
@@ -263,6 +265,7 @@ pub(crate) async fn run(
         forms_with: BTreeMap::new(),
         diagnosis_due: None,
         standstill: diagnosis::Standstill::No,
+        stalls: stalls::Stalls::default(),
         forwarded_transfers: BTreeMap::new(),
         local,
         replies: BTreeMap::new(),

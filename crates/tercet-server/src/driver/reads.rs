@@ -45,6 +45,10 @@ impl BarrierWaiter {
 
 impl Driver<'_> {
     pub(super) fn read_barrier(&mut self, awaiting: BarrierWaiter) -> Result<(), Fatal> {
+        if let Some(error) = self.blocked_by_damage() {
+            awaiting.fail(error);
+            return Ok(());
+        }
         if self.leads()
             && let Some(error) = self.needs_a_record()
         {
@@ -105,6 +109,9 @@ impl Driver<'_> {
     }
 
     pub(super) fn read(&self, range: Range, reply: ReadReply) {
+        if let Some(error) = self.blocked_by_damage() {
+            return reply.send(Err(error));
+        }
         let limit = usize::try_from(range.limit).unwrap_or(usize::MAX);
         let bytes_max = usize::try_from(range.bytes_max).unwrap_or(usize::MAX);
         let Range { source, start, .. } = range;

@@ -122,7 +122,7 @@ impl Driver<'_> {
         } else if self.leads() && !self.replica.full_peers().is_empty() {
             problems.push(format!("{}: the others take the records", self.full_disks()));
         }
-        problems.extend(damage(&raft.faulty));
+        problems.extend(damage(&raft.faulty, self.stalls.unrepairable.is_some()));
         problems.extend(self.replica.streams_problem());
         if let Some(SlowDisk { usual, latest }) = status.slow_disk {
             problems.push(format!(
@@ -225,8 +225,8 @@ impl Driver<'_> {
             could_form: self.could_form(),
             has_cluster_id: self.local.has_cluster_id,
             unwritable: status.is_unwritable,
-            unrepairable_index: 0,
-            commit_stalled_ms: 0,
+            unrepairable_index: self.stalls.unrepairable.map_or(0, |index| index.0),
+            commit_stalled_ms: self.commit_stalled_ms(),
             cluster_version: self.replica.versions().cluster,
             cluster_version_max: self.replica.versions().program,
             kafka_address: self.local.kafka_address.clone(),
@@ -279,7 +279,7 @@ pub(super) fn unformed(status: &ReplicaStatus) -> String {
 }
 
 /// Describes the corrupt entries of this node's log. Returns `None` if no entry is corrupt.
-fn damage(faulty: &[FaultyEntry]) -> Option<String> {
+fn damage(faulty: &[FaultyEntry], is_unrepairable: bool) -> Option<String> {
     let first = faulty.first()?;
     let LogPos { term, index } = first.pos;
     let nodes = |nodes: NodeSet| {
@@ -293,12 +293,14 @@ fn damage(faulty: &[FaultyEntry]) -> Option<String> {
     if !first.absent_on.is_empty() {
         text.push_str(&format!(", and {} never had it", nodes(first.absent_on)));
     }
-    if first.damaged_on.is_empty() {
+    if is_unrepairable {
+        // The summary of the diagnosis has the way out.
+    } else if first.damaged_on.is_empty() && first.absent_on.is_empty() {
         text.push_str(": it is being fetched from the others");
     } else {
         text.push_str(
             ": it can be repaired only from a node with a whole copy; start those that are down, \
-             and delete no directory",
+             and delete no directory. If they are lost for good, see `tercet recover --from DIR`",
         );
     }
     if faulty.len() > 1 {

@@ -77,6 +77,17 @@ pub struct TornTail {
     pub bytes: u64,
 }
 
+/// Entries of the last frame that lack a sector. A crash during the write leaves that, and so can a disk
+/// that fails later. They stay in the log as faulty entries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TornEntries {
+    /// The index of the first one.
+    pub first: u64,
+    /// Whether a descriptor of the frame was never written, too. One fault cannot hit both places, so
+    /// the frame was not synced.
+    pub is_unsynced: bool,
+}
+
 /// The state of a log when it was opened.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovered {
@@ -90,6 +101,8 @@ pub struct Recovered {
     pub last_index: u64,
     /// The interrupted write that was discarded, if there was one. It was never acknowledged.
     pub torn_tail: Option<TornTail>,
+    /// The entries of the last frame that look as if a crash had interrupted their write.
+    pub torn_entries: Option<TornEntries>,
 }
 
 /// The end of a segment that is not the newest one.

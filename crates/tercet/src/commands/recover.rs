@@ -1,5 +1,6 @@
 //! `tercet recover`: recovers a cluster from the directory of one node, after a majority of the
-//! nodes is lost (docs/rejoin.md). It shows what will be lost, and asks for confirmation.
+//! nodes or all copies of an entry are lost (docs/rejoin.md). It shows what will be lost,
+//! and asks for confirmation.
 
 use std::io::{BufRead as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -65,8 +66,16 @@ pub(crate) fn run(
             "node": identity.node.slot(), "cluster_name": identity.cluster_name,
             "generation": number, "origin_id": format!("{id:032x}"),
         });
-        if let Some(Survey { hard_state, last, last_seq, committed_seq, members, losses, .. }) =
-            found
+        if let Some(Survey {
+            hard_state,
+            last,
+            last_seq,
+            committed_seq,
+            members,
+            losses,
+            damage,
+            ..
+        }) = found
         {
             let loss = |StreamLoss { stream, had, kept }: &StreamLoss| {
                 json!({
@@ -75,6 +84,7 @@ pub(crate) fn run(
                 })
             };
             value["stream_losses"] = losses.iter().map(loss).collect();
+            value["damage"] = damage.into();
             value["term"] = hard_state.term.into();
             value["last_index"] = last.index.0.into();
             value["last_seq"] = last_seq.into();
@@ -82,6 +92,11 @@ pub(crate) fn run(
             value["members"] = members.iter().map(|member| member.node.slot()).collect();
         }
         output::line(value.to_string())?;
+    } else if identity.plan.members.is_empty() {
+        output::line(format!(
+            "\ndone: {} holds the log of generation {number}. Start it.",
+            identity.node
+        ))?;
     } else {
         let names: Vec<String> =
             identity.plan.without.iter().map(|node| node.to_string()).collect();
@@ -120,6 +135,8 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
         members,
         has_streams,
         losses,
+        damage,
+        is_from_lost,
     } = found;
     let (node, number) = (identity.node, identity.generation.number.max(1));
     let vote = hard_state.vote.map_or("nobody".to_owned(), |vote| format!("n{vote}"));
@@ -136,7 +153,13 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
         format!("log          up to entry {}, which is of term {}", last.index, last.term),
         format!("records      {last_seq}{of}, of which {committed_seq} are known to be committed"),
     ];
-    if identity.state == IdentityState::Quarantined {
+    lines.extend(damage.iter().map(|damage| format!("damage       {damage}")));
+    if *is_from_lost {
+        lines.push(
+            "state        lost once, and nothing received since: this is the old log, from lost/"
+                .to_owned(),
+        );
+    } else if identity.state == IdentityState::Quarantined {
         lines.push(
             "state        lost once: it holds what a leader has sent it since, and may lack much"
                 .to_owned(),
@@ -144,6 +167,12 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
     }
     lines.push(String::new());
     lines.push(format!("If this log goes on as generation {}:", number + 1));
+    if damage.is_some() {
+        lines.push(format!(
+            "- it is CUT after entry {}, at the damage. To keep the bytes after it, copy the directory first;",
+            last.index
+        ));
+    }
     if committed_seq < last_seq {
         lines.push(format!(
             "- records {} to {last_seq} stay, whether they were acknowledged or not;",
@@ -176,7 +205,7 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
     if !others.is_empty() {
         lines.push(format!( "- the others ({}) take part as new nodes: what their directories hold is moved to lost/, unless it is more \
          than what is here. Such a node waits until you have moved its directory away. If a majority \
-         of them still has a leader, nothing begins, and it is this log that goes to lost/.",
+         of them still has a leader that commits, nothing begins, and it is this log that goes to lost/.",
         others.join(", ") ));
     }
     if members.iter().any(|member| member.node == node && member.state == SlotState::Learner) {
@@ -194,6 +223,9 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
             "- those left out ({}) are not asked, and are no members any more.",
             names.join(", ")
         ));
+    }
+    if members.len() == 1 {
+        return lines;
     }
     lines.push(
         "Compare first: of the directories that are left, the one with the highest term of its last \

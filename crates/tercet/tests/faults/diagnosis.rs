@@ -1,5 +1,9 @@
 //! The probes, the metrics and `explain` must agree, and tell the truth.
 
+use std::os::unix::fs::FileExt as _;
+
+use anyhow::Context as _;
+
 use crate::operator::{Running, add, at, gets, on_nodes, says, soon};
 use crate::{has, is_root, not_run};
 
@@ -44,4 +48,52 @@ fn probes_fail_while_the_driver_is_stuck() {
         gets(&address, "/metrics", 200, "tercet_health_level 3")?;
         soon(|| gets(&address, "/readyz", 200, "ok"))
     });
+}
+
+/// The last record is torn on a majority, and the other node lacks it.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_torn_write_has_a_way_out() {
+    for (all, torn) in [(&[1][..], &[1][..]), (&[1, 2, 3], &[1, 2])] {
+        on_nodes("a_torn_write_has_a_way_out", (all.len(), 0), &[], |cluster, _| {
+            cluster.start_all()?;
+            cluster.await_leader()?;
+            let (nodes, last) = (at(cluster, all), "x".repeat(2000));
+            says(&format!("submit kept {nodes}"), 0, "")?;
+            says(&format!("read {}", at(cluster, &[all.len()])), 0, "kept")?;
+            all[torn.len()..].iter().try_for_each(|id| cluster.kill(*id))?;
+            says(&format!("submit {last} {}", at(cluster, torn)), 0, "")?;
+            for id in torn {
+                cluster.kill(*id)?;
+                let path = cluster.data(*id).join("wal/00000001.seg");
+                let found =
+                    std::fs::read(&path)?.windows(2000).position(|it| it == last.as_bytes());
+                let sector = found.context("the record is there")?.next_multiple_of(512);
+                std::fs::File::options()
+                    .write(true)
+                    .open(path)?
+                    .write_all_at(&[0; 512], sector as u64)?;
+                std::fs::remove_file(cluster.data(*id).join("values.log"))?;
+            }
+            cluster.start_all()?;
+            let way_out = "tercet recover --from DIR --accept-loss";
+            soon(|| says(&format!("explain {nodes}"), 3, way_out))?;
+            for id in all {
+                let why = if torn.contains(id) { way_out } else { "has seen no commit" };
+                soon(|| gets(&cluster.address(*id), "/readyz", 503, why))?;
+            }
+            gets(&cluster.address(1), "/v1/records?consistency=local", 429, way_out)?;
+            all.iter().try_for_each(|id| cluster.kill(*id))?;
+            let from = cluster.data(1);
+            says(
+                &format!("recover --from={} --accept-loss --yes", from.display()),
+                0,
+                "it is CUT",
+            )?;
+            cluster.start_all()?;
+            says(&format!("submit next --timeout=60s {nodes}"), 0, "")?;
+            anyhow::ensure!(!says(&format!("read {nodes}"), 0, "kept")?.contains("xxx"));
+            soon(|| says(&format!("explain {nodes}"), 0, "healthy")).map(drop)
+        });
+    }
 }

@@ -2,12 +2,16 @@
 //!
 //! Nobody can know then what the lost nodes had acknowledged, so no node starts a recovery by
 //! itself. An operator decides on it (`tercet recover`), for one directory that no process is
-//! using. The log does not change. One store of the identity makes the node the *survivor* of the
-//! next generation (docs/rejoin.md, "When more than a minority is lost").
+//! using. One store of the identity makes the node the *survivor* of the next generation
+//! (docs/rejoin.md, "When more than a minority is lost"). The log changes only if it is damaged.
+
+mod cut;
 
 use tercet_raft::{Incarnation, LogPos, NodeSet, SlotState};
-use tercet_wal::{Disk, Entry, HardState, Wal, WalError, WalOptions};
+use tercet_wal::{Disk, DryRun, Entry, HardState, Wal, WalError, WalOptions};
 
+use self::cut::Source;
+pub(crate) use self::cut::finish as finish_cut;
 use crate::content::{KIND_MEMBER, KIND_READMIT};
 use crate::identity::{
     Generation, Identity, IdentityError, IdentityState, Migration, Recovery, RecoveryPlan,
@@ -44,6 +48,10 @@ pub struct Survey {
     /// The streams that lose records which this directory knows to have been committed. Its node had not
     /// received all copies of their old records.
     pub losses: Vec<StreamLoss>,
+    /// The damage at which a recovery cuts the log. The other fields describe what is left then.
+    pub damage: Option<String>,
+    /// Whether this is the log in `lost/`. The node has received no entry since it set that aside.
+    pub is_from_lost: bool,
 }
 
 /// The reason why a cluster cannot be recovered from a directory.
@@ -70,14 +78,16 @@ pub enum RecoverError {
     )]
     NotMigrated,
     /// The log cannot be read.
-    #[error("the log here is not whole ({0}): recover from another directory")]
+    #[error(
+        "the log here cannot be used ({0}): recover from another directory, or restore a backup"
+    )]
     Log(WalError),
     /// The file system failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
-/// Reads the contents of a directory that no process is using.
+/// Reads the contents of a directory that no process is using, and changes nothing.
 ///
 /// # Errors
 /// Returns the reason if the cluster cannot be recovered from this directory.
@@ -102,7 +112,25 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
             return Err(RecoverError::NeverMember);
         }
     }
-    let (wal, recovered) = Wal::open(disk, options).map_err(RecoverError::Log)?;
+    let own = survey_log(&mut DryRun::of(disk), &options, identity.clone(), Source::Own);
+    let is_empty = disk.list("wal")?.is_empty()
+        || own.as_ref().is_ok_and(|own| own.last.index.0 == 0 && own.damage.is_none());
+    if identity.state == IdentityState::Quarantined && is_empty {
+        return survey_log(&mut DryRun::of(disk), &options, identity, Source::Lost).or(own);
+    }
+    own
+}
+
+/// Cuts a log as a recovery would, and reads it.
+fn survey_log<D: Disk>(
+    disk: &mut DryRun<'_, D>,
+    options: &WalOptions,
+    identity: Identity,
+    source: Source,
+) -> Result<Survey, RecoverError> {
+    cut::begin(disk, Some(source))?;
+    let damage = cut::finish(disk, options).map_err(RecoverError::Log)?;
+    let (wal, recovered) = Wal::open(disk, options.clone()).map_err(RecoverError::Log)?;
     let head = trimmed_head(&wal).map_err(RecoverError::Log)?;
     let first_seq = head.as_ref().map_or(1, |head| head.next_seq);
     let has_streams = head.as_ref().is_some_and(|head| head.catalog.is_some())
@@ -152,6 +180,8 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
         committed_seq,
         members,
         has_streams,
+        damage,
+        is_from_lost: source == Source::Lost,
         losses: salvage(&wal)
             .map_err(RecoverError::Log)?
             .map(|found| found.losses)
@@ -184,12 +214,13 @@ pub fn recover_without<D: Disk>(
     incarnation: Incarnation,
     without: NodeSet,
 ) -> Result<Identity, RecoverError> {
-    let Survey { mut identity, last, members, .. } = match survey(disk, options) {
-        Err(RecoverError::Already { .. }) if !without.is_empty() => {
-            return leave_out(disk, without);
-        }
-        found => found?,
-    };
+    let Survey { mut identity, last, members, damage, is_from_lost, .. } =
+        match survey(disk, options.clone()) {
+            Err(RecoverError::Already { .. }) if !without.is_empty() => {
+                return leave_out(disk, without);
+            }
+            found => found?,
+        };
     // A founder's file once had all founders, so it lacks one only on purpose.
     let is_founder = |node| identity.members.contains_key(&node);
     let others = || members.iter().filter(|member| member.node != identity.node);
@@ -212,7 +243,10 @@ pub fn recover_without<D: Disk>(
     identity.members.clear();
     identity.incarnation = incarnation;
     identity.state = IdentityState::Survivor;
+    identity.has_remains = false;
+    cut::begin(disk, if is_from_lost { Some(Source::Lost) } else { damage.map(|_| Source::Own) })?;
     identity.store(disk, count + 1).map_err(no_identity)?;
+    cut::finish(disk, &options).map_err(RecoverError::Log)?;
     Ok(identity)
 }
 

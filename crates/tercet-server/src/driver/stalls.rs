@@ -1,0 +1,117 @@
+//! Notices that a node waits in vain although it has a leader: for the copy of a corrupt entry, for a
+//! commit, or for the entries that a read needs. Heartbeats pass in all these cases.
+
+use std::time::{Duration, Instant};
+
+use tercet_client::explain::no_intact_copy;
+use tercet_client::{ApiError, Outcome, Reason};
+use tercet_raft::{Index, Profile, RoleKind};
+
+use super::Driver;
+
+/// A wait for a commit or for entries is a stall after this time.
+const STALL: Duration = Duration::from_secs(5);
+
+/// The index that is waited at, and for how long.
+#[derive(Debug, Default)]
+struct Wait(Option<(u64, Duration)>);
+
+impl Wait {
+    fn note(&mut self, index: Option<u64>, elapsed: Duration) {
+        let same = self.0.filter(|(old, _)| Some(*old) == index);
+        self.0 =
+            index.map(|index| (index, same.map_or(Duration::ZERO, |(_, waited)| waited + elapsed)));
+    }
+
+    /// Returns how long the wait has lasted, if it is still at this index and is a stall.
+    fn stalled_at(&self, index: u64) -> Option<Duration> {
+        self.0.filter(|(at, waited)| *at == index && *waited >= STALL).map(|(_, waited)| waited)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Stalls {
+    /// A corrupt entry of which no member has an intact copy.
+    pub(super) unrepairable: Option<Index>,
+    commit: Wait,
+    reads: Wait,
+    noted_at: Option<Instant>,
+}
+
+impl Driver<'_> {
+    pub(super) fn note_stalls(&mut self, now: Instant) {
+        let Some(raft) = self.replica.raft() else {
+            self.stalls = Stalls::default();
+            return;
+        };
+        // The core forgets the answers of its peers at each election.
+        let known = self.stalls.unrepairable.filter(|index| raft.is_faulty(*index));
+        self.stalls.unrepairable = known.or_else(|| raft.unrepairable());
+        // Full and slow disks have their own diagnoses.
+        let has_space = !self.replica.alarms().disk_full;
+        let waits = match raft.role() {
+            RoleKind::Leader => raft.commit() < raft.durable() && raft.last().term == raft.term(),
+            RoleKind::Quarantined => false,
+            RoleKind::Follower | RoleKind::PreCandidate | RoleKind::Candidate => {
+                self.local.profile == Profile::Modern && !raft.committed_own_term()
+            }
+        };
+        // Neither the time without a leader counts, nor a long pause of this process.
+        let before = self.stalls.noted_at.replace(now).filter(|_| raft.live_leader().is_some());
+        let elapsed =
+            before.map_or(Duration::ZERO, |before| now.duration_since(before).min(STALL / 5));
+        self.stalls.commit.note((waits && has_space).then_some(raft.commit().0), elapsed);
+        self.stalls.reads.note(self.replica.awaited_by_reads().filter(|_| has_space), elapsed);
+    }
+
+    /// Returns for how many milliseconds commits have been stalled, or 0.
+    pub(super) fn commit_stalled_ms(&self) -> u64 {
+        let waited =
+            self.replica.raft().and_then(|raft| self.stalls.commit.stalled_at(raft.commit().0));
+        waited.map_or(0, |waited| u64::try_from(waited.as_millis()).unwrap_or(u64::MAX))
+    }
+
+    pub(super) fn are_reads_stalled(&self) -> bool {
+        self.replica
+            .awaited_by_reads()
+            .is_some_and(|index| self.stalls.reads.stalled_at(index).is_some())
+    }
+
+    /// Returns the error for a request that needs an entry of which no intact copy is left.
+    pub(super) fn unrepairable_error(&self) -> Option<ApiError> {
+        let mut error =
+            ApiError::new(Reason::Overloaded, no_intact_copy(self.stalls.unrepairable?.0));
+        error.retry_after_ms = Some(1000);
+        Some(error.with_outcome(Outcome::NotAppended))
+    }
+
+    /// Returns that error if the entry keeps this node from applying its log. A read would wait for
+    /// ever, or find an empty log.
+    pub(super) fn blocked_by_damage(&self) -> Option<ApiError> {
+        let is_blocked = self.stalls.unrepairable?.0 > self.replica.catalog_index();
+        self.unrepairable_error().filter(|_| is_blocked)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_wait_at_one_index_is_a_stall() {
+        let mut wait = Wait::default();
+        let steps = [
+            (Some(1), None),
+            (Some(2), None),
+            (Some(2), None),
+            (Some(2), Some(6)),
+            (None, None),
+            (Some(2), None),
+        ];
+        for (index, stalled) in steps {
+            wait.note(index, Duration::from_secs(3));
+            assert_eq!(wait.stalled_at(2), stalled.map(Duration::from_secs));
+            assert_eq!(wait.stalled_at(3), None);
+        }
+    }
+}

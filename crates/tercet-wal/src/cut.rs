@@ -1,0 +1,112 @@
+//! Cuts a log at its first damage, and keeps all before it. That can lose acknowledged entries, so
+//! only an operator asks for it.
+
+use std::io;
+
+use crate::disk::{Disk, DiskFile};
+use crate::entry_range::read_full;
+use crate::format::{SEAL_OFFSET, SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::head::Head;
+use crate::recover::segment_numbers;
+use crate::wal::{
+    Batch, FOLDER, Wal, WalError, WalOptions, io_error, segment_name, to_usize, write_over,
+};
+
+/// The size of the entries that are read at a time, in bytes.
+const READ_BYTES: u64 = 4 << 20;
+
+/// Makes a log whole. Returns the damage at which it was cut, or `None` if it had none. After a crash,
+/// another call finishes the work.
+///
+/// # Errors
+/// Returns the damage if nothing before it is a log, or the file system's error.
+pub fn cut_at_damage<D: Disk>(
+    disk: &mut D,
+    options: &WalOptions,
+) -> Result<Option<String>, WalError> {
+    let mut found = Vec::new();
+    loop {
+        let error = match cut_entries(disk, options) {
+            Ok(damage) => return Ok(damage.or(found.pop())),
+            // The same error again means that the last step did not help.
+            Err(error) if found.contains(&error.to_string()) => return Err(error),
+            Err(error) => error,
+        };
+        let first = Head::load(disk)?.map_or(1, |(_, segment)| segment.number);
+        let numbers = segment_numbers(disk)?;
+        let (number, offset) = if let WalError::Corrupt { segment, offset, .. } = &error {
+            (numbers.iter().copied().find(|number| segment_name(*number) == *segment), *offset)
+        } else if let WalError::Missing { .. } = error {
+            ((first..=u32::MAX).find(|number| !numbers.contains(number)), 0)
+        } else {
+            return Err(error);
+        };
+        if let Some(number) = number {
+            cut_files(disk, (first, &numbers), number, offset).map_err(io_error("cut", FOLDER))?;
+        }
+        found.push(error.to_string());
+    }
+}
+
+/// Reads a log that opens, and truncates it at the first corrupt entry.
+fn cut_entries<D: Disk>(disk: &mut D, options: &WalOptions) -> Result<Option<String>, WalError> {
+    let (mut wal, _) = Wal::open(disk, options.clone())?;
+    let (mut next, last) = (wal.first_index(), wal.last_index());
+    while next <= last {
+        match wal.read(next, last, READ_BYTES) {
+            Err(WalError::Faulty { index, .. }) => {
+                wal.stage(Batch { truncate_from: Some(index), ..Batch::default() });
+                wal.commit(disk)?;
+                return Ok(Some(format!("entry {index} of {last} is corrupt")));
+            }
+            read => next += read?.len() as u64,
+        }
+    }
+    Ok(None)
+}
+
+/// Removes what keeps a log from opening at this offset of the segment `number`. `first` is the first of
+/// the `numbers` that the log needs.
+fn cut_files<D: Disk>(
+    disk: &mut D,
+    (first, numbers): (u32, &[u32]),
+    number: u32,
+    offset: u64,
+) -> io::Result<()> {
+    let file = disk.open(&segment_name(number))?;
+    let header = file.as_ref().and_then(header_of).filter(|header| header.number == number);
+    let last = match (&file, header) {
+        // The frames may all be there. The next opening shows where they end.
+        (Some(file), Some(header)) if file.len()? != header.bytes => {
+            unseal(file)?;
+            return file.set_len(header.bytes).and_then(|()| file.sync());
+        }
+        _ if offset > 0 => number,
+        _ if number > first => number - 1,
+        _ => return Ok(()),
+    };
+    for later in numbers.iter().rev().take_while(|later| **later > last) {
+        disk.remove(&segment_name(*later))?;
+    }
+    disk.sync_dir(FOLDER)?;
+    let file = disk.open(&segment_name(last))?.ok_or(io::ErrorKind::NotFound)?;
+    if offset >= SEGMENT_HEADER_BYTES {
+        // This also erases the descriptors. An opening makes them again from the frames.
+        let length = file.len()?;
+        file.set_len(offset)?;
+        file.set_len(length)?;
+    }
+    unseal(&file)
+}
+
+fn header_of<F: DiskFile>(file: &F) -> Option<SegmentHeader> {
+    let mut bytes = vec![0; to_usize(SEAL_OFFSET)];
+    read_full(file, &mut bytes, 0).ok()?;
+    SegmentHeader::decode(&bytes).ok()
+}
+
+/// Erases the seal and the summary, so that an opening reads the segment and lets the log end in it.
+fn unseal<F: DiskFile>(file: &F) -> io::Result<()> {
+    write_over(file, &vec![0; to_usize(SEGMENT_HEADER_BYTES - SEAL_OFFSET)], SEAL_OFFSET)?;
+    file.sync()
+}
