@@ -91,7 +91,7 @@ fn a_torn_write_has_a_way_out() {
                 "it is CUT",
             )?;
             cluster.start_all()?;
-            says(&format!("submit next --timeout=60s {nodes}"), 0, "")?;
+            soon(|| says(&format!("submit next --timeout=60s {nodes}"), 0, ""))?;
             anyhow::ensure!(!says(&format!("read {nodes}"), 0, "kept")?.contains("xxx"));
             soon(|| says(&format!("explain {nodes}"), 0, "healthy")).map(drop)
         });
