@@ -2,15 +2,17 @@
 
 use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId};
-use tercet_replica::{IdentityState, recover, survey};
+use tercet_replica::{
+    Action, IdentityState, Operation, Reading, Retention, Start, Submit, recover, survey,
+};
 use tercet_sim::{Answer, World, WorldConfig};
 use tercet_wal::{CrashSurvival, Disk, DiskFile, MemDisk};
 
 use crate::recover::{check_goes_on, crash_all, make_survivor, start_all};
 use crate::scrub::place;
 use crate::support::{
-    await_leader, converged, for_seeds, formed, identity, node, read, run_ms, run_until,
-    submit_anywhere, value,
+    await_answer, await_leader, converged, for_seeds, formed, identity, node, read, run_ms,
+    run_until, submit_anywhere, value,
 };
 
 fn record(number: usize) -> Bytes {
@@ -201,4 +203,48 @@ fn a_recovery_keeps_all_before_the_damage() {
             }
         }
     }
+}
+
+/// The cut may fall before the copies of old records, or before the catalog of the head.
+#[test]
+fn streams_go_on_after_a_cut_anywhere_in_a_cleaned_log() {
+    let (id, mut keys, mut cuts) = (node(1), 0_u128.., 0);
+    let mut ask = |world: &mut World, stream: &str, action| {
+        let operations = vec![Operation::new(stream.parse().unwrap(), action)];
+        let request = World::request(keys.next().unwrap().into(), Vec::new());
+        run_ms(world, 30);
+        let op = world.submit_all(id, vec![Submit { operations, ..request }])[0];
+        let answer = await_answer(world, op);
+        assert!(matches!(answer, Answer::Submitted(_)), "{answer:?}");
+    };
+    let append = |value: Bytes| Action::Append { records: vec![value.into()], expect_next: None };
+    let (mut whole, _) = filled(1, 1, 0);
+    ask(&mut whole, "busy", Action::Create(Retention { records: Some(1), ..Retention::default() }));
+    for number in 1..=40 {
+        ask(&mut whole, "quiet", append(record(number)));
+        ask(&mut whole, "busy", append(vec![1; 60_000].into()));
+    }
+    assert!(whole.replica(id).unwrap().cleaning().relocated_bytes > 0);
+    crash_all(&mut whole);
+    for number in 1..=40 {
+        let (mut world, _) = filled(1, 1, 0);
+        crash_all(&mut world);
+        *world.disk(id) = whole.disk(id).after_crash(CrashSurvival::All);
+        tear(world.disk(id), &record(number));
+        let found = make_survivor(&mut world, id);
+        cuts += u32::from(!found.losses.is_empty());
+        start_all(&mut world);
+        check_goes_on(&mut world, 2, &[]).unwrap();
+        let name = "quiet".parse().unwrap();
+        let next = world.replica(id).unwrap().stream(&name).unwrap().next_seq;
+        ask(&mut world, "quiet", append(record(usize::try_from(next).unwrap())));
+        run_ms(&mut world, 500);
+        let reading = Reading::of(name, None, Start::First, usize::MAX, usize::MAX);
+        let page = world.replica(id).unwrap().read_page(reading).unwrap();
+        let is_told = found.losses.iter().any(|loss| loss.kept == (page.first_seq..next));
+        assert!(is_told || page.first_seq == 1 && next >= number as u64, "{number}: {found:?}");
+        let wanted = (page.first_seq..=next).map(|seq| Some(record(usize::try_from(seq).unwrap())));
+        assert!(page.records.into_iter().map(|it| it.value).eq(wanted), "{number}");
+    }
+    assert!(cuts > 0, "no cut fell before the catalog");
 }

@@ -6,6 +6,7 @@
 mod contradictions;
 mod crash;
 mod damage;
+mod dry_run;
 mod edges;
 mod file_disk;
 mod format;
