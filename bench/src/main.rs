@@ -10,6 +10,7 @@ mod backup;
 mod bad_days;
 mod catch_up;
 mod costs;
+mod crowds;
 mod failover;
 mod grow;
 mod kafka;
@@ -46,6 +47,9 @@ struct Args {
     /// Print each figure as a JSON object on a line of its own
     #[arg(long)]
     json: bool,
+    /// For `memory`: only the crowds whose names contain this
+    #[arg(long, default_value = "")]
+    crowd: String,
     #[command(flatten)]
     settings: Settings,
 }
@@ -119,6 +123,8 @@ enum Figure {
     KafkaFailover,
     /// The size of a log with a quiet stream and a busy one, next to its bound
     Cleaning,
+    /// Peak memory with 1,000 readers of large records, and with 48 writers of the most expensive requests
+    Memory,
 }
 
 impl Figure {
@@ -143,7 +149,7 @@ impl std::fmt::Display for Figure {
 }
 
 fn main() -> anyhow::Result<()> {
-    let Args { figures, json, settings } = Args::parse();
+    let Args { figures, json, crowd, settings } = Args::parse();
     output::choose(json);
     let program = settings.program()?;
     for figure in figures {
@@ -180,6 +186,7 @@ fn main() -> anyhow::Result<()> {
             Figure::Kafka => kafka::throughput(&program, &settings)?,
             Figure::KafkaFailover => kafka::failover(&program)?,
             Figure::Cleaning => streams::cleaning(&program, &settings)?,
+            Figure::Memory => crowds::memory(&program, &crowd)?,
             Figure::Against => against::against(&program, &settings)?,
         }
     }
@@ -348,8 +355,12 @@ fn rejoin(program: &Path, count: u64, bytes: usize) -> anyhow::Result<()> {
 
 /// Returns the resident memory of a process, in MiB.
 fn resident(pid: u32) -> anyhow::Result<u32> {
+    status_mib(pid, "VmRSS:")
+}
+
+fn status_mib(pid: u32, field: &'static str) -> anyhow::Result<u32> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).context("VmRSS")?;
+    let line = status.lines().find(|line| line.starts_with(field)).context(field)?;
     let kib: u32 = line.split_whitespace().nth(1).context("a number")?.parse()?;
     Ok(kib / 1024)
 }

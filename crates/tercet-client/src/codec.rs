@@ -2,6 +2,7 @@
 //! empty record takes two bytes on the wire, and over a hundred in memory.
 
 use std::any::TypeId;
+use std::ops::RangeInclusive;
 
 use bytes::Buf as _;
 use prost::Message;
@@ -10,12 +11,10 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
 use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
-use crate::v1;
+use crate::{ApiError, Reason, to_status, v1};
 
-/// The most appends, positions, trims, records and headers in one request.
+/// The most records and headers in one request.
 const PARTS_MAX: usize = 250_000;
-/// The fields that lead from a request to its appends, their records, and the headers of these.
-const NESTED_FIELDS: [u32; 3] = [1, 2, 3];
 
 #[derive(Debug)]
 pub(crate) struct Codec<T, U>(ProstCodec<T, U>);
@@ -53,10 +52,8 @@ impl<U: Message + Default + 'static> Decoder for CountingDecoder<U> {
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         let may_have_many = TypeId::of::<U>() == TypeId::of::<v1::AppendRequest>()
             && buffer.remaining() > 2 * PARTS_MAX;
-        if may_have_many && count_parts(buffer.chunk(), &NESTED_FIELDS) > PARTS_MAX {
-            let why =
-                format!("the request has more than {PARTS_MAX} records and headers: split it");
-            return Err(Status::out_of_range(why));
+        if may_have_many {
+            v1::AppendRequest::count_parts(buffer.chunk()).map_err(|error| to_status(&error))?;
         }
         self.0.decode(buffer)
     }
@@ -66,23 +63,47 @@ impl<U: Message + Default + 'static> Decoder for CountingDecoder<U> {
     }
 }
 
-/// Counts the repeated messages along a path of fields, as far as the bytes can be decoded.
-fn count_parts(mut message: &[u8], path: &[u32]) -> usize {
-    let Some((nested, below)) = path.split_first() else { return 0 };
-    let mut count = 0;
-    while let Ok((field, wire_type)) = decode_key(&mut message) {
-        let mut content = message;
-        if skip_field(wire_type, field, &mut message, DecodeContext::default()).is_err() {
-            break;
+#[doc(hidden)]
+impl v1::AppendRequest {
+    /// Counts the appends, positions and trims of an encoded request, and its records and headers.
+    ///
+    /// # Errors
+    /// `TOO_LARGE` if there are too many to decode.
+    pub fn count_parts(request: &[u8]) -> Result<(usize, usize), ApiError> {
+        let items = fields(request, 1..=3).count();
+        let records = fields(request, 1..=1).flat_map(|append| fields(append, 2..=2));
+        let parts = records.map(|record| 1 + fields(record, 3..=3).count()).sum();
+        if items.max(parts) > PARTS_MAX {
+            let what = if items > parts { "items" } else { "records and headers" };
+            let why = format!("the request has more than {PARTS_MAX} {what}: split it");
+            return Err(ApiError::new(Reason::TooLarge, why));
         }
-        if wire_type == WireType::LengthDelimited && decode_varint(&mut content).is_ok() {
-            let content = &content[..content.len() - message.len()];
-            // A request also has lists of positions and trims.
-            count += usize::from(field == *nested || path == NESTED_FIELDS);
-            count += if field == *nested { count_parts(content, below) } else { 0 };
-        }
+        Ok((items, parts))
     }
-    count
+}
+
+#[doc(hidden)]
+impl v1::SubmitRequest {
+    /// Counts the values of an encoded request.
+    pub fn count_values(request: &[u8]) -> usize {
+        fields(request, 1..=1).count()
+    }
+}
+
+/// Returns the contents of the fields with these numbers, as far as the bytes can be decoded.
+fn fields(mut message: &[u8], numbers: RangeInclusive<u32>) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        while !message.is_empty() {
+            let (number, wire_type) = decode_key(&mut message).ok()?;
+            let mut content = message;
+            skip_field(wire_type, number, &mut message, DecodeContext::default()).ok()?;
+            if wire_type == WireType::LengthDelimited && numbers.contains(&number) {
+                decode_varint(&mut content).ok()?;
+                return Some(&content[..content.len() - message.len()]);
+            }
+        }
+        None
+    })
 }
 
 #[cfg(test)]
@@ -104,8 +125,22 @@ mod tests {
         let request =
             v1::AppendRequest { appends: vec![append; 2], positions, id: 7, ..Default::default() };
         let bytes = request.encode_to_vec();
-        let all = 2 * (1 + 3 * (1 + 2)) + 5;
-        assert_eq!(count_parts(&bytes, &NESTED_FIELDS), all);
-        assert!((0..bytes.len()).all(|end| count_parts(&bytes[..end], &NESTED_FIELDS) <= all));
+        let count = |end| v1::AppendRequest::count_parts(&bytes[..end]).unwrap();
+        let all = (2 + 5, 2 * 3 * (1 + 2));
+        assert_eq!(count(bytes.len()), all);
+        assert!((0..bytes.len()).all(|end| count(end) <= all));
+    }
+
+    #[test]
+    fn only_records_and_headers_count_towards_their_limit() {
+        let count = |headers| {
+            let headers = vec![v1::Header::default(); headers];
+            let records = vec![v1::NewRecord { headers, ..Default::default() }];
+            let appends = vec![v1::StreamAppend { records, ..Default::default() }];
+            let request = v1::AppendRequest { appends, key: "k".to_owned(), ..Default::default() };
+            v1::AppendRequest::count_parts(&request.encode_to_vec()).map_err(|error| error.reason)
+        };
+        assert_eq!(count(PARTS_MAX - 1), Ok((1, PARTS_MAX)));
+        assert_eq!(count(PARTS_MAX), Err(Reason::TooLarge));
     }
 }

@@ -24,8 +24,11 @@ const RECORDS_AT: usize = 61;
 /// The bits of the attributes.
 const CODEC: i16 = 0x07;
 const TRANSACTIONAL_OR_CONTROL: i16 = 0x30;
-/// The memory of a header without its content, in bytes. It takes only two on the wire.
-const HEADER_BYTES: usize = size_of::<Header>();
+/// The memory of a header without its content, in bytes, with the allocation of its name. It takes only two
+/// on the wire.
+const HEADER_BYTES: usize = size_of::<Header>() + 32;
+/// The most bytes of the lengths and numbers in a record. The limits count those of headers as content.
+const FRAMING_BYTES: usize = 36;
 /// A batch has one header for so many bytes of its limit. By default, that admits the megabyte that clients
 /// send, even if names and values have one byte each.
 const BYTES_PER_HEADER: usize = 32;
@@ -33,7 +36,7 @@ const BYTES_PER_HEADER: usize = 32;
 /// The limits of one batch.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchLimits {
-    /// The size of its records without compression. It also limits the number of their headers.
+    /// The size of its records without compression and framing. It also limits the number of their headers.
     pub bytes_max: usize,
     /// The number of its records.
     pub records_max: usize,
@@ -59,6 +62,8 @@ pub struct Batch {
     pub records: Vec<NewRecord>,
     /// The memory that it uses besides that of its request, in bytes.
     pub memory: usize,
+    /// Whether a record had a time before 1970, which the log cannot store. It has none here.
+    pub has_early_times: bool,
 }
 
 fn invalid(why: &str) -> Refusal {
@@ -117,9 +122,18 @@ impl RawBatch {
     }
 
     /// Returns about the most that [`Batch::memory`] will be.
-    pub const fn memory_max(&self) -> usize {
-        self.count * size_of::<NewRecord>()
-            + if self.is_compressed() { self.limits.bytes_max } else { 0 }
+    pub fn memory_max(&self) -> usize {
+        let own_bytes = if self.is_compressed() { self.plain_bytes_max() } else { 0 };
+        let headers = (own_bytes.max(self.records.len()) / 2).min(self.headers_max());
+        own_bytes + self.count * size_of::<NewRecord>() + headers * HEADER_BYTES
+    }
+
+    const fn plain_bytes_max(&self) -> usize {
+        self.limits.bytes_max + self.count * FRAMING_BYTES
+    }
+
+    const fn headers_max(&self) -> usize {
+        self.limits.bytes_max / BYTES_PER_HEADER
     }
 
     /// Decodes the records.
@@ -127,7 +141,7 @@ impl RawBatch {
     /// # Errors
     /// Returns a refusal if they exceed the limits, or do not match their lengths.
     pub fn decode(self) -> Result<Batch, Refusal> {
-        let bytes_max = self.limits.bytes_max;
+        let (bytes_max, headers_max) = (self.limits.bytes_max, self.headers_max());
         let too_large = || {
             Code::MessageTooLarge.because(format!(
                 "without compression, the batch takes more than {bytes_max} bytes (limits.request)"
@@ -135,20 +149,26 @@ impl RawBatch {
         };
         let (owner, own_bytes) = if self.is_compressed() {
             let plain =
-                decompress(self.codec, &self.records, bytes_max).map_err(|why| match why {
-                    Failure::UnknownCodec => {
-                        Code::UnsupportedCompressionType.because("use gzip, snappy, lz4 or zstd")
+                decompress(self.codec, &self.records, self.plain_bytes_max()).map_err(|why| {
+                    match why {
+                        Failure::UnknownCodec => Code::UnsupportedCompressionType
+                            .because("use gzip, snappy, lz4 or zstd"),
+                        Failure::Corrupt => invalid("the records cannot be decompressed"),
+                        Failure::TooLarge => too_large(),
                     }
-                    Failure::Corrupt => invalid("the records cannot be decompressed"),
-                    Failure::TooLarge => too_large(),
                 })?;
-            let own_bytes = plain.capacity();
-            (plain.into(), own_bytes)
+            let own_bytes = plain.len();
+            (plain.into_boxed_slice().into(), own_bytes)
         } else {
             (self.records, 0)
         };
-        let headers_max = bytes_max / BYTES_PER_HEADER;
-        let mut parser = Parser { owner: &owner, first_ms: self.first_ms, headers_max, headers: 0 };
+        let mut parser = Parser {
+            owner: &owner,
+            first_ms: self.first_ms,
+            headers_max,
+            headers: 0,
+            has_early_times: false,
+        };
         let (mut rest, mut records) = (&owner[..], Vec::with_capacity(self.count.min(owner.len())));
         records.extend((0..self.count).map_while(|_| parser.record(&mut rest)));
         if parser.headers > headers_max {
@@ -162,7 +182,12 @@ impl RawBatch {
             ));
         }
         let memory = own_bytes + size_of_val(&records[..]) + parser.headers * HEADER_BYTES;
-        Ok(Batch { sequence: self.sequence, records, memory })
+        Ok(Batch {
+            sequence: self.sequence,
+            records,
+            memory,
+            has_early_times: parser.has_early_times,
+        })
     }
 }
 
@@ -173,6 +198,7 @@ struct Parser<'a> {
     /// The number of headers that the records have claimed so far, and its limit.
     headers: usize,
     headers_max: usize,
+    has_early_times: bool,
 }
 
 impl Parser<'_> {
@@ -191,7 +217,9 @@ impl Parser<'_> {
             headers.push(Header { name, value: bytes(rest)? });
         }
         // Kafka has -1 for a record without a time. It gets the leader's.
-        let time_ms = self.first_ms.checked_add(delta_ms)?.try_into().ok();
+        let time_ms = self.first_ms.checked_add(delta_ms)?;
+        self.has_early_times |= time_ms < -1;
+        let time_ms = time_ms.try_into().ok();
         rest.is_empty().then_some(NewRecord { value, key, headers, time_ms })
     }
 }

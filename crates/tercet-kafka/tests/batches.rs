@@ -213,8 +213,11 @@ fn no_records_make_no_batch() {
 
 #[test]
 fn a_record_without_a_time_is_left_to_the_leader() {
-    let batch = patched(encoded(&[record("a")]), FIRST_TIME, &[0xff; 8]);
-    assert_eq!(decode(&batch).unwrap()[0].time_ms, None);
+    for (time_ms, is_early) in [(-1_i64, false), (-2, true)] {
+        let batch = patched(encoded(&[record("a")]), FIRST_TIME, &time_ms.to_be_bytes());
+        let batch = decode_within(&batch, LIMITS).unwrap();
+        assert_eq!((batch.records[0].time_ms, batch.has_early_times), (None, is_early));
+    }
 }
 
 #[test]
@@ -222,13 +225,14 @@ fn each_compression_is_decoded_up_to_the_limit() {
     let records = [sample(), vec![record("long ".repeat(500))]].concat();
     let plain = encoded(&records);
     let limits = |bytes_max| BatchLimits { bytes_max, ..LIMITS };
-    let size = plain.len() - RECORDS;
+    // The framing does not count, as in a batch without compression.
+    let size = records.iter().map(StreamRecord::bytes).sum();
     for (name, codec, compress) in COMPRESSIONS {
         let batch = compressed(&plain, codec, compress);
         let decoded = decode_within(&batch, limits(size)).expect(name);
         assert_eq!(decoded.records, as_new(&records), "{name}");
         assert!(decoded.memory > size, "{name}");
-        assert_eq!(decode_within(&batch, limits(size - 1)), Err(Code::MessageTooLarge), "{name}");
+        assert_eq!(decode_within(&batch, limits(size / 2)), Err(Code::MessageTooLarge), "{name}");
         let cut = repaired(batch[..RECORDS.midpoint(batch.len())].to_vec());
         assert_eq!(decode(&cut), Err(Code::InvalidRecord), "{name}");
     }

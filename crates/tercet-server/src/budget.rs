@@ -2,46 +2,82 @@
 //! uncommitted submits, records that were read, and answers that are not sent yet. It covers all
 //! protocols and threads.
 //!
-//! A request that does not fit is refused, or waits and tries again. While nothing else is counted,
-//! a request is admitted whatever its size.
+//! Memory is reserved before it is taken. Large reservations wait in the order of their arrival:
+//!
+//! ```text
+//!   0          1/4                     3/4            limit
+//!   ├───────────┼───────────────────────┼───────────────┤
+//!    reads ahead   those that have waited   small ones, and the growth of large ones
+//! ```
+//! Nothing can deadlock. While large reservations hold at most a quarter, the next in the queue is
+//! admitted whatever its size. A reader waits without memory. A request that has arrived must keep its
+//! memory while it waits for more, so one at a time gets the *overdraft*: the right to exceed the limit.
+//! Small reservations never queue, and have an eighth of the limit whatever the large ones hold.
 //!
 //! A client with a name gets at most half of the room that the others leave. So it cannot use up the
 //! budget, and nobody has to configure a quota.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use tercet_client::{ApiError, Reason};
 use tercet_replica::ClientName;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// How long to wait before trying again to get room.
-pub(crate) const PAUSE: Duration = Duration::from_millis(50);
-
-type Count = Gauge<u64, AtomicU64>;
+/// The largest reservation that counts as small, in bytes.
+pub(crate) const SMALL_BYTES: usize = 128 << 10;
+/// How long a request without a timeout of its own waits for memory. Stalled clients are closed sooner.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The pause between two attempts of those who wait outside of the queue.
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// The bytes that clients use, and their limit. Clones share the count.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     all: Arc<Total>,
     /// The part that one client uses, if this budget is the share of a client.
-    own: Option<Count>,
+    own: Option<Arc<AtomicU64>>,
 }
 
 #[derive(Debug)]
 struct Total {
-    taken: Count,
+    taken: Gauge<u64, AtomicU64>,
+    /// The part of `taken` that is in large reservations. It changes only while `queue` is locked.
+    large: AtomicU64,
     bytes_max: u64,
+    queue: Mutex<VecDeque<Waiter>>,
+    overdraft: Arc<Semaphore>,
     /// The parts of all clients that have made a request since the start.
-    shares: Mutex<BTreeMap<ClientName, Count>>,
+    shares: Mutex<BTreeMap<ClientName, Arc<AtomicU64>>>,
+}
+
+/// A place in the queue. Whoever frees memory reserves it for the waiter: a task whose client does not
+/// read is not polled, and must not block the others.
+#[derive(Debug)]
+struct Waiter {
+    own: Option<Arc<AtomicU64>>,
+    bytes: u64,
+    grant: oneshot::Sender<Reservation>,
+}
+
+const fn large_part(bytes: u64) -> u64 {
+    if bytes > SMALL_BYTES as u64 { bytes } else { 0 }
 }
 
 impl Budget {
     /// Creates a budget of `bytes_max` bytes that is counted in a metric.
-    pub(crate) fn new(taken: Count, bytes_max: usize) -> Self {
-        let all = Total { taken, bytes_max: bytes_max as u64, shares: Mutex::default() };
+    pub(crate) fn new(taken: Gauge<u64, AtomicU64>, bytes_max: usize) -> Self {
+        let all = Total {
+            taken,
+            large: 0.into(),
+            bytes_max: bytes_max as u64,
+            queue: Mutex::default(),
+            overdraft: Semaphore::new(1).into(),
+            shares: Mutex::default(),
+        };
         Self { all: Arc::new(all), own: None }
     }
 
@@ -49,45 +85,124 @@ impl Budget {
     pub(crate) fn share_of(&self, client: &ClientName) -> Self {
         let own = (!client.is_anonymous()).then(|| {
             let mut shares = self.all.shares.lock().unwrap_or_else(PoisonError::into_inner);
-            shares.entry(client.clone()).or_default().clone()
+            Arc::clone(shares.entry(client.clone()).or_default())
         });
         Self { all: Arc::clone(&self.all), own }
     }
 
-    /// Counts more bytes. Returns how many all clients use then, and how many this one uses.
-    fn add(&self, bytes: u64) -> (u64, u64) {
-        let add = |count: &Count| count.inc_by(bytes) + bytes;
-        (add(&self.all.taken), self.own.as_ref().map_or(0, add))
+    /// Returns a reservation of no bytes.
+    pub(crate) fn nothing(&self) -> Reservation {
+        Reservation { budget: self.clone(), bytes: 0, overdraft: None }
     }
 
-    fn release(&self, bytes: u64) {
-        self.all.taken.dec_by(bytes);
-        if let Some(own) = &self.own {
-            own.dec_by(bytes);
-        }
-    }
-
-    /// Reserves room for this many bytes.
+    /// Reserves room for a caller that cannot wait.
     ///
     /// # Errors
     /// `OVERLOADED` if there is no room: the client must try again later.
     pub(crate) fn take(&self, bytes: usize) -> Result<Reservation, ApiError> {
-        let mut taken = Reservation { budget: self.clone(), bytes: 0 };
+        let mut taken = self.nothing();
         taken.resize(bytes)?;
         Ok(taken)
     }
 
     /// Counts bytes that are already in memory, even if that exceeds the limit.
     pub(crate) fn take_anyway(&self, bytes: usize) -> Reservation {
-        self.add(bytes as u64);
-        Reservation { budget: self.clone(), bytes: bytes as u64 }
+        let mut taken = self.nothing();
+        taken.resize_anyway(bytes);
+        taken
     }
 
-    /// Waits until there is room for this many bytes. Does not reserve it.
-    pub(crate) async fn wait_for(&self, bytes: usize) {
-        while self.take(bytes).is_err() {
+    /// Waits for room, and reserves it. The caller must hold no large reservation but of reads ahead.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
+        let mut taken = self.nothing();
+        while !taken.resize_in_turn(bytes) {
+            if bytes > SMALL_BYTES {
+                let (grant, granted) = oneshot::channel();
+                self.enqueue(Waiter { own: self.own.clone(), bytes: bytes as u64, grant });
+                return granted.await.expect("a waiter leaves the queue with its memory");
+            }
             tokio::time::sleep(PAUSE).await;
         }
+        taken
+    }
+
+    fn enqueue(&self, waiter: Waiter) {
+        let mut queue = self.queue();
+        queue.push_back(waiter);
+        self.serve(queue);
+    }
+
+    fn queue(&self) -> MutexGuard<'_, VecDeque<Waiter>> {
+        self.all.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Admits waiters in order. Only those of a client that has its share are overtaken.
+    fn serve(&self, mut queue: MutexGuard<'_, VecDeque<Waiter>>) {
+        let (mut at, mut at_share, mut granted) = (0, Vec::new(), Vec::new());
+        while let Some(Waiter { own, bytes, grant }) = queue.get(at) {
+            let (client, bytes) = (own.as_ref().map(Arc::as_ptr), *bytes);
+            if grant.is_closed() {
+                queue.remove(at);
+                continue;
+            }
+            if at_share.contains(&client) {
+                at += 1;
+                continue;
+            }
+            let budget = Self { all: Arc::clone(&self.all), own: own.clone() };
+            if budget.admits(0, bytes) {
+                budget.count(0, bytes);
+                let taken = Reservation { budget, bytes, overdraft: None };
+                granted.push((queue.remove(at).expect("it was found").grant, taken));
+            } else if budget.leaves_headroom(0, bytes) {
+                at_share.push(client);
+            } else {
+                break;
+            }
+        }
+        // A waiter that has just left drops its reservation, which takes the lock.
+        drop(queue);
+        for (grant, taken) in granted {
+            let _ = grant.send(taken);
+        }
+    }
+
+    /// Changes the counts for a reservation that goes from `before` to `bytes`.
+    fn count(&self, before: u64, bytes: u64) {
+        // Atomic additions wrap, so this also subtracts.
+        let change = bytes.wrapping_sub(before);
+        self.all.taken.inc_by(change);
+        if let Some(own) = &self.own {
+            own.fetch_add(change, Relaxed);
+        }
+        if large_part(bytes) != large_part(before) {
+            self.all.large.fetch_add(large_part(bytes).wrapping_sub(large_part(before)), Relaxed);
+        }
+    }
+
+    /// Returns whether such a change stays within the limit and the client's share.
+    fn fits(&self, before: u64, bytes: u64) -> bool {
+        let (all, is_small) = (&self.all, large_part(bytes) == 0);
+        let others = all.taken.get() - before;
+        if is_small && others.saturating_sub(all.large.load(Relaxed)) + bytes <= all.bytes_max / 8 {
+            return true;
+        }
+        // A client must leave as much free as it uses, unless this is all that it uses. A large
+        // reservation may have its request beside it.
+        let own = self.own.as_ref().map_or(0, |own| own.load(Relaxed) - before);
+        let own = if is_small { own } else { large_part(own) };
+        let kept_free = if own > 0 { own + bytes } else { 0 };
+        others + bytes + kept_free <= all.bytes_max
+    }
+
+    fn leaves_headroom(&self, before: u64, bytes: u64) -> bool {
+        self.all.taken.get() - before + bytes <= self.all.bytes_max / 4 * 3
+    }
+
+    /// Returns whether a reservation may become large when its turn has come.
+    fn admits(&self, before: u64, bytes: u64) -> bool {
+        self.all.large.load(Relaxed) <= self.all.bytes_max / 4
+            || self.leaves_headroom(before, bytes) && self.fits(before, bytes)
     }
 }
 
@@ -96,6 +211,7 @@ impl Budget {
 pub(crate) struct Reservation {
     budget: Budget,
     bytes: u64,
+    overdraft: Option<OwnedSemaphorePermit>,
 }
 
 impl Reservation {
@@ -103,26 +219,111 @@ impl Reservation {
         usize::try_from(self.bytes).expect("it was given as a size")
     }
 
-    /// Changes the size of the reservation to this many bytes.
+    /// Changes the size without waiting. While nothing else is counted, any size is granted.
     ///
     /// # Errors
     /// `OVERLOADED` if there is no room for more. The reservation then keeps its size.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), ApiError> {
+        let may_grow = |Self { budget, bytes: before, overdraft }: &Self, bytes, _| {
+            overdraft.is_some() || budget.fits(*before, bytes) || budget.all.taken.get() == *before
+        };
+        if self.change(bytes, may_grow) { Ok(()) } else { Err(no_room()) }
+    }
+
+    /// Changes the size to that of bytes which are already in memory.
+    pub(crate) fn resize_anyway(&mut self, bytes: usize) {
+        self.change(bytes, |_, _, _| true);
+    }
+
+    /// Changes the size unless that would overtake a waiter, or there is no room.
+    pub(crate) fn resize_in_turn(&mut self, bytes: usize) -> bool {
+        if bytes <= SMALL_BYTES || self.bytes() > SMALL_BYTES {
+            return self.resize(bytes).is_ok();
+        }
+        self.change(bytes, |it, bytes, is_next| is_next && it.budget.admits(it.bytes, bytes))
+    }
+
+    /// Changes the size for a read ahead, whose holder may wait for other memory later. So small ones get
+    /// only half of the room that small reservations always have.
+    pub(crate) fn resize_ahead(&mut self, bytes: usize) -> bool {
+        self.change(bytes, |Self { budget: Budget { all, .. }, bytes: before, .. }, bytes, _| {
+            let (taken, large) = (all.taken.get() - before, all.large.load(Relaxed));
+            if large_part(bytes) == 0 {
+                taken.saturating_sub(large) + bytes <= all.bytes_max / 16
+            } else {
+                taken + bytes <= all.bytes_max / 4
+            }
+        })
+    }
+
+    /// Waits until the next [`Self::resize`] to at most this size is certain to succeed.
+    pub(crate) async fn make_room(&mut self, bytes: usize) {
+        if self.has_room(bytes) {
+            return;
+        }
+        let mut overdraft = std::pin::pin!(Arc::clone(&self.budget.all.overdraft).acquire_owned());
+        // The overdraft may be gone for long, with a slow upload or a leader without a majority.
+        while !self.has_room(bytes) {
+            let permit = tokio::time::timeout(PAUSE, &mut overdraft).await;
+            self.overdraft = permit.ok().map(|permit| permit.expect("it is never closed"));
+        }
+    }
+
+    /// Makes room for decoding a request. A small one does not wait: its submit is refused if need be.
+    ///
+    /// # Errors
+    /// `OVERLOADED` after the timeout.
+    pub(crate) async fn prepare(
+        &mut self,
+        bytes: usize,
+        timeout: Option<Duration>,
+    ) -> Result<(), ApiError> {
+        if bytes <= SMALL_BYTES {
+            return Ok(());
+        }
+        // Boxed, because this case would make the future of every request larger.
+        Box::pin(within(timeout, self.make_room(bytes))).await
+    }
+
+    fn has_room(&mut self, bytes: usize) -> bool {
+        // The size is a worst case, which must not take the room of those who cannot wait.
+        let may_grow = |Self { budget, bytes: before, .. }: &Self, bytes, _| {
+            (large_part(bytes) == 0 || budget.leaves_headroom(*before, bytes))
+                && budget.fits(*before, bytes)
+        };
+        self.overdraft.is_some() || bytes <= self.bytes() || self.change(bytes, may_grow)
+    }
+
+    /// Shrinks, or grows if `may_grow` agrees. That gets the new size, and whether nobody waits.
+    fn change(&mut self, bytes: usize, may_grow: impl FnOnce(&Self, u64, bool) -> bool) -> bool {
         let (budget, before, bytes) = (&self.budget, self.bytes, bytes as u64);
-        if bytes <= before {
-            budget.release(before - bytes);
-        } else {
-            let (all, own) = budget.add(bytes - before);
-            // A client must leave as much free as it uses, unless this is its only reservation.
-            let kept_free = if own > bytes { own } else { 0 };
-            if all > bytes && all + kept_free > budget.all.bytes_max {
-                budget.release(bytes - before);
-                return Err(no_room());
+        if bytes != before {
+            // Small reservations take no lock, so each thread can exceed the limit by one of them.
+            let queue = (large_part(before.max(bytes)) > 0).then(|| budget.queue());
+            let is_next = queue.as_ref().is_none_or(|queue| queue.is_empty());
+            if bytes > before && !may_grow(self, bytes, is_next) {
+                return false;
+            }
+            budget.count(before, bytes);
+            self.bytes = bytes;
+            if let Some(queue) = queue.filter(|_| bytes < before) {
+                budget.serve(queue);
             }
         }
-        self.bytes = bytes;
-        Ok(())
+        self.overdraft.take_if(|_| budget.fits(bytes, bytes));
+        true
     }
+}
+
+/// Waits for memory, at most for the timeout that a client gave its request.
+///
+/// # Errors
+/// `OVERLOADED` after that.
+pub(crate) async fn within<T>(
+    timeout: Option<Duration>,
+    room: impl Future<Output = T>,
+) -> Result<T, ApiError> {
+    tokio::time::timeout(timeout.unwrap_or(WAIT_MAX), room).await.map_err(|_| no_room())
 }
 
 /// Returns the error for a request that does not fit into the budget.
@@ -135,13 +336,28 @@ pub(crate) fn no_room() -> ApiError {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.release(self.bytes);
+        self.resize_anyway(0);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn usual() -> Budget {
+        Budget::new(Gauge::default(), 64 * MIB)
+    }
+
+    /// Begins a wait that must not end at once.
+    fn waiting<F: Future>(wait: F) -> std::pin::Pin<Box<F>> {
+        let mut wait = Box::pin(wait);
+        assert!(wait.as_mut().now_or_never().is_none());
+        wait
+    }
 
     #[test]
     fn a_client_leaves_room_for_the_next() {
@@ -170,5 +386,54 @@ mod tests {
         drop(first);
         assert!(budget.take(5000).is_ok(), "one request is always admitted");
         assert_eq!(budget.all.taken.get(), 0);
+    }
+
+    #[test]
+    fn waiters_are_served_in_order_without_being_polled() {
+        let budget = usual();
+        let (_slow_reader, first) = (budget.take(MIB).unwrap(), budget.take(30 * MIB).unwrap());
+        let [gone, huge, later] = [40, 100, 1].map(|mib| waiting(budget.reserve(mib * MIB)));
+        drop((gone, first));
+        assert_eq!(budget.all.taken.get(), 101 << 20);
+        let small: Vec<_> = std::iter::from_fn(|| budget.take(SMALL_BYTES).ok()).collect();
+        assert_eq!(small.len() * SMALL_BYTES, 8 * MIB);
+        drop((small, huge));
+        assert_eq!(later.now_or_never().unwrap().bytes(), MIB);
+        assert_eq!((budget.all.taken.get(), budget.all.large.load(Relaxed)), (1 << 20, 1 << 20));
+    }
+
+    #[test]
+    fn a_client_that_waits_for_its_share_delays_only_itself() {
+        let budget = usual();
+        let [a, b] = ["a", "b"].map(|name| budget.share_of(&name.parse().unwrap()));
+        let held = a.take(28 * MIB).unwrap();
+        let waits = [8, 1].map(|mib| waiting(a.reserve(mib * MIB)));
+        assert!(b.reserve(8 * MIB).now_or_never().is_some());
+        drop(held);
+        assert!(waits.into_iter().all(|wait| wait.now_or_never().is_some()));
+    }
+
+    #[test]
+    fn reads_ahead_never_block_the_queue() {
+        let budget = usual();
+        let mut ahead: Vec<_> = (0..64).map(|_| budget.nothing()).collect();
+        ahead.retain_mut(|taken| taken.resize_ahead(MIB));
+        assert_eq!(ahead.len(), 16);
+        assert!(budget.reserve(100 * MIB).now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn requests_that_fill_the_budget_are_decoded_one_at_a_time() {
+        let budget = usual();
+        let [mut cheap, mut first, mut second] = [20; 3].map(|mib| budget.take(mib * MIB).unwrap());
+        cheap.make_room(100 * MIB).await;
+        cheap.resize(21 * MIB).unwrap();
+        first.make_room(100 * MIB).now_or_never().expect("a result that fits needs no overdraft");
+        first.resize(100 * MIB).unwrap();
+        assert_eq!(second.prepare(100 * MIB, Some(Duration::ZERO)).await, Err(no_room()));
+        let wait = waiting(second.make_room(100 * MIB));
+        drop(first);
+        wait.await;
+        second.resize(100 * MIB).unwrap();
     }
 }

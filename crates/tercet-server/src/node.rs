@@ -12,8 +12,8 @@ use bytes::Bytes;
 use tercet_client::v1;
 use tercet_client::{ApiError, Outcome, Reason, Sessions};
 use tercet_replica::{
-    ClientName, MemberRequest, Name, Operation, Record, RecordPage, RequestId, Start, StreamInfo,
-    StreamRecord, Submitted, Upgrade,
+    ClientName, MemberRequest, Name, Operation, Reading, Record, RecordPage, RequestId, Start,
+    StreamInfo, StreamRecord, Submitted, Upgrade,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -121,8 +121,7 @@ pub(crate) struct Page {
     pub(crate) next_seq: u64,
     /// The sequence number after this page. It exceeds `next_seq` if the read began beyond the end.
     pub(crate) resume_seq: u64,
-    /// The budget that the records use, from when they were read; `None` until [`ReadReply::send`]
-    /// sets it.
+    /// The memory of the records; `None` until [`ReadReply::send`] sets it.
     pub(crate) taken: Option<Reservation>,
 }
 
@@ -163,16 +162,25 @@ impl Page {
     }
 }
 
-/// The memory that a record uses in addition to its value, including its framing in an answer, in
-/// bytes.
-const RECORD_BYTES: usize = 64;
+/// How long a read without a barrier may take, with its wait for memory.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The channel on which a reader waits for its records.
+/// The driver's answer to a read.
+#[derive(Debug)]
+enum Found {
+    Page(Page),
+    /// The reader must reserve so many bytes, and ask again.
+    Needs(usize),
+}
+
+/// The channel on which a reader waits for its records, with their memory.
 #[derive(Debug)]
 pub(crate) struct ReadReply {
-    /// Receives `None` if the budget has no room for the records.
-    reply: oneshot::Sender<Result<Option<Page>, ApiError>>,
-    budget: Budget,
+    reply: oneshot::Sender<Result<Found, ApiError>>,
+    taken: Reservation,
+    /// The bytes that stay reserved even if the page is smaller.
+    bytes_min: usize,
+    is_ahead: bool,
 }
 
 impl ReadReply {
@@ -180,15 +188,26 @@ impl ReadReply {
         self.reply.is_closed()
     }
 
-    /// Reserves room for the records in the budget and sends them to the reader.
+    /// Reserves at least so many bytes for the read. Without room, ends it: the reader then waits.
+    pub(crate) fn reserve(mut self, bytes: usize) -> Option<Self> {
+        let resize =
+            if self.is_ahead { Reservation::resize_ahead } else { Reservation::resize_in_turn };
+        if bytes <= self.taken.bytes() || resize(&mut self.taken, bytes) {
+            return Some(self);
+        }
+        drop(self.taken);
+        let _ = self.reply.send(Ok(Found::Needs(bytes)));
+        None
+    }
+
+    /// Sends the records to the reader, if there is room for them.
     pub(crate) fn send(self, page: Result<Page, ApiError>) {
-        let counted = page.map(|mut page| {
-            let bytes = page.records.iter().map(|record| record.bytes() + RECORD_BYTES).sum();
-            page.taken = Some(self.budget.take(bytes).ok()?);
-            Some(page)
-        });
+        let records = page.iter().flat_map(|page| &page.records);
+        let bytes = records.map(Reading::memory_of).sum::<usize>().max(self.bytes_min);
+        let Some(Self { reply, mut taken, .. }) = self.reserve(bytes) else { return };
+        taken.resize_anyway(bytes);
         // The reader may have gone away.
-        let _ = self.reply.send(counted);
+        let _ = reply.send(page.map(|page| Found::Page(Page { taken: Some(taken), ..page })));
     }
 }
 
@@ -317,9 +336,8 @@ pub struct NodeHandle {
     shared: Arc<Shared>,
     /// The generation of the log that the client of this handle has read, if it says so.
     pub(crate) generation: Option<u64>,
-    /// Whether this handle serves a stream of reads that are answered in order; see
-    /// [`Self::pipelined`].
-    pub(crate) is_pipelined: bool,
+    /// See [`Self::ahead`].
+    is_ahead: bool,
     /// The client for which this handle makes requests.
     pub(crate) client: ClientName,
     pub(crate) budget: Budget,
@@ -361,7 +379,7 @@ impl NodeHandle {
     /// Returns the first handle to a node. Its client is anonymous.
     pub(crate) fn new(shared: Shared, budget: Budget) -> Self {
         let (shared, client) = (Arc::new(shared), ClientName::ANONYMOUS);
-        Self { shared, generation: None, is_pipelined: false, client, budget }
+        Self { shared, generation: None, is_ahead: false, client, budget }
     }
 
     /// Returns the parts of a stand-in that has not been cloned yet.
@@ -497,9 +515,10 @@ impl NodeHandle {
         Ok(self.operate(format!("delete {}", which_records(what)), trim).await?.first_seq)
     }
 
-    /// Returns a handle to the same node for a stream of reads that are answered in order.
-    pub(crate) fn pipelined(&self) -> Self {
-        Self { is_pipelined: true, ..self.clone() }
+    /// Returns a handle to the same node for reads whose caller holds other pages. They do not wait
+    /// for memory, and fail with [`budget::no_room`] unless much is free.
+    pub(crate) fn ahead(&self) -> Self {
+        Self { is_ahead: true, ..self.clone() }
     }
 
     /// Waits until a read of this node's applied records is linearizable, at most until `deadline`.
@@ -518,10 +537,10 @@ impl NodeHandle {
     async fn ask_again<T>(
         &self,
         deadline: Instant,
-        command: impl Fn(oneshot::Sender<Result<T, ApiError>>) -> Command,
+        mut command: impl FnMut(oneshot::Sender<Result<T, ApiError>>) -> Command,
     ) -> Result<T, ApiError> {
         loop {
-            let answer = self.ask(deadline, &command).await;
+            let answer = self.ask(deadline, &mut command).await;
             match answer.map_err(|error| error.with_outcome(Outcome::NotAppended))? {
                 // There is no leader yet, or the leader changed before it confirmed the read.
                 Err(error) if error.reason == Reason::NoLeader => {
@@ -589,7 +608,26 @@ impl NodeHandle {
 
     /// Reads applied records of this node, without a read barrier. Fails if that takes 30 seconds.
     pub(crate) async fn read_local(&self, range: Range) -> Result<Page, ApiError> {
-        self.read_page(range, false, Instant::now() + Duration::from_secs(30)).await
+        self.read_page(range, false, 0, Instant::now() + LOCAL_TIMEOUT).await
+    }
+
+    /// Reads as [`Self::read_local`] does, and encodes the page. Text can be several times as long as its
+    /// records. If it finds no room, both are dropped, and made again when there is. `encode` also returns
+    /// the size of the answer.
+    pub(crate) async fn read_encoded<T>(
+        &self,
+        range: Range,
+        encode: impl Fn(&Page) -> (T, usize),
+    ) -> Result<(Page, T), ApiError> {
+        let (deadline, mut bytes) = (Instant::now() + LOCAL_TIMEOUT, 0);
+        loop {
+            let mut page = self.read_page(range.clone(), false, bytes, deadline).await?;
+            let encoded;
+            (encoded, bytes) = encode(&page);
+            if page.taken.as_mut().is_none_or(|taken| taken.resize(bytes).is_ok()) {
+                return Ok((page, encoded));
+            }
+        }
     }
 
     /// Reads applied records after a read barrier, at most until `deadline`.
@@ -598,22 +636,18 @@ impl NodeHandle {
         range: Range,
         deadline: Instant,
     ) -> Result<Page, ApiError> {
-        self.read_page(range, true, deadline).await
+        self.read_page(range, true, 0, deadline).await
     }
 
-    /// Reads a page. If the budget has no room for it, waits and tries again. A read of a stream
-    /// does not wait: the reads after it may have taken all the room, and they release it only when
-    /// this one is answered.
-    async fn read_page(
+    /// Reads a page, with a reservation of at least `bytes_min`. Only the driver knows how much memory that
+    /// takes. If there is no room, this waits for it and asks again.
+    pub(crate) async fn read_page(
         &self,
         range: Range,
         linearizable: bool,
+        bytes_min: usize,
         deadline: Instant,
     ) -> Result<Page, ApiError> {
-        let read = |reply| {
-            let reply = ReadReply { reply, budget: self.budget.clone() };
-            Command::Read { range: range.clone(), linearizable, reply }
-        };
         // Released clients read `default`, and retry only for the reasons that they know.
         let as_released = |mut error: ApiError| {
             if error.reason == Reason::Repairing && range.source.name.is_default() {
@@ -621,15 +655,25 @@ impl NodeHandle {
             }
             error
         };
+        let mut needed = bytes_min;
         loop {
-            if let Some(page) = self.ask_again(deadline, read).await.map_err(as_released)? {
+            let mut taken = None;
+            if needed > 0 {
+                let timeout = deadline.saturating_duration_since(Instant::now() + LEAST_TIME);
+                let room = self.budget.reserve(needed);
+                taken = Some(Box::pin(budget::within(Some(timeout), room)).await?);
+            }
+            let read = |reply| {
+                let taken = taken.take().unwrap_or_else(|| self.budget.nothing());
+                let reply = ReadReply { reply, taken, bytes_min, is_ahead: self.is_ahead };
+                Command::Read { range: range.clone(), linearizable, reply }
+            };
+            needed = match self.ask_again(deadline, read).await.map_err(as_released)? {
                 // The check comes last, because the node may have got another log in the meantime.
-                return self.check_reader().map(|()| page);
-            }
-            if self.is_pipelined || Instant::now() + budget::PAUSE >= deadline {
-                return Err(budget::no_room());
-            }
-            tokio::time::sleep(budget::PAUSE).await;
+                Found::Page(page) => return self.check_reader().map(|()| page),
+                Found::Needs(_) if self.is_ahead => return Err(budget::no_room()),
+                Found::Needs(bytes) => bytes,
+            };
         }
     }
 
@@ -728,4 +772,35 @@ pub(crate) fn which_records(what: v1::Trim) -> String {
 
 pub(crate) fn stopping() -> ApiError {
     ApiError::new(Reason::NoLeader, "this node is shutting down").with_outcome(Outcome::NotAppended)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[tokio::test]
+    async fn a_read_waits_for_the_memory_of_its_entries_and_of_its_text() {
+        let (commands, mut inbox) = mpsc::unbounded_channel();
+        let node = NodeHandle::of_stand_in(commands, watch::channel(Progress::default()).1);
+        let (range, mut others) = (Range::of_default(1, 1, 1), node.budget.take_anyway(48 * MIB));
+        let page = || Ok(Page::of_stand_in(&range, 2, |_| vec![0; MIB].into()));
+        let mut read = Box::pin(node.read_encoded(range.clone(), |_| ((), 30 * MIB)));
+        let mut next_attempt = || {
+            assert!(read.as_mut().now_or_never().is_none());
+            let Command::Read { reply, .. } = inbox.try_recv().ok()? else { panic!("no read") };
+            Some(reply)
+        };
+        assert!(next_attempt().unwrap().reserve(2 * MIB).is_none());
+        assert!(next_attempt().is_none());
+        others.resize_anyway(46 * MIB);
+        next_attempt().unwrap().reserve(2 * MIB).unwrap().send(page());
+        assert!(next_attempt().is_none(), "the text has no room");
+        drop(others);
+        next_attempt().unwrap().send(page());
+        assert_eq!(read.await.unwrap().0.taken.unwrap().bytes(), 30 * MIB);
+    }
 }

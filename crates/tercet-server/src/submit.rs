@@ -32,7 +32,7 @@ pub(crate) async fn run(
     taken: &mut Option<Reservation>,
 ) -> Result<Submitted, ApiError> {
     if submit.request.is_some() {
-        return run_named(node, submit, begun, taken, &mut false).await;
+        return run_named(node, &mut submit, begun, taken, &mut false).await;
     }
     let sessions = &node.sessions()[usize::from(submit.wait_all)];
     loop {
@@ -44,7 +44,7 @@ pub(crate) async fn run(
             answered_below: numbered.answered_below(),
         }));
         let mut maybe_appended = false;
-        match run_named(node, submit.clone(), begun, taken, &mut maybe_appended).await {
+        match run_named(node, &mut submit, begun, taken, &mut maybe_appended).await {
             // The log has forgotten the session, because this node did not use it for long. Open
             // another one.
             Err(error) if error.reason == Reason::KeyExpired && !maybe_appended => {
@@ -59,22 +59,24 @@ pub(crate) async fn run(
 /// records.
 async fn run_named(
     node: &NodeHandle,
-    mut submit: Proposal,
+    submit: &mut Proposal,
     begun: Instant,
     taken: &mut Option<Reservation>,
     maybe_appended: &mut bool,
 ) -> Result<Submitted, ApiError> {
     let wait_all = std::mem::take(&mut submit.wait_all);
-    let committed = repeat(node, &submit, begun, maybe_appended).await?;
+    let committed = repeat(node, submit, begun, maybe_appended).await;
+    submit.wait_all = wait_all;
+    let committed = committed?;
     // Committed records are not in flight any more, even if the client waits for every member.
+    (submit.records, submit.operations) = (Vec::new(), Vec::new());
     drop(taken.take());
     if !wait_all {
         return Ok(committed);
     }
     *maybe_appended = true;
-    let asks_after = Proposal { records: Vec::new(), operations: Vec::new(), wait_all, ..submit };
     // Boxed, because this case is rare and would make the future of every submit larger.
-    match Box::pin(repeat(node, &asks_after, Instant::now(), maybe_appended)).await {
+    match Box::pin(repeat(node, submit, Instant::now(), maybe_appended)).await {
         Ok(on_all) => {
             Ok(Submitted { duplicate: committed.duplicate, results: committed.results, ..on_all })
         }

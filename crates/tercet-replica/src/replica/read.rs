@@ -50,6 +50,11 @@ impl<F: DiskFile> PendingRecords<F> {
         }
     }
 
+    /// Returns about how many bytes of entries the read brings into memory.
+    pub fn entry_bytes(&self) -> u64 {
+        if matches!(self.source, Source::Index(_)) { 0 } else { self.bytes() }
+    }
+
     /// Reads the records and verifies their checksums. If that fails, the next
     /// [`Replica::find`] returns the error.
     #[must_use]

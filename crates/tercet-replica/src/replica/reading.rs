@@ -14,7 +14,10 @@ use crate::streams::batch::{Batch, RecordRef};
 use crate::streams::catalog::DEFAULT_ID;
 use crate::streams::entry::Body;
 use crate::streams::index_file::Row;
-use crate::streams::operation::{Name, StreamRecord};
+use crate::streams::operation::{Header, Name, StreamRecord};
+
+/// A page ends at about so many headers. Each takes ten times as much memory as an empty one counts for.
+const HEADERS_MAX: usize = 1 << 16;
 
 /// The place at which a read begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,6 +67,8 @@ pub struct Reading {
     records: Vec<StreamRecord>,
     /// The size of `records`, in bytes.
     bytes: usize,
+    /// The number of their headers.
+    headers: usize,
     /// Whether the read may return trimmed records that the log still holds.
     pub(super) reads_trimmed: bool,
     /// The next batches, as the index has named them.
@@ -75,10 +80,23 @@ pub struct Reading {
     pub(super) failed: Option<ReadError>,
 }
 
+const fn memory(bytes: usize, records: usize, headers: usize) -> usize {
+    // The name of a header is an allocation of its own.
+    bytes + records * size_of::<StreamRecord>() + headers * (size_of::<Header>() + 24)
+}
+
+/// Copies the bytes of a record out of its entry.
+fn detach(StreamRecord { value, key, headers, .. }: &mut StreamRecord) {
+    let of_headers = headers.iter_mut().map(|header| &mut header.value);
+    for bytes in [value, key].into_iter().chain(of_headers).flatten() {
+        *bytes = Bytes::copy_from_slice(bytes);
+    }
+}
+
 impl Reading {
     /// Starts a read of the records of `default` from `from_seq` on. It ends after `limit` records or about
     /// `bytes_max` bytes. As far as there are records, it finds at least one, and at least half of
-    /// `bytes_max`.
+    /// `bytes_max` unless they have very many headers.
     #[must_use]
     pub const fn new(from_seq: u64, limit: usize, bytes_max: usize) -> Self {
         Self {
@@ -93,6 +111,7 @@ impl Reading {
             bytes_max,
             records: Vec::new(),
             bytes: 0,
+            headers: 0,
             reads_trimmed: false,
             rows: VecDeque::new(),
             looked_up: None,
@@ -113,6 +132,21 @@ impl Reading {
     ) -> Self {
         let stream = Some(stream).filter(|name| !name.is_default());
         Self { stream, stream_id, start, ..Self::new(1, limit, bytes_max) }
+    }
+
+    /// Returns the memory of a record that was read, in bytes.
+    pub fn memory_of(record: &StreamRecord) -> usize {
+        memory(record.bytes(), 1, record.headers.len())
+    }
+
+    /// Returns the memory of the records that were found so far, in bytes.
+    pub const fn memory(&self) -> usize {
+        memory(self.bytes, self.records.len(), self.headers)
+    }
+
+    /// Returns the size of records at which the read needs no further entries.
+    pub const fn bytes_min(&self) -> usize {
+        self.bytes_max.div_ceil(2)
     }
 
     /// Starts a read of the beginning of these records for `values.log`, which keeps trimmed records until
@@ -174,12 +208,13 @@ impl Reading {
     /// Returns whether there are enough records, so that the log need not be searched again.
     pub(super) fn is_enough(&self) -> bool {
         self.since_ms.is_none()
-            && (self.records.len() >= self.limit
-                || (!self.records.is_empty() && self.bytes >= self.bytes_max.div_ceil(2)))
+            && (self.is_full() || (!self.records.is_empty() && self.bytes >= self.bytes_min()))
     }
 
     fn is_full(&self) -> bool {
-        self.records.len() >= self.limit || self.bytes >= self.bytes_max && !self.records.is_empty()
+        self.records.len() >= self.limit
+            || self.headers >= HEADERS_MAX
+            || self.bytes >= self.bytes_max && !self.records.is_empty()
     }
 
     /// Returns the places of the next entries, with at most `bytes_max` bytes after the first.
@@ -201,6 +236,7 @@ impl Reading {
     pub(super) fn take(&mut self, entries: &[Entry]) -> Result<(), ReadError> {
         let (id, before) = (self.stream_id.unwrap_or(DEFAULT_ID), (self.wanted(), self.since_ms));
         let before = (before, self.candidates.clone());
+        let (count, held) = (self.records.len(), self.memory());
         for entry in entries {
             check_known(entry)?;
             if let Some(body) = Body::of(entry) {
@@ -229,6 +265,11 @@ impl Reading {
                 let records = records.map(|value| RecordRef::plain(time_ms, value));
                 self.take_batch(seqs, time_ms, records, &entry.frame);
             }
+        }
+        // Entries that were read together share a buffer, and only the records count in the budget.
+        let shared: usize = entries.iter().map(|entry| entry.frame.len()).sum();
+        if shared > 3 * (self.memory() - held) {
+            self.records[count..].iter_mut().for_each(detach);
         }
         // The same entries would come again and again.
         let is_stuck = before == ((self.wanted(), self.since_ms), self.candidates.clone());
@@ -269,6 +310,7 @@ impl Reading {
                 }
                 let record = record.to_record(seq, owner);
                 self.bytes += record.bytes();
+                self.headers += record.headers.len();
                 self.records.push(record);
             }
             self.next_seq = Some(seq + 1);

@@ -4,15 +4,18 @@
 //! that is cut off ends the stream, and never passes for one with a quiet log.
 
 use std::fs::File;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Router;
 use futures_util::stream::{self, Stream, StreamExt as _};
 use tercet_client::{ApiError, Outcome, Reason, v1};
 use tercet_replica::{CommittedEntries, ReadError};
 use tercet_wal::StoredEntries;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use super::Context;
+use super::calls::{answer, answers, method};
 use super::grpc::{BoxStream, status, timeout_of};
 use crate::driver::read_error;
 use crate::node::{Command, NodeHandle};
@@ -25,27 +28,47 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_h
 #[derive(Debug)]
 pub(super) struct AdminService(pub(super) Context);
 
-#[tonic::async_trait]
-impl v1::admin_server::Admin for AdminService {
-    type ReadEntriesStream = BoxStream<v1::ReadEntriesResponse>;
+impl AsRef<Context> for AdminService {
+    fn as_ref(&self) -> &Context {
+        &self.0
+    }
+}
+
+impl AdminService {
+    pub(super) fn routes(self) -> Router {
+        let service = Arc::new(self);
+        let read_entries = method(&service, |it, call| async move {
+            it.read_entries(call.request().await?).await.map(answers)
+        });
+        let upgrade = method(&service, |it, call| async move {
+            it.upgrade(call.request().await?).await.map(answer)
+        });
+        Router::new()
+            .route("/tercet.v1.Admin/ReadEntries", read_entries)
+            .route("/tercet.v1.Admin/Upgrade", upgrade)
+    }
 
     async fn read_entries(
         &self,
         request: Request<v1::ReadEntriesRequest>,
-    ) -> Result<Response<Self::ReadEntriesStream>, Status> {
+    ) -> Result<BoxStream<v1::ReadEntriesResponse>, Status> {
         let Context { node, intake, .. } = &self.0.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
+        if request.get_ref().report_stored {
+            node.metrics().note_backup_stored();
+            return Ok(Box::pin(stream::empty()));
+        }
         let pages = read(node, request.into_inner(), deadline).await.map_err(status)?;
-        Ok(Response::new(Box::pin(pages.map(|page| page.map_err(status)))))
+        Ok(Box::pin(pages.map(|page| page.map_err(status))))
     }
 
     async fn upgrade(
         &self,
         request: Request<v1::UpgradeRequest>,
-    ) -> Result<Response<v1::UpgradeResponse>, Status> {
+    ) -> Result<v1::UpgradeResponse, Status> {
         let Context { node, intake, .. } = &self.0.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
-        node.upgrade(deadline).await.map(Response::new).map_err(status)
+        node.upgrade(deadline).await.map_err(status)
     }
 }
 
@@ -118,8 +141,8 @@ impl Reader {
             return Err(ApiError::new(Reason::Quarantined, why));
         }
         let bytes = usize::try_from(entries.size().1).unwrap_or(usize::MAX);
-        node.budget.wait_for(bytes).await;
-        let _taken = node.budget.take_anyway(bytes);
+        // The entries are read, and then joined.
+        let _taken = node.budget.reserve(bytes.saturating_mul(2)).await;
         let (last, entries) = load(node, entries).await?;
         node.check_reader()?;
         let last = last.unwrap_or(applied);

@@ -5,9 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::Request;
 use axum::response::Response;
-use axum::routing::{MethodRouter, post};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::{StreamExt as _, stream};
@@ -17,13 +15,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use serde_json::value::RawValue;
-use tercet_client::v1::log_server::Log as _;
-use tercet_client::{ApiError, Reason, to_status, v1};
+use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::report::Event;
-use tonic_prost::ProstCodec;
 
 use super::events::{COMMENT, CONTENT_TYPE, SILENCE_MAX};
-use super::grpc::LogService;
 use super::http::params::NoParams;
 use super::http::{Problem, invalid, streamed};
 use super::{Context, json};
@@ -112,25 +107,6 @@ pub fn request_id_of_key(key: &str) -> Result<u128, ApiError> {
     Ok(tercet_replica::request_id_of_key(key))
 }
 
-/// Returns the route of `Log.Submit`, which takes a binary id in place of a key.
-///
-/// `SubmitStream` refuses such an id: its caller would append records, and not understand the answers.
-pub(super) fn submit_route(log: LogService, bytes_max: usize) -> MethodRouter {
-    let log = Arc::new(log);
-    let submit = tower::service_fn(move |request: tonic::Request<SubmitRequest>| {
-        let log = Arc::clone(&log);
-        async move {
-            let (metadata, extensions, SubmitRequest { mut rest, key }) = request.into_parts();
-            rest.key = key_of(key).map_err(|error| to_status(&error))?;
-            log.submit(tonic::Request::from_parts(metadata, extensions, rest)).await
-        }
-    });
-    post(move |request: Request| async move {
-        let grpc = tonic::server::Grpc::new(ProstCodec::default());
-        grpc.max_decoding_message_size(bytes_max).unary(submit, request).await
-    })
-}
-
 /// Returns the key for field 2 of a submit. Text stays as it is, also with 16 bytes.
 fn key_of(field: Vec<u8>) -> Result<String, ApiError> {
     String::from_utf8(field).or_else(|error| match error.as_bytes().try_into() {
@@ -143,10 +119,18 @@ fn key_of(field: Vec<u8>) -> Result<String, ApiError> {
 }
 
 /// A submit whose key may have any bytes. The generated message refuses all but UTF-8.
+///
+/// Only `Log.Submit` takes it: a caller of `SubmitStream` would not understand the answers.
 #[derive(Debug, Default)]
-struct SubmitRequest {
+pub(super) struct SubmitRequest {
     key: Vec<u8>,
     rest: v1::SubmitRequest,
+}
+
+impl SubmitRequest {
+    pub(super) fn with_text_key(self) -> Result<v1::SubmitRequest, ApiError> {
+        Ok(v1::SubmitRequest { key: key_of(self.key)?, ..self.rest })
+    }
 }
 
 /// The number of the field `key`.

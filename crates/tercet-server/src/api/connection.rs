@@ -17,10 +17,13 @@ use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tercet_client::{ApiError, to_status};
 use tercet_replica::ClientName;
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::budget::{Budget, Reservation};
 use crate::security::{Guard, Proof};
+
+/// The paths whose bodies the gRPC library collects. All other handlers reserve memory themselves.
+const OF_LIBRARY: [&str; 3] = ["/grpc.", "/tercet.v1.Cluster/", "/tercet.v1.Lab/"];
 
 /// An answer of so many bytes is sent to a stranger even if strangers have used up their memory.
 const SHORT_ANSWER_BYTES: usize = 512;
@@ -37,6 +40,11 @@ pub(super) fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)
 }
 
+/// The right of one request on an HTTP/2 connection to wait for memory. Its unread bytes take half of the
+/// connection's window. A second one would take the rest, and block the requests that have the memory.
+#[derive(Clone, Debug)]
+pub(super) struct WaitSlot(pub(super) Arc<Semaphore>);
+
 /// The state that all requests and answers of a client connection share.
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -51,6 +59,7 @@ pub(super) struct Connection {
     owner: OnceLock<(Budget, Reservation)>,
     /// The place of the connection; `None` beyond the limit.
     place: Mutex<Option<OwnedSemaphorePermit>>,
+    wait_slot: WaitSlot,
     /// How many bodies wait for the client to send or to receive data.
     awaited: AtomicUsize,
     /// Increases whenever the client sends or receives something.
@@ -68,6 +77,7 @@ impl Connection {
             proof: Mutex::new(Proof::Plain),
             owner: OnceLock::new(),
             place: Mutex::default(),
+            wait_slot: WaitSlot(Semaphore::new(1).into()),
             awaited: 0.into(),
             moves: 0.into(),
             displaced: Notify::new(),
@@ -148,9 +158,12 @@ impl Connection {
     /// Wraps the body of a request that has arrived, so that its bytes are counted.
     pub(super) fn receive(
         self: &Arc<Self>,
-        request: hyper::Request<Incoming>,
+        mut request: hyper::Request<Incoming>,
     ) -> hyper::Request<RequestBody> {
         self.note_move();
+        if request.version() == hyper::Version::HTTP_2 {
+            request.extensions_mut().insert(self.wait_slot.clone());
+        }
         // By convention, a gRPC method that takes a stream of messages has a name that ends in
         // `Stream`. In the service `Streams`, that word means a stream of records.
         let path = request.uri().path();
@@ -158,9 +171,18 @@ impl Connection {
             Some(method) => method == "AppendMany",
             None => path.starts_with("/tercet.") && path.ends_with("Stream"),
         };
+        let is_counted = OF_LIBRARY.iter().any(|prefix| path.starts_with(prefix));
         let messages = takes_many.then(Messages::default);
         let (connection, bytes, taken) = (Arc::clone(self), 0, None);
-        request.map(|body| RequestBody { body, connection, bytes, taken, awaited: None, messages })
+        request.map(|body| RequestBody {
+            body,
+            connection,
+            is_counted,
+            bytes,
+            taken,
+            awaited: None,
+            messages,
+        })
     }
 
     /// Wraps the body of an answer, so that its bytes are counted.
@@ -191,14 +213,14 @@ impl Drop for PeerWait {
     }
 }
 
-/// The body of a request. Its bytes are counted until the request is complete. In a stream of
-/// messages, they are counted until the message is complete. After that, the handler of the message
-/// counts them.
+/// The body of a request, which shows whether its client stalls.
 #[derive(Debug)]
 pub(super) struct RequestBody {
     body: Incoming,
     connection: Arc<Connection>,
-    /// How many bytes are counted.
+    /// Whether `bytes` are counted in the budget here; see [`OF_LIBRARY`].
+    is_counted: bool,
+    /// How many bytes of the request have arrived, or in a stream those of an incomplete message.
     bytes: usize,
     /// `None` before the first bytes: only then is it known whose they are.
     taken: Option<Reservation>,
@@ -215,7 +237,10 @@ impl RequestBody {
             None => self.bytes + data.len(),
             Some(messages) => messages.unfinished_after(data),
         };
-        self.taken.get_or_insert_with(|| self.connection.budget().take_anyway(0)).resize(self.bytes)
+        if !self.is_counted {
+            return Ok(());
+        }
+        self.taken.get_or_insert_with(|| self.connection.budget().nothing()).resize(self.bytes)
     }
 }
 
@@ -236,7 +261,7 @@ impl HttpBody for RequestBody {
         };
         self.awaited = None;
         if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
-            // Use a status: the HTTP handlers can find it among the causes of other errors.
+            // The library passes a status on to the client.
             self.count(data).map_err(|error| to_status(&error))?;
         }
         Poll::Ready(frame.map(Ok))

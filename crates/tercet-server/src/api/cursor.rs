@@ -48,6 +48,27 @@ impl Cursor {
             Some(deadline) => self.node.read_linearizable(range, deadline).await?,
             None => self.node.read_local(range).await?,
         };
+        self.advance(&page);
+        Ok(page)
+    }
+
+    /// Reads the next page without a barrier, and encodes it within the budget.
+    pub(super) async fn read_encoded<T: AsRef<[u8]>>(
+        &mut self,
+        limit: u64,
+        bytes_max: u64,
+        encode: impl Fn(&Page) -> T,
+    ) -> Result<(Page, T), ApiError> {
+        let range = Range { source: self.source.clone(), start: self.start, limit, bytes_max };
+        let with_size = |page: &Page| {
+            let encoded = encode(page);
+            let bytes = encoded.as_ref().len();
+            (encoded, bytes)
+        };
+        self.node.read_encoded(range, with_size).await.inspect(|(page, _)| self.advance(page))
+    }
+
+    fn advance(&mut self, page: &Page) {
         if self.node.generation.is_none() {
             self.node = self.node.clone().in_this_generation();
         }
@@ -57,7 +78,6 @@ impl Cursor {
         if self.is_at_end || !page.records.is_empty() {
             self.start = Start::Seq(page.resume_seq);
         }
-        Ok(page)
     }
 
     /// Checks that the stream exists and has the start, without reading records.

@@ -16,6 +16,7 @@ use super::cursor::Cursor;
 use super::http::{status_of, streamed};
 use super::json::{self, Fields};
 use crate::driver::read_error;
+use crate::node::Page;
 
 /// The content type of the stream.
 pub(super) const CONTENT_TYPE: &str = "text/event-stream";
@@ -120,13 +121,11 @@ impl Follower {
             () = self.cursor.wait() => {}
             () = tokio::time::sleep(SILENCE_MAX) => return Ok(COMMENT.to_owned()),
         }
-        let records = self.cursor.read(256, 256 << 10, None).await?.records;
-        if records.is_empty() {
-            return Ok(COMMENT.to_owned());
-        }
         let event = |record: &StreamRecord| {
             format!("id: {}\ndata: {}\n\n", record.seq, json::record_to_json(record, self.fields))
         };
-        Ok(records.iter().map(event).collect())
+        let encode = |page: &Page| page.records.iter().map(event).collect::<String>();
+        let (_, events) = self.cursor.read_encoded(256, 256 << 10, encode).await?;
+        Ok(if events.is_empty() { COMMENT.to_owned() } else { events })
     }
 }

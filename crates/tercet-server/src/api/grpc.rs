@@ -4,9 +4,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Router;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt as _, StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tercet_client::v1::change_member_request::Change;
 use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{ApiError, Outcome, Reason, explain, from_status, to_detail, to_status, v1};
@@ -15,13 +16,15 @@ use tercet_replica::{ADDRESS_BYTES_MAX, MemberRequest, Numbered, Record, Request
 use tokio::sync::{oneshot, watch};
 use tokio_stream::Stream;
 use tonic::metadata::MetadataMap;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
-use super::Context;
+use super::calls::{FLAT, answer, answers, method};
 use super::cursor::future;
 use super::http::{headers, invalid};
-use super::intake::key;
+use super::intake::{Intake, key, memory_of_values};
 use super::tail::{TailBroadcaster, TailPosition};
+use super::{Context, compat};
+use crate::budget::{Reservation, no_room};
 use crate::config::is_peer_address;
 use crate::forward::response_of;
 use crate::node::{NodeHandle, Page, Proposal, Range, stopping};
@@ -29,6 +32,8 @@ use crate::watch::{client_behind, reports};
 
 /// How many requests of one stream are handled at the same time.
 const STREAM_WINDOW: usize = 1024;
+/// A submit with more values is checked before it is decoded. Its refusal then ends the whole call.
+const DECODED_VALUES_MAX: usize = 1 << 20;
 /// How many bytes of values one message of a read holds, unless the client asks for fewer.
 const READ_BYTES: u64 = 512 << 10;
 /// The most records in one message of a read.
@@ -121,29 +126,37 @@ pub(super) fn pipeline<
     F: Future<Output = A> + Send + 'static,
 >(
     shared: &Context,
-    request: Request<Streaming<R>>,
+    request: Request<BoxStream<(R, Reservation)>>,
     timeout_ms: fn(&R) -> u32,
-    answer: impl Fn(Arc<Context>, R, Instant, Instant) -> F + Copy + Send + 'static,
-) -> Result<Response<BoxStream<A>>, Status> {
+    answer: impl Fn(Arc<Context>, (R, Reservation), Instant, Instant) -> F + Copy + Send + 'static,
+) -> Result<BoxStream<A>, Status> {
     let of_stream = timeout_of(&request)?;
     for name in ["Idempotency-Key", "Expect-Next"] {
         headers::absent(request.metadata().as_ref(), name).map_err(status)?;
     }
     let context = Arc::new(shared.of(request.extensions()));
-    let submit = move |request: Result<R, Status>| {
+    let submit = move |request: Result<(R, Reservation), Status>| {
         let context = Arc::clone(&context);
         async move {
             // This ends the stream, while earlier requests may be in flight.
             let ends = |error| status(from_status(&error).with_outcome(Outcome::Unknown));
             let (begun, request) = (Instant::now(), request.map_err(ends)?);
-            let own = Duration::from_millis(timeout_ms(&request).into());
+            let own = Duration::from_millis(timeout_ms(&request.0).into());
             let timeout = Some(own).filter(|own| !own.is_zero()).or(of_stream);
             let deadline = context.intake.deadline(begun, timeout);
             Ok(answer(context, request, begun, deadline).await)
         }
     };
     let (requests, end) = until_stop(&shared.node, request.into_inner());
-    Ok(Response::new(up_to_error(requests.map(submit).buffer_unordered(STREAM_WINDOW).chain(end))))
+    Ok(Box::pin(requests.map(submit).buffer_unordered(STREAM_WINDOW).chain(end)))
+}
+
+fn weigh(intake: &Intake, submit: &[u8]) -> Result<usize, ApiError> {
+    let count = v1::SubmitRequest::count_values(submit);
+    if count > DECODED_VALUES_MAX {
+        intake.check_count(count)?;
+    }
+    Ok(memory_of_values(submit.len(), count))
 }
 
 fn submit_of(request: v1::SubmitRequest, deadline: Instant) -> Result<Proposal, ApiError> {
@@ -168,60 +181,94 @@ pub(super) struct LogService {
     context: Context,
 }
 
+impl AsRef<Context> for LogService {
+    fn as_ref(&self) -> &Context {
+        &self.context
+    }
+}
+
 impl LogService {
     pub(super) fn new(context: Context) -> Self {
         Self { context }
     }
 
-    #[cfg(test)]
-    pub(super) const fn context(&self) -> &Context {
-        &self.context
+    pub(super) fn routes(self) -> Router {
+        let service = Arc::new(self);
+        let submit = method(&service, |it, call| async move {
+            it.submit(call.reserved(weigh).await?).await.map(answer)
+        });
+        let open_session = method(&service, |it, call| async move {
+            it.open_session(call.request().await?).await.map(answer)
+        });
+        let submit_stream = method(&service, |it, call| async move {
+            it.submit_stream(call.requests(weigh)).await.map(answers)
+        });
+        let read = method(&service, |it, call| async move {
+            it.read(call.request().await?).await.map(answers)
+        });
+        let read_stream = method(&service, |it, call| async move {
+            it.read_stream(call.requests(FLAT)).await.map(answers)
+        });
+        let tail =
+            method(
+                &service,
+                |it, call| async move { it.tail(call.request().await?).await.map(answer) },
+            );
+        let trim =
+            method(
+                &service,
+                |it, call| async move { it.trim(call.request().await?).await.map(answer) },
+            );
+        Router::new()
+            .route("/tercet.v1.Log/Submit", submit)
+            .route("/tercet.v1.Log/OpenSession", open_session)
+            .route("/tercet.v1.Log/SubmitStream", submit_stream)
+            .route("/tercet.v1.Log/Read", read)
+            .route("/tercet.v1.Log/ReadStream", read_stream)
+            .route("/tercet.v1.Log/Tail", tail)
+            .route("/tercet.v1.Log/Trim", trim)
     }
-}
 
-#[tonic::async_trait]
-impl v1::log_server::Log for LogService {
     async fn submit(
         &self,
-        request: Request<v1::SubmitRequest>,
-    ) -> Result<Response<v1::SubmitResponse>, Status> {
+        request: Request<(compat::SubmitRequest, Reservation)>,
+    ) -> Result<v1::SubmitResponse, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
         let begun = Instant::now();
         let deadline = intake.deadline(begun, timeout_of(&request)?);
-        let (metadata, _, mut request) = request.into_parts();
+        let (metadata, _, (request, taken)) = request.into_parts();
+        let mut request = request.with_text_key().map_err(status)?;
         take_key(&metadata, &mut request.key, request.in_session.is_some()).map_err(status)?;
         let submit = submit_of(request, deadline).map_err(status)?;
-        let done = intake.submit(node, submit, begun).await.map_err(status)?;
-        Ok(Response::new(response_of(&done)))
+        let done = intake.submit_reserved(node, submit, taken, begun).await.map_err(status)?;
+        Ok(response_of(&done))
     }
 
     async fn open_session(
         &self,
         request: Request<v1::OpenSessionRequest>,
-    ) -> Result<Response<v1::OpenSessionResponse>, Status> {
+    ) -> Result<v1::OpenSessionResponse, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
         let session = node.open_session(deadline).await.map_err(status)?;
         let session = Bytes::copy_from_slice(&session.to_be_bytes());
-        Ok(Response::new(v1::OpenSessionResponse { session }))
+        Ok(v1::OpenSessionResponse { session })
     }
-
-    type SubmitStreamStream = BoxStream<v1::SubmitStreamResponse>;
 
     async fn submit_stream(
         &self,
-        request: Request<Streaming<v1::SubmitRequest>>,
-    ) -> Result<Response<Self::SubmitStreamStream>, Status> {
+        request: Request<BoxStream<(v1::SubmitRequest, Reservation)>>,
+    ) -> Result<BoxStream<v1::SubmitStreamResponse>, Status> {
         let timeout_ms = |request: &v1::SubmitRequest| request.timeout_ms;
         pipeline(
             &self.context,
             request,
             timeout_ms,
-            |context, request, begun, deadline| async move {
+            |context, (request, taken), begun, deadline| async move {
                 let id = request.id;
                 let done = async {
                     let submit = submit_of(request, deadline)?;
-                    context.intake.submit(&context.node, submit, begun).await
+                    context.intake.submit_reserved(&context.node, submit, taken, begun).await
                 };
                 let result = Some(match done.await {
                     Ok(done) => Answer::Done(response_of(&done)),
@@ -232,12 +279,10 @@ impl v1::log_server::Log for LogService {
         )
     }
 
-    type ReadStream = BoxStream<v1::ReadResponse>;
-
-    async fn read(
+    pub(super) async fn read(
         &self,
         request: Request<v1::ReadRequest>,
-    ) -> Result<Response<Self::ReadStream>, Status> {
+    ) -> Result<BoxStream<v1::ReadResponse>, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
         let mut reading = Reading::new(request.into_inner(), &self.context.node);
@@ -246,7 +291,7 @@ impl v1::log_server::Log for LogService {
         reading.end = page.next_seq;
         let first = tokio_stream::iter(reading.take(page).map(Ok));
         if reading.is_done() {
-            return Ok(Response::new(Box::pin(first)));
+            return Ok(Box::pin(first));
         }
         let node = node.clone().in_this_generation();
         if reading.request.follow {
@@ -254,41 +299,45 @@ impl v1::log_server::Log for LogService {
             let is_local = reading.request.consistency() == v1::Consistency::Local;
             let ended = Box::pin(self.context.freshness.end_of_stream(&node, is_local));
             let following = TailReader { head: feed.join(), feed, node, reading, ended };
-            return Ok(Response::new(Box::pin(first.chain(following.stream()))));
+            return Ok(Box::pin(first.chain(following.stream())));
         }
-        Ok(Response::new(Box::pin(first.chain(reading.rest(node)))))
+        Ok(Box::pin(first.chain(reading.rest(node))))
     }
-
-    type ReadStreamStream = BoxStream<v1::ReadResponse>;
 
     async fn read_stream(
         &self,
-        request: Request<Streaming<v1::ReadRequest>>,
-    ) -> Result<Response<Self::ReadStreamStream>, Status> {
-        let node = self.context.of(request.extensions()).node.pipelined().in_this_generation();
-        let context = Arc::new(Context { node, ..self.context.clone() });
+        request: Request<BoxStream<(v1::ReadRequest, Reservation)>>,
+    ) -> Result<BoxStream<v1::ReadResponse>, Status> {
+        let node = self.context.of(request.extensions()).node.in_this_generation();
+        let shared = Arc::new((node.ahead(), node, Arc::clone(&self.context.intake)));
         let timeout = timeout_of(&request)?;
-        let read = move |request: Result<v1::ReadRequest, Status>| {
-            let context = Arc::clone(&context);
+        let read_ahead = move |request: Result<(v1::ReadRequest, Reservation), Status>| {
+            let (shared, request) = (Arc::clone(&shared), request.map(|(request, _)| request));
             async move {
-                let deadline = context.intake.deadline(Instant::now(), timeout);
-                let mut reading = Reading::new(request?, &context.node);
+                let (ahead, _, intake) = &*shared;
+                let mut reading = Reading::new(request?, ahead);
                 if reading.request.follow {
                     let why = "a stream of reads follows nothing: use Read for that";
                     return Err(status(ApiError::new(Reason::Invalid, why)));
                 }
-                let page = reading.first(&context.node, deadline).await.map_err(status)?;
-                Ok(reading.take(page).unwrap_or_default())
+                let mut page = reading.first(ahead, intake.deadline(Instant::now(), timeout)).await;
+                // Only the read whose turn has come waits for memory. A later one would keep it.
+                Ok(async move {
+                    if lacks_memory(&page) {
+                        let (_, node, intake) = &*shared;
+                        let deadline = intake.deadline(Instant::now(), timeout);
+                        page = Box::pin(reading.first(node, deadline)).await;
+                    }
+                    Ok(reading.take(page.map_err(status)?).unwrap_or_default())
+                })
             }
         };
         let (requests, end) = until_stop(&self.context.node, request.into_inner());
-        Ok(Response::new(up_to_error(requests.map(read).buffered(STREAM_WINDOW).chain(end))))
+        let reads = requests.map(read_ahead).buffered(STREAM_WINDOW);
+        Ok(Box::pin(reads.and_then(|finish| finish).chain(end)))
     }
 
-    async fn tail(
-        &self,
-        request: Request<v1::TailRequest>,
-    ) -> Result<Response<v1::TailResponse>, Status> {
+    async fn tail(&self, request: Request<v1::TailRequest>) -> Result<v1::TailResponse, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
         if is_linearizable(request.into_inner().consistency).map_err(status)? {
@@ -296,23 +345,20 @@ impl v1::log_server::Log for LogService {
         }
         node.check_reader().map_err(status)?;
         let progress = *node.progress().borrow();
-        Ok(Response::new(v1::TailResponse {
+        Ok(v1::TailResponse {
             first_seq: progress.first_seq,
             next_seq: progress.next_seq,
             term: progress.term,
-        }))
+        })
     }
 
-    async fn trim(
-        &self,
-        request: Request<v1::TrimRequest>,
-    ) -> Result<Response<v1::TrimResponse>, Status> {
+    async fn trim(&self, request: Request<v1::TrimRequest>) -> Result<v1::TrimResponse, Status> {
         let Context { node, intake, .. } = &self.context.of(request.extensions());
         let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
         // A request without a field is the number 0 of an early client: it removes nothing.
         let what = request.into_inner().what.unwrap_or(v1::Trim::Before(0));
         let first_seq = node.trim(what, deadline).await.map_err(status)?;
-        Ok(Response::new(v1::TrimResponse { first_seq }))
+        Ok(v1::TrimResponse { first_seq })
     }
 }
 
@@ -344,23 +390,11 @@ pub(super) fn member_request(wanted: v1::ChangeMemberRequest) -> Result<MemberRe
     }
 }
 
-/// Ends a stream of answers after its first error. A client that breaks the protocol may cause
-/// another error each time its requests are polled.
-fn up_to_error<T: Send + 'static>(
-    answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
-) -> BoxStream<T> {
-    Box::pin(answers.scan(false, |failed, answer| {
-        let next = (!*failed).then_some(answer);
-        *failed = next.as_ref().is_none_or(Result::is_err);
-        std::future::ready(next)
-    }))
-}
-
 /// Takes requests until the node begins to stop. The second stream has the error that must follow
 /// their answers then: the client may have sent more.
 fn until_stop<R: Send + 'static, A: Send + 'static>(
     node: &NodeHandle,
-    requests: Streaming<R>,
+    requests: BoxStream<R>,
 ) -> (BoxStream<R>, BoxStream<A>) {
     let (tell, told) = oneshot::channel();
     let stop = node.until(|_| Ok(())).map(|error| tell.send(error));
@@ -463,7 +497,7 @@ impl Reading {
 
     /// Asks the driver for the next page at once, if there is one.
     fn read_ahead(&self, node: &NodeHandle) -> Option<PendingPage> {
-        let (node, range) = (node.clone(), (!self.is_done()).then(|| self.range())?);
+        let (node, range) = (node.ahead(), (!self.is_done()).then(|| self.range())?);
         let mut page = async move { node.read_local(range).await }.boxed();
         Some(page.as_mut().now_or_never().map_or(page, |page| std::future::ready(page).boxed()))
     }
@@ -472,7 +506,11 @@ impl Reading {
     /// is encoded and sent.
     fn rest(self, node: NodeHandle) -> impl Stream<Item = Result<v1::ReadResponse, Status>> + Send {
         stream::unfold((self.read_ahead(&node), self, node), |(page, mut reading, node)| async {
-            let answer = match page?.await {
+            let mut page = page?.await;
+            if lacks_memory(&page) {
+                page = node.read_local(reading.range()).await;
+            }
+            let answer = match page {
                 Ok(page) if page.records.is_empty() => Err(status(lost_state())),
                 Ok(page) => Ok(reading.take(page)?),
                 Err(error) => Err(status(error)),
@@ -481,6 +519,10 @@ impl Reading {
             Some((answer, (next, reading, node)))
         })
     }
+}
+
+fn lacks_memory(page: &Result<Page, ApiError>) -> bool {
+    page.as_ref().is_err_and(|error| *error == no_room())
 }
 
 type PendingPage = BoxFuture<'static, Result<Page, ApiError>>;
@@ -510,6 +552,7 @@ impl TailReader {
 
     /// Waits for the next message. Returns `None` when the read is done.
     async fn next(&mut self) -> Option<Result<v1::ReadResponse, ApiError>> {
+        let mut taken = self.node.budget.nothing();
         while !self.reading.is_done() {
             let head = *self.head.borrow_and_update();
             if head.stopping {
@@ -522,10 +565,16 @@ impl TailReader {
                 && let Some((message, next_seq)) = self.feed.page(self.reading.from)
             {
                 // The message is shared, but it is copied when it is sent to this client.
-                self.node.budget.wait_for(message.len()).await;
+                let bytes = message.len();
+                if !taken.resize_in_turn(bytes) {
+                    drop((message, taken));
+                    taken = self.node.budget.reserve(bytes).await;
+                    continue;
+                }
                 self.reading.from = next_seq;
                 return Some(Ok(v1::ReadResponse::from_encoded(message)));
             }
+            taken.resize_anyway(0);
             if self.reading.from < head.next_seq {
                 match self.node.read_local(self.reading.range()).await {
                     Ok(page) => {

@@ -1,28 +1,38 @@
 //! The gRPC service `tercet.v1.Streams`.
 
+use std::sync::Arc;
 use std::time::Instant;
 
+use axum::Router;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use tercet_client::v1::append_many_response::Result as Answer;
 use tercet_client::v1::read_records_request::Start as WantedStart;
 use tercet_client::{ApiError, to_detail, v1};
 use tercet_replica::{Start, StreamRecord};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Status};
 
 use super::Context;
+use super::calls::{answer, answers, method};
 use super::cursor::Cursor;
 use super::grpc::{
     BoxStream, is_linearizable, known, lost_state, page_size, pipeline, request_of, status,
     take_key, timeout_of,
 };
+use super::intake::{Intake, memory_of_operations};
 use super::streams::operations_of;
+use crate::budget::Reservation;
 use crate::node::{Page, Proposal, Source};
 use crate::operations::{Step, header_message, stream_name};
 use crate::security::Right;
 
 #[derive(Clone, Debug)]
 pub(super) struct StreamsService(pub(super) Context);
+
+fn weigh(_: &Intake, append: &[u8]) -> Result<usize, ApiError> {
+    let (operations, parts) = v1::AppendRequest::count_parts(append)?;
+    Ok(memory_of_operations(append.len(), operations, parts))
+}
 
 fn proposal_of(request: v1::AppendRequest, deadline: Instant) -> Result<Proposal, ApiError> {
     Ok(Proposal {
@@ -34,44 +44,80 @@ fn proposal_of(request: v1::AppendRequest, deadline: Instant) -> Result<Proposal
     })
 }
 
-#[tonic::async_trait]
-impl v1::streams_server::Streams for StreamsService {
-    async fn append(
-        &self,
-        request: Request<v1::AppendRequest>,
-    ) -> Result<Response<v1::AppendResponse>, Status> {
-        let (context, begun) = (self.0.of(request.extensions()), Instant::now());
-        let deadline = context.intake.deadline(begun, timeout_of(&request)?);
-        let (metadata, _, mut request) = request.into_parts();
-        take_key(&metadata, &mut request.key, request.in_session.is_some()).map_err(status)?;
-        let proposal = proposal_of(request, deadline).map_err(status)?;
-        context.append(proposal, begun).await.map(Response::new).map_err(status)
+impl AsRef<Context> for StreamsService {
+    fn as_ref(&self) -> &Context {
+        &self.0
+    }
+}
+
+impl StreamsService {
+    pub(super) fn routes(self) -> Router {
+        let service = Arc::new(self);
+        let append = method(&service, |it, call| async move {
+            it.append(call.reserved(weigh).await?).await.map(answer)
+        });
+        let append_many = method(&service, |it, call| async move {
+            it.append_many(call.requests(weigh)).await.map(answers)
+        });
+        let read_records = method(&service, |it, call| async move {
+            it.read_records(call.request().await?).await.map(answers)
+        });
+        let list_streams = method(&service, |it, call| async move {
+            it.list_streams(call.request().await?).await.map(answer)
+        });
+        let get_stream = method(&service, |it, call| async move {
+            it.get_stream(call.request().await?).await.map(answer)
+        });
+        let change_stream = method(&service, |it, call| async move {
+            it.change_stream(call.request().await?).await.map(answer)
+        });
+        Router::new()
+            .route("/tercet.v1.Streams/Append", append)
+            .route("/tercet.v1.Streams/AppendMany", append_many)
+            .route("/tercet.v1.Streams/ReadRecords", read_records)
+            .route("/tercet.v1.Streams/ListStreams", list_streams)
+            .route("/tercet.v1.Streams/GetStream", get_stream)
+            .route("/tercet.v1.Streams/ChangeStream", change_stream)
     }
 
-    type AppendManyStream = BoxStream<v1::AppendManyResponse>;
+    async fn append(
+        &self,
+        request: Request<(v1::AppendRequest, Reservation)>,
+    ) -> Result<v1::AppendResponse, Status> {
+        let (context, begun) = (self.0.of(request.extensions()), Instant::now());
+        let deadline = context.intake.deadline(begun, timeout_of(&request)?);
+        let (metadata, _, (mut request, taken)) = request.into_parts();
+        take_key(&metadata, &mut request.key, request.in_session.is_some()).map_err(status)?;
+        let proposal = proposal_of(request, deadline).map_err(status)?;
+        context.append(proposal, taken, begun).await.map_err(status)
+    }
 
     async fn append_many(
         &self,
-        request: Request<Streaming<v1::AppendRequest>>,
-    ) -> Result<Response<Self::AppendManyStream>, Status> {
+        request: Request<BoxStream<(v1::AppendRequest, Reservation)>>,
+    ) -> Result<BoxStream<v1::AppendManyResponse>, Status> {
         let timeout_ms = |request: &v1::AppendRequest| request.timeout_ms;
-        pipeline(&self.0, request, timeout_ms, |context, request, begun, deadline| async move {
-            let id = request.id;
-            let done = async { context.append(proposal_of(request, deadline)?, begun).await };
-            let result = Some(match done.await {
-                Ok(done) => Answer::Done(done),
-                Err(error) => Answer::Error(to_detail(&error)),
-            });
-            v1::AppendManyResponse { id, result }
-        })
+        pipeline(
+            &self.0,
+            request,
+            timeout_ms,
+            |context, (request, taken), begun, deadline| async move {
+                let id = request.id;
+                let done =
+                    async { context.append(proposal_of(request, deadline)?, taken, begun).await };
+                let result = Some(match done.await {
+                    Ok(done) => Answer::Done(done),
+                    Err(error) => Answer::Error(to_detail(&error)),
+                });
+                v1::AppendManyResponse { id, result }
+            },
+        )
     }
-
-    type ReadRecordsStream = BoxStream<v1::ReadRecordsResponse>;
 
     async fn read_records(
         &self,
         request: Request<v1::ReadRecordsRequest>,
-    ) -> Result<Response<Self::ReadRecordsStream>, Status> {
+    ) -> Result<BoxStream<v1::ReadRecordsResponse>, Status> {
         let context = self.0.of(request.extensions());
         let deadline = context.intake.deadline(Instant::now(), timeout_of(&request)?);
         let (first, reader) =
@@ -84,33 +130,33 @@ impl v1::streams_server::Streams for StreamsService {
                 Err(error) => (Err(status(error)), None),
             })
         });
-        Ok(Response::new(Box::pin(stream::iter([Ok(first)]).chain(rest))))
+        Ok(Box::pin(stream::iter([Ok(first)]).chain(rest)))
     }
 
     async fn list_streams(
         &self,
         request: Request<v1::ListStreamsRequest>,
-    ) -> Result<Response<v1::ListStreamsResponse>, Status> {
+    ) -> Result<v1::ListStreamsResponse, Status> {
         let context = self.0.of(request.extensions());
         let deadline = context.intake.deadline(Instant::now(), timeout_of(&request)?);
-        context.streams(request.into_inner(), deadline).await.map(Response::new).map_err(status)
+        context.streams(request.into_inner(), deadline).await.map_err(status)
     }
 
     async fn get_stream(
         &self,
         request: Request<v1::GetStreamRequest>,
-    ) -> Result<Response<v1::StreamInfo>, Status> {
+    ) -> Result<v1::StreamInfo, Status> {
         let context = self.0.of(request.extensions());
         let deadline = context.intake.deadline(Instant::now(), timeout_of(&request)?);
         let name = stream_name(&request.get_ref().stream).map_err(status)?;
         let linearizable = is_linearizable(request.get_ref().consistency).map_err(status)?;
-        context.stream(name, linearizable, deadline).await.map(Response::new).map_err(status)
+        context.stream(name, linearizable, deadline).await.map_err(status)
     }
 
     async fn change_stream(
         &self,
         request: Request<v1::ChangeStreamRequest>,
-    ) -> Result<Response<v1::ChangeStreamResponse>, Status> {
+    ) -> Result<v1::ChangeStreamResponse, Status> {
         let (context, begun) = (self.0.of(request.extensions()), Instant::now());
         let deadline = context.intake.deadline(begun, timeout_of(&request)?);
         let (metadata, _, mut request) = request.into_parts();
@@ -121,7 +167,7 @@ impl v1::streams_server::Streams for StreamsService {
             ..Proposal::empty(deadline)
         };
         let stream_id = context.change(proposal, begun).await.map_err(status)?;
-        Ok(Response::new(v1::ChangeStreamResponse { stream_id }))
+        Ok(v1::ChangeStreamResponse { stream_id })
     }
 }
 

@@ -1,4 +1,5 @@
-//! Checks the requests of clients against the limits on values, requests and keys.
+//! Checks the requests of clients against the limits on values, requests and keys, and reserves their
+//! memory: before they arrive, before they are decoded, and until they are committed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,8 +9,11 @@ use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use tercet_client::{ApiError, Reason};
 use tercet_replica::{KEY_BYTES_MAX, NewRecord, Operation, RequestId, Submitted};
+use tokio::sync::Semaphore;
 
-use crate::budget::{Budget, Reservation};
+use super::Context;
+use super::connection::WaitSlot;
+use crate::budget::{self, Budget, Reservation, SMALL_BYTES};
 use crate::config::Limits;
 use crate::metrics::Metrics;
 use crate::node::{NodeHandle, Proposal};
@@ -21,6 +25,13 @@ const REQUEST_BYTES: usize = 256;
 const FRAMING_BYTES: (usize, usize, usize) = (1024, 32, 8);
 /// The most bytes of operations with their framing. They then fit into a frame, whatever the limits are.
 const FRAMED_BYTES_MAX: usize = 15 << 20;
+/// The memory of a value of a submit, without its bytes. A request is kept for retries while the driver has
+/// a copy.
+const VALUE_BYTES: usize = 2 * size_of::<Bytes>();
+/// The same for a record or a header of an operation, with its framing and its allocations.
+const PART_BYTES: usize = 256;
+/// The most requests over HTTP/2 that wait to arrive. Each has up to a window of bytes in memory.
+const WAITING_STREAMS_MAX: usize = 64;
 
 /// The limits on requests.
 #[derive(Debug)]
@@ -29,11 +40,53 @@ pub(crate) struct Intake {
     /// See [`crate::ServerOptions::unpack_json`].
     pub(crate) unpacks_json: bool,
     metrics: Arc<Metrics>,
+    waiting_streams: Semaphore,
+}
+
+/// Returns the memory of a submit with so many bytes and values.
+pub(super) const fn memory_of_values(bytes: usize, values: usize) -> usize {
+    REQUEST_BYTES + bytes + values * VALUE_BYTES
+}
+
+/// Returns the memory of a request with so many bytes, operations, and records and headers in these.
+pub(super) const fn memory_of_operations(bytes: usize, operations: usize, parts: usize) -> usize {
+    REQUEST_BYTES + bytes + operations * FRAMING_BYTES.0 + parts * PART_BYTES
+}
+
+/// Refuses a body or a message for its length.
+pub(super) fn too_large(what: &str, bytes_max: usize) -> ApiError {
+    let why =
+        format!("{what} is larger than {bytes_max} bytes: send less, or raise limits.request");
+    ApiError::new(Reason::TooLarge, why)
+}
+
+impl Context {
+    /// Reserves memory for a body or a message that is about to arrive. A large one waits for its turn.
+    ///
+    /// # Errors
+    /// `OVERLOADED` after the timeout, or if there is no room and the request cannot wait.
+    pub(super) async fn admit(
+        &self,
+        bytes: usize,
+        timeout: Option<Duration>,
+    ) -> Result<Reservation, ApiError> {
+        let budget = &self.node.budget;
+        if bytes <= SMALL_BYTES {
+            return budget.take(bytes);
+        }
+        let slots = self.wait_slot.as_ref().map(|WaitSlot(slot)| {
+            slot.try_acquire().and_then(|own| Ok((own, self.intake.waiting_streams.try_acquire()?)))
+        });
+        let Ok(_slots) = slots.transpose() else { return budget.take(bytes) };
+        // Boxed, because this case would make the future of every request larger.
+        Box::pin(budget::within(timeout, budget.reserve(bytes))).await
+    }
 }
 
 impl Intake {
     pub(crate) const fn new(limits: Limits, metrics: Arc<Metrics>) -> Self {
-        Self { limits, unpacks_json: false, metrics }
+        let waiting_streams = Semaphore::const_new(WAITING_STREAMS_MAX);
+        Self { limits, unpacks_json: false, metrics, waiting_streams }
     }
 
     /// Returns the size of the largest message in any protocol, including the framing of its
@@ -75,6 +128,16 @@ impl Intake {
         Ok(total.1 + framing)
     }
 
+    /// Checks the number of records in a request.
+    pub(super) fn check_count(&self, count: usize) -> Result<(), ApiError> {
+        let allowed = self.limits.request_records_max;
+        if count > allowed {
+            let why = format!("{count} records in one request; {allowed} are allowed");
+            return Err(ApiError::new(Reason::TooLarge, why));
+        }
+        Ok(())
+    }
+
     /// Adds records of these sizes to the count and the bytes of a request, within the limits.
     fn add(
         &self,
@@ -82,14 +145,10 @@ impl Intake {
         kind: &str,
         sizes: impl ExactSizeIterator<Item = usize>,
     ) -> Result<(), ApiError> {
-        let Limits { value_bytes_max, request_bytes_max, request_records_max, .. } = self.limits;
+        let Limits { value_bytes_max, request_bytes_max, .. } = self.limits;
         let too_large = |why: String| Err(ApiError::new(Reason::TooLarge, why));
         *count += sizes.len();
-        if *count > request_records_max {
-            return too_large(format!(
-                "{count} records in one request; {request_records_max} are allowed"
-            ));
-        }
+        self.check_count(*count)?;
         for size in sizes {
             if size > value_bytes_max {
                 return too_large(format!(
@@ -106,13 +165,29 @@ impl Intake {
         Ok(())
     }
 
-    /// Checks records against the limits, and reserves room for them until the result is dropped.
+    /// Checks a forwarded submit against the limits, and reserves room for its entry. The follower's budget
+    /// limits how many are decoded.
     ///
     /// # Errors
     /// `TOO_LARGE` if a limit is exceeded, `OVERLOADED` if the budget has no room.
     pub(crate) fn take(&self, budget: &Budget, submit: &Proposal) -> Result<Reservation, ApiError> {
         let bytes = self.check(&submit.records)? + self.check_operations(&submit.operations)?;
         budget.take(bytes + REQUEST_BYTES)
+    }
+
+    /// Checks a submit against the limits, and returns its memory.
+    fn memory_of(
+        &self,
+        Proposal { records, operations, .. }: &Proposal,
+    ) -> Result<usize, ApiError> {
+        if operations.is_empty() {
+            return Ok(memory_of_values(self.check(records)?, records.len()));
+        }
+        let bytes = self.check_operations(operations)?;
+        let records = operations.iter().flat_map(Operation::records);
+        let parts: usize = records.map(|record| 1 + record.headers.len()).sum();
+        // The framing is in `bytes` already.
+        Ok(REQUEST_BYTES + bytes + parts * (PART_BYTES - FRAMING_BYTES.1))
     }
 
     /// Checks a submit that arrived at `begun`, and carries it out.
@@ -122,11 +197,22 @@ impl Intake {
         submit: Proposal,
         begun: Instant,
     ) -> Result<Submitted, ApiError> {
+        self.submit_reserved(node, submit, node.budget.nothing(), begun).await
+    }
+
+    /// Does the same with the memory in which the submit was decoded.
+    pub(crate) async fn submit_reserved(
+        &self,
+        node: &NodeHandle,
+        submit: Proposal,
+        mut taken: Reservation,
+        begun: Instant,
+    ) -> Result<Submitted, ApiError> {
         if submit.records.is_empty() && submit.operations.is_empty() {
             return Err(ApiError::new(Reason::Invalid, "a submit has one record at least"));
         }
-        let mut taken = Some(self.take(&node.budget, &submit)?);
-        let result = crate::submit::run(node, submit, begun, &mut taken).await;
+        taken.resize(self.memory_of(&submit)?)?;
+        let result = crate::submit::run(node, submit, begun, &mut Some(taken)).await;
         self.metrics.observe_submit(begun.elapsed());
         result
     }

@@ -5,6 +5,7 @@
 //! [`NodeHandle`](crate::NodeHandle) carries them out.
 
 pub(crate) mod admin;
+mod calls;
 pub(crate) mod compat;
 mod connection;
 mod cork;
@@ -46,9 +47,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use prometheus_client::metrics::gauge::Gauge;
-use tercet_client::v1::admin_server::AdminServer;
 use tercet_client::v1::cluster_server::ClusterServer;
-use tercet_client::v1::streams_server::StreamsServer;
 use tercet_client::{tls_advice, tls_error, v1};
 use tercet_replica::ClientName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -65,7 +64,7 @@ use crate::metrics::Metrics;
 use crate::node::NodeHandle;
 use crate::peer::transport::TLS_HANDSHAKE;
 use crate::security::{Principal, Proof};
-use connection::Connection;
+use connection::{Connection, WaitSlot};
 pub use http::cluster::wanted;
 pub(crate) use http::headers::one as one_header;
 pub(crate) use http::{quoted, streamed};
@@ -87,16 +86,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 const PATIENCE: Duration = Duration::from_secs(15);
 /// The memory for all connections that have not proved a name yet, in bytes.
 const STRANGERS_BYTES: usize = 4 << 20;
-/// How many bytes a client may send on an HTTP/2 stream or connection before the node has read
-/// them.
+/// How many bytes a client may send on an HTTP/2 stream before the node has read them. A connection has
+/// twice as many; see [`WaitSlot`].
 const WINDOW_BYTES: u32 = 512 << 10;
 /// The longest HTTP/2 frame that is accepted, in bytes.
 const FRAME_BYTES: u32 = 256 << 10;
 /// The buffer size of an HTTP/1 connection, in bytes. It limits the headers of a request, and how
 /// much of a body is read at a time.
 const HTTP1_BYTES: usize = 32 << 10;
-/// Messages up to this length are always decoded, even if the configured limits are lower.
-const MESSAGE_BYTES_MIN: usize = 1 << 20;
 /// The interval between HTTP/2 pings, and how long a client may take to answer one. A slow client sees a ping only
 /// after the data before it.
 const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(120));
@@ -124,12 +121,15 @@ pub(crate) struct Context {
     freshness: Freshness,
     /// The client of the request; `None` in the context that all requests share.
     principal: Option<Arc<Principal>>,
+    /// Set if the request has come over HTTP/2.
+    wait_slot: Option<WaitSlot>,
 }
 
 impl Context {
     fn new(node: NodeHandle, intake: Arc<Intake>) -> Self {
         let feed = TailBroadcaster::start(node.clone());
-        Self { freshness: Freshness::start(node.clone()), node, intake, feed, principal: None }
+        let freshness = Freshness::start(node.clone());
+        Self { freshness, node, intake, feed, principal: None, wait_slot: None }
     }
 
     /// Returns the context for the client of a request. A handler that asks the node for something
@@ -140,6 +140,7 @@ impl Context {
             None => self.clone(),
         };
         context.node.generation = request.get().map(|pin::Generation(number)| *number);
+        context.wait_slot = request.get().cloned();
         context
     }
 
@@ -350,7 +351,7 @@ fn builder() -> auto::Builder<TokioExecutor> {
         .keep_alive_timeout(PING.1)
         .max_concurrent_streams(1024)
         .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(2 * WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES);
     builder
 }
@@ -390,14 +391,6 @@ fn router(
     context: &Context,
     health: HealthServer<impl Health>,
 ) -> Result<Arc<Routes>, std::io::Error> {
-    let log = grpc::LogService::new(context.clone());
-    // A message that is too long for the decoder ends the whole stream of submits. Messages of a
-    // usual length are therefore always decoded, and only a submit that exceeds its limits fails.
-    let bytes_max = context.intake.message_bytes_max().max(MESSAGE_BYTES_MIN);
-    let submit = compat::submit_route(log.clone(), bytes_max);
-    let log = v1::log_server::LogServer::new(log)
-        .max_decoding_message_size(bytes_max)
-        .max_encoding_message_size(usize::MAX);
     #[cfg(feature = "lab")]
     let lab = context.node.lab.as_ref().map(|_| "tercet.v1.Lab");
     #[cfg(not(feature = "lab"))]
@@ -413,24 +406,17 @@ fn router(
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
     let other = std::io::Error::other;
-    let routes = tonic::service::Routes::new(log);
+    let routes = tonic::service::Routes::new(cluster(context));
     #[cfg(feature = "lab")]
     let routes = crate::lab::grpc::add_service(routes, context);
-    let streams = StreamsServer::new(grpc_streams::StreamsService(context.clone()))
-        .max_decoding_message_size(bytes_max)
-        .max_encoding_message_size(usize::MAX);
     let grpc = routes
-        .add_service(streams)
-        .add_service(cluster(context))
-        .add_service(
-            AdminServer::new(admin::AdminService(context.clone()))
-                .max_decoding_message_size(64 << 10),
-        )
         .add_service(health)
         .add_service(reflection("v1").build_v1().map_err(other)?)
         .add_service(reflection("v1alpha").build_v1alpha().map_err(other)?)
         .into_axum_router()
-        .route("/tercet.v1.Log/Submit", submit)
+        .merge(grpc::LogService::new(context.clone()).routes())
+        .merge(grpc_streams::StreamsService(context.clone()).routes())
+        .merge(admin::AdminService(context.clone()).routes())
         .fallback(http::file);
     Ok(Routes::new(context, http::router(context.clone()), grpc))
 }

@@ -7,13 +7,14 @@ use tercet_replica::{Action, Name, NewRecord, Operation, Position, StreamInfo, S
 
 use super::http::{invalid, quoted};
 use super::{Context, rights};
+use crate::budget::Reservation;
 use crate::forward::response_of;
 use crate::node::{Proposal, Query, which_records};
 use crate::operations::{Step, millis, retention_message};
 use crate::security::{Prefix, Principal, Right, Scope};
 
 /// The most appends, positions or trims in a request.
-const ITEMS_MAX: usize = 100;
+pub(super) const ITEMS_MAX: usize = 100;
 /// The most streams in a list.
 const LIST_MAX: usize = 1000;
 
@@ -55,6 +56,7 @@ impl Context {
     pub(super) async fn propose(
         &self,
         proposal: Proposal,
+        taken: Reservation,
         begun: Instant,
     ) -> Result<Submitted, ApiError> {
         for Operation { stream, action, .. } in &proposal.operations {
@@ -62,7 +64,7 @@ impl Context {
         }
         let audited: Vec<String> = proposal.operations.iter().filter_map(audit_text).collect();
         let count = proposal.operations.len();
-        let request = self.carry_out(proposal, begun);
+        let request = self.carry_out(proposal, taken, begun);
         let done = if audited.is_empty() {
             request.await
         } else {
@@ -80,6 +82,7 @@ impl Context {
     async fn carry_out(
         &self,
         mut proposal: Proposal,
+        taken: Reservation,
         begun: Instant,
     ) -> Result<Submitted, ApiError> {
         let lone = match &mut proposal.operations[..] {
@@ -95,14 +98,17 @@ impl Context {
                 proposal.records = records.drain(..).filter_map(|record| record.value).collect();
                 proposal.expect_next = *expect_next;
                 proposal.operations.clear();
-                self.intake.submit(&self.node, proposal, begun).await
+                self.intake.submit_reserved(&self.node, proposal, taken, begun).await
             }
             Some(&mut Action::Trim(to)) if !proposal.wait_all => {
+                drop(taken);
                 let Proposal { deadline, never_forward, .. } = proposal;
                 Box::pin(crate::submit::trim(&self.node, trim_of(to), never_forward, deadline))
                     .await
             }
-            Some(_) | None => return self.intake.submit(&self.node, proposal, begun).await,
+            Some(_) | None => {
+                return self.intake.submit_reserved(&self.node, proposal, taken, begun).await;
+            }
         };
         match done {
             Ok(done) => Ok(Submitted { results: vec![done.first_seq], ..done }),
@@ -119,6 +125,7 @@ impl Context {
     pub(super) async fn append(
         &self,
         proposal: Proposal,
+        taken: Reservation,
         begun: Instant,
     ) -> Result<v1::AppendResponse, ApiError> {
         let summary = |operation: &Operation| {
@@ -126,7 +133,7 @@ impl Context {
             (operation.stream.clone(), is_trim, operation.records().len() as u64)
         };
         let asked: Vec<_> = proposal.operations.iter().map(summary).collect();
-        let done = self.propose(proposal, begun).await?;
+        let done = self.propose(proposal, taken, begun).await?;
         let (mut appends, mut trims) = (Vec::new(), Vec::new());
         for ((stream, is_trim, count), &first_seq) in asked.into_iter().zip(&done.results) {
             let stream = stream.to_string();
@@ -144,7 +151,7 @@ impl Context {
 
     /// Carries out a request with one operation, and returns its result.
     pub(super) async fn change(&self, proposal: Proposal, begun: Instant) -> Result<u64, ApiError> {
-        let done = self.propose(proposal, begun).await?;
+        let done = self.propose(proposal, self.node.budget.nothing(), begun).await?;
         Ok(done.results[0])
     }
 

@@ -225,7 +225,6 @@ impl TailBroadcaster {
 mod tests {
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-    use tercet_client::v1::log_server::Log as _;
     use tercet_client::{ApiError, Reason};
     use tercet_replica::Start;
     use tokio::sync::mpsc;
@@ -311,12 +310,12 @@ mod tests {
                 ..v1::ReadRequest::default()
             };
             let answers = self.service.read(Request::new(request)).await.expect("a stream");
-            Follower { answers: answers.into_inner(), next_seq: from_seq }
+            Follower { answers, next_seq: from_seq }
         }
     }
 
     struct Follower {
-        answers: <LogService as v1::log_server::Log>::ReadStream,
+        answers: crate::api::grpc::BoxStream<v1::ReadResponse>,
         next_seq: u64,
     }
 
@@ -406,7 +405,7 @@ mod tests {
             log.append(100);
             quick.until(next_seq + 2).await;
         }
-        let feed = &log.service.context().feed;
+        let feed = &log.service.as_ref().feed;
         let (bytes, pages) = {
             let kept = feed.kept();
             let sum = kept.pages.iter().map(|page| page.message.len()).sum::<usize>();

@@ -172,23 +172,103 @@ async fn inflight_from(port: &Port, least: usize) -> usize {
 }
 
 #[tokio::test]
-async fn bodies_without_their_end_take_no_more_than_the_budget() {
+async fn a_body_waits_for_memory_until_its_timeout() {
     let port = Port::open(limits(8 * MIB)).await;
-    let head =
-        format!("POST /v1/records HTTP/1.1\r\nhost: localhost\r\ncontent-length: {MIB}\r\n\r\n");
+    let head = format!(
+        "POST /v1/records?timeout=50ms HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n",
+        5 * MIB
+    );
+    let _unfinished = port.begin(&head).await;
+    inflight_from(&port, 5 * MIB).await;
+    let refused = head_of(&mut port.begin(&head).await).await;
+    assert!(refused.starts_with("HTTP/1.1 429"), "{refused}");
+}
+
+fn done(results: Vec<u64>) -> Answered {
+    let durable_on = [1, 2].into_iter().filter_map(NodeId::new).collect();
+    let (first_seq, last_seq, duplicate, key_held_ms) = (NEXT_SEQ, NEXT_SEQ, false, None);
+    let (term, index) = (1, 1);
+    Ok(Submitted { first_seq, last_seq, term, index, duplicate, key_held_ms, results, durable_on })
+        .into()
+}
+
+#[tokio::test]
+async fn decoded_headers_count_and_later_writers_wait() {
+    let mut port = Port::open(limits(MIB)).await;
+    let request = |count| {
+        let headers = vec![r#"{"name":"h"}"#; count].join(",");
+        let records = format!(r#"[{{"value":"","headers":[{headers}]}}]"#);
+        let body = format!(r#"{{"appends":[{{"stream":"s","records":{records}}}]}}"#);
+        format!(
+            "POST /v1/append HTTP/1.1\r\nhost: localhost\r\nidempotency-key: a\r\n\
+             content-length: {}\r\n\r\n{body}",
+            body.len()
+        )
+    };
     let mut answers = JoinSet::new();
-    for _ in 0..16 {
-        let mut stream = port.begin(&head).await;
+    for _ in 0..10 {
+        let (mut stream, request) = (port.connect().await, request(12_000));
         answers.spawn(async move {
-            // A refused client may get its answer before it has sent everything.
-            let _ = stream.write_all(&vec![b'x'; MIB - 1]).await;
+            stream.write_all(request.as_bytes()).await.expect("it is taken");
             head_of(&mut stream).await
         });
     }
-    let refused = answers.join_next().await.expect("there are 16").expect("no panic");
-    assert!(refused.starts_with("HTTP/1.1 429"), "{refused}");
-    let inflight = inflight_from(&port, 4 * MIB).await;
-    assert!(inflight <= 8 * MIB, "{inflight}");
+    for _ in 0..10 {
+        let (_, reply) = port.next_submit().await;
+        assert!(port.inflight().await > 12_000 * size_of::<tercet_replica::Header>());
+        // A small request overtakes those that wait.
+        let _small = port.begin(&request(1)).await;
+        assert_eq!(port.next_submit().await.0.operations[0].records()[0].headers.len(), 1);
+        reply.send(done(vec![1])).expect("the client waits");
+    }
+    for answer in answers.join_all().await {
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_message_that_waits_does_not_block_its_connection() {
+    let mut port = Port::open(limits(MIB)).await;
+    let endpoint = Endpoint::from_shared(format!("http://{}", port.address)).expect("an address");
+    let client = LogClient::new(connect_lazy(&endpoint));
+    let submit = |sizes: &'static [usize]| {
+        let requests = sizes.iter().map(|size| v1::SubmitRequest {
+            records: vec![vec![0; *size].into()],
+            key: "k".to_owned(),
+            ..Default::default()
+        });
+        let (mut client, requests) = (client.clone(), stream::iter(Vec::from_iter(requests)));
+        tokio::spawn(async move {
+            let answers = client.submit_stream(requests).await.expect("a stream");
+            answers.into_inner().collect::<Vec<_>>().await
+        })
+    };
+    let large = submit(&[MIB; 4]);
+    for _ in 0..4 {
+        let (_, reply) = port.next_submit().await;
+        let _small = submit(&[100_000]);
+        assert_eq!(port.next_submit().await.0.records[0].len(), 100_000);
+        reply.send(done(Vec::new())).expect("the client waits");
+    }
+    assert!(matches!(large.await.expect("no panic")[..], [Ok(_), Ok(_), Ok(_), Ok(_)]));
+}
+
+#[tokio::test]
+async fn reads_ahead_that_find_no_room_wait_for_their_turn() {
+    for budget in [MIB, 8 * MIB] {
+        let port = Port::open(limits(budget)).await;
+        let endpoint = Endpoint::from_shared(format!("http://{}", port.address)).expect("a URL");
+        let mut client = LogClient::new(connect_lazy(&endpoint));
+        let read = |from_seq| v1::ReadRequest { from_seq, limit: 9, ..Default::default() };
+        let first_seqs =
+            |answers: Result<tonic::Response<tonic::Streaming<v1::ReadResponse>>, _>| {
+                let answers = answers.expect("a stream").into_inner();
+                answers.map(|answer| answer.expect("a page").records[0].seq).collect::<Vec<_>>()
+            };
+        let many = client.read_stream(stream::iter((1..=9).map(read))).await;
+        assert_eq!(first_seqs(many).await, Vec::from_iter(1..=9));
+        assert_eq!(first_seqs(client.read(read(1)).await).await, Vec::from_iter(1..=9));
+    }
 }
 
 /// Sends a submit over gRPC without its last byte, and returns the error.
@@ -298,17 +378,7 @@ async fn what_is_committed_is_not_in_flight() {
     let _stream = port.begin(&request).await;
     let (submit, reply) = port.next_submit().await;
     assert!(port.inflight().await >= MIB);
-    let done = Submitted {
-        first_seq: NEXT_SEQ,
-        last_seq: NEXT_SEQ,
-        term: 1,
-        index: 1,
-        duplicate: false,
-        key_held_ms: None,
-        results: Vec::new(),
-        durable_on: [1, 2].into_iter().filter_map(NodeId::new).collect(),
-    };
-    let _ = reply.send(Ok(done).into());
+    let _ = reply.send(done(Vec::new()));
     let (rest, _reply) = port.next_submit().await;
     assert_eq!((&rest.request, rest.wait_all), (&submit.request, true));
     drop(submit);

@@ -17,7 +17,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use dxr::{Fault, FaultResponse, MethodCall, MethodResponse, Value};
 use tercet_client::{ApiError, Outcome, Reason, v1};
-use tercet_replica::Record;
+use tercet_replica::{Record, StreamRecord};
 
 use super::Context;
 use super::http::Problem;
@@ -26,7 +26,7 @@ use super::http::headers::{self, ContentType};
 use super::rights::allow;
 use super::{intake, xml};
 use crate::lab::xmlrpc as lab;
-use crate::node::{Source, Submit};
+use crate::node::{Page, Range, Source, Submit};
 use crate::security::{Principal, Right, Scope};
 
 /// The result of `SubmitValue`. Clients compare it letter by letter.
@@ -164,15 +164,17 @@ pub(super) async fn call(
             "XML-RPC is spoken here, with the content type text/xml; records go to /v1/records",
         ));
     }
-    let body = whole_body(&context, &headers, body).await?;
+    let (body, taken) = whole_body(&context, &headers, body, None).await?;
     headers::absent(&headers, "Expect-Next")?;
     let key = headers::one(&headers, "Idempotency-Key")?;
     let bytes = body.len();
-    let decode = move || decode(&body, charset.as_deref());
+    let decode = move || {
+        let _taken = taken;
+        decode(&body, charset.as_deref())
+    };
     let called = if bytes <= LONG {
         decode()
     } else {
-        let _taken = context.node.budget.take(bytes)?;
         tokio::task::spawn_blocking(decode).await.unwrap_or_else(|_| {
             Err(fault_of(
                 &ApiError::new(Reason::Internal, "the request could not be read")
@@ -192,11 +194,6 @@ pub(super) async fn call(
         Err(fault) => Err(fault),
     };
     let text = encode(answer);
-    // Only answers with records are long, and XML may be longer than the records. Check that there
-    // is room.
-    if text.len() > LONG {
-        drop(context.node.budget.take(text.len())?);
-    }
     Ok(([(header::CONTENT_TYPE, "text/xml; charset=utf-8")], text).into_response())
 }
 
@@ -302,8 +299,18 @@ async fn get_log(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
         let why = format!("the next sequence number is {next_seq}");
         return Err(fault_of(&ApiError::new(Reason::Future, why)));
     }
-    let records = node.read(from, limit, LOG_BYTES).await.map_err(|error| fault_of(&error))?;
-    Ok(Value::Array(records.iter().map(record_to_value).collect()))
+    let range = Range::of_default(from, limit, LOG_BYTES);
+    let measure = |page: &Page| ((), page.records.iter().map(xml_bytes).sum());
+    let (page, ()) = node.read_encoded(range, measure).await.map_err(|error| fault_of(&error))?;
+    let records = page.records.into_iter().map(Record::from);
+    Ok(Value::Array(records.map(|record| record_to_value(&record)).collect()))
+}
+
+/// Returns about the most bytes that a record takes in an answer, escaped or as base64.
+fn xml_bytes(record: &StreamRecord) -> usize {
+    let value = record.value.as_deref().unwrap_or_default();
+    let escaped = value.iter().filter(|byte| matches!(byte, b'<' | b'>' | b'&' | b'"' | b'\''));
+    200 + value.len() + (5 * escaped.count()).max(value.len() / 3)
 }
 
 fn list_methods(lab: &'static [Method], params: &[Value]) -> Result<Value, Fault> {

@@ -35,8 +35,8 @@ pub(crate) enum KafkaCommand {
 /// client reads its response or not.
 #[derive(Default, Debug)]
 pub(crate) struct Memory {
-    pub(crate) taken: Vec<Reservation>,
-    pub(crate) permits: Vec<OwnedSemaphorePermit>,
+    pub(crate) _taken: Option<Reservation>,
+    pub(crate) _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// The records that a stream holds.

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 
 use super::{Driver, read_error};
 use crate::api::admin::EntriesPage;
+use crate::budget::SMALL_BYTES;
 use crate::node::{DescribeReply, Page, Query, Range, ReadReply};
 
 /// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
@@ -124,13 +125,18 @@ impl Driver<'_> {
     }
 
     /// Continues a read until it has enough records for an answer. Long reads from the disk are
-    /// handed to a worker thread, which returns them to [`Self::settle`].
+    /// handed to a worker thread, which returns them to [`Self::settle`]. Their memory is reserved first.
     pub(super) fn go_on_reading(&self, mut reading: Reading, reply: ReadReply) {
         let records = loop {
+            let (held, page) = (reading.memory(), reading.bytes_min());
             match self.replica.find(reading) {
                 Ok(FoundRecords::OnDisk(unread)) if unread.bytes() >= READ_BESIDE_BYTES => {
-                    // The client may have gone away.
-                    if !reply.is_closed() {
+                    // A long read reserves its whole page, so that it is seldom dropped half done.
+                    let step = usize::try_from(unread.entry_bytes()).expect("it fits into memory");
+                    let bytes = step + if step > SMALL_BYTES { held.max(page) } else { held };
+                    if !reply.is_closed()
+                        && let Some(reply) = reply.reserve(bytes)
+                    {
                         self.record_reader.begin((unread, reply));
                     }
                     return;

@@ -209,7 +209,8 @@ fn records<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<v1::NewRecord>, D::
                 _ => return Err(D::Error::custom("a record has exactly one of value and json")),
             };
             let header = |NewHeader { name, value }| v1::Header { name, value: bytes(value) };
-            let headers = headers.into_iter().map(header).collect();
+            let mut headers: Vec<_> = headers.into_iter().map(header).collect();
+            headers.shrink_to_fit();
             Ok(Self(v1::NewRecord { value, key: bytes(key), headers, time_ms }))
         }
     }
@@ -278,7 +279,7 @@ pub(in crate::api) async fn append(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<v1::AppendResponse>, Problem> {
-    let body = whole_body(&context, &headers, body).await?;
+    let (body, taken) = whole_body(&context, &headers, body, params.timeout).await?;
     let ContentType { essence, charset } = ContentType::of(&headers)?;
     // curl calls everything a form.
     if !matches!(essence.as_str(), "application/json" | "application/x-www-form-urlencoded" | "") {
@@ -290,7 +291,7 @@ pub(in crate::api) async fn append(
     proposal.wait_all = params.wait == Wait::All;
     proposal.operations = parse(&as_utf8(&body, charset.as_deref())?)?;
     drop(body);
-    Ok(Json(context.append(proposal, begun).await?))
+    Ok(Json(context.append(proposal, taken, begun).await?))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The body of a request: read within the limits, decompressed, and split into records.
 
 use std::borrow::Cow;
-use std::error::Error;
 use std::io::Read;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
@@ -10,65 +10,82 @@ use bytes::Bytes;
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use futures_util::StreamExt as _;
 use hyper::body::Body as _;
-use tercet_client::{ApiError, Reason, from_status};
+use tercet_client::ApiError;
 use tercet_text::NotText;
 
 use super::headers::{ContentType, codings};
 use super::{Problem, invalid, quoted};
+use crate::api::intake::{memory_of_operations, too_large};
+use crate::api::streams::ITEMS_MAX;
 use crate::api::{Context, compat, json};
+use crate::budget::{Reservation, SMALL_BYTES, within};
+
+/// The most bytes that one byte of gzip or deflate stands for.
+const INFLATION_MAX: usize = 1032;
 
 /// Refuses a body of a kind that this node does not read.
 pub(in crate::api) fn unsupported(why: impl Into<String>) -> Problem {
     Problem::with_status(invalid(why), StatusCode::UNSUPPORTED_MEDIA_TYPE)
 }
 
-/// Reads the body of a request that carries values, and decompresses it.
+/// Reads the body of a request that carries values, and decompresses it. The reservation has room for
+/// decoding it: resize or drop that before anything waits for the client, or for memory.
 ///
 /// # Errors
-/// `TOO_LARGE` if the body is too long, `OVERLOADED` if the budget has no room for it, and `INVALID` if
+/// `TOO_LARGE` if the body is too long, `OVERLOADED` if the budget has no room in time, and `INVALID` if
 /// it is broken.
 pub(in crate::api) async fn whole_body(
     context: &Context,
     headers: &HeaderMap,
     body: Body,
-) -> Result<Bytes, Problem> {
+    timeout: Option<Duration>,
+) -> Result<(Bytes, Reservation), Problem> {
     let coding = Coding::of(headers)?;
     let bytes_max = context.intake.message_bytes_max();
-    // Refuse the request without reading its body if the announced length is too long or there is
-    // no room.
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     if announced > bytes_max {
         return Err(too_large("the body", bytes_max).into());
     }
-    drop(context.node.budget.take(announced)?);
-    let mut body = body.into_data_stream();
-    // The pieces stay apart: most bodies have only one, which is then not copied.
-    let (mut pieces, mut bytes) = (Vec::new(), 0);
+    let mut taken = context.admit(announced, timeout).await?;
+    let (mut body, mut whole) = (body.into_data_stream(), Vec::with_capacity(announced));
     while let Some(piece) = body.next().await {
-        let piece = piece.map_err(|error| failure(&error))?;
-        bytes += piece.len();
+        let piece = piece.map_err(|error| broken_off(&error))?;
+        let bytes = whole.len() + piece.len();
         if bytes > bytes_max {
             return Err(too_large("the body", bytes_max).into());
         }
-        pieces.push(piece);
+        // A body without a length is counted as it arrives. Over HTTP/2, a wait would block the connection.
+        if bytes > taken.bytes() {
+            if context.wait_slot.is_none() {
+                Box::pin(within(timeout, taken.make_room(bytes))).await?;
+            }
+            taken.resize(bytes)?;
+        }
+        whole.extend_from_slice(&piece);
     }
-    let body = if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() };
-    Ok(coding.decompress(body, bytes_max)?)
+    if !matches!(coding, Coding::None) {
+        let plain = whole.len().saturating_mul(INFLATION_MAX).min(bytes_max);
+        taken.prepare(whole.len() + plain, timeout).await?;
+    }
+    let body = coding.decompress(whole.into_boxed_slice().into(), bytes_max)?;
+    taken.prepare(decoded_max(&body), timeout).await?;
+    Ok((body, taken))
 }
 
-fn too_large(what: &str, bytes_max: usize) -> ApiError {
-    let why =
-        format!("{what} is larger than {bytes_max} bytes: send less, or raise limits.request");
-    ApiError::new(Reason::TooLarge, why)
+/// Returns about the most memory that a body of any format takes when it is decoded.
+fn decoded_max(body: &[u8]) -> usize {
+    // Each operation, record and header has one of these bytes. A long body is not searched.
+    let parts = if body.len() <= SMALL_BYTES / 8 {
+        1 + body.iter().filter(|byte| matches!(byte, b'{' | b'\n')).count()
+    } else {
+        body.len() / r#"{"name":""},"#.len()
+    };
+    memory_of_operations(2 * body.len(), parts.min(3 * ITEMS_MAX), parts)
 }
 
-/// Returns the error for which a body did not arrive.
-fn failure(error: &(dyn Error + 'static)) -> ApiError {
-    match (error.downcast_ref(), error.source()) {
-        (Some(status), _) => from_status(status),
-        (None, Some(cause)) => failure(cause),
-        (None, None) => invalid(format!("the body did not arrive whole: {error}")),
-    }
+fn broken_off(error: &dyn std::error::Error) -> ApiError {
+    let here = || invalid(format!("the body did not arrive whole: {error}"));
+    error.source().map_or_else(here, broken_off)
 }
 
 /// The compression of a body.
@@ -92,8 +109,6 @@ impl Coding {
         }
     }
 
-    /// Nothing is awaited between this and the reservation of the records, so each thread has at most one
-    /// result that the budget does not know.
     fn decompress(self, body: Bytes, bytes_max: usize) -> Result<Bytes, ApiError> {
         let mut rest = &body[..];
         let decoder: Box<dyn Read> = match self {

@@ -8,7 +8,6 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use hyper::body::Body as _;
 use serde::{Deserialize, Serialize};
 use tercet_client::{ApiError, v1};
 use tercet_replica::{Action, NewRecord, Operation, Start, TrimTo};
@@ -23,7 +22,7 @@ use crate::api::json::{self, Fields};
 use crate::api::streams::trim_of;
 use crate::api::{Context, events};
 use crate::forward::response_of;
-use crate::node::{Proposal, Source};
+use crate::node::{Page, Proposal, Source};
 use crate::operations::{millis, of_stream};
 
 /// How many records a read returns if the client gives no limit.
@@ -119,7 +118,7 @@ pub(in crate::api) async fn submit(
     body: Body,
 ) -> Result<Json<v1::SubmitResponse>, Problem> {
     let Context { node, intake, .. } = &context;
-    let body = whole_body(&context, &headers, body).await?;
+    let (body, taken) = whole_body(&context, &headers, body, params.timeout).await?;
     let begun = Instant::now();
     let format = Format::of(&headers, params.lines, intake.unpacks_json)?;
     let values = format.records(body, intake.limits.request_records_max)?;
@@ -128,7 +127,7 @@ pub(in crate::api) async fn submit(
     let expect_next = headers::number(&headers, "Expect-Next")?;
     let Some((stream, StreamSubmitParams { record_key, stream_id })) = named else {
         (proposal.records, proposal.expect_next) = (values, expect_next);
-        return Ok(Json(response_of(&intake.submit(node, proposal, begun).await?)));
+        return Ok(Json(response_of(&intake.submit_reserved(node, proposal, taken, begun).await?)));
     };
     if values.is_empty() {
         return Err(of_stream(&stream, invalid("an append has one record at least")).into());
@@ -137,7 +136,7 @@ pub(in crate::api) async fn submit(
     let record = |value| NewRecord { key: key.clone(), ..NewRecord::from(value) };
     let action = Action::Append { records: values.into_iter().map(record).collect(), expect_next };
     proposal.operations.push(Operation { stream, stream_id, action });
-    let done = context.propose(proposal, begun).await?;
+    let done = context.propose(proposal, taken, begun).await?;
     let first_seq = done.results[0];
     Ok(Json(v1::SubmitResponse {
         first_seq,
@@ -280,23 +279,22 @@ async fn page(
             error = context.freshness.end_of_stream(cursor.node(), is_local) => return Err(error),
         }
     }
-    let page = cursor.read(params.limit.unwrap_or(LIMIT_DEFAULT), READ_BYTES, None).await?;
-    cursor.check_start(&page)?;
-    let response = if let Some(fields) = fields {
-        let json = json::page_to_json(&page, fields);
-        ([(header::CONTENT_TYPE, "application/json")], json).into_response()
-    } else {
+    let encode = |page: &Page| {
+        if let Some(fields) = fields {
+            return json::page_to_json(page, fields).into_bytes();
+        }
         let mut text = Vec::new();
         for record in &page.records {
             tercet_replica::escape_line(record.value.as_deref().unwrap_or_default(), &mut text);
             text.push(b'\n');
         }
-        ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], text).into_response()
+        text
     };
-    // Values may be longer as text than as bytes. Check that there is room for the answer.
-    let bytes = usize::try_from(response.body().size_hint().lower()).unwrap_or(usize::MAX);
-    page.taken.map_or(Ok(()), |mut taken| taken.resize(bytes))?;
-    Ok(response)
+    let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
+    let (page, body) = cursor.read_encoded(limit, READ_BYTES, encode).await?;
+    cursor.check_start(&page)?;
+    let kind = if fields.is_some() { "application/json" } else { "text/plain; charset=utf-8" };
+    Ok(([(header::CONTENT_TYPE, kind)], body).into_response())
 }
 
 #[derive(Deserialize)]

@@ -17,7 +17,7 @@ use tercet_replica::ClientName;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::frames::{self, Input, Output};
+use super::frames::{self, Input, LOGIN_BYTES_MAX, Output};
 use super::produce::Pipeline;
 use super::{Client, Port, Reply};
 use crate::api::Socket;
@@ -25,8 +25,6 @@ use crate::api::rights::{self, Arrival};
 use crate::budget::Reservation;
 use crate::security::Proof;
 
-/// The longest frame before a login, in bytes. It holds a token.
-const LOGIN_BYTES_MAX: usize = 16 << 10;
 /// How long a connection that must end still takes requests. After a refused batch, kafkajs asks on the same
 /// connection who leads, and would never find out otherwise.
 const GRACE: Duration = Duration::from_millis(500);

@@ -20,6 +20,8 @@ use crate::security::Right;
 
 /// The longest wait for records.
 const WAIT_MAX: Duration = Duration::from_secs(30);
+/// The longest wait for memory and the disk. Clients give up on a request after 30 s.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// The most bytes of records in a response, approximately.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The most records in a response. Empty ones take memory, too.
@@ -35,7 +37,7 @@ struct Room {
     bytes: usize,
     records: usize,
     taken: Vec<Reservation>,
-    /// Whether the budget had no room for some records.
+    /// Whether the budget had no room for a partition. The later ones are then left out, too.
     lacks_memory: bool,
 }
 
@@ -55,9 +57,6 @@ impl Client {
                 (Err(refusal), _) => Err(refusal.clone()),
                 (_, Err(refusal)) => Err(refusal),
             });
-        }
-        if room.lacks_memory && room.taken.is_empty() {
-            tokio::time::sleep(budget::PAUSE).await;
         }
         with_values(wanted, results)
     }
@@ -129,7 +128,7 @@ impl Client {
     ) -> Result<Fetched, Refusal> {
         let (first_offset, end_offset) = (bounds.seqs.start - 1, bounds.seqs.end - 1);
         let nothing = Fetched { first_offset, end_offset, records: Vec::new() };
-        if seq == bounds.seqs.end || room.bytes == 0 || room.records == 0 {
+        if seq == bounds.seqs.end || room.bytes == 0 || room.records == 0 || room.lacks_memory {
             return Ok(nothing);
         }
         let range = Range {
@@ -138,8 +137,9 @@ impl Client {
             limit: room.records as u64,
             bytes_max: bytes_max.clamp(1, room.bytes) as u64,
         };
-        // The pages of the earlier partitions hold memory, so this read must not wait for more.
-        let page = match self.node().pipelined().read_local(range).await {
+        // Only the first page waits for memory: the others would hold it meanwhile.
+        let node = if room.taken.is_empty() { self.node() } else { &self.node().ahead() };
+        let page = match node.read_page(range, false, 0, Instant::now() + READ_TIMEOUT).await {
             Ok(page) => page,
             Err(error) if error == budget::no_room() => {
                 room.lacks_memory = true;

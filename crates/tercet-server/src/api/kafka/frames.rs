@@ -13,14 +13,14 @@ use crate::api::Socket;
 use crate::api::connection::{Connection, PeerWait};
 use crate::budget::Reservation;
 
+/// The longest frame before a login, in bytes. It holds a token.
+pub(super) const LOGIN_BYTES_MAX: usize = 16 << 10;
 /// How long a connection may be without a request. Clients expect this of a broker.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// The bytes of a frame that must arrive before memory is reserved for its length.
 const FIRST_BYTES: usize = 4 << 10;
 /// The memory of a decoded request for each byte on the wire. That of `Produce` is counted exactly.
 const DECODED_WEIGHT: usize = 16;
-/// The pause between two attempts to get memory for a frame.
-const PAUSE: Duration = Duration::from_millis(5);
 /// How long a connection that ends waits for the client to read the last responses.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -55,6 +55,10 @@ impl Input {
                     "this port speaks Kafka's protocol: HTTP and gRPC use the client port"
                         .to_owned()
                 }
+                _ if bytes_max == LOGIN_BYTES_MAX => format!(
+                    "a request of {length} bytes, where {bytes_max} are allowed until the client has \
+                     logged in: check that it uses SASL, with only the token as its password"
+                ),
                 _ => {
                     format!(
                         "a request of {length} bytes, where {bytes_max} are allowed: send smaller batches"
@@ -67,12 +71,7 @@ impl Input {
         self.fill(&mut frame, length.min(FIRST_BYTES)).await?;
         let is_produce = frame.starts_with(&(Api::Produce as i16).to_be_bytes());
         let bytes = if is_produce { length } else { length * DECODED_WEIGHT };
-        let taken = loop {
-            match self.connection.budget().take(bytes) {
-                Ok(taken) => break taken,
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        };
+        let taken = self.connection.budget().reserve(bytes).await;
         self.fill(&mut frame, length).await?;
         Ok((frame.into(), taken))
     }
@@ -111,4 +110,21 @@ pub(super) async fn close(mut input: Input, mut output: Output) {
         tokio::io::copy_buf(&mut input.socket, &mut tokio::io::sink()).await
     };
     let _ = tokio::time::timeout(LINGER, linger).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_long_frame_gets_the_advice_that_fits() {
+        let budget = crate::metrics::Metrics::default().budget(1000);
+        let connection = Connection::new(budget.clone(), budget, None);
+        for (bytes_max, advice) in [(LOGIN_BYTES_MAX, "password"), (1 << 20, "smaller batches")] {
+            let (ours, mut theirs) = tokio::io::duplex(4);
+            theirs.write_u32(2 << 20).await.unwrap();
+            let error = split(Box::new(ours), &connection).0.next(bytes_max).await.unwrap_err();
+            assert!(error.to_string().ends_with(advice), "{error}");
+        }
+    }
 }

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use tercet_client::ApiError;
 use tercet_kafka::{Code, Header, Refusal, Request, Response, Topics};
 use tercet_replica::{Name, StreamInfo};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 pub(super) use self::connection::serve;
 use self::errors::refusal_of;
@@ -48,17 +48,14 @@ pub(super) struct Port {
     context: Context,
     groups: Groups,
     gaps: Gaps,
-    /// The right to exceed the budget by the batches of one request. Without it, requests that have arrived
-    /// could fill the budget, and none could be decoded.
-    overdraft: Arc<Semaphore>,
     /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
     is_open: watch::Receiver<bool>,
 }
 
 impl Port {
     fn start(context: Context, is_open: watch::Receiver<bool>) -> Arc<Self> {
-        let (groups, overdraft) = (Groups::new(), Semaphore::new(1).into());
-        let port = Arc::new(Self { context, groups, gaps: Gaps::default(), overdraft, is_open });
+        let (groups, gaps) = (Groups::new(), Gaps::default());
+        let port = Arc::new(Self { context, groups, gaps, is_open });
         tokio::spawn(groups::keep_time(Arc::clone(&port)));
         port
     }

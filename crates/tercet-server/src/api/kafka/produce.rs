@@ -54,12 +54,19 @@ pub(super) struct Pipeline {
     in_flight: Arc<Semaphore>,
     /// Whether a batch was refused here for a reason that ends the connection.
     is_broken: bool,
+    has_warned_of_time: bool,
 }
 
 impl Pipeline {
     pub(super) fn new() -> Self {
         let in_flight = Semaphore::new(IN_FLIGHT_BYTES as usize).into();
-        Self { fence: Fence::default(), unanswered: Arc::new(()), in_flight, is_broken: false }
+        Self {
+            fence: Fence::default(),
+            unanswered: Arc::new(()),
+            in_flight,
+            is_broken: false,
+            has_warned_of_time: false,
+        }
     }
 
     /// Hands the batches of a request to the driver. Returns the wait for its reply.
@@ -67,11 +74,10 @@ impl Pipeline {
         &mut self,
         client: &Arc<Client>,
         request: Produce,
-        frame: Reservation,
+        mut taken: Reservation,
     ) -> impl Future<Output = Reply> + use<> {
         let (begun, Produce { is_transactional, acks, timeout, batches }) =
             (Instant::now(), request);
-        let mut memory = Memory { taken: vec![frame], permits: Vec::new() };
         let (mut proposals, mut decoded) = (Vec::new(), 0);
         let batches = client.streams(Right::Append, batches);
         for batch in partitions(&batches) {
@@ -81,14 +87,14 @@ impl Pipeline {
                     Err(Code::InvalidRequiredAcks.because("acks is 0, 1 or all"))
                 }
                 Ok((stream, bytes)) => {
-                    self.decode(client, (stream, bytes), &mut memory, &mut decoded).await
+                    self.decode(client, (stream, bytes), &mut taken, &mut decoded).await
                 }
                 Err(refusal) => Err(refusal.clone()),
             });
         }
-        let bytes: usize = memory.taken.iter().map(Reservation::bytes).sum();
-        let share = u32::try_from(bytes).unwrap_or(u32::MAX).min(IN_FLIGHT_BYTES);
-        memory.permits.extend(Arc::clone(&self.in_flight).acquire_many_owned(share).await.ok());
+        let share = u32::try_from(taken.bytes()).unwrap_or(u32::MAX).min(IN_FLIGHT_BYTES);
+        let permit = Arc::clone(&self.in_flight).acquire_many_owned(share).await.ok();
+        let memory = Memory { _taken: Some(taken), _permit: permit };
         if Arc::strong_count(&self.unanswered) == 1 {
             self.fence.renew();
         }
@@ -128,10 +134,10 @@ impl Pipeline {
         &mut self,
         client: &Client,
         (stream, bytes): (&Name, &Bytes),
-        memory: &mut Memory,
+        taken: &mut Reservation,
         decoded: &mut usize,
     ) -> Result<Proposal, Refusal> {
-        let (intake, budget) = (&client.context.intake, &client.node().budget);
+        let intake = &client.context.intake;
         let limits = intake.limits;
         let limits = BatchLimits {
             bytes_max: limits.request_bytes_max,
@@ -149,21 +155,28 @@ impl Pipeline {
         let raw = RawBatch::new(bytes, limits).map_err(refuse);
         let raw =
             raw.inspect_err(|refusal| self.is_broken = refusal.code == Code::CorruptMessage)?;
-        if memory.permits.is_empty() && budget.take(raw.memory_max()).is_err() {
-            memory.permits.extend(Arc::clone(&client.port.overdraft).acquire_owned().await.ok());
-        }
         let is_compressed = raw.is_compressed();
         if is_compressed && *decoded > 0 {
             // Other clients get their turn between two decompressions.
             tokio::task::yield_now().await;
         }
+        let before = taken.bytes();
+        taken.make_room(before + raw.memory_max()).await;
+        let batch = raw.decode();
+        taken.resize_anyway(before + batch.as_ref().map_or(0, |batch| batch.memory));
         // A bomb costs the time to decompress it, so the connection gets no second one.
-        let batch = raw.decode().map_err(refuse).inspect_err(|_| self.is_broken = is_compressed)?;
+        let batch = batch.map_err(refuse).inspect_err(|_| self.is_broken = is_compressed)?;
         *decoded += batch.memory;
+        if batch.has_early_times && !std::mem::replace(&mut self.has_warned_of_time, true) {
+            tracing::warn!(
+                "a Kafka client at {} sends timestamps before 1970 to the stream {stream}. They cannot \
+                 be stored, so these records get the leader's time: keep such a time in a header",
+                client.from
+            );
+        }
         let append = Action::Append { records: batch.records, expect_next: None };
         let operations = vec![Operation::new(stream.clone(), append)];
         intake.check_operations(&operations).map_err(|error| client.logged(refusal_of(error)))?;
-        memory.taken.push(budget.take_anyway(batch.memory));
         let request =
             RequestId::Unlisted(batch.sequence.map_or(Unlisted::Unnamed, Unlisted::Batch));
         Ok(Proposal { operations, request: Some(request), ..Proposal::empty(client.deadline()) })
