@@ -20,6 +20,7 @@ use super::body::{as_utf8, unsupported, whole_body};
 use super::headers::{self, ContentType};
 use super::params::{self, Params};
 use super::records::{Wait, proposal_of};
+use super::warnings::warn;
 use super::{Problem, invalid};
 use crate::api::streams::operations_of;
 use crate::api::{Context, json};
@@ -62,8 +63,10 @@ struct StreamAppend {
     #[cfg_attr(test, schema(value_type = Vec<NewRecord>))]
     records: Vec<v1::NewRecord>,
     /// The request fails unless the first record gets this number.
+    #[serde(default, deserialize_with = "expect_next")]
     expect_next: Option<u64>,
     /// The request fails unless the stream exists with this id.
+    #[serde(default, deserialize_with = "stream_id")]
     stream_id: Option<u64>,
 }
 
@@ -110,10 +113,12 @@ struct PositionChange {
     #[cfg_attr(test, schema(required))]
     next_seq: Option<u64>,
     /// The request fails unless this position is stored now. 0 stands for none.
+    #[serde(default, deserialize_with = "expect_seq")]
     expect_seq: Option<u64>,
     /// A text of up to 255 bytes that is stored with the position.
     note: Option<String>,
     /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "stream_id")]
     stream_id: Option<u64>,
 }
 
@@ -127,6 +132,7 @@ struct StreamTrim {
     keep: Option<u64>,
     older_than_ms: Option<u64>,
     /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "stream_id")]
     stream_id: Option<u64>,
 }
 
@@ -192,6 +198,33 @@ fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Op
     T::deserialize(from).map(Some)
 }
 
+/// Reads a condition. A null is none, though it often comes from a variable that means "nothing is stored".
+fn condition<'de, D: Deserializer<'de>>(
+    from: D,
+    field: &str,
+    advice: &str,
+) -> Result<Option<u64>, D::Error> {
+    let number = Option::deserialize(from)?;
+    if number.is_none() {
+        warn(format!(
+            "{field} is null, which means no condition: {advice}, or leave the field out"
+        ));
+    }
+    Ok(number)
+}
+
+fn expect_seq<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    condition(from, "expect_seq", "send 0 to require that no position is stored")
+}
+
+fn expect_next<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    condition(from, "expect_next", "send 1 to require a stream that never had a record")
+}
+
+fn stream_id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    condition(from, "stream_id", "send the id that a read of the stream has returned")
+}
+
 /// Reads records. Each is checked at once, so that a long list of empty ones takes no memory.
 fn records<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<v1::NewRecord>, D::Error> {
     struct Checked(v1::NewRecord);
@@ -233,6 +266,10 @@ fn parse(body: &[u8]) -> Result<Vec<Operation>, ApiError> {
         appends.iter().map(|item| &item.stream).chain(positions.iter().map(|item| &item.stream));
     for name in names.chain(trims.iter().map(|item| &item.stream)).filter(|name| name.is_empty()) {
         name_of("stream", name)?;
+    }
+    let mut records = appends.iter().flat_map(|append| &append.records);
+    if let Some(why) = records.find_map(|record| tercet_text::suspect_millis(record.time_ms?)) {
+        warn(format!("time_ms: {why}"));
     }
     let append = |StreamAppend { stream, records, expect_next, stream_id }| v1::StreamAppend {
         stream,
@@ -314,6 +351,32 @@ mod tests {
             operations[1].records().iter().map(|record| record.value.clone()).collect();
         assert_eq!(values, [Some(r#"{"n": 1.0}"#.into()), Some("null".into()), None]);
         assert!(matches!(operations[2].action, Action::Position { next_seq: None, .. }));
+    }
+
+    #[test]
+    fn a_null_condition_and_a_time_in_another_unit_get_a_warning() {
+        let of = |body: String| super::super::warnings::collect(|| parse(body.as_bytes()).unwrap());
+        let position = |more: &str| {
+            of(format!(r#"{{"positions":[{{"stream":"a","consumer":"c","next_seq":2{more}}}]}}"#))
+        };
+        let append = |time_ms: u64, more: &str| {
+            let records = json!([{"value": "", "time_ms": time_ms}]);
+            of(format!(r#"{{"appends":[{{"stream":"a","records":{records}{more}}}]}}"#))
+        };
+        let now_ms = 1_798_135_200_000;
+        for ((_, warnings), says) in [
+            (position(r#","expect_seq":null"#), "null, which means no condition: send 0"),
+            (position(r#","stream_id":null"#), "stream_id is null"),
+            (append(now_ms, r#","expect_next":null"#), "expect_next is null"),
+            (append(now_ms / 1000, ""), " seconds"),
+            (append(now_ms * 1_000_000, ""), "nanoseconds"),
+        ] {
+            assert!(matches!(&warnings[..], [one] if one.contains(says)), "{says}: {warnings:?}");
+        }
+        assert_eq!(position(r#","expect_seq":null"#).0, position("").0);
+        for (_, warnings) in [position(""), position(r#","expect_seq":0"#), append(now_ms, "")] {
+            assert!(warnings.is_empty(), "{warnings:?}");
+        }
     }
 
     #[test]

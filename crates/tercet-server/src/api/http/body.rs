@@ -14,6 +14,7 @@ use tercet_client::ApiError;
 use tercet_text::NotText;
 
 use super::headers::{ContentType, codings};
+use super::warnings::warn;
 use super::{Problem, invalid, quoted};
 use crate::api::intake::{memory_of_operations, too_large};
 use crate::api::streams::ITEMS_MAX;
@@ -202,10 +203,11 @@ impl Format {
         let is_utf8 = || !body.contains(&0) && std::str::from_utf8(&body).is_ok();
         let charset = self.charset.as_deref().filter(|name| !is_ascii_or_utf8(name));
         let charset = charset.filter(|name| is_utf16(name) || !is_utf8());
-        let split =
-            |text| if self.has_lines { compat::lines(&text, records_max) } else { Ok(vec![text]) };
+        let split = |text| {
+            if self.has_lines { lines(&text, records_max) } else { Ok(vec![text]) }
+        };
         Ok(match self.kind {
-            Kind::Text if charset.is_some() => split(as_utf8(&body, charset)?)?,
+            Kind::Text if let Some(charset) = charset => split(converted(body, charset)?)?,
             Kind::Bytes | Kind::Untyped | Kind::Text => split(body)?,
             Kind::PackedJson => compat::unpack(&as_utf8(&body, charset)?, records_max)?,
             Kind::Json => {
@@ -216,6 +218,39 @@ impl Format {
             Kind::JsonLines => json::documents(&as_utf8(&body, charset)?, records_max)?,
         })
     }
+}
+
+/// Returns plain text in UTF-8, or as it is if its character set is unknown.
+fn converted(body: Bytes, charset: &str) -> Result<Bytes, Problem> {
+    let name = quoted(charset);
+    if !tercet_text::has_bom(&body) && tercet_text::decode_as(b"", Some(charset)).is_err() {
+        warn(format!("the charset {name} is unknown, so the body is stored byte for byte"));
+        return Ok(body);
+    }
+    let text = as_utf8(&body, Some(charset))?;
+    if text != body {
+        warn(format!(
+            "the body is converted from {name} to UTF-8: to store its bytes, send it as \
+             application/octet-stream"
+        ));
+    }
+    Ok(text)
+}
+
+/// Splits text into lines. A byte order mark says how it is encoded, and is no part of the first line.
+fn lines(body: &Bytes, records_max: usize) -> Result<Vec<Bytes>, Problem> {
+    let text = if let Some(rest) = body.strip_prefix(tercet_text::BOM.as_bytes()) {
+        body.slice_ref(rest)
+    } else if tercet_text::has_bom(body) {
+        as_utf8(body, None)?
+    } else {
+        // Without a mark, the bytes may be meant as they are.
+        if let Err(NotText::Wide(name)) = tercet_text::decode(&body[..body.len().min(4)]) {
+            warn(format!("the body looks like {name}, but is split as bytes: send UTF-8"));
+        }
+        body.clone()
+    };
+    Ok(compat::lines(&text, records_max)?)
 }
 
 fn is_ascii_or_utf8(charset: &str) -> bool {

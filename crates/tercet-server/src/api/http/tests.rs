@@ -97,9 +97,36 @@ fn the_content_type_says_what_a_body_is() {
         (b"[1]", "json", 400),
         (b"\xe9a", "text/plain; charset=latin1; charset=utf-16", 400),
         (b"a=1", "multipart/form-data", 415),
-        (b"\xfc", "text/plain; charset=klingon", 415),
+        (b"\xfc", "application/json; charset=klingon", 415),
     ] {
         assert_eq!(of(body, kind), Err(status), "{kind}");
+    }
+}
+
+#[test]
+fn the_encoding_of_lines_is_followed_or_named() {
+    let of = |body: &[u8], kind: &str| {
+        let format = Format::of(&with(&[("content-type", kind.as_bytes())]), true, false).ok()?;
+        let (records, warnings) =
+            super::warnings::collect(|| format.records(body.to_vec().into(), 9));
+        Some((records.ok()?.join(&b'|'), warnings.concat()))
+    };
+    let text = "\u{feff}Müller\r\nJosé\r\n";
+    let [little, big]: [Vec<u8>; 2] = [u16::to_le_bytes, u16::to_be_bytes]
+        .map(|bytes| text.encode_utf16().flat_map(bytes).collect());
+    for body in [text.as_bytes(), &little, &big] {
+        for kind in ["", "text/plain", "text/plain; charset=utf-8"] {
+            assert_eq!(of(body, kind), Some(("Müller|José".into(), String::new())), "{body:?}");
+        }
+    }
+    assert_eq!(of(&little[..5], "text/plain"), None);
+    for (body, kind, stored, says) in [
+        (&b"a\0b\0"[..], "text/plain", &b"a\0b\0"[..], "UTF-16"),
+        (b"\xfc\na", "text/plain; charset=klingon", b"\xfc|a", "byte for byte"),
+        (b"\xfc", "text/plain; charset=latin1", "ü".as_bytes(), "application/octet-stream"),
+    ] {
+        let (records, warning) = of(body, kind).unwrap();
+        assert!(records == stored && warning.contains(says), "{kind}: {records:?}, {warning}");
     }
 }
 
