@@ -1,4 +1,4 @@
-//! `cargo xtask s3`: backups in a bucket of SeaweedFS, which the test starts on loopback.
+//! `cargo xtask s3`: backups in a mock of S3 and in a bucket of SeaweedFS, both on loopback.
 
 use std::process::Command;
 
@@ -11,6 +11,8 @@ pub(crate) fn obstacle() -> Option<String> {
 }
 
 pub(crate) fn run() -> anyhow::Result<()> {
+    let mock = ["test", "--locked", "--features=tercet/s3", "--lib", "tests::s3::"];
+    step("faults of S3", &mut cargo(&mock))?;
     if let Some(why) = obstacle() {
         return skipped::add("backups in S3", &why);
     }

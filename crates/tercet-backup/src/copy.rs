@@ -11,16 +11,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use tercet_client::{ApiError, Client, Reason, v1};
+use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{LogEnd, Replay, VERSION_MAX, batches_of, first_seq_after};
 use tercet_wal::{Entry, KIND_RELOCATE};
 use tokio::task::JoinHandle;
 
 use crate::StreamGaps;
 use crate::error::Error;
+use crate::fetch::{Loaded, load};
 use crate::file::{BackupFile, History, split_entries};
-use crate::reader::{load, replay_end};
-use crate::store::{self, Listing, Store, end_name, file_name};
+use crate::reader::replay_end;
+use crate::source::Source;
+use crate::store::{self, Listing, Store, end_name, file_name, write};
 
 /// A file is written when it has this many bytes of entries, or when the log has no more.
 const FILE_BYTES: usize = 8 << 20;
@@ -42,6 +44,8 @@ pub enum Event {
     CaughtUp(Copied),
     /// The cluster cannot be read for this reason, and is asked again.
     Waiting(String),
+    /// The same of the bucket.
+    StoreUnavailable(String),
 }
 
 /// The work that a [`Copier`] has done.
@@ -70,7 +74,7 @@ pub struct Copier {
     /// The end of what was fetched, and the checksum of the entry there unless that was trimmed.
     end: LogEnd,
     last_crc: Option<u32>,
-    /// The number and the checksum of the last file, which may still be in `writing`.
+    /// The number and the checksum of the last file, which may still be `unwritten`.
     last_file: (u64, u32),
     /// The number of the file that has the mark of the end.
     marked: Option<u64>,
@@ -78,6 +82,8 @@ pub struct Copier {
     head: Option<Entry>,
     entries: Vec<Entry>,
     entry_bytes: usize,
+    /// The bytes of the last file until it is durable, and the task that writes them.
+    unwritten: Option<Bytes>,
     writing: Option<JoinHandle<Result<(), Error>>>,
     /// The index after which this copier began.
     begun_after: u64,
@@ -92,37 +98,42 @@ impl Copier {
     /// # Errors
     /// Returns an error if a file is missing, or the last one is corrupt. It does not read the others.
     pub fn open(location: &Path) -> BoxFuture<'_, Result<Self, Error>> {
-        Box::pin(async move {
-            let store = store::open(location)?;
-            store.prepare()?;
-            let listing = Listing::of(&*store).await?;
-            let mut copier = Self {
-                store,
-                history: None,
-                end: LogEnd::EMPTY,
-                last_crc: None,
-                last_file: (0, 0),
-                marked: listing.end,
-                head: None,
-                entries: Vec::new(),
-                entry_bytes: 0,
-                writing: None,
-                begun_after: 0,
-                counted: 0,
-                copied: Copied { records: 1..1, ..Copied::default() },
-            };
-            if listing.count() > 0 {
-                copier.resume(listing.first_missing().unwrap_or(listing.count())).await.map_err(|error| {
-                    let Error::Corrupt(why) = error else { return error };
-                    Error::Corrupt(format!("{why}. Nothing after it could be restored: back up into a new directory"))
-                })?;
-            }
-            Ok(copier)
-        })
+        Box::pin(async move { Self::with_store(store::open(location)?).await })
+    }
+
+    pub(crate) async fn with_store(store: Arc<dyn Store>) -> Result<Self, Error> {
+        store.prepare()?;
+        let listing = Listing::of(&*store).await?;
+        let mut copier = Self {
+            store,
+            history: None,
+            end: LogEnd::EMPTY,
+            last_crc: None,
+            last_file: (0, 0),
+            marked: listing.end,
+            head: None,
+            entries: Vec::new(),
+            entry_bytes: 0,
+            unwritten: None,
+            writing: None,
+            begun_after: 0,
+            counted: 0,
+            copied: Copied { records: 1..1, ..Copied::default() },
+        };
+        if listing.count() > 0 {
+            let missing = listing.first_missing(&*copier.store).await?;
+            copier.resume(missing.unwrap_or(listing.count())).await.map_err(|error| {
+                let Error::Corrupt(why) = error else { return error };
+                Error::Corrupt(format!(
+                    "{why}. Nothing after it could be restored: back up into a new directory"
+                ))
+            })?;
+        }
+        Ok(copier)
     }
 
     async fn resume(&mut self, number: u64) -> Result<(), Error> {
-        let (file, crc) = load(Arc::clone(&self.store), number).await?;
+        let Loaded { file, crc, .. } = load(&self.store, number).await?;
         let corrupt =
             |why| Error::Corrupt(format!("{}: {why}", self.store.path(&file_name(number))));
         file.head.iter().try_for_each(|head| self.end.skip_to(head)).map_err(corrupt)?;
@@ -146,13 +157,13 @@ impl Copier {
     }
 
     /// Copies all that was acknowledged before the call. With `follow`, does that again after each such
-    /// pause, and waits while the cluster cannot be read.
+    /// pause, and waits while the cluster or the bucket is unavailable.
     ///
     /// # Errors
     /// Returns an error if the backup cannot go on. The fetched entries are written first, if that is possible.
     pub fn run<'a>(
         &'a mut self,
-        client: &'a Client,
+        source: &'a mut Source,
         follow: Option<Duration>,
         report: &'a mut (dyn FnMut(Event) + Send),
     ) -> BoxFuture<'a, Result<(), Error>> {
@@ -160,8 +171,14 @@ impl Copier {
             let mut attempts = 0;
             loop {
                 let before = self.end;
-                let error = match self.read(client, follow, report).await {
+                let error = match self.read(source, follow, report).await {
                     Ok(()) => return Ok(()),
+                    Err(Break::Begin(_)) if source.renew() => continue,
+                    Err(Break::Final(Error::Unavailable(why))) if follow.is_some() => {
+                        report(Event::StoreUnavailable(why));
+                        self.await_store().await?;
+                        continue;
+                    }
                     Err(Break::Begin(error)) if follow.is_some() && may_pass(&error) => {
                         report(Event::Waiting(error.message));
                         continue;
@@ -175,7 +192,9 @@ impl Copier {
                         error.into()
                     }
                     Err(Break::Begin(error)) => error.into(),
-                    Err(Break::Final(error @ Error::Storage(_))) => return Err(error),
+                    Err(Break::Final(error @ (Error::Storage(_) | Error::Unavailable(_)))) => {
+                        return Err(error);
+                    }
                     Err(Break::Final(error)) => error,
                 };
                 return self.flush().await.and(Err(error));
@@ -183,10 +202,21 @@ impl Copier {
         })
     }
 
+    /// Waits until all that was fetched is durable. Meanwhile nothing is fetched, so memory does not grow.
+    pub(crate) async fn await_store(&mut self) -> Result<(), Error> {
+        loop {
+            tokio::time::sleep(BACKOFF).await;
+            match self.flush().await {
+                Err(Error::Unavailable(_)) => {}
+                flushed => return flushed,
+            }
+        }
+    }
+
     /// Reads one stream, from whichever node answers.
     async fn read(
         &mut self,
-        client: &Client,
+        source: &mut Source,
         follow: Option<Duration>,
         report: &mut (dyn FnMut(Event) + Send),
     ) -> Result<(), Break> {
@@ -195,13 +225,16 @@ impl Copier {
             follow_ms: follow.map(|pause| u64::try_from(pause.as_millis()).unwrap_or(u64::MAX)),
             report_stored: false,
         };
-        let mut messages = client.read_entries(request).await.map_err(Break::Begin)?;
+        let mut messages = source.client.read_entries(request).await.map_err(Break::Begin)?;
         while let Some(message) = messages.next().await {
             let message = message.map_err(Break::Stream)?;
             let is_caught_up = message.caught_up;
             self.take(message, report).await?;
-            if is_caught_up && follow.is_none() {
-                return Ok(());
+            if is_caught_up {
+                source.report_stored(self.end.last.index.0).await;
+                if follow.is_none() {
+                    return Ok(());
+                }
             }
         }
         Err(Break::Stream(ApiError::new(Reason::NoLeader, "the node ended the stream early")))
@@ -337,15 +370,25 @@ impl Copier {
         (self.last_file, self.entry_bytes) = ((number, crc), 0);
         self.copied.files += 1;
         self.copied.bytes += bytes.len() as u64;
-        self.writing = Some(tokio::spawn(write(Arc::clone(&self.store), file_name(number), bytes)));
+        self.unwritten = Some(bytes);
+        self.writer();
         Ok(())
     }
 
+    /// Returns the task that writes the unwritten file. It starts one if none runs.
+    fn writer(&mut self) -> Option<&mut JoinHandle<Result<(), Error>>> {
+        let (name, bytes) = (file_name(self.last_file.0), self.unwritten.clone()?);
+        Some(
+            self.writing
+                .get_or_insert_with(|| tokio::spawn(write(Arc::clone(&self.store), name, bytes))),
+        )
+    }
+
     async fn end_file(&mut self) -> Result<(), Error> {
-        let Some(writing) = &mut self.writing else { return Ok(()) };
-        let written = writing.await.expect("writing does not panic");
+        let Some(writer) = self.writer() else { return Ok(()) };
+        let written = writer.await.expect("writing does not panic");
         self.writing = None;
-        written
+        written.map(|()| self.unwritten = None)
     }
 
     async fn mark_end(&mut self) -> Result<(), Error> {
@@ -353,7 +396,7 @@ impl Copier {
         if number == 0 || self.marked == Some(number) {
             return Ok(());
         }
-        self.store.create(end_name(number), Bytes::new()).await?;
+        write(Arc::clone(&self.store), end_name(number), Bytes::new()).await?;
         if let Some(earlier) = self.marked.replace(number) {
             // A bucket may forbid deletions. Only the highest mark counts.
             let _ = self.store.remove(end_name(earlier)).await;
@@ -393,17 +436,4 @@ fn too_new() -> Error {
     Error::Usage(
         "the cluster has a newer version than this program: back up with a newer one".to_owned(),
     )
-}
-
-async fn write(store: Arc<dyn Store>, name: String, bytes: Bytes) -> Result<(), Error> {
-    // An attempt whose answer was lost may have made the file.
-    if store.create(name.clone(), bytes.clone()).await?
-        || store.get(name.clone()).await? == Some(bytes)
-    {
-        return Ok(());
-    }
-    let path = store.path(&name);
-    Err(Error::Storage(format!(
-        "{path}: another `tercet backup` has just written this file: run only one"
-    )))
 }

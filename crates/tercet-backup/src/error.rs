@@ -20,6 +20,9 @@ pub enum Error {
     /// A disk or a bucket failed, or holds something else than it should.
     #[error("{0}")]
     Storage(String),
+    /// A bucket failed in a way that may pass.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
 /// Returns a conversion that names the place of an error.

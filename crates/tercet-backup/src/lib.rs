@@ -11,23 +11,29 @@
 //! The cargo feature `s3` adds locations of the form `s3://BUCKET/PREFIX`.
 
 mod bulk_disk;
+mod clock;
 mod copy;
 mod error;
+mod fetch;
 mod file;
+mod held;
 mod jump;
 mod reader;
 mod restore;
+mod source;
 mod store;
 #[cfg(test)]
 mod tests;
 
+pub use clock::{Stamp, StepsBack};
 pub use copy::{Copied, Copier, Event};
 pub use error::Error;
 pub use file::{BackupFile, FileError, History};
 pub use jump::Jump;
-pub use reader::{Contents, verify};
+pub use reader::{Contents, list, verify};
 pub use restore::{RestoreOptions, RestoreReport, Until, restore};
-pub use store::is_backup;
+pub use source::Source;
+pub use store::{default_interval, is_backup};
 
 /// The records of named streams that a trim deleted before they were copied.
 pub type StreamGaps = Vec<(tercet_replica::Name, std::ops::Range<u64>)>;

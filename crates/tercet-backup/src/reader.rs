@@ -1,18 +1,19 @@
 //! Reads the files of a backup in order, and checks that each continues the one before.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
 
-use tercet_replica::{LogEnd, Replay, StreamInfo, first_seq_after, time_of_day_ms};
+use tercet_replica::{LogEnd, Replay, StreamInfo, first_seq_after};
 use tercet_wal::Entry;
 
 use tokio::runtime::Runtime;
-use tokio::task::JoinHandle;
 
 use crate::StreamGaps;
+use crate::clock::{Stamp, StepsBack};
 use crate::error::{Error, at};
-use crate::file::{BackupFile, FileError, History};
+use crate::fetch::{Fetcher, Loaded};
+use crate::file::{BackupFile, History};
 use crate::jump::Jump;
 use crate::store::{self, Listing, Store, end_name, file_name};
 
@@ -35,31 +36,19 @@ pub struct Contents {
     pub streams: Vec<StreamInfo>,
     /// The times of the first and the last record, in milliseconds since 1970.
     pub times: Option<(u64, u64)>,
+    /// The places at which the time of the records goes back.
+    pub steps_back: StepsBack,
+    /// The indexes from the first entry to the last.
+    pub entries: Range<u64>,
 }
 
-/// Reads and verifies one file. Also returns its checksum.
-pub(crate) async fn load(store: Arc<dyn Store>, number: u64) -> Result<(BackupFile, u32), Error> {
-    let path = store.path(&file_name(number));
-    let corrupt = |why: &dyn std::fmt::Display| Error::Corrupt(format!("{path}: {why}"));
-    let bytes =
-        store.get(file_name(number)).await?.ok_or_else(|| corrupt(&"the file is missing"))?;
-    match BackupFile::decode(bytes) {
-        Ok((file, _)) if file.number != number => {
-            Err(corrupt(&format!("the file has the content of {}", file_name(file.number))))
-        }
-        Ok(found) => Ok(found),
-        Err(error @ FileError::Newer) => Err(at(&path)(error)),
-        Err(error) => Err(corrupt(&error)),
-    }
-}
-
-/// A pass over a backup. The next file is read while the caller works on the last one.
+/// A pass over a backup. The next files are read while the caller works on the last one.
 #[derive(Debug)]
 pub(crate) struct Reader {
     runtime: Runtime,
     store: Arc<dyn Store>,
     listing: Listing,
-    ahead: Option<JoinHandle<Result<(BackupFile, u32), Error>>>,
+    files: Fetcher<RangeInclusive<u64>>,
     previous: u32,
     end: LogEnd,
     replay: Replay,
@@ -67,15 +56,20 @@ pub(crate) struct Reader {
     head_catalog: Option<u64>,
     /// The time of the last record with which a restore can end.
     whole_until: Option<u64>,
+    /// The last entry with which a restore can end.
+    whole_index: u64,
     /// The summary of the files so far.
     pub(crate) contents: Contents,
 }
 
 impl Reader {
     pub(crate) fn open(location: &Path) -> Result<Self, Error> {
+        Self::with_store(store::open(location)?)
+    }
+
+    pub(crate) fn with_store(store: Arc<dyn Store>) -> Result<Self, Error> {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().map_err(at("a thread"))?;
-        let store = store::open(location)?;
         let listing = runtime.block_on(Listing::of(&*store))?;
         if listing.count() == 0 {
             let path = store.path("");
@@ -86,14 +80,15 @@ impl Reader {
         let contents = Contents { records: 1..1, ..Contents::default() };
         Ok(Self {
             runtime,
+            files: Fetcher::new(Arc::clone(&store), 1..=listing.count()),
             store,
             listing,
-            ahead: None,
             previous: 0,
             end: LogEnd::EMPTY,
             replay: Replay::default(),
             head_catalog: None,
             whole_until: None,
+            whole_index: 0,
             contents,
         })
     }
@@ -116,7 +111,8 @@ impl Reader {
     pub(crate) fn check_end(&self) -> Result<(), Error> {
         if !self.replay.is_complete() {
             return Err(Error::Corrupt(format!(
-                "{}: the last `tercet backup` ended before it had all old records of the streams: run it again",
+                "{}: the last `tercet backup` ended before it had all old records of the streams, \
+                 or still runs: let one come to its end",
                 self.store.path("")
             )));
         }
@@ -125,29 +121,34 @@ impl Reader {
         }
         Err(Error::Corrupt(format!(
             "{}: the file is missing, so later ones may be, too. If the first `tercet backup` was \
-             interrupted, run it again",
+             interrupted, run it again; if it still runs, wait for it",
             self.store.path(&end_name(self.count()))
         )))
     }
 
     pub(crate) fn next(&mut self) -> Result<Option<BackupFile>, Error> {
-        let number = self.contents.files + 1;
-        if number > self.count() {
-            return Ok(None);
-        }
-        let begin = |number| self.runtime.spawn(load(Arc::clone(&self.store), number));
-        let this = self.ahead.take().unwrap_or_else(|| begin(number));
-        let loaded = self.runtime.block_on(this).expect("reading does not panic");
-        self.ahead = (number < self.count()).then(|| begin(number + 1));
-        let (file, crc) = loaded?;
-        let path = self.store.path(&file_name(number));
-        self.take(&file).map_err(|why| Error::Corrupt(format!("{path}: {why}")))?;
+        self.next_with(&mut |_, _| {})
+    }
+
+    /// Also shows each entry, with the streams before it.
+    fn next_with(
+        &mut self,
+        each: &mut dyn FnMut(&Entry, &Replay),
+    ) -> Result<Option<BackupFile>, Error> {
+        let Some(loaded) = self.runtime.block_on(self.files.next()) else { return Ok(None) };
+        let Loaded { file, crc, .. } = loaded?;
+        let path = self.store.path(&file_name(file.number));
+        self.take(&file, each).map_err(|why| Error::Corrupt(format!("{path}: {why}")))?;
         self.previous = crc;
         Ok(Some(file))
     }
 
     /// Checks a file, and adds it to the contents.
-    fn take(&mut self, file: &BackupFile) -> Result<(), String> {
+    fn take(
+        &mut self,
+        file: &BackupFile,
+        each: &mut dyn FnMut(&Entry, &Replay),
+    ) -> Result<(), String> {
         if file.previous != self.previous {
             return Err(format!(
                 "this file and {} are of different backups",
@@ -162,6 +163,7 @@ impl Reader {
         let contents = &mut self.contents;
         if contents.files == 0 {
             contents.records.start = skipped.end;
+            contents.entries.start = end.last.index.0 + 1 - file.entries.len() as u64;
         } else if !skipped.is_empty() {
             contents.gaps.push(skipped);
         }
@@ -183,8 +185,10 @@ impl Reader {
             }
         }
         for entry in &file.entries {
+            each(entry, &self.replay);
             self.replay.take(entry);
-            let Some(time) = time_of_day_ms(entry) else { continue };
+            let Some(stamp @ Stamp { time_ms: time, .. }) = Stamp::of(entry) else { continue };
+            contents.steps_back.note(stamp);
             contents.times.get_or_insert((time, time)).1 = time;
             if let Some((jump, catalog)) = contents.jumps.last_mut().zip(self.head_catalog) {
                 jump.note(time, entry.header.index <= catalog);
@@ -192,8 +196,10 @@ impl Reader {
         }
         if self.replay.is_complete() {
             self.whole_until = contents.times.map(|(_, last)| last);
+            self.whole_index = end.last.index.0;
         }
         (contents.files, contents.records.end, self.end) = (file.number, end.next_seq, end);
+        contents.entries.end = end.last.index.0 + 1;
         contents.history = Some(file.history.clone());
         Ok(())
     }
@@ -205,9 +211,9 @@ impl Reader {
         Error::Corrupt(match self.whole_until {
             None => format!("{why}. No record comes before it: use another copy of the backup"),
             Some(time) if self.has_streams() => {
-                let time = tercet_text::show_time(time);
+                let (time, index) = (tercet_text::show_time(time), self.whole_index);
                 format!(
-                    "{why}. The backup is whole up to {time}, which `tercet restore --until {time}` restores"
+                    "{why}. The backup is whole up to {time}, which `tercet restore --until-entry {index}` restores"
                 )
             }
             Some(_) => format!(
@@ -220,8 +226,9 @@ impl Reader {
 /// Returns the streams at the end of the files up to `last`. It reads from the last catalog on.
 pub(crate) async fn replay_end(store: &Arc<dyn Store>, last: u64) -> Result<Replay, Error> {
     let (mut replay, mut first) = (Replay::default(), last);
-    loop {
-        let (BackupFile { head, entries, .. }, _) = load(Arc::clone(store), first).await?;
+    let mut files = Fetcher::new(Arc::clone(store), (1..=last).rev());
+    while let Some(loaded) = files.next().await {
+        let BackupFile { head, entries, .. } = loaded?.file;
         if replay.catalog_index().is_none() {
             let trims = head.iter().chain(&entries).rev().map(Replay::after);
             replay =
@@ -235,15 +242,34 @@ pub(crate) async fn replay_end(store: &Arc<dyn Store>, last: u64) -> Result<Repl
         }
         first -= 1;
     }
-    for number in first..=last {
-        load(Arc::clone(store), number)
-            .await?
-            .0
-            .entries
-            .iter()
-            .for_each(|entry| replay.take(entry));
+    drop(files);
+    let mut files = Fetcher::new(Arc::clone(store), first..=last);
+    while let Some(loaded) = files.next().await {
+        loaded?.file.entries.iter().for_each(|entry| replay.take(entry));
     }
     Ok(replay)
+}
+
+/// Calls `each` with the entries of a backup, and the streams before each, until it breaks.
+///
+/// # Errors
+/// Returns an error at the first file that is missing, cut or corrupt.
+pub fn list<B>(
+    location: &Path,
+    each: &mut dyn FnMut(&Entry, &Replay) -> ControlFlow<B>,
+) -> Result<ControlFlow<B, Contents>, Error> {
+    let (mut reader, mut stop) = (Reader::open(location)?, None);
+    loop {
+        let file = reader.next_with(&mut |entry, streams| {
+            stop = stop.take().or_else(|| each(entry, streams).break_value());
+        });
+        if let Some(reason) = stop {
+            return Ok(ControlFlow::Break(reason));
+        }
+        if file.map_err(|error| reader.with_advice(error))?.is_none() {
+            return Ok(ControlFlow::Continue(reader.contents));
+        }
+    }
 }
 
 /// Reads a whole backup, and verifies every checksum and that no file or entry is missing. `progress`
@@ -274,7 +300,7 @@ pub fn verify(location: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<Con
     };
     let later = (reader.contents.files + 2..=reader.count()).filter_map(|number| {
         progress(number, reader.count());
-        reader.runtime.block_on(load(Arc::clone(&reader.store), number)).err()
+        reader.runtime.block_on(reader.files.next())?.err()
     });
     let all = std::iter::once(error).chain(later.take(NAMED_MAX)).map(|error| error.to_string());
     Err(Error::Corrupt(all.collect::<Vec<_>>().join("\n")))

@@ -5,33 +5,38 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
+use bytes::Bytes;
 use tercet_replica::{
-    ClientName, RESTORED_FILE, Replay, RestoreError, Restored, Restoring, revoked_in,
+    ClientName, LogEnd, RESTORED_FILE, RestoreError, Restored, Restoring, revoked_in,
     time_of_day_ms,
 };
 use tercet_text::show_time;
 use tercet_wal::{Entry, FileDisk, WalOptions};
 
 use crate::bulk_disk::{BulkDisk, fill_newest};
+use crate::clock::{Doubts, Stamp};
 use crate::error::{Error, at};
 use crate::file::{BackupFile, History};
+use crate::held::{Held, Item};
 use crate::jump::Jump;
 use crate::reader::{Contents, Reader};
 use crate::{describe, describe_gaps};
 
-/// The last record to restore.
+/// The end of a restored log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
-    /// The one with this sequence number.
+    /// The record with this sequence number.
     Record(u64),
-    /// The one before the first that is later than this, in milliseconds since 1970.
+    /// The record before the first that is later than this, in milliseconds since 1970.
     Time(u64),
+    /// The entry with this index, whether it has records or not.
+    Entry(u64),
 }
 
 /// The options of a restore.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestoreOptions {
-    /// The record with which the log ends. Later trims are undone, and later revocations stay.
+    /// Where the log ends. Later trims are undone, and later revocations stay.
     pub until: Option<Until>,
     /// Whether all trims are undone, as far as the backup has their records.
     pub keep_trimmed: bool,
@@ -52,6 +57,8 @@ pub struct RestoreReport {
     pub streams: Vec<tercet_replica::StreamInfo>,
     /// The time of the last record, in milliseconds since 1970.
     pub last_time_ms: Option<u64>,
+    /// The index of the last entry that is from the backup.
+    pub last_entry: u64,
     /// The warnings for the operator, as sentences.
     pub warnings: Vec<String>,
 }
@@ -119,20 +126,15 @@ fn remove(data: &Path, with_directory: bool) {
     }
 }
 
-/// A part of a backup.
-enum Item {
-    /// A head, with the number of gaps in named streams up to it.
-    Head(Entry, usize),
-    Entry(Entry),
-}
-
 /// Decides which entries get into the log.
 struct Plan<'a> {
     log: Restoring<BulkDisk>,
     data: &'a Path,
     options: RestoreOptions,
     /// The items after the last record. They count only if a wanted record follows.
-    held: Vec<Item>,
+    held: Option<Held>,
+    /// The index of the last entry in the log.
+    last_entry: u64,
     /// Whether the last wanted record is in the log.
     is_done: bool,
     /// Whether an item was left out since, so that no later one fits.
@@ -150,7 +152,8 @@ impl<'a> Plan<'a> {
             log,
             data,
             options,
-            held: Vec::new(),
+            held: None,
+            last_entry: 0,
             is_done: false,
             is_blocked: false,
             revoked: BTreeSet::new(),
@@ -165,6 +168,11 @@ impl<'a> Plan<'a> {
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<RestoreReport, Error> {
         let (mut history, mut warnings) = (None, Vec::new());
+        let mut doubts = if let Some(Until::Time(time)) = self.options.until {
+            Some(Doubts::new(time))
+        } else {
+            None
+        };
         loop {
             let next = reader.next().and_then(|file| match file {
                 None if self.options.until.is_none() => reader.check_end().map(|()| None),
@@ -188,13 +196,20 @@ impl<'a> Plan<'a> {
                 self.generation(&of)?;
                 history = Some(of);
             }
+            if let Some(doubts) = &mut doubts {
+                entries.iter().filter_map(Stamp::of).for_each(|stamp| doubts.note(stamp));
+            }
             let head = head.map(|head| Item::Head(head, reader.contents.stream_gaps.len()));
             let mut items = head.into_iter().chain(entries.into_iter().map(Item::Entry));
             items.try_for_each(|item| self.take(item))?;
             progress(number, reader.count());
         }
         let (history, records) = (history.expect("a backup has a file"), self.log.records());
-        self.check_until(reader)?;
+        let doubts = doubts.iter().flat_map(Doubts::warnings);
+        if let Err(why) = self.check_until(reader) {
+            return Err(Error::Usage(doubts.fold(why, |all, doubt| format!("{all}; {doubt}"))));
+        }
+        warnings.extend(doubts);
         if self.gap_count > 0 {
             let gaps = describe_gaps(&reader.contents.stream_gaps[..self.gap_count]);
             warnings.push(format!("the backup lacks {gaps}, which a trim deleted first"));
@@ -219,11 +234,19 @@ impl<'a> Plan<'a> {
             ));
         }
         let generation = self.generation(&history)?;
-        let Self { mut log, data, revoked, last_time_ms, .. } = self;
+        let Self { mut log, data, revoked, last_time_ms, last_entry, .. } = self;
         revoked.iter().try_for_each(|name| log.revoke(name)).map_err(failed(data))?;
         let restored =
             log.finish(history.origin, generation, history.version).map_err(failed(data))?;
-        Ok(RestoreReport { history, restored, records, streams, last_time_ms, warnings })
+        Ok(RestoreReport {
+            history,
+            restored,
+            records,
+            streams,
+            last_time_ms,
+            last_entry,
+            warnings,
+        })
     }
 
     /// Removes the limits of the streams. Returns the warnings about `keep_trimmed`.
@@ -267,18 +290,24 @@ impl<'a> Plan<'a> {
         let (first, next, time) =
             (entry.header.first_seq, entry.header.next_seq(), time_of_day_ms(entry));
         match (self.options.until, time) {
+            (Some(Until::Entry(until)), _) => {
+                let index = end_of(&item);
+                self.is_done = index >= until;
+                if index <= until {
+                    self.write(item)?;
+                    self.last_time_ms = time.or(self.last_time_ms);
+                }
+            }
             // The log cannot end before the copies that its head relies on.
             (_, None)
-                if self.held.is_empty()
-                    && !self.is_blocked
-                    && !self.log.streams().is_complete() =>
+                if self.held.is_none() && !self.is_blocked && !self.log.streams().is_complete() =>
             {
                 self.write(item)?;
             }
             _ if self.is_done => self.is_blocked = true,
             (Some(_), None) => {
-                self.held.push(item);
-                return Ok(());
+                let held = self.held.get_or_insert_with(|| Held::new(self.data));
+                held.push(&item).map_err(at(self.data.display()))?;
             }
             (Some(Until::Time(until)), Some(time)) if time > until => {
                 (self.is_done, self.is_blocked) = (true, true);
@@ -295,10 +324,8 @@ impl<'a> Plan<'a> {
                 )));
             }
             (until, _) => {
-                std::mem::take(&mut self.held)
-                    .into_iter()
-                    .chain([item])
-                    .try_for_each(|item| self.write(item))?;
+                self.write_held()?;
+                self.write(item)?;
                 self.last_time_ms = time.or(self.last_time_ms);
                 self.is_done = until == Some(Until::Record(next - 1));
             }
@@ -306,13 +333,26 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
+    fn write_held(&mut self) -> Result<(), Error> {
+        let Some(held) = self.held.take() else { return Ok(()) };
+        for item in held.into_items().map_err(at(self.data.display()))? {
+            self.write(item.map_err(at(self.data.display()))?)?;
+        }
+        Ok(())
+    }
+
     fn write(&mut self, item: Item) -> Result<(), Error> {
+        self.last_entry = end_of(&item);
         let written = match item {
             Item::Head(head, gap_count) => {
                 self.gap_count = gap_count;
                 self.log.begin_after(&head)
             }
-            Item::Entry(entry) if self.options.keep_trimmed => self.log.append_without_trim(entry),
+            Item::Entry(entry) if self.options.keep_trimmed => {
+                // The log counts only what it takes, but a slice would keep the rest of its file in memory.
+                let frame = Bytes::copy_from_slice(&entry.frame);
+                self.log.append_without_trim(Entry { frame, ..entry })
+            }
             Item::Entry(entry) => self.log.append(entry),
         };
         written.map_err(failed(self.data))
@@ -320,16 +360,16 @@ impl<'a> Plan<'a> {
 
     /// Returns the jump in which the log would have to end.
     fn jump_at<'b>(&self, until: Until, contents: &'b Contents) -> Option<&'b Jump> {
-        let is_cleaning = |item: &Item| matches!(item, Item::Head(head, _) if Replay::after(head).catalog_index().is_some());
         let is_exact = matches!(until, Until::Time(time) if self.last_time_ms == Some(time));
-        let is_inside =
-            !self.log.streams().is_complete() || !is_exact && self.held.iter().any(is_cleaning);
+        let is_inside = !self.log.streams().is_complete()
+            || !is_exact && self.held.as_ref().is_some_and(|held| held.has_cleaning);
         let is_known = |seq| {
             contents.records.contains(&seq) && !contents.gaps.iter().any(|gap| gap.contains(&seq))
         };
         let has_begun = |jump: &&Jump| match until {
             Until::Record(seq) => is_known(seq) && jump.first_seq <= seq,
             Until::Time(time) => jump.before_ms.is_none_or(|before| before < time),
+            Until::Entry(_) => false,
         };
         // Clocks may have gone back, and a log without all its records must be refused anyway.
         let last = contents.jumps.last().filter(|_| !self.log.streams().is_complete());
@@ -337,9 +377,10 @@ impl<'a> Plan<'a> {
     }
 
     /// Checks that the backup had the last wanted record.
-    fn check_until(&self, reader: &Reader) -> Result<(), Error> {
+    fn check_until(&self, reader: &Reader) -> Result<(), String> {
         let contents = &reader.contents;
         let why = match (self.options.until, self.last_time_ms) {
+            (Some(Until::Entry(until)), _) => return self.check_entry(until, &contents.entries),
             (Some(until), _) if let Some(jump) = self.jump_at(until, contents) => {
                 format!("the backup {jump}: give a time that it can restore, or leave the flag out")
             }
@@ -353,7 +394,7 @@ impl<'a> Plan<'a> {
                         format!("the backup lacks {}, which a trim deleted first", describe(gap))
                     }
                     None if reader.has_streams() => format!(
-                        "the backup has {} of default: for named streams, give a time",
+                        "the backup has {} of default: for named streams, give a time or --until-entry",
                         describe(&contents.records)
                     ),
                     None => format!("the backup has {}", describe(&contents.records)),
@@ -366,7 +407,38 @@ impl<'a> Plan<'a> {
                 None => "the backup has no records".to_owned(),
             },
         };
-        Err(Error::Usage(format!("--until: {why}")))
+        Err(format!("--until: {why}"))
+    }
+
+    /// Checks that the log ends with this entry, and has all records that its streams keep.
+    fn check_entry(&self, until: u64, entries: &Range<u64>) -> Result<(), String> {
+        let streams = self.log.streams();
+        let why = match streams.catalog_index().filter(|_| !streams.is_complete()) {
+            None if self.last_entry == until && until > 0 => return Ok(()),
+            _ if !entries.contains(&until) => {
+                format!("the backup has the entries {} to {}", entries.start, entries.end - 1)
+            }
+            Some(index) => format!(
+                "the cluster had cleaned that part of its log: the streams are not whole before entry {index}"
+            ),
+            None => format!(
+                "a trim deleted it before it was copied: the last entry before the gap is {}",
+                self.last_entry
+            ),
+        };
+        Err(format!("--until-entry {until}: {why}"))
+    }
+}
+
+/// Returns the index with which a log ends when it has taken an item.
+fn end_of(item: &Item) -> u64 {
+    match item {
+        Item::Head(head, _) => {
+            let mut end = LogEnd::EMPTY;
+            end.skip_to(head).expect("the reader has checked the head");
+            end.last.index.0
+        }
+        Item::Entry(entry) => entry.header.index,
     }
 }
 

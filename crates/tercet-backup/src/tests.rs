@@ -1,5 +1,9 @@
 //! Backups of made-up logs: a copier gets the messages that a node would send.
 
+#[cfg(feature = "s3")]
+mod s3;
+mod stores;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -13,9 +17,13 @@ use super::*;
 
 /// Returns the entry at an index. It has two records, and the time of day `1000 * index`.
 fn entry(index: u64, value: &'static str) -> Entry {
+    entry_at(index, value, 1000 * index)
+}
+
+fn entry_at(index: u64, value: &'static str, time_of_day_ms: u64) -> Entry {
     let values = [value; 2].map(|value| Bytes::from_static(value.as_bytes()));
     let body = records_body(
-        1000 * index,
+        time_of_day_ms,
         &ClientName::ANONYMOUS,
         &RequestId::from(u128::from(index)),
         &values,
@@ -28,7 +36,7 @@ fn entry(index: u64, value: &'static str) -> Entry {
         kind: tercet_wal::KIND_RECORDS,
         flags: 0,
         log_id: 0,
-        time_ms: index,
+        time_ms: 1000 * index,
         body_bytes: 0,
         crc: 0,
     };
@@ -53,7 +61,7 @@ fn message(cluster_id: u128, entries: &[Entry]) -> v1::ReadEntriesResponse {
 }
 
 fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_current_thread().build().unwrap()
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
 fn copy(dir: &Path, message: v1::ReadEntriesResponse) -> Result<(), Error> {
@@ -113,7 +121,7 @@ fn each_file_that_is_missing_cut_or_corrupt_is_named() {
             }
             if number == 3 {
                 assert!(verified(&backup).unwrap_err().contains("--until 4"));
-                for until in [Until::Record(4), Until::Time(2000)] {
+                for until in [Until::Record(4), Until::Time(2000), Until::Entry(2)] {
                     let report = restored(&backup, Some(until)).unwrap();
                     assert!(report.records == (1..5) && report.warnings[0].contains(&name));
                 }
@@ -138,6 +146,10 @@ fn a_restore_ends_with_a_whole_request() {
         (Until::Time(2000), Ok(1..5)),
         (Until::Time(1999), Ok(1..3)),
         (Until::Time(u64::MAX), Ok(1..7)),
+        (Until::Entry(1), Ok(1..3)),
+        (Until::Entry(3), Ok(1..7)),
+        (Until::Entry(0), Err("the entries 1 to 3")),
+        (Until::Entry(4), Err("the entries 1 to 3")),
         (Until::Record(3), Err("take 2 or 4")),
         (Until::Record(0), Err("has records 1 to 6")),
         (Until::Record(7), Err("has records 1 to 6")),
@@ -148,6 +160,54 @@ fn a_restore_ends_with_a_whole_request() {
             (Err(error), Err(text)) => assert!(error.contains(text), "{error}"),
             (found, _) => panic!("{until:?}: {found:?}"),
         }
+    }
+}
+
+#[test]
+fn a_wrong_clock_cuts_no_restore_short_in_silence() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    for wrong in [1, 11] {
+        let dir = tempfile::tempdir().unwrap();
+        let backup = dir.path().join("b");
+        let time = |index| 1000 * index + if index == wrong { YEAR_MS } else { 0 };
+        let entries: Vec<_> = (1..=101).map(|index| entry_at(index, "x", time(index))).collect();
+        copy(&backup, message(7, &entries)).unwrap();
+        let steps = verified(&backup).unwrap().steps_back;
+        assert_eq!((steps.count, steps.longest.unwrap().0.index), (1, wrong));
+        let said = restored(&backup, Some(Until::Time(100_500)))
+            .map_or_else(|error| error, |it| it.warnings.concat());
+        assert!(said.ends_with("--until-entry 100"), "{said}");
+        let report = restored(&backup, Some(Until::Entry(100))).unwrap();
+        assert_eq!((report.records, report.last_entry, report.warnings.len()), (1..201, 100, 0));
+    }
+}
+
+#[test]
+fn entries_that_spill_to_the_disk_are_restored_as_they_were() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("b");
+    let (second, last) = (entry(2, "x"), 30_000);
+    let noop =
+        |index| Entry::new(&EntryHeader { index, kind: 1, record_count: 0, ..second.header }, &[]);
+    let end = Entry::new(&EntryHeader { index: last, ..second.header }, &[second.body()]);
+    let entries: Vec<_> =
+        [entry(1, "x")].into_iter().chain((2..last).map(noop)).chain([end]).collect();
+    copy(&backup, message(7, &entries)).unwrap();
+    assert_eq!(
+        restored(&backup, Some(Until::Record(4))).unwrap(),
+        restored(&backup, None).unwrap()
+    );
+    assert_eq!(restored(&backup, Some(Until::Time(1500))).unwrap().last_entry, 1);
+    assert_eq!(restored(&backup, Some(Until::Entry(7))).unwrap().last_entry, 7);
+}
+
+#[test]
+fn nothing_is_added_after_a_missing_file() {
+    for number in 1..=3 {
+        let ((_dir, backup), name) = (three_files("x"), store::file_name(number));
+        fs::remove_file(backup.join(&name)).unwrap();
+        let error = copy(&backup, message(7, &[entry(4, "x")])).unwrap_err().to_string();
+        assert!(error.contains(&format!("{name}: the file is missing")), "{error}");
     }
 }
 

@@ -158,6 +158,8 @@ impl Client {
             let patience = attempt + PATIENCE;
             let answer =
                 tokio::time::timeout(patience, call(self.nodes[at].clone(), attempt)).await;
+            let is_untrusted =
+                matches!(&answer, Ok(Err(status)) if cause::<NotOfCluster>(status).is_some());
             let error = match answer {
                 Ok(Ok(response)) => {
                     self.preferred.store(at, Ordering::Relaxed);
@@ -188,8 +190,9 @@ impl Client {
             *maybe_appended |=
                 error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
             let is_over = Instant::now() + pause + LEAST_TIME >= deadline;
-            // Another address may still lead to the right cluster, or to a newer program.
-            let is_foreign = matches!(error.reason, Reason::WrongCluster | Reason::UpgradeNeeded);
+            // Another address may still lead to the right cluster, a newer program or a valid certificate.
+            let is_foreign = is_untrusted
+                || matches!(error.reason, Reason::WrongCluster | Reason::UpgradeNeeded);
             foreign += usize::from(is_foreign);
             let retryable = error.is_retryable()
                 || error.reason == Reason::Deadline

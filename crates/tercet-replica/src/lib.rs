@@ -92,6 +92,7 @@ pub use streams::operation::{
     StreamRefusal, TrimTo,
 };
 pub use streams::producers::Sequence;
+pub use streams::replay::effects::EntryEffects;
 pub use streams::replay::{Replay, batches_of, copied_values, first_seq_after};
 pub use streams::salvage::StreamLoss;
 pub use values::{escape_line, escape_value, lines_from, unescape_value};

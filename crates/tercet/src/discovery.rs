@@ -17,6 +17,9 @@ pub(crate) const DEFAULT_NODES: &str = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:
 /// The variable with a [`ClusterUrl`]. There is no option for it, because others on the same machine
 /// could read its token.
 const URL: &str = "TERCET_URL";
+/// The variable that names a file with the same. Unlike a variable, a file can be renewed.
+const URL_FILE: &str = "TERCET_URL_FILE";
+const URL_FILE_BYTES_MAX: u64 = 64 << 10;
 
 impl Nodes {
     /// Returns the addresses of the nodes, and the access to them if the environment has one.
@@ -69,10 +72,14 @@ pub(crate) fn resolve_address(text: &str) -> Result<String, String> {
     })
 }
 
-/// Returns the addresses and the access in `TERCET_URL`, if it is set.
+/// Returns the addresses and the access in `TERCET_URL`, or else in the file that `TERCET_URL_FILE` names.
 fn cluster_url() -> Result<Option<ClusterUrl>, String> {
-    let url = tercet_text::variable(URL)?;
-    url.map(|url| url.parse()).transpose().map_err(|why: String| format!("{URL}: {why}"))
+    let (url, place) = match (tercet_text::variable(URL)?, tercet_text::variable(URL_FILE)?) {
+        (Some(url), _) => (url, URL.to_owned()),
+        (None, Some(file)) => (tercet_text::read_file(Path::new(&file), URL_FILE_BYTES_MAX)?, file),
+        (None, None) => return Ok(None),
+    };
+    url.parse().map(Some).map_err(|why: String| format!("{place}: {why}"))
 }
 
 /// Returns the access to a cluster with its own PKI, if the environment names the files for it.

@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use super::Store;
+use super::{Fetched, Store};
 use crate::error::{Error, at};
-use crate::file::FILE_BYTES_MAX;
 
 /// The beginning of the name of a file that is being written.
 const PARTIAL: &str = ".tercet-partial-";
@@ -87,18 +86,25 @@ impl Store for Directory {
         Box::pin(async move { self.names(each).map_err(at(self.path(""))) })
     }
 
-    fn get(&self, name: String) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
-        self.with(&name, |path| match fs::metadata(path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Ok(found) if !found.is_file() || found.len() > FILE_BYTES_MAX => {
-                Err(io::Error::other("this is no file of a backup"))
+    fn get(&self, name: String, bytes_max: u64) -> BoxFuture<'_, Result<Fetched, Error>> {
+        let read = move |path: &Path| {
+            let found = fs::metadata(path)?;
+            if !found.is_file() {
+                return Err(io::Error::other("this is no file of a backup"));
             }
-            _ => {
-                let (mut file, mut bytes) = (File::open(path)?, Vec::new());
-                file.read_to_end(&mut bytes)?;
-                forget(&file, &bytes);
-                Ok(Some(bytes.into()))
-            }
+            let Some(length) =
+                usize::try_from(found.len()).ok().filter(|_| found.len() <= bytes_max)
+            else {
+                return Ok(Fetched::TooLong);
+            };
+            let (file, mut bytes) = (File::open(path)?, Vec::with_capacity(length));
+            (&file).take(found.len()).read_to_end(&mut bytes)?;
+            forget(&file, &bytes);
+            Ok(Fetched::Whole(bytes.into()))
+        };
+        self.with(&name, move |path| match read(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Fetched::Missing),
+            result => result,
         })
     }
 

@@ -4,20 +4,33 @@
 //! moment. Without it, nobody could notice that the last file is missing.
 
 mod directory;
+mod listing;
 #[cfg(feature = "s3")]
-mod s3;
+pub(crate) mod s3;
 
-use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
+pub(crate) use self::listing::Listing;
 use crate::error::Error;
 
 const S3: &str = "s3://";
+/// The first and the longest pause between two attempts.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+
+/// The answer to a request for a file.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Fetched {
+    Missing,
+    /// It exceeds the limit, and was not read.
+    TooLong,
+    Whole(Bytes),
+}
 
 /// Files that are made whole or not at all, and never changed.
 pub(crate) trait Store: Debug + Send + Sync {
@@ -30,9 +43,17 @@ pub(crate) trait Store: Debug + Send + Sync {
         &'a self,
         each: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), Error>>;
-    /// Returns the bytes of a file, or `None` if it does not exist.
-    fn get(&self, name: String) -> BoxFuture<'_, Result<Option<Bytes>, Error>>;
-    /// Makes a file durably. Returns `false` if one with this name exists.
+    /// Returns how many files are worth fetching at once.
+    fn concurrency(&self) -> usize {
+        1
+    }
+    /// Returns for how long a request is repeated after its first [`Error::Unavailable`].
+    fn retry_timeout(&self) -> Duration {
+        Duration::ZERO
+    }
+    /// Reads a file into a buffer of its own size.
+    fn get(&self, name: String, bytes_max: u64) -> BoxFuture<'_, Result<Fetched, Error>>;
+    /// Makes a file durably. Returns `false` if one with this name exists, or is being made.
     fn create(&self, name: String, bytes: Bytes) -> BoxFuture<'_, Result<bool, Error>>;
     fn remove(&self, name: String) -> BoxFuture<'_, Result<(), Error>>;
 }
@@ -55,6 +76,50 @@ pub(crate) fn open(location: &Path) -> Result<Arc<dyn Store>, Error> {
     Ok(Arc::new(directory::Directory(location.to_owned())))
 }
 
+/// Repeats an idempotent request while the store is unavailable.
+pub(crate) async fn retry<T, F>(store: &dyn Store, request: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let (mut pause, mut failing_since) = (BACKOFF.0, None);
+    loop {
+        let result = request().await;
+        let failing = failing_since.get_or_insert_with(Instant::now).elapsed();
+        if !matches!(result, Err(Error::Unavailable(_))) || failing >= store.retry_timeout() {
+            return result;
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(BACKOFF.1);
+    }
+}
+
+/// Makes a file. It is no error if an attempt whose answer was lost has made it.
+pub(crate) async fn write(store: Arc<dyn Store>, name: String, bytes: Bytes) -> Result<(), Error> {
+    let path = store.path(&name);
+    let attempt = || async {
+        if store.create(name.clone(), bytes.clone()).await? {
+            return Ok(());
+        }
+        match store.get(name.clone(), bytes.len() as u64).await? {
+            Fetched::Whole(found) if found == bytes => Ok(()),
+            // S3 answers 409 while an earlier attempt is in progress.
+            Fetched::Missing => Err(Error::Unavailable(format!(
+                "{path}: the name is taken, but there is no such file: try again"
+            ))),
+            Fetched::Whole(_) | Fetched::TooLong => Err(Error::Storage(format!(
+                "{path}: another `tercet backup` has just written this file: run only one"
+            ))),
+        }
+    };
+    retry(&*store, attempt).await
+}
+
+/// Returns the usual pause between two copies. Each makes a file, which costs a bucket a request whenever
+/// the backup is read.
+pub fn default_interval(location: &Path) -> Duration {
+    Duration::from_secs(if location.to_string_lossy().starts_with(S3) { 10 } else { 1 })
+}
+
 /// Returns whether a location names a backup, and not the directory of a node.
 pub fn is_backup(location: &Path) -> bool {
     let has_files = |dir: std::fs::ReadDir| {
@@ -70,40 +135,4 @@ pub(crate) fn file_name(number: u64) -> String {
 
 pub(crate) fn end_name(number: u64) -> String {
     format!("{number:010}.end")
-}
-
-/// The files of a backup, by their names.
-#[derive(Debug, Default)]
-pub(crate) struct Listing {
-    pub(crate) files: BTreeSet<u64>,
-    /// The number of the highest mark of an end.
-    pub(crate) end: Option<u64>,
-}
-
-impl Listing {
-    pub(crate) async fn of(store: &dyn Store) -> Result<Self, Error> {
-        let mut listing = Self::default();
-        store.list(&mut |name| _ = listing.add(name)).await?;
-        Ok(listing)
-    }
-
-    /// Returns whether the name is one of a backup.
-    fn add(&mut self, name: &str) -> bool {
-        let number = name.split('.').next().and_then(|number| number.parse().ok());
-        match number.filter(|number| *number > 0) {
-            Some(number) if name == file_name(number) => _ = self.files.insert(number),
-            Some(number) if name == end_name(number) => self.end = self.end.max(Some(number)),
-            _ => return false,
-        }
-        true
-    }
-
-    /// Returns the number of files that the backup must have.
-    pub(crate) fn count(&self) -> u64 {
-        self.files.last().copied().max(self.end).unwrap_or(0)
-    }
-
-    pub(crate) fn first_missing(&self) -> Option<u64> {
-        (1..=self.count()).find(|number| !self.files.contains(number))
-    }
 }

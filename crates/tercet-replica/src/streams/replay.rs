@@ -1,5 +1,7 @@
 //! The streams of a sequence of entries, for the tools that read a directory or a backup.
 
+pub(crate) mod effects;
+
 use std::ops::Range;
 
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! The options of `tercet backup` and `tercet restore`.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::Args as ClapArgs;
 use tercet_backup::Until;
@@ -17,9 +17,10 @@ pub(crate) struct BackupArgs {
     /// Go on with new records as they are committed, until Ctrl-C or SIGTERM
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// With --follow: the pause between two copies. Each that finds something new makes a file
-    #[arg(long, requires = "follow", default_value = "1s", value_name = "TIME", value_parser = parse_timeout)]
-    pub(crate) interval: Duration,
+    /// With --follow: the pause between two copies. Each that finds something new makes a file [default: 1s;
+    /// 10s for a bucket]
+    #[arg(long, requires = "follow", value_name = "TIME", value_parser = parse_timeout)]
+    pub(crate) interval: Option<Duration>,
     /// Configuration file of a cluster with a secret [default: TERCET_URL must have the right to operate]
     #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -38,7 +39,10 @@ pub(crate) struct RestoreArgs {
     /// Last record to restore: its number, or a time such as 2026-12-24T18:00:00Z. Later trims are
     /// undone; later revocations stay
     #[arg(long, value_name = "SEQ|TIME", value_parser = parse_until)]
-    pub(crate) until: Option<Until>,
+    pub(crate) until: Option<GivenUntil>,
+    /// Last entry of the log to restore, which depends on no clock. `tercet inspect DIR` lists entries
+    #[arg(long, value_name = "INDEX", conflicts_with = "until")]
+    pub(crate) until_entry: Option<u64>,
     /// Undo all trims, as far as the backup has their records
     #[arg(long)]
     pub(crate) keep_trimmed: bool,
@@ -48,11 +52,22 @@ pub(crate) struct RestoreArgs {
     pub(crate) generation: Option<u64>,
 }
 
-fn parse_until(text: &str) -> Result<Until, String> {
+/// The value of `--until`.
+#[derive(Clone, Debug)]
+pub(crate) struct GivenUntil {
+    pub(crate) end: Until,
+    /// How the text was understood, if it could mean something else.
+    pub(crate) note: Option<String>,
+}
+
+fn parse_until(text: &str) -> Result<GivenUntil, String> {
     if let Ok(seq) = text.trim().parse() {
-        return Ok(Until::Record(seq));
+        // From here on, a number could be a date without dashes, or a Unix time.
+        let note = (seq >= 19_700_101)
+            .then(|| format!("{seq} is taken as the number of a record, not as a time"));
+        return Ok(GivenUntil { end: Until::Record(seq), note });
     }
-    tercet_text::parse_time(text)
-        .map(Until::Time)
+    tercet_text::interpret_time(text, SystemTime::now())
+        .map(|time| GivenUntil { end: Until::Time(time.ms), note: time.note })
         .map_err(|why| format!("{why}, and not the number of a record"))
 }

@@ -134,6 +134,7 @@ The exit code is 5 if a trim deleted records before they were copied; the rest i
     #[command(
         after_help = "Examples, on each machine:\n  tercet restore /backups/demo --data /var/lib/tercet\n  \
 tercet restore /backups/demo --data /var/lib/tercet --until 60000\n  \
+tercet restore /backups/demo --data /var/lib/tercet --until-entry 812\n  \
 tercet restore /backups/demo --data /var/lib/tercet --until 2026-12-24T18:00:00Z\n\n\
 Then start all nodes, on any addresses. They begin a new generation of the cluster: docs/backups.md."
     )]
@@ -144,9 +145,9 @@ Then start all nodes, on any addresses. They begin a new generation of the clust
         #[arg(required = true)]
         dirs: Vec<PathBuf>,
     },
-    /// Show the contents of a data directory
+    /// Show the contents of a data directory, or the deletions and trims in a backup
     Inspect {
-        /// Data directory
+        /// Data directory, or backup
         dir: PathBuf,
         /// List every entry
         #[arg(long)]

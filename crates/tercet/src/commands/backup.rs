@@ -7,15 +7,15 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tercet_backup::{
-    Contents, Copied, Copier, Error, Event, RestoreOptions, RestoreReport, StreamGaps, describe,
-    describe_gaps,
+    Contents, Copied, Copier, Error, Event, RestoreOptions, RestoreReport, Source, StreamGaps,
+    Until, default_interval, describe, describe_gaps,
 };
-use tercet_client::{ApiError, Client, Reason};
+use tercet_client::{ApiError, Reason};
 use tercet_text::{show_size, show_time};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::stored_streams::{count, describe_named, streams_json};
-use super::token::operator_client;
+use super::token::{operator_access, operator_client};
 use crate::args::{BackupArgs, RestoreArgs};
 use crate::output::{self, Failure};
 use tercet_replica::{Name, StreamInfo};
@@ -25,11 +25,15 @@ const GAP: u8 = 5;
 /// How long a backup that is told to stop may take for the last records.
 const LAST_COPY: Duration = Duration::from_secs(5);
 
-fn failure(error: Error) -> anyhow::Error {
+pub(super) fn failure(error: Error) -> anyhow::Error {
     let code = match &error {
         Error::Usage(_) => 2,
         Error::Cluster(error) if error.is_retryable() || error.reason == Reason::Deadline => 3,
-        Error::Cluster(_) | Error::Corrupt(_) | Error::OtherHistory(_) | Error::Storage(_) => 1,
+        Error::Cluster(_)
+        | Error::Corrupt(_)
+        | Error::OtherHistory(_)
+        | Error::Storage(_)
+        | Error::Unavailable(_) => 1,
     };
     let text = if let Error::Cluster(error) = &error {
         // The outcome speaks of submits.
@@ -56,6 +60,9 @@ fn stream_gaps_json(gaps: &StreamGaps) -> Value {
 
 pub(crate) async fn backup(args: BackupArgs, json: bool) -> anyhow::Result<u8> {
     let client = operator_client(args.config.as_deref(), &args.nodes)?;
+    let (config, nodes) = (args.config, args.nodes);
+    let credentials = move || operator_access(config.as_deref(), &nodes).ok()?.1;
+    let mut source = Source::new(client, Box::new(credentials));
     let mut copier = Copier::open(&args.location).await.map_err(failure)?;
     let bar = output::progress(0, "copying");
     let (mut is_waiting, mut is_following) = (false, false);
@@ -79,6 +86,10 @@ pub(crate) async fn backup(args: BackupArgs, json: bool) -> anyhow::Result<u8> {
             (is_waiting, is_following) = (true, false);
             bar.suspend(|| output::note(&format!("waiting for the cluster: {why}")));
         }
+        Event::StoreUnavailable(why) => {
+            is_following = false;
+            bar.suspend(|| output::note(&format!("waiting for the destination: {why}")));
+        }
         Event::CaughtUp(copied) if args.follow && !is_following => {
             (is_waiting, is_following) = (false, true);
             bar.finish_and_clear();
@@ -87,9 +98,10 @@ pub(crate) async fn backup(args: BackupArgs, json: bool) -> anyhow::Result<u8> {
         Event::Waiting(_) | Event::CaughtUp(_) => {}
     };
     let ended = if args.follow {
-        follow(&mut copier, &client, args.interval, &mut report).await?
+        let interval = args.interval.unwrap_or_else(|| default_interval(&args.location));
+        follow(&mut copier, &mut source, interval, &mut report).await?
     } else {
-        copier.run(&client, None, &mut report).await
+        copier.run(&mut source, None, &mut report).await
     };
     bar.finish_and_clear();
     ended.map_err(failure)?;
@@ -111,18 +123,18 @@ pub(crate) async fn backup(args: BackupArgs, json: bool) -> anyhow::Result<u8> {
 /// Copies until a signal comes, and then what was acknowledged before it.
 async fn follow(
     copier: &mut Copier,
-    client: &Client,
+    source: &mut Source,
     interval: Duration,
     report: &mut (dyn FnMut(Event) + Send),
 ) -> std::io::Result<Result<(), Error>> {
     let (mut interrupt, mut terminate) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
-        failed = copier.run(client, Some(interval), report) => return Ok(failed),
+        failed = copier.run(source, Some(interval), report) => return Ok(failed),
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
     }
-    Ok(match tokio::time::timeout(LAST_COPY, copier.run(client, None, report)).await {
+    Ok(match tokio::time::timeout(LAST_COPY, copier.run(source, None, report)).await {
         Ok(ended) => ended,
         Err(_) => {
             let why = format!(
@@ -149,14 +161,18 @@ fn sentence(Copied { records, gaps, stream_records, files, bytes, .. }: &Copied)
 }
 
 pub(crate) fn restore(args: &RestoreArgs, json: bool) -> anyhow::Result<u8> {
-    let RestoreArgs { until, keep_trimmed, generation, .. } = *args;
+    let RestoreArgs { until_entry, keep_trimmed, generation, .. } = *args;
+    if let Some(note) = args.until.as_ref().and_then(|given| given.note.as_ref()) {
+        output::note(&format!("--until {note}"));
+    }
+    let until = args.until.as_ref().map(|given| given.end).or(until_entry.map(Until::Entry));
     let options = RestoreOptions { until, keep_trimmed, generation };
     let bar = output::progress(0, "restoring");
     let report = tercet_backup::restore(&args.location, &args.data, options, &mut |done, all| {
         show(&bar, done, all);
     });
     bar.finish_and_clear();
-    let RestoreReport { history, restored, records, streams, last_time_ms, warnings } =
+    let RestoreReport { history, restored, records, streams, last_time_ms, last_entry, warnings } =
         report.map_err(failure)?;
     warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
     let (origin, digest) = (format!("{:032x}", history.origin), format!("{:08x}", restored.digest));
@@ -164,7 +180,7 @@ pub(crate) fn restore(args: &RestoreArgs, json: bool) -> anyhow::Result<u8> {
         let value = json!({
             "cluster_name": history.name, "origin_id": origin, "generation": restored.generation,
             "first_seq": records.start, "next_seq": records.end, "last_time": last_time_ms.map(show_time),
-            "digest": digest, "warnings": warnings,
+            "digest": digest, "warnings": warnings, "last_entry": last_entry,
             "streams": streams_json(&streams),
         });
         output::line(value.to_string())?;
@@ -173,7 +189,7 @@ pub(crate) fn restore(args: &RestoreArgs, json: bool) -> anyhow::Result<u8> {
     let last = last_time_ms.filter(|_| !records.is_empty() || !streams.is_empty());
     output::text(format!(
         "restored {} into {}{}\n\
-         It begins generation {} of the cluster {:?}, with the log {digest}. Next:\n\
+         It begins generation {} of the cluster {:?}, with the log {digest}, up to entry {last_entry}. Next:\n\
          1. Restore the same log on the other nodes.\n\
          2. List the nodes with their present addresses in all files, and put id = \"{origin}\" under [cluster].\n\
          3. Start all nodes. The generation begins when all of them have met.",
@@ -199,8 +215,18 @@ pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
     let bar = output::progress(0, "verifying");
     let contents = tercet_backup::verify(location, &mut |done, all| show(&bar, done, all));
     bar.finish_and_clear();
-    let Contents { history, files, records, gaps, stream_gaps, jumps, streams, times } =
-        contents.map_err(failure)?;
+    let Contents {
+        history,
+        files,
+        records,
+        gaps,
+        stream_gaps,
+        jumps,
+        streams,
+        times,
+        steps_back,
+        entries,
+    } = contents.map_err(failure)?;
     let (history, times) =
         (history.expect("a backup has a file"), times.map(|(a, b)| (show_time(a), show_time(b))));
     if json {
@@ -209,6 +235,7 @@ pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
             "origin_id": format!("{:032x}", history.origin), "generation": history.generation, "files": files,
             "first_seq": records.start, "next_seq": records.end, "gaps": gaps_json(&gaps),
             "streams": streams_json(&streams), "stream_gaps": stream_gaps_json(&stream_gaps),
+            "first_entry": entries.start, "last_entry": entries.end - 1, "clock_steps_back": steps_back.count,
             "first_time": times.as_ref().map(|times| &times.0), "last_time": times.as_ref().map(|times| &times.1),
         });
         return Ok(output::line(value.to_string())?);
@@ -220,6 +247,13 @@ pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
     let of_streams = stream_gaps.into_iter().map(|gap| describe_gaps(&[gap]));
     for gap in gaps.iter().map(describe).chain(of_streams) {
         output::text(format!("{path}: it lacks {gap}, which a trim deleted first"))?;
+    }
+    if let Some((from, to)) = steps_back.longest {
+        output::text(format!(
+            "{path}: a clock was wrong: the time goes back at {}, furthest from {from} to {to}. Prefer \
+             --until-entry to a time",
+            count(steps_back.count, "place")
+        ))?;
     }
     for jump in jumps {
         output::text(format!("{path}: --until {jump}"))?;

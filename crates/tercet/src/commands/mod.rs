@@ -8,6 +8,7 @@ mod config_check;
 mod doctor;
 mod init;
 mod inspect;
+mod inspect_backup;
 mod junit;
 mod lab;
 mod lab_hosts;
@@ -86,6 +87,11 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Upgrade(args) => block_on(upgrade::run(args, json)),
         Command::Restore(args) => backup::restore(&args, json),
         Command::Verify { dirs } => inspect::verify(&dirs, json),
+        Command::Inspect { dir, entries }
+            if tercet_backup::is_backup(&dir) && !dir.join("wal").exists() =>
+        {
+            inspect_backup::run(&dir, entries, json)
+        }
         Command::Inspect { dir, entries } => inspect::inspect(&dir, entries, json),
         Command::Recover { from, accept_loss, yes, without } => {
             recover::run(&from, &without, accept_loss, yes, json)

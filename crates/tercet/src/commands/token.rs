@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::json;
-use tercet_client::{Client, ClusterUrl};
+use tercet_client::{Access, Client, ClusterUrl};
 use tercet_server::{ClientName, Right};
 
 use super::block_on;
@@ -30,10 +30,17 @@ pub(crate) fn token(args: &TokenArgs, json: bool) -> anyhow::Result<u8> {
 
 /// Returns a client with the right to operate: by the secret in a file, or else as TERCET_URL has it.
 pub(super) fn operator_client(config: Option<&Path>, nodes: &Nodes) -> anyhow::Result<Client> {
-    let (addresses, access) =
-        nodes.resolve_with(config, "operator", &[Right::Read, Right::Operate])?;
+    let (addresses, access) = operator_access(config, nodes)?;
     super::check_reachable(addresses.iter().map(String::as_str), super::START_A_CLUSTER)?;
     Ok(Client::with_access(addresses, access.as_ref())?)
+}
+
+/// Reads the addresses and the credentials of [`operator_client`].
+pub(super) fn operator_access(
+    config: Option<&Path>,
+    nodes: &Nodes,
+) -> anyhow::Result<(Vec<String>, Option<Access>)> {
+    Ok(nodes.resolve_with(config, "operator", &[Right::Read, Right::Operate])?)
 }
 
 async fn revoke(

@@ -20,7 +20,7 @@ pub(crate) fn restore(cluster: &mut Cluster, nodes: &[usize], flags: &str) -> an
     }
     for id in nodes {
         let line = format!("tercet restore b --data {} {flags}", cluster.data(*id).display());
-        expect(cluster.dir(), &[], &[(&line, "restored record")])?;
+        expect(cluster.dir(), &[], &[(&line, "It begins generation")])?;
     }
     cluster.start_all()?;
     cluster.await_healed()
@@ -41,6 +41,9 @@ fn a_restore_keeps_numbers_keys_and_revocations() {
             ("tercet verify b", "records 1 to 6 in 2 files"),
             ("tercet backup n1; echo $?", "into which the backup goes\n2\n"),
             ("tercet restore b --data n1; echo $?", "move the directory away\n1\n"),
+            ("tercet inspect b", "trims default before 5\nThe backup has the entries 1 to "),
+            ("tercet inspect b --entries", "appends records 2 to 4 of default"),
+            ("tercet restore b --data x --until 2001-02-03", "taken as 2001-02-03T00:00:00.000Z"),
             ("tercet restore b --data x --until 3; ls -d x", "take 1 or 4\nls: "),
         ];
         expect_of(cluster, &before)?;
@@ -94,7 +97,21 @@ fn a_backup_needs_the_right_to_operate() {
             ("tercet backup c --config n1.toml", "backed up record 1"),
             ("tercet upgrade --config n1.toml", "version 3 already"),
         ];
-        expect_of(cluster, &cases)
+        expect_of(cluster, &cases)?;
+
+        // A backup that follows changes to a new token when the old one fails.
+        let issue = |name| {
+            format!("tercet token --config n1.toml --name {name} --may operate > url; cat url")
+        };
+        expect_of(cluster, &[(&issue("old"), "tercet://")])?;
+        let mut follower = Follower::start_with(cluster, &[("TERCET_URL_FILE", "url")])?;
+        follower.await_copies(cluster)?;
+        let revoke = |name| format!("tercet token revoke {name} --config n1.toml");
+        expect_of(cluster, &[(&issue("new"), "tercet://"), (&revoke("old"), "is revoked")])?;
+        follower.await_copies(cluster)?;
+        expect_of(cluster, &[(&revoke("new"), "is revoked")])?;
+        ensure!(follower.0.wait()?.code() == Some(1));
+        Ok(())
     });
 }
 
@@ -117,6 +134,11 @@ fn a_gap_is_reported_and_different_restores_are_not_mixed() {
             ),
             ("tercet verify b; echo $?", "it lacks record 2"),
             ("tercet restore b --data x --until 2", "lacks record 2"),
+            (
+                "set -- $(tercet inspect b --entries | grep 'record 1 '); \
+                 tercet restore b --data x --until-entry $(($1 + 1))",
+                "the last entry before the gap is ",
+            ),
             (
                 "tercet restore b --data y --until $(tercet --json verify b | sed 's/.*first_time\":\"//; s/\".*//')",
                 "ends at a gap",
@@ -145,12 +167,58 @@ fn a_gap_is_reported_and_different_restores_are_not_mixed() {
     });
 }
 
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_deletion_is_found_and_undone_by_its_entry() {
+    on_three("a_deletion_is_found_and_undone_by_its_entry", 1, |cluster, _| {
+        let cases = [
+            ("tercet submit --stream orders a b; tercet stream create empty", "empty"),
+            ("tercet stream delete orders; tercet submit later; tercet backup b", "backed up"),
+            ("tercet inspect b --entries", "creates orders, appends records 1 to 2 of orders"),
+            ("set -- $(tercet inspect b); echo $(($1 - 1)) > entry; echo $3 $4", "deletes orders"),
+        ];
+        expect_of(cluster, &cases)?;
+        restore(cluster, &[1, 2, 3], "--until-entry $(cat entry)")?;
+        let read = "echo :$(tercet read; tercet read --stream orders):";
+        expect_of(cluster, &[(read, ":a b:"), ("tercet streams", "empty")])
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn only_a_stored_backup_counts_as_a_success() {
+    on_three("only_a_stored_backup_counts_as_a_success", 1, |cluster, _| {
+        for (case, count) in [
+            // The node sends all, but no file can be written.
+            (("tercet submit 1; trap '' XFSZ; ulimit -f 0; tercet backup b", "too large"), 3),
+            (("tercet backup b", "backed up record 1"), 2),
+        ] {
+            expect_of(cluster, &[case])?;
+            let all = (1..=3)
+                .map(|id| crate::metrics(cluster, id))
+                .collect::<anyhow::Result<String>>()?;
+            ensure!(
+                all.matches("\ntercet_backup_last_success_timestamp_seconds 0").count() == count
+            );
+        }
+        Ok(())
+    });
+}
+
 /// A process that does not outlive its test.
-struct Follower(Child);
+pub(crate) struct Follower(Child);
 
 impl Follower {
     fn start(cluster: &Cluster) -> anyhow::Result<Self> {
+        Self::start_with(cluster, &[])
+    }
+
+    pub(crate) fn start_with(
+        cluster: &Cluster,
+        variables: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
         let mut backup = Command::new(TERCET);
+        backup.envs(variables.iter().copied());
         backup.args([
             "backup",
             "--follow",
@@ -162,13 +230,27 @@ impl Follower {
         Ok(Self(backup.current_dir(cluster.dir()).stdout(Stdio::null()).spawn()?))
     }
 
+    /// Appends records until the backup has new files.
+    pub(crate) fn await_copies(&mut self, cluster: &Cluster) -> anyhow::Result<()> {
+        self.await_files(cluster, || Ok(cluster.run(cluster.client().submit(["x"])).map(drop)?))
+    }
+
     fn await_new_file(&mut self, cluster: &Cluster) -> anyhow::Result<()> {
+        self.await_files(cluster, || Ok(()))
+    }
+
+    fn await_files(
+        &mut self,
+        cluster: &Cluster,
+        meanwhile: impl Fn() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         let count = || fs::read_dir(cluster.dir().join("b")).map_or(0, Iterator::count);
         // The mark of the end and a partial file count, too.
         let (wanted, deadline) = (count() + 4, Instant::now() + PATIENCE);
         while count() < wanted {
             ensure!(self.0.try_wait()?.is_none(), "the backup has ended");
             ensure!(Instant::now() < deadline, "the backup does not go on");
+            meanwhile()?;
             std::thread::sleep(Duration::from_millis(5));
         }
         Ok(())

@@ -1,5 +1,7 @@
 //! A cluster without a secret, whose certificates `openssl` has made.
 
+mod expiry;
+
 use std::fs;
 use std::path::Path;
 

@@ -1,0 +1,49 @@
+//! `tercet inspect` of a backup: the entries at which a restore may end.
+
+use std::io;
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use serde_json::json;
+use tercet_replica::EntryEffects;
+use tercet_text::show_time;
+
+use super::backup::failure;
+use crate::output;
+
+/// Prints the entries that can remove records, or with `all` every one.
+pub(super) fn run(location: &Path, all: bool, json: bool) -> anyhow::Result<u8> {
+    let listed = tercet_backup::list(location, &mut |entry, streams| {
+        let effects = streams.effects(entry, all);
+        if !all && effects.actions.is_empty() {
+            return ControlFlow::Continue(());
+        }
+        print(entry.header.index, effects, json)
+            .map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    });
+    let entries = match listed.map_err(failure)? {
+        ControlFlow::Continue(contents) => contents.entries,
+        ControlFlow::Break(error) => return Err(error.into()),
+    };
+    let which =
+        if all { "" } else { " Without --entries, only those that can remove records are listed." };
+    output::note(&format!(
+        "The backup has the entries {} to {}.{which} To undo an entry and all later ones, give the number \
+         before it to `tercet restore --until-entry`.",
+        entries.start,
+        entries.end - 1
+    ));
+    Ok(0)
+}
+
+fn print(index: u64, effects: EntryEffects, json: bool) -> io::Result<()> {
+    let EntryEffects { time_ms, client, actions } = effects;
+    let time = time_ms.map(show_time);
+    if json {
+        let value = json!({ "index": index, "time": time, "client": client, "actions": actions });
+        return output::line(value.to_string());
+    }
+    let what = if actions.is_empty() { "changes no stream".to_owned() } else { actions.join(", ") };
+    let by = client.map_or(String::new(), |name| format!(", by {name}"));
+    output::line(format!("{index:>8}  {:<24}  {what}{by}", time.as_deref().unwrap_or("-")))
+}
