@@ -1,18 +1,20 @@
-//! Measures a cluster with the default settings while its disks are saturated, slow or full, or its
-//! links are long or thin. Slow disks need `strace`, and they and full disks need root.
+//! Measures a cluster with the default settings while its disks are saturated, slow, full or corrupt,
+//! or its links are long or thin. Slow disks need `strace`, and slow, full and corrupt ones need root.
 
 use std::fs::File;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use tercet_client::{Reason, v1};
 use tercet_testkit::cluster::free_ports;
-use tercet_testkit::{Cluster, StartOptions};
+use tercet_testkit::{Cluster, Options, StartOptions};
 
 use crate::load::Load;
 use crate::output::{Cell, Table, note, ratio};
@@ -231,5 +233,62 @@ pub(crate) fn full_disks(program: &Path) -> anyhow::Result<()> {
         times.push(begun.elapsed());
     }
     crate::output::quantiles("trim of full disks → next acknowledged submit", times);
+    Ok(())
+}
+
+/// Flips bits in the image of a node's disk, beneath segments that it keeps in the page cache.
+pub(crate) fn scrub(program: &Path) -> anyhow::Result<()> {
+    const BITS: usize = 8;
+    /// The scrubber's pause and one pass, with a margin.
+    const PASS: Duration = Duration::from_secs(100);
+    let arguments = ["--segment", "8MiB"].map(str::to_owned).into();
+    let mut cluster =
+        Cluster::new(program, Options { arguments, ..Options::three("tercet-bench scrub") })?;
+    let _disk = SmallDisk::at(&cluster.data(1))?;
+    started(&mut cluster)?;
+    // Some machines evict idle pages. The thread ends when its sender is dropped.
+    let (wal, (_warming, stopped)) = (cluster.data(1).join("wal"), mpsc::channel::<()>());
+    std::thread::spawn(move || {
+        while stopped.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
+            let files = std::fs::read_dir(&wal).into_iter().flatten().flatten();
+            files.for_each(|file| drop(std::fs::read(file.path())));
+        }
+    });
+    let mark = |number: usize| format!("<record {number:04}>");
+    // A named stream has no second copy in values.log. The records reach into the third segment.
+    for number in 0..2_000 {
+        let value = mark(number) + &"x".repeat(10_000);
+        cluster.run(cluster.client().stream("scrubbed").append([value]))?;
+    }
+    cluster.await_healed()?;
+    let path = cluster.data(1).with_extension("img");
+    let (content, image) =
+        (std::fs::read(&path)?, File::options().read(true).write(true).open(&path)?);
+    let mut places = Vec::new();
+    // The second segment still has the large folios in which its zeros were written.
+    for number in [900, 1_700].into_iter().flat_map(|first| (first..).step_by(37).take(BITS)) {
+        let mark = mark(number);
+        let at = content.windows(mark.len()).position(|window| window == mark.as_bytes());
+        let at = at.context("a record is not in the image")? as u64;
+        image.write_all_at(&[b'<' ^ 1], at)?;
+        places.push(at);
+    }
+    let repaired = |places: &[u64]| {
+        let mut byte = [0];
+        places
+            .iter()
+            .filter(|at| image.read_exact_at(&mut byte, **at).is_ok() && byte == *b"<")
+            .count()
+    };
+    note("waiting for one pass of the scrubber");
+    let begun = Instant::now();
+    while begun.elapsed() < PASS && repaired(&places) < places.len() {
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    let mut table = Table::new("bits beneath the page cache", &["segment", "flipped", "repaired"]);
+    for (segment, places) in ["sealed", "newest"].into_iter().zip(places.chunks(BITS)) {
+        table.row([segment.to_owned().into(), BITS.into(), repaired(places).into()]);
+    }
+    table.print();
     Ok(())
 }

@@ -50,6 +50,11 @@ pub trait DiskFile: fmt::Debug {
     /// Drops these bytes from the page cache, so that the next read gets them from the disk. Pages
     /// that could not be written may look clean in the cache.
     fn forget_cache(&self, bytes: Range<u64>);
+    /// Makes the next read of these bytes return what the disk holds. Unlike [`Self::forget_cache`], it
+    /// may keep cached pages that are equal to the disk. The bytes must not be written meanwhile.
+    fn validate_cache(&self, bytes: Range<u64>) {
+        self.forget_cache(bytes);
+    }
 }
 
 /// The directory of a node. File names are relative to it and contain at most one `/`.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -11,7 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
-use crate::disk::{BLOCK, Disk, DiskFile};
+use crate::disk::{Disk, DiskFile};
+use crate::page_cache;
 
 /// The reason why a directory cannot be opened for this process.
 #[derive(Debug, thiserror::Error)]
@@ -383,15 +383,6 @@ fn write_pieces(
     Ok(())
 }
 
-#[cfg(not(target_vendor = "apple"))]
-fn drop_pages(file: &File, start: u64, length: Option<NonZeroU64>) {
-    let _ = rustix::fs::fadvise(file, start, length, rustix::fs::Advice::DontNeed);
-}
-
-/// macOS has no such hint.
-#[cfg(target_vendor = "apple")]
-fn drop_pages(_: &File, _: u64, _: Option<NonZeroU64>) {}
-
 impl DiskFile for File {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         FileExt::read_at(self, buffer, offset)
@@ -423,14 +414,11 @@ impl DiskFile for File {
     }
 
     fn forget_cache(&self, bytes: Range<u64>) {
-        // This is a hint to the operating system. If it is ignored, reads come from memory, as they
-        // do after a restart of the process alone. The system drops only whole pages, so extend the
-        // range to whole pages.
-        let start = bytes.start - bytes.start % BLOCK;
-        let end = bytes.end.checked_next_multiple_of(BLOCK);
-        // Without a length, the range extends to the end of the file.
-        let length = end.and_then(|end| NonZeroU64::new(end.saturating_sub(start)));
-        drop_pages(self, start, length);
+        page_cache::evict(self, &bytes);
+    }
+
+    fn validate_cache(&self, bytes: Range<u64>) {
+        page_cache::validate(self, &bytes);
     }
 }
 

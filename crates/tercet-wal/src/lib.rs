@@ -30,6 +30,8 @@ mod head;
 pub mod inspect;
 #[cfg(feature = "lab")]
 mod mem_disk;
+#[cfg(unix)]
+mod page_cache;
 mod recover;
 mod segment_index;
 mod wal;

@@ -19,7 +19,7 @@ pub struct PendingScrub<F> {
     part: LoadedScrub,
 }
 
-/// A part of the log whose bytes in the page cache have just come from the disk.
+/// A part of the log whose bytes in the page cache are those of the disk.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadedScrub {
     first: u64,
@@ -29,12 +29,12 @@ pub struct LoadedScrub {
 }
 
 impl<F: DiskFile> PendingScrub<F> {
-    /// Drops the part from the page cache, and reads it again.
+    /// Brings the part into the page cache as the disk has it.
     pub fn load(self) -> LoadedScrub {
-        for range in self.ranges {
-            self.file.forget_cache(range.clone());
+        for range in self.ranges.into_iter().filter(|range| !range.is_empty()) {
+            self.file.validate_cache(range.clone());
             let mut buffer = vec![0; to_usize((range.end - range.start).min(STRETCH_BYTES_MAX))];
-            for at in range.step_by(buffer.len().max(1)) {
+            for at in range.step_by(buffer.len()) {
                 // The verification meets the same error, and knows what it means.
                 let _ = read_full(&*self.file, &mut buffer, at);
             }
