@@ -146,6 +146,14 @@ pub enum Input {
         /// The new leader, or `None` for the active peer with the most up-to-date log.
         to: Option<NodeId>,
     },
+    /// Lets a leader append a no-op, unless it is transferring leadership.
+    AppendNoop,
+    /// Reports an entry that the node's own files show to be committed. A restart forgets the commit
+    /// index, and could not raise it past an entry that is corrupt on all nodes.
+    KnownCommitted {
+        /// The entry. It is ignored if the log does not have it.
+        pos: LogPos,
+    },
     /// Starts an election at once, without waiting for the election timer. The lab and tests use
     /// it.
     Campaign,

@@ -239,6 +239,12 @@ impl Raft {
             Input::Sent { to, last, bytes } => self.lead_sent(to, last, bytes),
             Input::ReadBarrier { id } => self.on_read_barrier(id),
             Input::TransferLeadership { to } => self.on_transfer(to),
+            Input::AppendNoop => {
+                if matches!(&self.role, Role::Leader(leader) if leader.transfer.is_none()) {
+                    self.append_own(EntryKind::Noop);
+                }
+            }
+            Input::KnownCommitted { pos } => self.on_known_committed(pos),
             Input::Campaign => self.campaign(),
             Input::FreezeElectionTimer { frozen } => {
                 self.config.election_timer_frozen = frozen;

@@ -156,6 +156,17 @@ impl Raft {
         self.counted(self.log.last().index) < self.log.last().index
     }
 
+    /// Returns whether this leader's first corrupt entry has no intact copy on a majority, nor on any
+    /// other voter that answers. Unlike [`Self::unrepairable`], it waits for no member that is down.
+    pub fn finds_no_copy(&self) -> bool {
+        self.repairs.wanted.values().next().is_some_and(|wanted| {
+            let peers = wanted.damaged.iter().chain(wanted.absent.iter());
+            let without: NodeSet = peers.chain([self.config.node]).collect();
+            self.table().is_majority(without)
+                && self.responsive_voters().iter().all(|voter| without.contains(voter))
+        })
+    }
+
     fn pos_at(&self, index: Index) -> LogPos {
         LogPos { term: self.log.term_at(index).expect("a damaged entry is in the log"), index }
     }
@@ -193,7 +204,22 @@ impl Raft {
         if self.note_change(index, kind) {
             self.lead_members();
         }
-        // The entries after the repaired one may count as copies again.
+        self.count_again();
+        self.maybe_leave();
+        self.ask_for_repairs();
+    }
+
+    /// Raises the commit index, if a corrupt entry keeps this node from counting up to `pos`.
+    pub(crate) fn on_known_committed(&mut self, pos: LogPos) {
+        let is_blocked = self.log.contains(pos) && self.counted(pos.index) < pos.index;
+        if is_blocked && self.role() != RoleKind::Quarantined {
+            self.advance_commit(pos.index);
+            self.count_again();
+        }
+    }
+
+    /// Lets the entries count as copies that a corrupt one has held back.
+    fn count_again(&mut self) {
         let (term, agreed) = self.agreed;
         match (&self.role, self.leader) {
             (Role::Leader(_), _) => self.lead_repaired(),
@@ -202,8 +228,6 @@ impl Raft {
             }
             _ => {}
         }
-        self.maybe_leave();
-        self.ask_for_repairs();
     }
 
     pub(crate) fn repair_timeout(&mut self) {

@@ -1,5 +1,7 @@
 //! The log's own time, which does not depend on the time of day of any machine.
 
+use std::time::Duration;
+
 use tercet_raft::Time;
 
 /// A clock that measures log time in milliseconds. Log time is 0 when the log begins, and each
@@ -13,6 +15,8 @@ pub(crate) struct LogClock {
     ms: u64,
     /// The time at which the log time was `ms`.
     at: Time,
+    /// The latest log time in an entry. A restart goes on from there.
+    logged_ms: u64,
 }
 
 impl LogClock {
@@ -21,7 +25,7 @@ impl LogClock {
 
     /// Returns the clock of an empty log.
     pub(crate) const fn new(now: Time) -> Self {
-        Self { ms: 0, at: now }
+        Self { ms: 0, at: now, logged_ms: 0 }
     }
 
     /// Returns the log time at `now`, in milliseconds.
@@ -32,15 +36,19 @@ impl LogClock {
     /// Moves the clock forward to the log time of an entry, if the clock is behind it.
     pub(crate) fn note(&mut self, entry_ms: u64, now: Time) {
         if entry_ms > self.read(now) {
-            *self = Self { ms: entry_ms, at: now };
+            (self.ms, self.at) = (entry_ms, now);
         }
+        self.logged_ms = self.logged_ms.max(entry_ms);
+    }
+
+    /// Returns the time that no entry states yet, and that a restart would forget.
+    pub(crate) fn unlogged(&self, now: Time) -> Duration {
+        Duration::from_millis(self.read(now).saturating_sub(self.logged_ms))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

@@ -1,6 +1,10 @@
 //! Named streams in situations that the swarm reaches rarely or never: records that are kept through
 //! many rounds of cleaning, slow followers, full disks, recoveries, and limits.
 
+mod corrupt;
+mod full;
+mod times;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -165,6 +169,11 @@ impl Cluster {
                 assert!(found == Some(&lines(wanted)), "values.log of {id}");
             }
         }
+    }
+
+    fn restart(&mut self) {
+        self.world.node_ids().into_iter().for_each(|id| self.world.crash(id, CrashSurvival::All));
+        self.world.node_ids().into_iter().for_each(|id| start(&mut self.world, id));
     }
 
     /// Restarts all nodes without their files in `streams/` and without `values.log`.

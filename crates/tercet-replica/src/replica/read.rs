@@ -203,6 +203,8 @@ impl<D: Disk> Log<D> {
                 return Err(error);
             }
             let held = self.held_records(&mut reading)?;
+            reading.resolve(&held);
+            self.skip_zones(&mut reading);
             let next_seq = reading.resolve(&held);
             if next_seq < held.start && !reading.reads_trimmed {
                 let first_seq = held.start;
@@ -227,6 +229,17 @@ impl<D: Disk> Log<D> {
                 None => {}
             }
         }
+    }
+
+    /// Remembers what a search by time has scanned, and lets it skip what is known to be too old.
+    fn skip_zones(&self, reading: &mut Reading) {
+        let passed = std::mem::take(&mut reading.passed);
+        let (Some(streams), Some(id)) = (self.streams(), reading.stream_id) else { return };
+        let mut zones = streams.zones.borrow_mut();
+        for (seqs, latest_ms, bytes) in passed.into_iter().filter(|(seqs, ..)| !seqs.is_empty()) {
+            zones.note(id, seqs, latest_ms, bytes);
+        }
+        reading.skip_older(|seq, since_ms| zones.skip(id, seq, since_ms));
     }
 
     /// Returns the records that the stream of a read holds, and ties the read to the stream's id.

@@ -62,6 +62,8 @@ pub struct Reading {
     candidates: Range<u64>,
     /// That time, until a record has reached it.
     since_ms: Option<u64>,
+    /// The batches that the search has read in vain: their records, latest time and size.
+    pub(super) passed: Vec<(Range<u64>, u64, usize)>,
     limit: usize,
     bytes_max: usize,
     records: Vec<StreamRecord>,
@@ -107,6 +109,7 @@ impl Reading {
             end_seq: 0,
             candidates: 0..0,
             since_ms: None,
+            passed: Vec::new(),
             limit,
             bytes_max,
             records: Vec::new(),
@@ -177,6 +180,15 @@ impl Reading {
         let is_free = self.records.is_empty() && !matches!(self.start, Start::Seq(_));
         self.candidates.start = self.candidates.start.max(held.start);
         *self.next_seq.insert(if is_free { next_seq.max(held.start) } else { next_seq })
+    }
+
+    /// Lets a scan for a time go on at the record that `skip` returns for its next record and that time.
+    pub(super) fn skip_older(&mut self, skip: impl FnOnce(u64, u64) -> u64) {
+        if let (Some(seq), Some(since_ms)) = (self.next_seq, self.since_ms)
+            && self.candidates.is_empty()
+        {
+            self.next_seq = Some(skip(seq, since_ms).min(self.end_seq).max(seq));
+        }
     }
 
     pub(super) fn into_page(mut self, held: &Range<u64>) -> RecordPage {
@@ -302,7 +314,9 @@ impl Reading {
             }
             return;
         }
-        for (seq, record) in (wanted..seqs.end.min(self.end_seq)).zip(records) {
+        let (seqs, mut latest_ms) = (wanted..seqs.end.min(self.end_seq), 0);
+        for (seq, record) in seqs.clone().zip(records) {
+            latest_ms = latest_ms.max(record.time_ms);
             self.since_ms.take_if(|since_ms| record.time_ms >= *since_ms);
             if self.since_ms.is_none() {
                 if self.is_full() {
@@ -314,6 +328,9 @@ impl Reading {
                 self.records.push(record);
             }
             self.next_seq = Some(seq + 1);
+        }
+        if self.since_ms.is_some() {
+            self.passed.push((seqs, latest_ms, owner.len()));
         }
     }
 }

@@ -27,6 +27,8 @@ pub(super) struct Requests {
     checkpoint_at: u64,
     /// The size of the entries that were appended since the last checkpoint, in bytes.
     bytes_since_checkpoint: u64,
+    /// Whether the next checkpoint does not wait for the log to grow.
+    is_checkpoint_requested: bool,
 }
 
 impl Requests {
@@ -124,15 +126,19 @@ impl Requests {
     pub(super) fn needs_checkpoint(&self, applied: u64, segment_bytes: u64) -> bool {
         // The checkpoints must not take more writing than the log does.
         let table_bytes = self.table.bytes();
-        let is_due = self.bytes_since_checkpoint > segment_bytes.max(table_bytes as u64)
-            && applied >= self.checkpoint_at;
+        let has_grown = self.bytes_since_checkpoint > segment_bytes.max(table_bytes as u64);
+        let is_due = (has_grown || self.is_checkpoint_requested) && applied >= self.checkpoint_at;
         is_due && table_bytes <= CHECKPOINT_BYTES_MAX && self.is_complete()
+    }
+
+    pub(super) const fn request_checkpoint(&mut self) {
+        self.is_checkpoint_requested = true;
     }
 
     /// Encodes the table for the log up to its last applied entry.
     pub(super) fn checkpoint(&mut self, applied: LogPos) -> Vec<u8> {
         self.checkpoint_at = applied.index.0 + 1;
-        self.bytes_since_checkpoint = 0;
+        (self.bytes_since_checkpoint, self.is_checkpoint_requested) = (0, false);
         self.table.encode(applied.index.0, applied.term.0)
     }
 }

@@ -4,15 +4,17 @@
 
 use std::time::Duration;
 
-use tercet_raft::{Index, NodeSet, RoleKind, Time};
-use tercet_wal::{Disk, SegmentEnd};
+use tercet_raft::{Index, Input, NodeSet, RoleKind, Time};
+use tercet_wal::{Disk, SegmentEnd, WalError};
 
-use super::{Log, Phase, Replica};
+use super::{Incoming, Log, Phase, Replica};
 use crate::config::Retention;
 use crate::dedup::KEPT_MS;
 use crate::error::Fatal;
 use crate::io::{ReadError, Submit};
+use crate::log_clock::LogClock;
 use crate::log_head::HEAD_BYTES_MAX;
+use crate::streams::catalog::DEFAULT_ID;
 use crate::streams::index::Bounds;
 
 /// The time between two checks of age and number. The size is checked all the time, because a log can
@@ -26,11 +28,17 @@ const EXCESS: u32 = 8;
 const HEAD_TIMES: u64 = 3;
 /// The longest time for which a leader keeps entries for a node that is being filled.
 const PATIENCE: Duration = Duration::from_hours(1);
+/// A quiet log gets the leader's time this many times within its shortest limit of age.
+const STAMPS_PER_AGE: u32 = 64;
+/// The shortest and the longest time between two such entries.
+const STAMP_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_mins(10));
 
 /// When a leader checks what it keeps, and how long it has kept more.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RetentionTimer {
     check_at: Time,
+    /// The next check whether the log needs the time.
+    stamp_at: Time,
     /// The node for which the leader keeps more, because the node is being filled.
     wait: Option<Wait>,
 }
@@ -47,7 +55,7 @@ struct Wait {
 
 impl RetentionTimer {
     pub(super) const fn new(now: Time) -> Self {
-        Self { check_at: now, wait: None }
+        Self { check_at: now, stamp_at: now, wait: None }
     }
 
     /// Records that nothing is to be trimmed, so that the next wait for a node begins anew.
@@ -59,9 +67,10 @@ impl RetentionTimer {
 impl<D: Disk> Replica<D> {
     /// Trims the log if this node leads, and its log exceeds the limits.
     pub(super) fn enforce_retention(&mut self, now: Time) -> Result<(), Fatal> {
+        self.stamp_quiet_log(now)?;
         let mut limits = self.config.retention;
         let Phase::Running(log) = &mut self.phase else { return Ok(()) };
-        if log.raft.role() != RoleKind::Leader || !log.trims.is_empty() || log.streams().is_some() {
+        if log.raft.role() != RoleKind::Leader || log.awaits_trim() || log.streams().is_some() {
             return Ok(());
         }
         if now >= log.retention.check_at {
@@ -80,14 +89,31 @@ impl<D: Disk> Replica<D> {
         let time_of_day_ms = log.encoder.time_of_day_ms;
         self.submit(now, time_of_day_ms, vec![Submit::own_trim(before)])
     }
-}
 
-impl<D: Disk> Replica<D> {
+    /// Appends a no-op now and then while records wait for a limit of age. Only entries carry the log
+    /// time, so each restart would make the records of a quiet log younger.
+    fn stamp_quiet_log(&mut self, now: Time) -> Result<(), Fatal> {
+        let Phase::Running(log) = &mut self.phase else { return Ok(()) };
+        let (unlogged, (shortest, longest)) = (log.log_clock.unlogged(now), STAMP_INTERVAL);
+        let is_idle = log.raft.role() == RoleKind::Leader && log.applied == log.wal.last_index();
+        if !is_idle || unlogged < shortest || now < log.retention.stamp_at {
+            return Ok(());
+        }
+        log.retention.stamp_at = now.after(shortest);
+        let age = log.shortest_age(self.config.retention.age);
+        let is_due = age.is_some_and(|age| unlogged >= (age / STAMPS_PER_AGE).min(longest));
+        // The last bytes of a full disk are for votes and trims.
+        if is_due && log.wal.has_space_for(1, 0, true) {
+            self.step(now, Input::AppendNoop, Incoming::default())?;
+        }
+        Ok(())
+    }
+
     /// Returns the sequence number of the first record that is not older than `age`, in the log's
     /// own time. If all are older, it is the next sequence number.
     ///
     /// # Errors
-    /// Returns an error if the log cannot be read, or while an entry is corrupt.
+    /// Returns an error if the log cannot be read, or if the answer depends on a corrupt entry.
     pub fn first_since(&self, now: Time, age: Duration) -> Result<u64, ReadError> {
         let Some(log) = self.log() else { return Ok(1) };
         log.first_since(now, age)
@@ -95,10 +121,23 @@ impl<D: Disk> Replica<D> {
 }
 
 impl<D: Disk> Log<D> {
+    /// Returns the shortest limit of age among the streams that hold records.
+    fn shortest_age(&self, of_default: Option<Duration>) -> Option<Duration> {
+        let named = self.catalog().into_iter().flat_map(|catalog| catalog.by_id(DEFAULT_ID + 1));
+        named
+            .filter(|(_, stream)| stream.extent.cut.first_seq < stream.extent.next_seq)
+            .filter_map(|(_, stream)| stream.extent.retention.age)
+            .chain(of_default.filter(|_| self.first_of_default() < self.applied_next_seq))
+            .min()
+    }
+
+    /// Returns the log time of an entry. A corrupt one counts as young as the next intact one.
+    pub(super) fn latest_time_of(&self, index: u64) -> Result<u64, WalError> {
+        let intact = (index..=self.wal.last_index()).find(|index| !self.wal.is_faulty(*index));
+        intact.map_or(Ok(LogClock::MS_MAX), |index| Ok(self.wal.header(index)?.time_ms))
+    }
+
     fn first_since(&self, now: Time, age: Duration) -> Result<u64, ReadError> {
-        if let Some((index, _)) = self.wal.faulty().next() {
-            return Err(ReadError::Damaged { index });
-        }
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let since_ms = self.log_clock.read(now).saturating_sub(age_ms);
         if self.catalog().is_some() {
@@ -113,11 +152,14 @@ impl<D: Disk> Log<D> {
         let (mut low, mut high) = (first, self.applied + 1);
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.wal.header(middle)?.time_ms < since_ms {
+            if self.latest_time_of(middle)? < since_ms {
                 low = middle + 1;
             } else {
                 high = middle;
             }
+        }
+        if self.wal.is_faulty(low) {
+            return Err(ReadError::Damaged { index: low });
         }
         if low == first {
             return Ok(self.first_seq);
@@ -149,9 +191,6 @@ impl<D: Disk> Log<D> {
 
     /// Returns the first record to keep, if enough segments exceed the limits.
     fn first_to_keep(&mut self, now: Time, limits: &Retention, connected: NodeSet) -> Option<u64> {
-        if self.raft.faulty_count() > 0 {
-            return None;
-        }
         let mut ends = self.wal.segment_ends();
         ends.truncate(ends.partition_point(|end| end.index <= self.applied));
         let log_ms = self.log_clock.read(now);
@@ -187,7 +226,8 @@ impl<D: Disk> Log<D> {
     /// Returns how many of these segments are older than `age_ms` at the log time `log_ms`.
     pub(super) fn count_older(&self, ends: &[SegmentEnd], log_ms: u64, age_ms: u64) -> usize {
         ends.partition_point(|end| {
-            self.wal.header(end.index).is_ok_and(|last| last.time_ms + age_ms < log_ms)
+            self.latest_time_of(end.index)
+                .is_ok_and(|last_ms| last_ms.saturating_add(age_ms) < log_ms)
         })
     }
 

@@ -53,9 +53,16 @@ impl<D: Disk> Log<D> {
             .map_or_else(refuse, |body| SubmitDecision::prepared(Prepared::of(KIND_TRIM, body)))
     }
 
-    /// Returns whether this node knows all requests and readmissions of its log, which a head must name.
+    /// Returns whether this node knows all requests, members and revocations, which a head must name.
     fn knows_head(&self) -> bool {
-        self.raft.faulty_count() == 0 && self.requests.is_complete()
+        self.raft.knows_members()
+            && self.revocations.unread.is_empty()
+            && self.requests.is_complete()
+    }
+
+    /// Returns whether a trim is in progress. One whose entry is corrupt may never end.
+    pub(super) fn awaits_trim(&self) -> bool {
+        self.trims.last().is_some_and(|at| !self.wal.is_faulty(*at))
     }
 
     /// Returns the body of the entry that trims the log up to an applied entry.

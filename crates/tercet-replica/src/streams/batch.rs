@@ -9,6 +9,8 @@ use crate::client::ClientName;
 /// The bytes that each batch adds to a stream's size for the entry, the request, the frame
 /// and their descriptors.
 pub(crate) const OVERHEAD_BYTES: u64 = 256;
+/// No batch is shorter: it has its length, its span, two times and a record.
+pub(crate) const BATCH_BYTES_MIN: u64 = 4 + Span::BYTES as u64 + 2 * 8 + 1;
 
 /// Enough for all before the records of a batch, unless the name of its client is long.
 const HEADER_BYTES: usize = 96;
@@ -76,7 +78,7 @@ pub(crate) struct Batch<'a> {
     /// The latest time of a record in this batch or an earlier one. A search by time relies on it.
     pub(crate) greatest_ms: u64,
     /// The leader's time of day, for records without their own.
-    time_of_day_ms: u64,
+    pub(crate) time_of_day_ms: u64,
     /// The whole batch.
     pub(crate) bytes: &'a [u8],
     client_and_records: &'a [u8],

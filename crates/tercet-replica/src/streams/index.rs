@@ -280,6 +280,20 @@ impl<F: DiskFile> Index<F> {
         self.frozen.len() >= 2
     }
 
+    /// Returns all rows: those in memory, and the files with the others.
+    pub(crate) fn rows(&self) -> (impl Iterator<Item = &Row>, Vec<Arc<IndexFile<F>>>) {
+        (
+            self.tables().flat_map(|table| table.runs.values().flatten().flatten()),
+            self.files.clone(),
+        )
+    }
+
+    /// Returns the number of rows, those of dead batches included.
+    pub(crate) fn row_count(&self) -> u64 {
+        let in_memory = self.tables().map(|table| table.row_count as u64);
+        in_memory.chain(self.files.iter().map(|file| file.label.row_count)).sum()
+    }
+
     /// Returns the length of the files together.
     pub(crate) fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.label.bytes()).sum()
@@ -297,9 +311,14 @@ impl<F: DiskFile> Index<F> {
         // The checkpoints must not take more writing than the log does.
         let (streams, positions) = catalog.bytes();
         if self.recent.is_full(entry_bytes_max.max((streams + positions) as u64)) {
-            self.skip_to(place.index);
-            self.checkpoint = Some(encode_checkpoint(self.incarnation, catalog));
+            self.request_checkpoint(catalog);
         }
+    }
+
+    /// Lets the next jobs store the recent rows and the catalog, so that a start reads no entry up to here.
+    pub(crate) fn request_checkpoint(&mut self, catalog: &Catalog) {
+        self.skip_to(catalog.index());
+        self.checkpoint = Some(encode_checkpoint(self.incarnation, catalog));
     }
 
     /// Freezes the recent rows, and goes on after this entry.

@@ -21,6 +21,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod catalog;
+pub(crate) mod census;
 pub(crate) mod draft;
 pub(crate) mod entry;
 pub(crate) mod index;
@@ -35,6 +36,7 @@ mod runs;
 pub(crate) mod salvage;
 #[cfg(test)]
 mod tests;
+pub(crate) mod zones;
 
 /// Whether this build has streams. The lab in a browser has no use for them, and should not load them.
 pub(crate) const IS_BUILT: bool = cfg!(not(target_family = "wasm"));

@@ -11,10 +11,46 @@ use super::{Driver, replica_config};
 /// The remedy for full disks.
 const MAKE_SPACE: &str = "Delete old records (tercet trim), or make space there";
 
+/// Returns the end of the advice for a full disk with streams.
+fn or_delete(cleaning: &CleaningStatus) -> String {
+    if cleaning.live_bytes < cleaning.remedy_bytes {
+        return ". The streams hold so little that a deletion may not be enough".to_owned();
+    }
+    let [mib, counted] =
+        [cleaning.remedy_bytes, cleaning.remedy_counted_bytes].map(|bytes| bytes.div_ceil(1 << 20));
+    let amount = if counted <= mib + 1 + mib / 8 {
+        format!("{counted} MiB of records")
+    } else {
+        format!("{mib} MiB of large records, or {counted} MiB of small ones")
+    };
+    format!(
+        ", or, if the cluster refuses records, delete at least {amount} (tercet streams, then tercet trim \
+         --stream or tercet stream delete)"
+    )
+}
+
 impl Driver<'_> {
-    /// Returns the remedy for full disks. With streams, a small deletion may free nothing.
+    /// Returns the remedies for full disks.
     pub(super) fn space_advice(&self) -> String {
-        let CleaningStatus { reserve_bytes: reserve, live_bytes, .. } = self.replica.cleaning();
+        let (advice, lost) = (self.deletion_advice(), self.config.data.join("lost"));
+        let files =
+            self.replica.alarms().disk_full.then(|| std::fs::read_dir(&lost).ok()).flatten();
+        let lengths =
+            files.into_iter().flatten().filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
+        match lengths.sum::<u64>() >> 20 {
+            0 => advice,
+            mib => format!(
+                "{advice}. In the directory of {}, lost/ has {mib} MiB from before the node lost its state: \
+                 no node reads them, so move them to another disk",
+                self.local.node
+            ),
+        }
+    }
+
+    /// Says how much to delete. With streams, a small deletion may free nothing.
+    fn deletion_advice(&self) -> String {
+        let cleaning = self.replica.cleaning();
+        let reserve = cleaning.reserve_bytes;
         let (disk_reserve, free) = (self.config.disk_reserve_bytes, self.replica.free_bytes());
         // Copies leave a quarter of the disk's reserve, and need a small segment.
         let cannot_copy = free.is_some_and(|free| free < disk_reserve / 4 + (1 << 20));
@@ -27,15 +63,7 @@ impl Driver<'_> {
         if !self.replica.uses_streams() {
             return MAKE_SPACE.to_owned();
         }
-        let mib = reserve.div_ceil(1 << 20);
-        let or = if live_bytes < reserve {
-            ". The streams hold too little for a deletion to be enough".to_owned()
-        } else {
-            format!(
-                ", or delete at least {mib} MiB of records (tercet streams, then tercet trim --stream or \
-                 tercet stream delete)"
-            )
-        };
+        let (mib, or) = (reserve.div_ceil(1 << 20), or_delete(&cleaning));
         format!("Cleaning needs {mib} MiB free above storage.disk_reserve: make space there{or}")
     }
 

@@ -398,8 +398,14 @@ fn small_streams_are_not_blamed_for_a_full_disk() {
         begin(cluster)?;
         cluster.await_healed()?;
         let free = cluster.status(1).and_then(|status| status.free_bytes).context("n1 runs")?;
-        fs::write(cluster.data(1).join("filler"), vec![0; usize::try_from(free)? - (5 << 20)])?;
-        let is_true = |problem: &String| problem.contains("make space there. The streams hold too");
+        fs::create_dir_all(cluster.data(1).join("lost"))?;
+        let old_log = vec![0; usize::try_from(free)? - (5 << 20)];
+        fs::write(cluster.data(1).join("lost/00000001.seg"), &old_log)?;
+        let lost = format!("lost/ has {} MiB", old_log.len() >> 20);
+        let is_true = |problem: &String| {
+            problem.contains("make space there. The streams hold so little")
+                && problem.contains(&lost)
+        };
         cluster.await_statuses("n1 asks for space", |statuses| {
             statuses[0].as_ref().is_some_and(|it| it.problems.iter().any(is_true))
         })?;

@@ -7,6 +7,7 @@ use tercet_wal::{Disk, KIND_APPEND, WalError};
 
 use super::clean::Cleaner;
 use super::expire::Expiry;
+use super::survey::Survey;
 use super::{Leading, SLICE, Streams};
 use crate::error::Fatal;
 use crate::io::{Effect, Submit, SubmitError};
@@ -41,7 +42,7 @@ impl<D: Disk> Log<D> {
         leading.take_if(|leading| leading.term != term);
         let leading = leading.get_or_insert_with(|| {
             let (cleaner, expiry) = (Cleaner::new(last), Expiry::new());
-            Leading { term, tip: None, transfer_at: None, cleaner, expiry }
+            Leading { term, tip: None, transfer_at: None, cleaner, expiry, survey: Survey::new() }
         });
         if leading.tip.is_none() && catalog.index() >= self.applied {
             leading.tip = Some(Tip::new(catalog.clone()));
@@ -216,16 +217,21 @@ impl<D: Disk> Log<D> {
         let (mut low, mut high, mut found) = (self.wal.first_index(), catalog.since + 1, None);
         while bounds.stream == DEFAULT_ID && low < high {
             let middle = low + (high - low) / 2;
-            // The header of a corrupt entry has no time.
-            let header = self.wal.header(middle).ok().filter(|_| !self.wal.is_faulty(middle))?;
-            let span = catalog.plain_span(&header);
+            let log_ms = self.latest_time_of(middle).ok()?;
+            let span = Span { log_ms, ..catalog.plain_span(&self.wal.header(middle).ok()?) };
             if bounds.are_reached(&span) {
                 (high, found) = (middle, Some(span));
             } else {
                 low = middle + 1;
             }
         }
-        Some(found)
+        match found {
+            // The time of a corrupt entry is unknown.
+            Some(span) if self.wal.is_faulty(high) => {
+                (bounds.log_ms == 0).then_some(Some(Span { log_ms: 0, ..span }))
+            }
+            found => Some(found),
+        }
     }
 
     /// Returns the first batch that reaches the bounds, among those in flight.

@@ -15,22 +15,26 @@
 //! 4. Progress belongs to a term. The next leader goes on from what the applied copies state.
 //! 5. Each node keeps a reserve, from which cleaning goes on when records are refused.
 //! 6. Only entries before the last request are copied, so cleaning ends when requests do.
+//!
+//! A corrupt entry that no node can repair would stop the scan, backups and new members. If it holds
+//! nothing live (`survey.rs`), the leader copies all that is live before it, and trims it.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use tercet_raft::{Index, Time};
-use tercet_wal::{Disk, Entry, KIND_RELOCATE, SegmentEnd};
+use tercet_wal::{Disk, Entry, EntryHeader, KIND_RELOCATE, SegmentEnd};
 
 use super::Streams;
-use crate::content::KIND_TRIM;
+use crate::content::{KIND_NOOP, KIND_TRIM};
 use crate::dedup::KEPT_MS;
 use crate::error::Fatal;
+use crate::io::Effect;
 use crate::log_head::HEAD_BYTES_MAX;
 use crate::record::records_of;
 use crate::replica::submit::Prepared;
 use crate::replica::{Log, Phase, Replica};
-use crate::streams::batch::{Batch, NewRecords, Span};
+use crate::streams::batch::{BATCH_BYTES_MIN, Batch, NewRecords, OVERHEAD_BYTES, Span};
 use crate::streams::catalog::Catalog;
 use crate::streams::entry::Body;
 use crate::streams::plain_sizes::{Excess, PlainSizes};
@@ -57,6 +61,10 @@ pub struct CleaningStatus {
     pub index_bytes: u64,
     /// The free space that cleaning needs, in addition to the reserve of the configuration.
     pub reserve_bytes: u64,
+    /// The bytes of records whose deletion is enough to free this disk, if it is full.
+    pub remedy_bytes: u64,
+    /// The most that such records count for in the sizes of their streams.
+    pub remedy_counted_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -66,7 +74,7 @@ pub(super) struct Cleaner {
     awaited: u64,
     scanned: u64,
     secured: u64,
-    /// The end of the last sealed segment. The scan goes no further.
+    /// The end of the scan: that of the last sealed segment, or a later corrupt entry.
     end: u64,
     /// The index up to which live batches are copied.
     copies_until: u64,
@@ -77,6 +85,10 @@ pub(super) struct Cleaner {
     /// The last index on the disk of the member that is furthest behind, and when that changed.
     slowest: (Index, Time),
     is_paused: bool,
+    /// The space that the next entry with copies needs.
+    copy_bytes: usize,
+    /// The last index at the last moment at which records were refused.
+    refused_at: u64,
     plain: PlainSizes,
 }
 
@@ -92,6 +104,8 @@ impl Cleaner {
             copies: Vec::new(),
             slowest: (Index::ZERO, Time(0)),
             is_paused: false,
+            copy_bytes: RELOCATE_BYTES,
+            refused_at: 0,
             plain: PlainSizes::NONE,
         }
     }
@@ -103,6 +117,14 @@ impl Cleaner {
         let waits =
             catalog.index() < self.awaited || self.blocker.is_some() || copies && self.is_paused;
         (!waits).then(|| (next, self.end.min(catalog.index())))
+    }
+
+    /// Gives up the planned copies, for lack of space. The scan still passes the batches that die.
+    fn cancel_copies(&mut self) {
+        self.copies_until = 0;
+        if !std::mem::take(&mut self.copies).is_empty() {
+            self.scanned = self.secured;
+        }
     }
 
     /// Returns the body of an entry with the waiting copies, which complete those up to `scanned`.
@@ -138,6 +160,11 @@ impl Cleaner {
         }
         bodies
     }
+}
+
+/// Returns an entry without batches, which the scan takes in the place of a corrupt one.
+fn blank(header: EntryHeader) -> Entry {
+    Entry::new(&EntryHeader { kind: KIND_NOOP, record_count: 0, ..header }, &[])
 }
 
 /// Returns copies of the live batches of an entry. They share no memory with it, as they may wait for long.
@@ -180,9 +207,17 @@ impl<D: Disk> Log<D> {
         self.wal.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(self.wal.reserve_bytes()))
     }
 
-    /// Returns whether a disk is full, or this one will soon be.
-    fn is_short_of_space(&self) -> bool {
-        self.spare_bytes() / 2 < self.cleaning_reserve() || !self.space.full_peers().is_empty()
+    /// Returns whether this disk will soon be full, or records were refused within the last round and a
+    /// disk still is. A full minority alone is no reason for all nodes to copy.
+    pub(super) fn is_short_of_space(&self) -> bool {
+        let leading = self.streams().and_then(|streams| streams.leading.as_ref());
+        let has_refused = leading.is_some_and(|it| it.cleaner.refused_at >= self.wal.first_index());
+        self.spare_bytes() / 2 < self.cleaning_reserve()
+            || has_refused && !self.space.full_peers().is_empty()
+    }
+
+    fn has_room_for_copies(&self, bytes: usize) -> bool {
+        !self.space.is_full() || self.wal.has_space_for(1, bytes, true)
     }
 
     /// Returns the number of these segments that have at least so many bytes together.
@@ -206,6 +241,9 @@ impl<D: Disk> Log<D> {
             (catalog.live_bytes().saturating_add(excess), self.cleaning_reserve());
         let dead = self.wal.used_bytes().saturating_sub(live);
         let overdue = if self.is_short_of_space() {
+            // Small batches count for several times the bytes that their copies take.
+            let stored = live.saturating_sub(self.survey()?.tally.overcount());
+            let dead = self.wal.used_bytes().saturating_sub(stored);
             // The reserve has room for the copies of one step only.
             (dead > reserve - 2 * self.wal.segment_bytes()).then_some(0)?
         } else {
@@ -256,12 +294,20 @@ impl<D: Disk> Replica<D> {
         let Some((log, streams)) = self.log().and_then(|log| Some((log, log.streams()?))) else {
             return CleaningStatus::default();
         };
+        // Cleaning leaves up to the reserve dead, and the rows of copied batches stay for up to a round.
+        let reserve_bytes = log.cleaning_reserve();
+        let needed = reserve_bytes.saturating_add(log.wal.reserve_bytes());
+        let lacking = needed.saturating_sub(log.wal.free_bytes().unwrap_or(u64::MAX));
+        let remedy_bytes = lacking.saturating_add(reserve_bytes + streams.index.bytes());
+        let batches = streams.index.row_count().min(remedy_bytes / BATCH_BYTES_MIN);
         CleaningStatus {
             live_bytes: streams.catalog.live_bytes(),
             used_bytes: log.wal.used_bytes(),
             relocated_bytes: streams.relocated_bytes,
             index_bytes: streams.index.bytes(),
-            reserve_bytes: log.cleaning_reserve(),
+            reserve_bytes,
+            remedy_bytes,
+            remedy_counted_bytes: remedy_bytes.saturating_add(batches * OVERHEAD_BYTES),
         }
     }
 
@@ -270,15 +316,26 @@ impl<D: Disk> Replica<D> {
         let Phase::Running(log) = &mut self.phase else { return Ok(()) };
         let mut ends = log.wal.segment_ends();
         ends.truncate(ends.partition_point(|end| end.index <= log.applied));
-        let is_short = log.is_short_of_space();
+        log.plan_census(now);
+        let corrupt = log.dead_corrupt();
+        let goal = corrupt.last().copied();
+        let is_urgent = log.is_short_of_space() || goal.is_some();
+        let (first_index, refused_at) =
+            (log.wal.first_index(), log.refuses_records().then(|| log.wal.last_index()));
         let slowest = log.slowest_awaited(self.connected);
-        let has_room = log.wal.has_space_for(1, RELOCATE_BYTES, true) || !log.space.is_full();
+        let copy_bytes = log.cleaner().map_or(0, |(cleaner, _)| cleaner.copy_bytes);
+        let has_room = log.has_room_for_copies(copy_bytes);
         let Some((cleaner, catalog)) = log.cleaner() else { return Ok(()) };
         if catalog.index() >= cleaner.awaited && cleaner.copies.is_empty() {
             cleaner.secured = cleaner.scanned;
         }
         cleaner.secured = cleaner.secured.max(catalog.cleaned);
-        cleaner.end = ends.last().map_or(0, |end| end.index);
+        cleaner.refused_at = refused_at.unwrap_or(cleaner.refused_at);
+        if !has_room {
+            cleaner.cancel_copies();
+        }
+        let sealed = ends.last().map(|end| end.index);
+        cleaner.end = sealed.max(goal).unwrap_or(0).max(cleaner.copies_until);
         cleaner.blocker.take_if(|span| !catalog.is_live(span));
         if cleaner.slowest.0 != slowest {
             cleaner.slowest = (slowest, now);
@@ -286,24 +343,45 @@ impl<D: Disk> Replica<D> {
         // A member that falls behind a trim has to download all live records again.
         let is_behind = ends.iter().nth_back(1).is_some_and(|end| slowest.0 < end.index);
         let catches_up = is_behind && now.since(cleaner.slowest.1) < PROGRESS_TIMEOUT;
-        cleaner.is_paused = catches_up && !is_short || !has_room;
+        cleaner.is_paused = catches_up && !is_urgent;
         let (secured, scanned, excess) = (cleaner.secured, cleaner.scanned, cleaner.plain.excess());
         let may_copy = cleaner.blocker.is_some() && scanned < catalog.changed;
-        if !log.trims.is_empty() {
+        let must_copy = goal.filter(|_| cleaner.blocker.is_some());
+        let next = cleaner.next_slice(catalog, first_index).map(|(next, _)| next);
+        let reached = next
+            .into_iter()
+            .flat_map(|next| next..)
+            .take_while(|index| corrupt.binary_search(index).is_ok());
+        let blanks: Vec<_> =
+            reached.map_while(|index| log.wal.header(index).ok()).map(blank).collect();
+        if !blanks.is_empty() {
+            return self.scan(now, &blanks);
+        }
+        if log.awaits_trim() {
             return Ok(());
         }
         let removable = &ends[..ends.partition_point(|end| end.index <= secured)];
-        if let Some(body) =
-            log.plan_trim(now, removable, self.connected).and_then(|to| log.head_body(to).ok())
-        {
-            return self.propose_own(now, Prepared::of(KIND_TRIM, body)).map(drop);
+        // No member can get past the corrupt entry, so its trim waits for none.
+        let passed = goal.filter(|goal| *goal <= secured);
+        let to = log.plan_trim(now, removable, self.connected).max(passed);
+        if let Some(body) = to.and_then(|to| log.head_body(to).ok()) {
+            if self.propose_own(now, Prepared::of(KIND_TRIM, body))?
+                && let Some(index) = passed
+            {
+                let text =
+                    format!("the corrupt entry {index} holds no live record, and is trimmed");
+                self.effects.push_back(Effect::info(text));
+            }
+            return Ok(());
         }
+        let step = ends.get(log.count_with(&ends, log.step_bytes()) - 1);
         let until = log
             .catalog()
             .filter(|_| may_copy)
-            .and_then(|catalog| log.plan_copies(catalog, excess, &ends));
+            .and_then(|catalog| log.plan_copies(catalog, excess, &ends))
+            .max(must_copy.map(|goal| step.map_or(goal, |step| goal.min(step.index))));
         if let (Some(until), Some((cleaner, _))) =
-            (until.filter(|until| *until > scanned), log.cleaner())
+            (until.filter(|until| has_room && *until > scanned), log.cleaner())
         {
             (cleaner.copies_until, cleaner.blocker) = (until, None);
         }
@@ -322,18 +400,25 @@ impl<D: Disk> Replica<D> {
         }
         cleaner.scanned = entries[0].header.index - 1;
         for body in cleaner.scan(catalog, entries) {
-            let bytes = body.len() as u64;
-            let is_appended = self.propose_own(now, Prepared::of(KIND_RELOCATE, body))?;
+            // A copy that cannot be written would block the deletions after it.
+            let bytes = body.len();
+            let has_room = self.log().is_some_and(|log| log.has_room_for_copies(bytes));
+            let is_appended =
+                has_room && self.propose_own(now, Prepared::of(KIND_RELOCATE, body))?;
             let Phase::Running(log) = &mut self.phase else { return Ok(()) };
             let last = log.wal.last_index();
             let Some((cleaner, _)) = log.cleaner() else { return Ok(()) };
             if !is_appended {
                 // The next tick lets the scan begin again, from what the applied copies state.
-                *cleaner = Cleaner::new(last);
+                *cleaner = Cleaner {
+                    copy_bytes: bytes.max(RELOCATE_BYTES),
+                    refused_at: cleaner.refused_at,
+                    ..Cleaner::new(last)
+                };
                 break;
             }
-            cleaner.awaited = last;
-            log.streams.iter_mut().for_each(|streams| streams.relocated_bytes += bytes);
+            (cleaner.awaited, cleaner.copy_bytes) = (last, RELOCATE_BYTES);
+            log.streams.iter_mut().for_each(|streams| streams.relocated_bytes += bytes as u64);
         }
         Ok(())
     }

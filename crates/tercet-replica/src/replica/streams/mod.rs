@@ -11,17 +11,20 @@
 mod append;
 mod clean;
 mod expire;
+mod survey;
 
+use std::cell::RefCell;
 use std::ops::Range;
 use std::time::Duration;
 
-use tercet_raft::{Index, LogPos, RoleKind, Time};
+use tercet_raft::{Index, Input, LogPos, RoleKind, Time};
 use tercet_wal::{Disk, DiskFile, Entry, StoredEntries, Wal, WalError};
 
 use self::clean::Cleaner;
 pub use self::clean::CleaningStatus;
 use self::expire::{Expiry, ExpiryJob};
-use super::{Log, Phase, Replica};
+use self::survey::{CensusJob, Survey};
+use super::{Incoming, Log, Phase, Replica};
 use crate::content::check_known;
 use crate::error::{Fatal, fatal};
 use crate::io::{Effect, ReadError};
@@ -31,11 +34,15 @@ use crate::streams::draft::Tip;
 use crate::streams::entry::KIND_CATALOG;
 use crate::streams::index::{Index as BatchIndex, IndexJob, load_checkpoint};
 use crate::streams::operation::{DEFAULT_STREAM, Name, StreamError, StreamInfo, StreamRefusal};
+use crate::streams::zones::Zones;
 
 /// The most bytes and entries that one job reads. The driver handles them in one piece.
 const SLICE: (u64, u64) = (2 << 20, 8192);
 /// The pause after a file of the index could not be written.
 const BACKOFF: Duration = Duration::from_secs(1);
+/// The time between two checks for deletions, and the least between two checkpoints that they cause.
+const DELETION_INTERVALS: (Duration, Duration) =
+    (Duration::from_millis(500), Duration::from_mins(1));
 
 /// The state of a log that has a catalog.
 #[derive(Debug)]
@@ -49,6 +56,27 @@ pub(super) struct Streams<F> {
     /// The kind of job that is considered first, so that each gets its turn.
     turn: usize,
     relocated_bytes: u64,
+    /// Reads fill it, too.
+    pub(super) zones: RefCell<Zones>,
+    early: EarlyCheckpoint,
+}
+
+/// The last checkpoint that did not wait for a segment to fill.
+#[derive(Debug)]
+struct EarlyCheckpoint {
+    index: u64,
+    deletions: (u64, u64),
+    check_at: Time,
+}
+
+/// Returns numbers that change whenever a stream or a record is deleted.
+fn deletions(catalog: &Catalog) -> (u64, u64) {
+    catalog.by_id(0).fold((catalog.next_id - 1, 0), |(streams, records), (id, stream)| {
+        (
+            streams - u64::from(id != DEFAULT_ID),
+            records.wrapping_add(stream.extent.cut.first_seq - 1),
+        )
+    })
 }
 
 #[derive(Debug)]
@@ -60,12 +88,27 @@ struct Leading<F> {
     transfer_at: Option<Time>,
     cleaner: Cleaner,
     expiry: Expiry<F>,
+    survey: Survey<F>,
 }
 
 impl<F: DiskFile> Streams<F> {
     fn new(incarnation: u128, catalog: Catalog) -> Box<Self> {
         let index = BatchIndex::new(incarnation, catalog.index());
-        Box::new(Self { catalog, index, leading: None, failure: None, turn: 0, relocated_bytes: 0 })
+        let early = EarlyCheckpoint {
+            index: catalog.index(),
+            deletions: deletions(&catalog),
+            check_at: Time(0),
+        };
+        Box::new(Self {
+            catalog,
+            index,
+            leading: None,
+            failure: None,
+            turn: 0,
+            relocated_bytes: 0,
+            zones: RefCell::default(),
+            early,
+        })
     }
 
     fn refresh(&mut self, first_index: u64) -> Option<String> {
@@ -91,6 +134,7 @@ pub(super) enum StreamsJob<F> {
     },
     Index(IndexJob<F>),
     Expiry(ExpiryJob<F>),
+    Census(CensusJob<F>),
 }
 
 impl<F: DiskFile> StreamsJob<F> {
@@ -99,6 +143,7 @@ impl<F: DiskFile> StreamsJob<F> {
             Self::Load { parts, read, .. } => *read = load(std::mem::take(parts)),
             Self::Index(job) => job.run(disk),
             Self::Expiry(job) => job.run(),
+            Self::Census(job) => job.run(),
         }
     }
 
@@ -227,15 +272,41 @@ impl<D: Disk> Log<D> {
                 streams.index.fill(entry, place, segment_bytes);
             } else if place.index == streams.catalog.index() + 1 {
                 streams.catalog.apply(entry);
+                streams.zones.get_mut().note_entry(entry);
                 streams.index.add(entry, place, &streams.catalog, segment_bytes);
             }
         }
         Ok(())
     }
 
+    /// Requests checkpoints after a deletion, and when an entry is corrupt. A start must read the entries
+    /// after the checkpoints, so a corrupt one among them would stop it though its records are deleted.
+    fn checkpoint_early(&mut self, now: Time) {
+        let Some(Streams { catalog, index, zones, early, .. }) = self.streams.as_deref_mut() else {
+            return;
+        };
+        if !catalog.has_begun() || catalog.index() > self.applied || index.is_congested() {
+            return;
+        }
+        let uncovered = early.index + 1..=catalog.index();
+        let has_corrupt = self.wal.faulty().any(|(index, _)| uncovered.contains(&index));
+        if !has_corrupt && now < early.check_at {
+            return;
+        }
+        early.check_at = now.after(DELETION_INTERVALS.0);
+        let deletions = deletions(catalog);
+        if (has_corrupt || deletions != early.deletions) && !self.space.is_full() {
+            let check_at = now.after(DELETION_INTERVALS.1);
+            *early = EarlyCheckpoint { index: catalog.index(), deletions, check_at };
+            zones.get_mut().prune(catalog);
+            index.request_checkpoint(catalog);
+            self.requests.request_checkpoint();
+        }
+    }
+
     /// Returns the next job for streams, if there is one.
     pub(super) fn begin_streams_job(&mut self, now: Time) -> Option<StreamsJob<D::File>> {
-        const KINDS: usize = 5;
+        const KINDS: usize = 6;
         let first_turn = self.streams()?.turn;
         (first_turn..first_turn + KINDS).find_map(|turn| {
             let spare_bytes = self.spare_bytes();
@@ -259,6 +330,7 @@ impl<D: Disk> Log<D> {
                     StreamsJob::load(wal, Purpose::Gap, gap.start, (gap.end - 1).min(*applied))?
                 }
                 3 => StreamsJob::Expiry(streams.leading.as_mut()?.expiry.take_job()?),
+                4 => StreamsJob::Census(streams.leading.as_mut()?.survey.job.take()?),
                 _ => {
                     // A leader that was deposed since the last tick would read one slice again and again.
                     let leads = |leading: &&Leading<_>| {
@@ -410,7 +482,14 @@ impl<D: Disk> Replica<D> {
                 "{name} is corrupt: it is made again from the log"
             )));
         }
+        log.checkpoint_early(now);
         let is_ready = log.prepare_tip();
+        // A catalog has seen only committed entries.
+        if let Some(pos) =
+            log.catalog().map(|catalog| catalog.at).filter(|_| log.raft.faulty_count() > 0)
+        {
+            self.step(now, Input::KnownCommitted { pos }, Incoming::default())?;
+        }
         self.step_aside_unless(is_ready, now)?;
         if is_ready {
             self.plan_expiry(now);
@@ -445,6 +524,12 @@ impl<D: Disk> Replica<D> {
                 Ok(())
             }
             StreamsJob::Expiry(job) => self.expire(now, job),
+            StreamsJob::Census(job) => {
+                if let Some(leading) = &mut streams.leading {
+                    leading.survey.end_job(now, job);
+                }
+                Ok(())
+            }
         }
     }
 }

@@ -1,0 +1,116 @@
+//! When a leader takes a census of its index: while space is short, and while no node can repair a corrupt
+//! entry. `clean.rs` acts on the result.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tercet_raft::Time;
+use tercet_wal::{Disk, DiskFile};
+
+use crate::replica::Log;
+use crate::streams::catalog::Catalog;
+use crate::streams::census::{Census, Tally};
+use crate::streams::index_file::Corrupt;
+
+/// The pause after a census is this many times its duration, and [`PAUSE_MIN`] at least.
+const PAUSE_TIMES: u32 = 10;
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub(super) struct Survey<F> {
+    /// The result of the last census.
+    pub(super) tally: Tally,
+    /// The catalog index and the corrupt entries with which the last one began.
+    basis: Option<(u64, BTreeSet<u64>)>,
+    /// When the next one may begin; `None` while one is in progress.
+    begin_at: Option<Time>,
+    pub(super) job: Option<CensusJob<F>>,
+}
+
+/// The next slice of a census.
+#[derive(Debug)]
+pub(in crate::replica) struct CensusJob<F> {
+    census: Box<Census<F>>,
+    begun_at: Time,
+    result: Result<Option<Tally>, Corrupt>,
+}
+
+impl<F: DiskFile> CensusJob<F> {
+    pub(super) fn run(&mut self) {
+        self.result = self.census.advance();
+    }
+}
+
+impl<F> Survey<F> {
+    pub(super) fn new() -> Self {
+        Self { tally: Tally::default(), basis: None, begin_at: Some(Time(0)), job: None }
+    }
+
+    pub(super) fn end_job(&mut self, now: Time, job: CensusJob<F>) {
+        match job.result {
+            // It was begun in an earlier term.
+            _ if self.begin_at.is_some() || self.job.is_some() => return,
+            Ok(None) => {
+                self.job = Some(job);
+                return;
+            }
+            Ok(Some(tally)) => self.tally = tally,
+            Err(Corrupt) => self.basis = None,
+        }
+        self.begin_at = Some(now.after(PAUSE_MIN.max(now.since(job.begun_at) * PAUSE_TIMES)));
+    }
+}
+
+impl<D: Disk> Log<D> {
+    pub(super) fn survey(&self) -> Option<&Survey<D::File>> {
+        Some(&self.streams()?.leading.as_ref()?.survey)
+    }
+
+    /// Begins a census if one is needed, and may find something new.
+    pub(super) fn plan_census(&mut self, now: Time) -> Option<()> {
+        let (streams, survey) = (self.streams()?, self.survey()?);
+        let catalog = self.complete_catalog().ok()??;
+        let has_lost = self.raft.finds_no_copy();
+        let is_needed = has_lost || self.is_short_of_space();
+        if !is_needed || now < survey.begin_at? || streams.index.gap().is_some() {
+            return None;
+        }
+        let corrupt = self.wal.faulty().map(|(index, _)| index);
+        let corrupt = corrupt.filter(|index| has_lost && *index <= catalog.index()).collect();
+        let basis =
+            Some((catalog.index(), corrupt)).filter(|new| survey.basis.as_ref() != Some(new))?;
+        let from = self.wal.first_index().max(catalog.cleaned + 1);
+        let tally = self.tally_plain(catalog, from, basis.1.clone());
+        let census = Box::new(Census::new(catalog, &streams.index, from, tally));
+        let survey = &mut self.streams.as_mut()?.leading.as_mut()?.survey;
+        (survey.basis, survey.begin_at) = (Some(basis), None);
+        survey.job = Some(CensusJob { census, begun_at: now, result: Ok(None) });
+        Some(())
+    }
+
+    /// Returns the tally of the plain entries from the index `from` on, which have no rows.
+    fn tally_plain(&self, catalog: &Catalog, from: u64, mut corrupt: BTreeSet<u64>) -> Tally {
+        let plain = from..catalog.since;
+        let span_of = |index| self.wal.header(index).map(|header| catalog.plain_span(&header));
+        corrupt.retain(|index| {
+            !plain.contains(index)
+                || span_of(*index).is_ok_and(|span| span.count == 0 || !catalog.is_live(&span))
+        });
+        let mut tally = Tally { dead: corrupt, ..Tally::default() };
+        if !plain.is_empty()
+            && let (Ok(first), Ok(end)) = (span_of(plain.start), span_of(plain.end))
+        {
+            let count = end.first_seq.saturating_sub(first.first_seq.max(self.first_of_default()));
+            let last = self.wal.segment_ends().into_iter().find(|end| end.index >= plain.end);
+            tally.plain_counted = count * catalog.plain_bytes;
+            tally.plain_stored = self.wal.bytes() - last.map_or(0, |last| last.bytes_after);
+        }
+        tally
+    }
+
+    /// Returns the corrupt entries that hold nothing live, up to the first one that may.
+    pub(super) fn dead_corrupt(&self) -> Vec<u64> {
+        let is_dead = |index: &u64| self.survey().is_some_and(|it| it.tally.dead.contains(index));
+        self.wal.faulty().map(|(index, _)| index).take_while(is_dead).collect()
+    }
+}

@@ -1,0 +1,116 @@
+//! An entry that is corrupt on all nodes stops nothing once its records are deleted.
+
+use super::*;
+
+/// The time in which the scrubber finds a corrupt entry.
+const SCRUB_MS: u64 = 65_000;
+
+impl Cluster {
+    /// Flips a bit in every copy of a record.
+    fn corrupt(&mut self, record: &[u8]) {
+        for id in self.world.node_ids() {
+            let (disk, mut count) = (self.world.disk(id), 0);
+            for file in disk.list("wal").unwrap() {
+                let file = format!("wal/{file}");
+                let bytes = disk.contents(&file).unwrap();
+                if let Some(at) = bytes.windows(20).position(|window| *window == record[..20]) {
+                    disk.damage(&file, at, &[4]);
+                    count += 1;
+                }
+            }
+            assert!(count > 0, "{id} has the record");
+        }
+    }
+
+    fn corrupt_count(&self) -> usize {
+        self.world
+            .node_ids()
+            .into_iter()
+            .map(|id| self.world.status(id).unwrap().faulty.len())
+            .sum()
+    }
+
+    /// Checks that the cluster commits, and that a backup can read all entries, also after a restart.
+    fn check_intact(&mut self, kept: &str, first: u64) {
+        for _ in 0..2 {
+            self.write(kept, 1, 10);
+            self.settle();
+            assert_eq!(self.corrupt_count(), 0);
+            self.check(kept, first);
+            let (replica, mut next) = (self.world.replica(node(1)).unwrap(), 1);
+            while next <= replica.applied_index() {
+                let entries = replica.committed_entries(next).unwrap().unwrap().entries;
+                next = entries.read().unwrap().last().unwrap().header.index + 1;
+            }
+            self.restart();
+        }
+    }
+}
+
+/// Returns a cluster in which too little of `goes` lies between other records to cause copies.
+fn mixed(nodes: u8, segment_bytes: u64, goes: &str) -> (Cluster, Vec<Bytes>) {
+    let mut cluster = Cluster::new(WorldConfig { nodes, segment_bytes, ..config(30) });
+    for _ in 0..10 {
+        cluster.write(goes, 2, 1_000);
+        cluster.write("kept", 2, LARGE);
+    }
+    let records = cluster.written[goes].clone();
+    (cluster, records)
+}
+
+#[test]
+fn corrupt_deleted_records_are_trimmed() {
+    // In the large segment, the entries are neither sealed nor before a regular checkpoint.
+    for (nodes, segment_bytes) in
+        [(1, SEGMENT_BYTES), (1, 2 << 20), (3, SEGMENT_BYTES), (3, 2 << 20)]
+    {
+        for (goes, restarts) in [("goes", false), ("goes", true), ("default", true)] {
+            eprintln!("{nodes} nodes, segments of {segment_bytes}, {goes}, restart: {restarts}");
+            let (mut cluster, records) = mixed(nodes, segment_bytes, goes);
+            cluster.ask(vec![on(goes, Action::Trim(TrimTo::Keep(0)))]).unwrap();
+            cluster.settle();
+            [1, 8, 9, 19].into_iter().for_each(|at| cluster.corrupt(&records[at]));
+            if restarts {
+                cluster.restart();
+            }
+            run_ms(&mut cluster.world, SCRUB_MS);
+            cluster.check_intact("kept", 1);
+        }
+    }
+}
+
+#[test]
+fn a_corrupt_live_record_stays_until_it_is_deleted() {
+    // The second record of `default` is in a plain entry.
+    for (nodes, goes, at) in [(1, "goes", 8), (3, "goes", 19), (1, "default", 1)] {
+        let (mut cluster, records) = mixed(nodes, SEGMENT_BYTES, goes);
+        cluster.corrupt(&records[at]);
+        run_ms(&mut cluster.world, SCRUB_MS);
+        cluster.restart();
+        let seq = at as u64 + 1;
+        for (before, left) in [(seq, usize::from(nodes)), (seq + 1, 0)] {
+            let trim = vec![on(goes, Action::Trim(TrimTo::Before(before)))];
+            assert_eq!(cluster.ask(trim), Ok(vec![before]));
+            run_ms(&mut cluster.world, 20_000);
+            assert_eq!(cluster.corrupt_count(), left, "{goes} from {before} on");
+        }
+        cluster.check(goes, seq + 1);
+        cluster.check_intact("kept", 1);
+    }
+}
+
+#[test]
+fn retention_passes_a_corrupt_record_in_a_plain_log() {
+    let retention = Retention { age: Some(Duration::from_secs(100)), ..Retention::default() };
+    let mut cluster = Cluster::new(WorldConfig { nodes: 1, retention, ..config(31) });
+    cluster.write("default", 10, LARGE);
+    for record in cluster.written["default"].clone().iter().take(9) {
+        cluster.corrupt(record);
+    }
+    run_ms(&mut cluster.world, 95_000);
+    assert_eq!((cluster.corrupt_count(), cluster.base(node(1))), (9, 0), "none goes early");
+    run_ms(&mut cluster.world, 90_000);
+    cluster.world.reconfigure(|config| config.retention = Retention::default());
+    cluster.restart();
+    cluster.check_intact("default", 11);
+}

@@ -1,0 +1,146 @@
+//! The remedy for full disks works whatever the sizes of the records, and costs nothing for a minority.
+
+use super::*;
+
+impl Cluster {
+    /// Leaves so many bytes above the reserve of the configuration on all disks.
+    fn limit_disks(&mut self, spare: u64) {
+        let free = self.world.config().wal().reserve_bytes + spare;
+        self.world.node_ids().into_iter().for_each(|id| self.world.disk(id).limit_free_bytes(free));
+    }
+
+    /// Makes 100 batches with each request. These have no keys, which would enlarge the reserve.
+    fn write_small(&mut self, requests: usize, bytes: usize) {
+        let value = Bytes::from("s".repeat(bytes));
+        let submit = Submit {
+            operations: vec![append("small", value.clone(), None); 100],
+            ..World::request(RequestId::Unlisted(Unlisted::Unnamed), Vec::new())
+        };
+        for _ in 0..requests {
+            self.send(&submit).unwrap();
+        }
+        self.written.insert("small".to_owned(), vec![value; 100 * requests]);
+    }
+
+    fn fill(&mut self, stream: &str) {
+        for _ in 0..2 {
+            let refused = (0..2_000).find_map(|_| self.try_write(stream, LARGE).err());
+            assert_eq!(refused, Some(SubmitError::DiskFull));
+            self.settle();
+        }
+    }
+
+    /// Trims a stream of equal records by so much of its size. Then the cluster must accept records.
+    fn cure(&mut self, stream: &str, bytes: u64) {
+        let info = self.world.replica(node(1)).unwrap().stream(&name(stream)).unwrap();
+        let before = 1 + (bytes * (info.next_seq - 1)).div_ceil(info.bytes);
+        self.ask(vec![on(stream, Action::Trim(TrimTo::Before(before)))]).unwrap();
+        self.settle();
+        self.write(stream, 3, LARGE);
+        self.settle();
+        self.check(stream, before);
+    }
+}
+
+#[test]
+fn the_advised_deletion_is_enough_beside_small_records() {
+    for nodes in [1, 3] {
+        let mut cluster = Cluster::new(WorldConfig { nodes, ..config(20) });
+        cluster.write_small(200, 1);
+        cluster.limit_disks(20 << 20);
+        cluster.fill("large");
+        // Another program takes more.
+        cluster.limit_disks(3 * SEGMENT_BYTES);
+        cluster.settle();
+        let advised = cluster.cleaning().remedy_bytes;
+        cluster.cure("large", advised);
+        cluster.check("small", 1);
+    }
+}
+
+#[test]
+fn the_advised_deletion_of_small_records_is_enough() {
+    let mut cluster = Cluster::new(WorldConfig { nodes: 1, segment_bytes: 1 << 20, ..config(21) });
+    cluster.write("large", 1, LARGE);
+    cluster.write_small(500, 200);
+    let reserve = cluster.cleaning().reserve_bytes;
+    cluster.limit_disks(reserve);
+    cluster.fill("large");
+    let CleaningStatus { remedy_bytes, remedy_counted_bytes, live_bytes, .. } = cluster.cleaning();
+    assert!(remedy_counted_bytes > remedy_bytes * 3 / 2 && remedy_counted_bytes < live_bytes);
+    cluster.cure("small", remedy_counted_bytes);
+}
+
+#[test]
+fn a_limited_stream_fills_no_disk_beside_small_records() {
+    let mut cluster = Cluster::new(WorldConfig { nodes: 1, ..config(22) });
+    cluster.write_small(300, 1);
+    cluster.limit_disks(10 << 20);
+    for _ in 0..50 {
+        cluster.churn(1, &[]);
+        run_ms(&mut cluster.world, 1_000);
+    }
+    cluster.settle();
+    // Without new dead bytes, requests cause no copies.
+    let before = cluster.cleaning().relocated_bytes;
+    cluster.write("other", 10, 1);
+    cluster.settle();
+    assert!(cluster.cleaning().relocated_bytes < before + 1_000_000);
+    cluster.check("small", 1);
+}
+
+/// The records from before the catalog count with their average size, and only the small ones are left.
+#[test]
+fn the_advised_deletion_is_enough_beside_plain_records() {
+    let mut cluster = Cluster::new(WorldConfig { nodes: 1, ..config(23) });
+    cluster.write("default", 200, LARGE);
+    submit_anywhere(&mut cluster.world, 1 << 64, &vec![Bytes::from("s"); 5_000]);
+    cluster.ask(vec![on("default", Action::Trim(TrimTo::Keep(5_000)))]).unwrap();
+    cluster.settle();
+    cluster.limit_disks(12 << 20);
+    cluster.fill("large");
+    let advised = cluster.cleaning().remedy_bytes;
+    cluster.cure("large", advised);
+}
+
+#[test]
+fn deleting_all_streams_needs_no_room_for_copies() {
+    let mut cluster = Cluster::new(config(24));
+    for _ in 0..60 {
+        cluster.write("a", 1, LARGE);
+        cluster.write("b", 3, LARGE);
+    }
+    cluster
+        .world
+        .node_ids()
+        .into_iter()
+        .for_each(|id| cluster.world.disk(id).limit_free_bytes(200_000));
+    for stream in ["b", "a"] {
+        run_ms(&mut cluster.world, 1_000);
+        cluster.delete(stream);
+    }
+    cluster.settle();
+    let CleaningStatus { used_bytes, relocated_bytes, .. } = cluster.cleaning();
+    assert!(
+        used_bytes < 3 * SEGMENT_BYTES && relocated_bytes == 0,
+        "{used_bytes}, {relocated_bytes}"
+    );
+}
+
+#[test]
+fn one_full_follower_causes_no_copies() {
+    let mut cluster = Cluster::new(WorldConfig { segment_bytes: 1 << 20, ..config(25) });
+    cluster.write("kept", 120, 5 * LARGE);
+    let (full, reserve) = (cluster.follower(), cluster.world.config().wal().reserve_bytes);
+    cluster.world.disk(full).limit_free_bytes(reserve);
+    cluster.churn(50, &[]);
+    run_ms(&mut cluster.world, 2_000);
+    assert!(cluster.world.replica(full).unwrap().alarms().disk_full);
+    let CleaningStatus { used_bytes, live_bytes, reserve_bytes, relocated_bytes, .. } =
+        cluster.cleaning();
+    assert!(used_bytes > live_bytes + reserve_bytes, "a full majority would copy");
+    assert_eq!(relocated_bytes, 0);
+    cluster.world.disk(full).limit_free_bytes(1 << 40);
+    cluster.settle();
+    cluster.check("kept", 1);
+}
