@@ -24,9 +24,8 @@ const RECORDS_AT: usize = 61;
 /// The bits of the attributes.
 const CODEC: i16 = 0x07;
 const TRANSACTIONAL_OR_CONTROL: i16 = 0x30;
-/// The memory of a header without its content, in bytes, with the allocation of its name. It takes only two
-/// on the wire.
-const HEADER_BYTES: usize = size_of::<Header>() + 32;
+/// The memory of a header without its content, in bytes. It takes only two on the wire.
+const HEADER_BYTES: usize = 8;
 /// The most bytes of the lengths and numbers in a record. The limits count those of headers as content.
 const FRAMING_BYTES: usize = 36;
 /// A batch has one header for so many bytes of its limit. By default, that admits the megabyte that clients
@@ -124,8 +123,10 @@ impl RawBatch {
     /// Returns about the most that [`Batch::memory`] will be.
     pub fn memory_max(&self) -> usize {
         let own_bytes = if self.is_compressed() { self.plain_bytes_max() } else { 0 };
-        let headers = (own_bytes.max(self.records.len()) / 2).min(self.headers_max());
-        own_bytes + self.count * size_of::<NewRecord>() + headers * HEADER_BYTES
+        // Headers are copied.
+        let plain = own_bytes.max(self.records.len());
+        let headers = plain + (plain / 2).min(self.headers_max()) * HEADER_BYTES;
+        own_bytes + self.count * size_of::<NewRecord>() + headers
     }
 
     const fn plain_bytes_max(&self) -> usize {
@@ -181,7 +182,8 @@ impl RawBatch {
                 "a record does not match its lengths, or a header's name is not UTF-8",
             ));
         }
-        let memory = own_bytes + size_of_val(&records[..]) + parser.headers * HEADER_BYTES;
+        let headers: usize = records.iter().map(|record| record.headers.bytes()).sum();
+        let memory = own_bytes + size_of_val(&records[..]) + headers;
         Ok(Batch {
             sequence: self.sequence,
             records,
@@ -211,11 +213,12 @@ impl Parser<'_> {
         let (key, value) = (bytes(rest)?, bytes(rest)?);
         let count = usize::try_from(get_varint(rest)?).ok().filter(|count| *count <= rest.len())?;
         self.headers += count;
-        let mut headers = Vec::with_capacity((self.headers <= self.headers_max).then_some(count)?);
-        for _ in 0..count {
+        let count = (self.headers <= self.headers_max).then_some(count)?;
+        let header = |_| {
             let name = std::str::from_utf8(get_bytes(rest)??).ok()?.to_owned();
-            headers.push(Header { name, value: bytes(rest)? });
-        }
+            Some(Header { name, value: bytes(rest)? })
+        };
+        let headers = (0..count).map(header).collect::<Option<_>>()?;
         // Kafka has -1 for a record without a time. It gets the leader's.
         let time_ms = self.first_ms.checked_add(delta_ms)?;
         self.has_early_times |= time_ms < -1;

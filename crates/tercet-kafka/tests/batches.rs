@@ -86,7 +86,7 @@ fn as_new(records: &[StreamRecord]) -> Vec<NewRecord> {
     let new = |StreamRecord { time_ms, value, key, headers, .. }| NewRecord {
         value,
         key,
-        headers,
+        headers: headers.into(),
         time_ms: Some(time_ms),
     };
     records.iter().cloned().map(new).collect()

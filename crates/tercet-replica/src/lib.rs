@@ -86,6 +86,7 @@ pub use restore::{
     LogEnd, RESTORED_FILE, RestoreError, RestoreState, Restored, Restoring, revoked_in,
 };
 pub use roster::Roster;
+pub use streams::batch::Headers;
 pub use streams::operation::{
     Action, DEFAULT_STREAM, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord,
     OPERATIONS_MAX, Operation, PARTITIONS_MAX, Position, StreamError, StreamInfo, StreamRecord,

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use prost::Message as _;
 use tercet_client::v1::change_stream_request::Change;
 use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, Reason, v1};
@@ -17,7 +19,7 @@ const APPEND_BYTES_MIN: u64 = 313;
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum Step {
     #[prost(message, tag = "1")]
-    Append(v1::StreamAppend),
+    Append(Appending),
     #[prost(message, tag = "2")]
     Position(v1::PositionChange),
     #[prost(message, tag = "3")]
@@ -26,6 +28,53 @@ pub(crate) enum Step {
     Change(v1::ChangeStreamRequest),
     #[prost(message, tag = "5")]
     Partition(Partitioning),
+}
+
+/// A `StreamAppend` whose records are encoded, so that only one at a time has its headers as a list.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Appending {
+    #[prost(string, tag = "1")]
+    stream: String,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    records: Vec<Bytes>,
+    #[prost(uint64, optional, tag = "3")]
+    expect_next: Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    stream_id: Option<u64>,
+}
+
+/// An append of a client that is not checked yet.
+pub(crate) struct Append {
+    pub(crate) stream: String,
+    pub(crate) records: Vec<NewRecord>,
+    pub(crate) expect_next: Option<u64>,
+    pub(crate) stream_id: Option<u64>,
+}
+
+impl From<v1::StreamAppend> for Append {
+    fn from(
+        v1::StreamAppend { stream, records, expect_next, stream_id }: v1::StreamAppend,
+    ) -> Self {
+        let records = records.into_iter().map(record_of).collect();
+        Self { stream, records, expect_next, stream_id }
+    }
+}
+
+impl Append {
+    /// Checks it as [`Step::into_operation`] does.
+    pub(crate) fn into_operation(self) -> Result<Operation, ApiError> {
+        let Self { stream, records, expect_next, stream_id } = self;
+        let stream = stream_name(&stream)?;
+        let action = append_of(records, expect_next).map_err(|error| of_stream(&stream, error))?;
+        Ok(Operation { stream, stream_id, action })
+    }
+}
+
+fn append_of(records: Vec<NewRecord>, expect_next: Option<u64>) -> Result<Action, ApiError> {
+    if records.is_empty() {
+        return Err(ApiError::new(Reason::Invalid, "an append has one record at least"));
+    }
+    Ok(Action::Append { records, expect_next })
 }
 
 /// An [`Action::Partition`]. Only Kafka's clients ask for it, so only peers send this message.
@@ -73,14 +122,10 @@ impl Step {
     fn into_action(self) -> Result<Action, ApiError> {
         let invalid = |why: &str| ApiError::new(Reason::Invalid, why);
         Ok(match self {
-            Self::Append(v1::StreamAppend { records, expect_next, .. }) => {
-                if records.is_empty() {
-                    return Err(invalid("an append has one record at least"));
-                }
-                Action::Append {
-                    records: records.into_iter().map(record_of).collect(),
-                    expect_next,
-                }
+            Self::Append(Appending { records, expect_next, .. }) => {
+                let record = |encoded| v1::NewRecord::decode(encoded).map(record_of);
+                let records: Result<_, _> = records.into_iter().map(record).collect();
+                append_of(records.map_err(|error| invalid(&error.to_string()))?, expect_next)?
             }
             Self::Position(v1::PositionChange { consumer, next_seq, expect_seq, note, .. }) => {
                 if note.len() > NOTE_BYTES_MAX {
@@ -133,11 +178,12 @@ impl From<&Operation> for Step {
                 let record = |record: &NewRecord| v1::NewRecord {
                     value: record.value.clone(),
                     key: record.key.clone(),
-                    headers: record.headers.iter().cloned().map(header_message).collect(),
+                    headers: record.headers.to_vec().into_iter().map(header_message).collect(),
                     time_ms: record.time_ms,
                 };
-                let (records, expect_next) = (records.iter().map(record).collect(), *expect_next);
-                return Self::Append(v1::StreamAppend { stream, records, expect_next, stream_id });
+                let records = records.iter().map(|it| record(it).encode_to_vec().into());
+                let (records, expect_next) = (records.collect(), *expect_next);
+                return Self::Append(Appending { stream, records, expect_next, stream_id });
             }
             Action::Position { consumer, next_seq, expect_seq, note } => {
                 return Self::Position(v1::PositionChange {
@@ -230,7 +276,8 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
     let bytes = |text: &'static str| Some(text.into());
     let header = |value| Header { name: "h".to_owned(), value };
     let headers = vec![header(bytes("")), header(None)];
-    let full = NewRecord { value: bytes(""), key: bytes("k"), headers, time_ms: Some(0) };
+    let full =
+        NewRecord { value: bytes(""), key: bytes("k"), headers: headers.into(), time_ms: Some(0) };
     let age = Duration::from_millis(1500);
     let (consumer, note) = (name.clone(), "ä".to_owned());
     [
@@ -249,4 +296,21 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
     ]
     .map(|action| Operation { stream: name.clone(), stream_id: Some(6), action })
     .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Earlier releases forward a `StreamAppend`.
+    #[test]
+    fn a_forwarded_append_has_the_bytes_of_the_schema() {
+        let records = vec![v1::NewRecord::new("v").with_header("h", ""), v1::NewRecord::default()];
+        let (stream, expect_next, stream_id) = ("s".to_owned(), Some(3), Some(4));
+        let sent = v1::StreamAppend { stream, records, expect_next, stream_id };
+        let operation = Append::from(sent.clone()).into_operation().unwrap();
+        let Step::Append(forwarded) = Step::from(&operation) else { panic!("no append") };
+        assert_eq!(forwarded.encode_to_vec(), sent.encode_to_vec());
+        assert_eq!(Step::Append(forwarded).into_operation(), Ok(operation));
+    }
 }

@@ -49,7 +49,7 @@ fn batch_of(records: &[NewRecord]) -> Vec<u8> {
         time_ms: time_ms.unwrap_or_default(),
         value,
         key,
-        headers,
+        headers: headers.to_vec(),
     };
     let mut batch = Vec::new();
     encode_batch(&mut batch, &(1..).zip(records.iter().cloned()).map(stored).collect::<Vec<_>>());
@@ -63,7 +63,7 @@ fn read_batch(batch: &[u8]) {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let headers = vec![Header { name: "h".to_owned(), value: None }];
+    let headers = vec![Header { name: "h".to_owned(), value: None }].into();
     let record =
         NewRecord { key: Some(Bytes::new()), headers, ..Bytes::from_static(b"value").into() };
     let batch = batch_of(&[record, NewRecord::default()]);

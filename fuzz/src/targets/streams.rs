@@ -141,7 +141,12 @@ fn seeds() -> Vec<Vec<u8>> {
     node.submit(vec!["plain".into()], Vec::new());
     node.change(
         "a",
-        append(NewRecord { value: bytes("1"), key: bytes("k"), headers, time_ms: Some(7) }),
+        append(NewRecord {
+            value: bytes("1"),
+            key: bytes("k"),
+            headers: headers.into(),
+            time_ms: Some(7),
+        }),
     );
     node.submit(vec!["default".into()], Vec::new());
     node.change("b", Action::Create(Retention { records: Some(1), ..Retention::default() }));

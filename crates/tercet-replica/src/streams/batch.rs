@@ -150,15 +150,69 @@ fn put_record(put: &mut impl FnMut(&[u8]), record: &NewRecord) {
         put_bytes(put, bytes);
     }
     if !headers.is_empty() {
-        put(&length(headers.iter().map(Header::bytes).sum()));
+        put_bytes(put, &headers.0);
     }
-    for Header { name, value } in headers {
-        put_bytes(put, name.as_bytes());
-        match value {
-            Some(value) => put_bytes(put, value),
-            None => put(&ABSENT.to_le_bytes()),
+}
+
+/// The headers of a new record, encoded as in a batch. As a list they take up to ten times the memory, and
+/// so would each clone.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Headers(Bytes);
+
+impl Headers {
+    /// Returns whether there are none.
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the size of the names and the values, with their lengths.
+    pub const fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns their number.
+    pub fn count(&self) -> usize {
+        headers_in(&self.0).count()
+    }
+
+    /// Decodes them.
+    pub fn to_vec(&self) -> Vec<Header> {
+        decode_headers(&self.0, &self.0)
+    }
+}
+
+impl FromIterator<Header> for Headers {
+    fn from_iter<I: IntoIterator<Item = Header>>(headers: I) -> Self {
+        let mut out = Vec::new();
+        let put = &mut |piece: &[u8]| out.extend_from_slice(piece);
+        for Header { name, value } in headers {
+            put_bytes(put, name.as_bytes());
+            match value {
+                Some(value) => put_bytes(put, &value),
+                None => put(&ABSENT.to_le_bytes()),
+            }
         }
+        Self(out.into_boxed_slice().into())
     }
+}
+
+impl From<Vec<Header>> for Headers {
+    fn from(headers: Vec<Header>) -> Self {
+        headers.into_iter().collect()
+    }
+}
+
+fn headers_in(mut rest: &[u8]) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
+    std::iter::from_fn(move || get_header(&mut rest))
+}
+
+/// Returns headers whose values are slices of `owner`.
+fn decode_headers(encoded: &[u8], owner: &Bytes) -> Vec<Header> {
+    let header = |(name, value): (&str, Option<&[u8]>)| Header {
+        name: name.to_owned(),
+        value: value.map(|value| owner.slice_ref(value)),
+    };
+    headers_in(encoded).map(header).collect()
 }
 
 fn get_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -193,10 +247,7 @@ impl<'a> RecordRef<'a> {
     /// Returns the record with slices of `owner`, which holds its bytes.
     pub(crate) fn to_record(self, seq: u64, owner: &Bytes) -> StreamRecord {
         let slice = |bytes: Option<&[u8]>| bytes.map(|bytes| owner.slice_ref(bytes));
-        let (mut headers, mut rest) = (Vec::new(), self.headers);
-        while let Some((name, value)) = get_header(&mut rest) {
-            headers.push(Header { name: name.to_owned(), value: slice(value) });
-        }
+        let headers = decode_headers(self.headers, owner);
         StreamRecord {
             seq,
             time_ms: self.time_ms,

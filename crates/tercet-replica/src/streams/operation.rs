@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::batch::Headers;
 use crate::config::Retention;
 
 /// The maximum length of the name of a stream or a consumer, in bytes.
@@ -122,7 +123,7 @@ pub struct NewRecord {
     /// The record key, which only readers interpret.
     pub key: Option<Bytes>,
     /// The headers, in order.
-    pub headers: Vec<Header>,
+    pub headers: Headers,
     /// The time in milliseconds since 1970. With `None`, the record gets the leader's.
     pub time_ms: Option<u64>,
 }
@@ -144,7 +145,7 @@ impl NewRecord {
 
     /// Returns the size that counts for limits: the value, the key, and the headers with their lengths.
     pub fn bytes(&self) -> usize {
-        bytes_of(&self.value, &self.key, &self.headers)
+        bytes_of(&self.value, &self.key, &[]) + self.headers.bytes()
     }
 }
 

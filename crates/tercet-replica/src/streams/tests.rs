@@ -66,8 +66,12 @@ fn records() -> impl Strategy<Value = Vec<NewRecord>> {
     let bytes = || prop::option::of(prop::collection::vec(any::<u8>(), 0..4).prop_map(Bytes::from));
     let header = (".{0,2}", bytes()).prop_map(|(name, value)| Header { name, value });
     let parts = (bytes(), bytes(), prop::collection::vec(header, 0..3), any::<Option<u64>>());
-    let record =
-        parts.prop_map(|(value, key, headers, time_ms)| NewRecord { value, key, headers, time_ms });
+    let record = parts.prop_map(|(value, key, headers, time_ms)| NewRecord {
+        value,
+        key,
+        headers: headers.into(),
+        time_ms,
+    });
     prop::collection::vec(record, 1..4)
 }
 
@@ -114,7 +118,7 @@ proptest! {
         let batch = Body::of(&entry).unwrap().batches().next().unwrap();
         let read: Vec<_> = batch.records().map(|record| record.to_record(0, &entry.frame)).collect();
         let expected = records.into_iter().map(|NewRecord { value, key, headers, time_ms }| {
-            StreamRecord { seq: 0, time_ms: time_ms.unwrap_or(5), value, key, headers }
+            StreamRecord { seq: 0, time_ms: time_ms.unwrap_or(5), value, key, headers: headers.to_vec() }
         });
         prop_assert_eq!(read, expected.collect::<Vec<_>>());
     }

@@ -35,11 +35,12 @@ fn weigh(_: &Intake, append: &[u8]) -> Result<usize, ApiError> {
 }
 
 fn proposal_of(request: v1::AppendRequest, deadline: Instant) -> Result<Proposal, ApiError> {
+    let appends = request.appends.into_iter().map(Into::into).collect();
     Ok(Proposal {
         request: request_of(&request.key, request.in_session.as_ref())?,
         wait_all: known::<v1::Wait>("wait", request.wait)? == v1::Wait::All,
         never_forward: request.never_forward,
-        operations: operations_of(request.appends, request.positions, request.trims)?,
+        operations: operations_of(appends, request.positions, request.trims)?,
         ..Proposal::empty(deadline)
     })
 }

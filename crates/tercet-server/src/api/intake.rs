@@ -28,7 +28,7 @@ const FRAMED_BYTES_MAX: usize = 15 << 20;
 /// The memory of a value of a submit, without its bytes. A request is kept for retries while the driver has
 /// a copy.
 const VALUE_BYTES: usize = 2 * size_of::<Bytes>();
-/// The same for a record or a header of an operation, with its framing and its allocations.
+/// The same for a record of an operation, with its framing. A header takes less, while it is decoded.
 const PART_BYTES: usize = 256;
 /// The most requests over HTTP/2 that wait to arrive. Each has up to a window of bytes in memory.
 const WAITING_STREAMS_MAX: usize = 64;
@@ -116,7 +116,7 @@ impl Intake {
             let (records, name) =
                 (operation.records(), |error| of_stream(&operation.stream, error));
             self.add(&mut total, "record", records.iter().map(NewRecord::bytes)).map_err(name)?;
-            let framed = |record: &NewRecord| of_record + of_header * record.headers.len();
+            let framed = |record: &NewRecord| of_record + of_header * record.headers.count();
             framing += of_operation + records.iter().map(framed).sum::<usize>();
             if total.1 + framing > FRAMED_BYTES_MAX {
                 let why = format!(
@@ -165,8 +165,7 @@ impl Intake {
         Ok(())
     }
 
-    /// Checks a forwarded submit against the limits, and reserves room for its entry. The follower's budget
-    /// limits how many are decoded.
+    /// Checks a forwarded submit against the limits, and reserves room for its entry.
     ///
     /// # Errors
     /// `TOO_LARGE` if a limit is exceeded, `OVERLOADED` if the budget has no room.
@@ -184,10 +183,9 @@ impl Intake {
             return Ok(memory_of_values(self.check(records)?, records.len()));
         }
         let bytes = self.check_operations(operations)?;
-        let records = operations.iter().flat_map(Operation::records);
-        let parts: usize = records.map(|record| 1 + record.headers.len()).sum();
+        let records: usize = operations.iter().map(|operation| operation.records().len()).sum();
         // The framing is in `bytes` already.
-        Ok(REQUEST_BYTES + bytes + parts * (PART_BYTES - FRAMING_BYTES.1))
+        Ok(REQUEST_BYTES + bytes + records * (PART_BYTES - FRAMING_BYTES.1))
     }
 
     /// Checks a submit that arrived at `begun`, and carries it out.
@@ -268,7 +266,7 @@ mod tests {
         let intake = Intake::new(limits, Arc::default());
         let record = |key_bytes| NewRecord {
             key: Some(vec![0; key_bytes].into()),
-            headers: vec![Header { name: "h".to_owned(), value: None }],
+            headers: vec![Header { name: "h".to_owned(), value: None }].into(),
             ..NewRecord::from(Bytes::from_static(b"v"))
         };
         let check = |b| intake.check_operations(&[append("a", vec![record(0)]), append("b", b)]);
@@ -289,7 +287,7 @@ mod tests {
     fn the_framing_is_not_underestimated() {
         let intake = Intake::new(Limits::default(), Arc::default());
         let long = || Some(Bytes::from(vec![0; 20_000]));
-        let headers = vec![Header { name: "h".repeat(20_000), value: long() }; 20];
+        let headers = vec![Header { name: "h".repeat(20_000), value: long() }; 20].into();
         let record = NewRecord { value: long(), key: long(), headers, time_ms: Some(u64::MAX) };
         let small =
             NewRecord { time_ms: Some(u64::MAX), key: Some(Bytes::new()), ..Bytes::new().into() };

@@ -10,7 +10,7 @@ use super::{Context, rights};
 use crate::budget::Reservation;
 use crate::forward::response_of;
 use crate::node::{Proposal, Query, which_records};
-use crate::operations::{Step, millis, retention_message};
+use crate::operations::{Append, Step, millis, retention_message};
 use crate::security::{Prefix, Principal, Right, Scope};
 
 /// The most appends, positions or trims in a request.
@@ -20,7 +20,7 @@ const LIST_MAX: usize = 1000;
 
 /// Returns the operations of an atomic request, in the order in which they happen.
 pub(super) fn operations_of(
-    appends: Vec<v1::StreamAppend>,
+    appends: Vec<Append>,
     positions: Vec<v1::PositionChange>,
     trims: Vec<v1::StreamTrim>,
 ) -> Result<Vec<Operation>, ApiError> {
@@ -33,10 +33,10 @@ pub(super) fn operations_of(
     if counts.iter().all(|(_, count)| *count == 0) {
         return Err(invalid("a request has one append, position or trim at least"));
     }
-    let steps = (trims.into_iter().map(Step::Trim))
-        .chain(appends.into_iter().map(Step::Append))
-        .chain(positions.into_iter().map(Step::Position));
-    steps.map(Step::into_operation).collect()
+    (trims.into_iter().map(|trim| Step::Trim(trim).into_operation()))
+        .chain(appends.into_iter().map(Append::into_operation))
+        .chain(positions.into_iter().map(|change| Step::Position(change).into_operation()))
+        .collect()
 }
 
 impl Context {

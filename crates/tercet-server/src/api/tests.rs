@@ -193,7 +193,7 @@ fn done(results: Vec<u64>) -> Answered {
 }
 
 #[tokio::test]
-async fn decoded_headers_count_and_later_writers_wait() {
+async fn large_writers_wait_in_turn_and_small_ones_pass() {
     let mut port = Port::open(limits(MIB)).await;
     let request = |count| {
         let headers = vec![r#"{"name":"h"}"#; count].join(",");
@@ -206,19 +206,19 @@ async fn decoded_headers_count_and_later_writers_wait() {
         )
     };
     let mut answers = JoinSet::new();
-    for _ in 0..10 {
-        let (mut stream, request) = (port.connect().await, request(12_000));
+    for _ in 0..4 {
+        let (mut stream, request) = (port.connect().await, request(60_000));
         answers.spawn(async move {
             stream.write_all(request.as_bytes()).await.expect("it is taken");
             head_of(&mut stream).await
         });
     }
-    for _ in 0..10 {
+    for _ in 0..4 {
         let (_, reply) = port.next_submit().await;
-        assert!(port.inflight().await > 12_000 * size_of::<tercet_replica::Header>());
+        assert!(port.inflight().await > 60_000 * 9);
         // A small request overtakes those that wait.
         let _small = port.begin(&request(1)).await;
-        assert_eq!(port.next_submit().await.0.operations[0].records()[0].headers.len(), 1);
+        assert_eq!(port.next_submit().await.0.operations[0].records()[0].headers.count(), 1);
         reply.send(done(vec![1])).expect("the client waits");
     }
     for answer in answers.join_all().await {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, v1};
-use tercet_replica::Operation;
+use tercet_replica::{Header, NewRecord as Record, Operation};
 
 use super::body::{as_utf8, unsupported, whole_body};
 use super::headers::{self, ContentType};
@@ -24,7 +24,7 @@ use super::warnings::warn;
 use super::{Problem, invalid};
 use crate::api::streams::operations_of;
 use crate::api::{Context, json};
-use crate::operations::name_of;
+use crate::operations::{Append, name_of};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -61,7 +61,7 @@ struct StreamAppend {
     stream: String,
     #[serde(deserialize_with = "records")]
     #[cfg_attr(test, schema(value_type = Vec<NewRecord>))]
-    records: Vec<v1::NewRecord>,
+    records: Vec<Record>,
     /// The request fails unless the first record gets this number.
     #[serde(default, deserialize_with = "expect_next")]
     expect_next: Option<u64>,
@@ -226,8 +226,8 @@ fn stream_id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error
 }
 
 /// Reads records. Each is checked at once, so that a long list of empty ones takes no memory.
-fn records<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<v1::NewRecord>, D::Error> {
-    struct Checked(v1::NewRecord);
+fn records<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Record>, D::Error> {
+    struct Checked(Record);
     impl<'de> Deserialize<'de> for Checked {
         fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
             let Object(NewRecord { value, json, key, headers, time_ms }) =
@@ -241,10 +241,9 @@ fn records<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<v1::NewRecord>, D::
                 }
                 _ => return Err(D::Error::custom("a record has exactly one of value and json")),
             };
-            let header = |NewHeader { name, value }| v1::Header { name, value: bytes(value) };
-            let mut headers: Vec<_> = headers.into_iter().map(header).collect();
-            headers.shrink_to_fit();
-            Ok(Self(v1::NewRecord { value, key: bytes(key), headers, time_ms }))
+            let header = |NewHeader { name, value }| Header { name, value: bytes(value) };
+            let headers = headers.into_iter().map(header).collect();
+            Ok(Self(Record { value, key: bytes(key), headers, time_ms }))
         }
     }
     Ok(Vec::deserialize(from)?.into_iter().map(|Checked(record)| record).collect())
@@ -271,7 +270,7 @@ fn parse(body: &[u8]) -> Result<Vec<Operation>, ApiError> {
     if let Some(why) = records.find_map(|record| tercet_text::suspect_millis(record.time_ms?)) {
         warn(format!("time_ms: {why}"));
     }
-    let append = |StreamAppend { stream, records, expect_next, stream_id }| v1::StreamAppend {
+    let append = |StreamAppend { stream, records, expect_next, stream_id }| Append {
         stream,
         records,
         expect_next,
@@ -336,7 +335,7 @@ mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
     use serde_json::{Value, json};
-    use tercet_replica::{Action, Header, TrimTo};
+    use tercet_replica::{Action, TrimTo};
 
     use super::*;
 
@@ -439,9 +438,9 @@ mod tests {
             let headers = json!([{"name": name, "value": written(&of_header)}]);
             let record = json!({"value": written(&value), "key": written(&key), "headers": headers, "time_ms": time_ms});
             let body = json!({"appends": [{"stream": "a", "records": [record]}]}).to_string().into_bytes();
-            let headers = vec![Header { name, value: of_header }];
+            let headers = vec![Header { name, value: of_header }].into();
             let operations = parse(&body).unwrap();
-            prop_assert_eq!(operations[0].records(), [tercet_replica::NewRecord { value, key, headers, time_ms }]);
+            prop_assert_eq!(operations[0].records(), [Record { value, key, headers, time_ms }]);
             prop_assert!(parse(&body[..cut.index(body.len())]).is_err());
         }
     }

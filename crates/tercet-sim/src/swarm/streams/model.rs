@@ -42,7 +42,7 @@ impl List {
             time_ms: new.time_ms.unwrap_or(times.1),
             value: new.value.clone(),
             key: new.key.clone(),
-            headers: new.headers.clone(),
+            headers: new.headers.to_vec(),
         }));
         let bytes = if is_estimated { (0, u64::from(u32::MAX)) } else { size_of_batch(records) };
         let next = first + records.len() as u64;
