@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use axum::body::{Body, Bytes};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
-use tercet_client::{Client, SubmitOptions, v1};
+use tercet_client::{Client, Start, SubmitOptions, v1};
 use tercet_testkit::{Cluster, StartOptions};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 use tonic::client::GrpcService as _;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{metric, metrics, not_run, on_disk};
+use crate::{metric, metrics, not_run, on_disk, on_three};
 
 /// The number of records in a request, each of 64 KiB.
 const RECORDS: usize = 16;
@@ -176,7 +176,7 @@ fn leave_unfinished(address: &str, begun: &mut JoinSet<Option<TcpStream>>) {
         let head = "GET /v1/records HTTP/1.1\r\nhost: localhost\r\naccept: ";
         format!("{head}{accept}\r\n\r\n").into_bytes()
     };
-    let head = "POST /v1/records HTTP/1.1\r\nhost: localhost\r\ncontent-length: 8388608\r\n\r\n";
+    let head = "POST /v1/records?timeout=3s HTTP/1.1\r\nhost: localhost\r\ncontent-length: 8388608\r\n\r\n";
     let body = || [head.as_bytes(), &vec![b'x'; (8 << 20) - 1]].concat();
     for (count, request) in
         [(12, read("text/event-stream")), (100, read("*/*")), (50, body()), (SILENT, Vec::new())]
@@ -253,6 +253,30 @@ fn clients_that_leave_all_unfinished_harm_nobody() {
         ensure!(taken <= CLIENTS_MIB + 4.0, "clients took {taken} MiB");
         ensure!(most <= idle + GROWTH_MIB, "{most} MiB, {idle} without clients");
         Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn many_headers_are_forwarded_whole_and_read_in_short_pages() {
+    on_three("many_headers_are_forwarded_whole_and_read_in_short_pages", 1, |cluster, _| {
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        let follower = cluster.address(1 + cluster.await_leader()? % 3);
+        cluster.run(async {
+            let headers = vec![v1::Header { name: String::new(), value: Some("v".into()) }; 40_000];
+            let record = v1::NewRecord { headers, ..v1::NewRecord::new("x") };
+            let stream = Client::new([follower.clone()])?.stream("s");
+            stream.append(vec![record.clone(); 3]).await?;
+            let last = stream.read(Start::Last(1)).await?.next().await?.context("a record")?;
+            ensure!(last.headers == record.headers, "the headers differ");
+            let request = b"GET /v1/streams/s/records HTTP/1.0\r\nhost: localhost\r\n\r\n";
+            let mut socket = begin(follower, request.into()).await.context("a connection")?;
+            let mut page = String::new();
+            socket.read_to_string(&mut page).await?;
+            ensure!(page.contains(r#"{"next_seq":3,"#), "{page:.400}");
+            Ok(())
+        })
     });
 }
 
