@@ -108,6 +108,8 @@ enum Figure {
     StalledLeader,
     /// Time from a trim of full disks until a submit is acknowledged
     FullDisks,
+    /// Bits flipped beneath cached segments that one pass of the scrubber finds; it needs root
+    Scrub,
     /// Latency of one client and failover, next to those of the program in `--against`
     Against,
     /// Throughput of submits to `default` next to that of the program in `--against`, and of appends to
@@ -180,6 +182,7 @@ fn main() -> anyhow::Result<()> {
             Figure::ThinLink => bad_days::thin_link(&program)?,
             Figure::StalledLeader => bad_days::stalled_leader(&program)?,
             Figure::FullDisks => bad_days::full_disks(&program)?,
+            Figure::Scrub => bad_days::scrub(&program)?,
             Figure::Streams => streams::throughput(&program, &settings)?,
             Figure::SparseRead => streams::sparse_read(&program, &settings)?,
             Figure::ManyStreams => streams::many(&program)?,
