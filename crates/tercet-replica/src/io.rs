@@ -273,7 +273,9 @@ pub enum ReadError {
     #[error(transparent)]
     Wal(WalError),
     /// An entry is corrupt on this node, which is fetching it from the others. Retry later.
-    #[error("entry {index} is damaged on this node and is being fetched from the others")]
+    #[error(
+        "entry {index} is damaged on this node, which looks for a copy: if that lasts, see tercet explain"
+    )]
     Damaged {
         /// The index of the entry.
         index: u64,

@@ -131,9 +131,9 @@ fn a_leader_that_cannot_commit_does_not_undo_a_recovery() {
             .all(|id| is_hopeless(world, *id))));
         let survivor = if seed & 2 == 0 { absent[0] } else { torn[0] };
         if seed & 4 == 0 {
-            crash_all(&mut world)
+            crash_all(&mut world);
         } else {
-            world.crash(survivor, CrashSurvival::All)
+            world.crash(survivor, CrashSurvival::All);
         }
         make_survivor(&mut world, survivor);
         start_all(&mut world);

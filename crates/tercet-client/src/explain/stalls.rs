@@ -28,11 +28,16 @@ impl Cluster<'_> {
             members().map(|status| status.unrepairable_index).filter(|index| *index > 0);
         if let Some(index) = unrepairable.min() {
             let is_recovering = members().any(|status| status.role == "survivor");
-            let summary = match is_recovering {
-                true => {
-                    format!("entry {index} is corrupt, and a recovery waits for all nodes to agree")
-                }
-                false => no_intact_copy(index),
+            let summary = if is_recovering {
+                format!("entry {index} is corrupt, and a recovery waits for all nodes to agree")
+            } else if self.view.applied_index >= index {
+                format!(
+                    "entry {index} is corrupt, and no node has an intact copy: a read of its stream stops \
+                     there. Save the other records, and then delete the corrupt ones (`tercet trim`, `tercet \
+                     stream delete`), or restore a backup. If a deletion is refused, see `tercet recover --from DIR`"
+                )
+            } else {
+                no_intact_copy(index)
             };
             return (NO_QUORUM, summary, findings);
         }

@@ -44,6 +44,11 @@ fn a_wait_in_vain_has_the_worst_level() {
     let corrupt = up(StatusResponse { unrepairable_index: 7, ..follower.clone() });
     for (reports, level, text) in [
         (vec![up(leader.clone()), corrupt], NO_QUORUM, "tercet recover"),
+        (
+            vec![up(StatusResponse { unrepairable_index: 7, applied_index: 9, ..leader.clone() })],
+            NO_QUORUM,
+            "tercet trim",
+        ),
         (vec![stalled(&leader), up(follower.clone())], NO_QUORUM, "MTU"),
         (vec![stalled(&follower)], NO_QUORUM, "has seen no commit for 6 s"),
         (vec![up(leader), stalled(&follower)], DEGRADED, "n2 has seen no commit"),

@@ -46,7 +46,12 @@ impl Driver<'_> {
         };
         // The core forgets the answers of its peers at each election.
         let known = self.stalls.unrepairable.filter(|index| raft.is_faulty(*index));
-        self.stalls.unrepairable = known.or_else(|| raft.unrepairable());
+        // Once the entry is applied, only the leader knows whether anybody needs its records.
+        let is_needed = |index: &Index| {
+            index.0 > self.replica.catalog_index()
+                || self.leads() && !self.replica.trims_corrupt(index.0)
+        };
+        self.stalls.unrepairable = known.or_else(|| raft.unrepairable()).filter(is_needed);
         // Full and slow disks have their own diagnoses.
         let has_space = !self.replica.alarms().disk_full;
         let waits = match raft.role() {

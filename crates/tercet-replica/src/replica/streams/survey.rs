@@ -7,7 +7,7 @@ use std::time::Duration;
 use tercet_raft::Time;
 use tercet_wal::{Disk, DiskFile};
 
-use crate::replica::Log;
+use crate::replica::{Log, Replica};
 use crate::streams::catalog::Catalog;
 use crate::streams::census::{Census, Tally};
 use crate::streams::index_file::Corrupt;
@@ -58,6 +58,14 @@ impl<F> Survey<F> {
             Err(Corrupt) => self.basis = None,
         }
         self.begin_at = Some(now.after(PAUSE_MIN.max(now.since(job.begun_at) * PAUSE_TIMES)));
+    }
+}
+
+impl<D: Disk> Replica<D> {
+    /// Returns whether this leader trims a corrupt entry by itself, because it holds nothing live.
+    pub fn trims_corrupt(&self, index: u64) -> bool {
+        self.log()
+            .is_some_and(|log| log.requests.is_complete() && log.dead_corrupt().contains(&index))
     }
 }
 
