@@ -285,8 +285,12 @@ impl<'a> Cluster<'a> {
                     peer.peer_address
                 ));
             } else if peer.state == "quarantined" {
+                let advice = match leader.unrepairable_index {
+                    0 => "You need not do anything.",
+                    _ => "It waits at the corrupt entry.",
+                };
                 findings.push(format!(
-                    "n{slot} has lost its state: it receives the log from the leader, and has no vote until it is readmitted. You need not do anything."
+                    "n{slot} has lost its state: it receives the log from the leader, and has no vote until it is readmitted. {advice}"
                 ));
             } else if lag > FAR_BEHIND {
                 findings.push(format!("n{slot} is {lag} entries behind and is catching up."));

@@ -1,7 +1,8 @@
 //! A pass over the index that finds what the catalog cannot say: by how much the sizes of the streams
-//! exceed their bytes in the log, and whether corrupt entries hold live batches.
+//! exceed their bytes in the log, and which live records corrupt entries hold.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use tercet_wal::DiskFile;
@@ -10,6 +11,7 @@ use super::batch::OVERHEAD_BYTES;
 use super::catalog::{Catalog, DEFAULT_ID};
 use super::index::Index;
 use super::index_file::{Corrupt, IndexFile, Row};
+use super::runs::Runs;
 
 /// The number of blocks that one job reads: about 2 MiB.
 const SLICE_BLOCKS: u64 = 512;
@@ -19,6 +21,8 @@ const SLICE_BLOCKS: u64 = 512;
 pub(crate) struct Tally {
     /// The corrupt entries without a live batch that lacks a copy. A dead batch stays dead.
     pub(crate) dead: BTreeSet<u64>,
+    /// The first live records of each stream that no intact entry holds, by the id of the stream.
+    pub(crate) lost: BTreeMap<u64, Range<u64>>,
     /// The number of live batches, without those of plain records.
     pub(crate) batches: u64,
     /// The size that the catalog counts for the live plain records.
@@ -37,8 +41,13 @@ impl Tally {
 /// A census in progress, as of the catalog with which it began. Any thread can continue it.
 #[derive(Debug)]
 pub(crate) struct Census<F> {
-    /// The first record of each stream.
-    firsts: BTreeMap<u64, u64>,
+    /// The live records of each stream.
+    live: BTreeMap<u64, Range<u64>>,
+    /// The corrupt entries, and those of them that have no rows.
+    corrupt: BTreeSet<u64>,
+    skipped: BTreeSet<u64>,
+    /// The records in intact entries. They are collected only while an entry is corrupt.
+    intact: Runs,
     /// The first entry whose live batches have no later copies.
     from: u64,
     plain_bytes: u64,
@@ -51,13 +60,33 @@ pub(crate) struct Census<F> {
 }
 
 impl<F: DiskFile> Census<F> {
-    /// Begins with a tally of what the index lacks, whose `dead` are the entries to examine.
-    pub(crate) fn new(catalog: &Catalog, index: &Index<F>, from: u64, tally: Tally) -> Self {
-        assert!(index.gap().is_none(), "an entry without rows holds no batch");
-        let firsts =
-            catalog.by_id(0).map(|(id, stream)| (id, stream.extent.cut.first_seq)).collect();
-        let ((in_memory, files), plain_bytes) = (index.rows(), catalog.plain_bytes);
-        let mut census = Self { firsts, from, plain_bytes, plain_index: 0, files, block: 0, tally };
+    /// Begins with what the index lacks: the tally of the plain entries, and the records in the intact ones.
+    /// `tally.dead` has the entries of `corrupt` that may be dead.
+    pub(crate) fn new(
+        catalog: &Catalog,
+        index: &Index<F>,
+        from: u64,
+        corrupt: BTreeSet<u64>,
+        (tally, intact_plain): (Tally, Vec<Range<u64>>),
+    ) -> Self {
+        assert!(index.gap().is_none(), "an intact entry without rows holds no batch");
+        let live =
+            catalog.by_id(0).map(|(id, it)| (id, it.extent.cut.first_seq..it.extent.next_seq));
+        let mut intact = Runs::default();
+        intact_plain.into_iter().for_each(|seqs| intact.note_numbers(DEFAULT_ID, seqs));
+        let (in_memory, files) = index.rows();
+        let mut census = Self {
+            live: live.collect(),
+            corrupt,
+            skipped: index.skipped().clone(),
+            intact,
+            from,
+            plain_bytes: catalog.plain_bytes,
+            plain_index: 0,
+            files,
+            block: 0,
+            tally,
+        };
         in_memory.for_each(|row| census.count(row));
         census
     }
@@ -65,9 +94,7 @@ impl<F: DiskFile> Census<F> {
     /// Reads a slice of the files. Returns the result after the last one.
     pub(crate) fn advance(&mut self) -> Result<Option<Tally>, Corrupt> {
         for _ in 0..SLICE_BLOCKS {
-            let Some(file) = self.files.last() else {
-                return Ok(Some(std::mem::take(&mut self.tally)));
-            };
+            let Some(file) = self.files.last() else { return Ok(Some(self.finish())) };
             if self.block < file.block_count() {
                 file.block(self.block)?.iter().for_each(|row| self.count(row));
                 self.block += 1;
@@ -79,12 +106,28 @@ impl<F: DiskFile> Census<F> {
         Ok(None)
     }
 
+    fn finish(&mut self) -> Tally {
+        let mut tally = std::mem::take(&mut self.tally);
+        if !self.corrupt.is_empty() {
+            let gap = |(id, live): (&u64, _)| Some((*id, self.intact.first_gap(*id, live)?));
+            tally.lost = self.live.iter().filter_map(gap).collect();
+        }
+        // An entry without rows may hold any record that was not found.
+        if !tally.lost.is_empty() {
+            tally.dead.retain(|index| *index < self.from || !self.skipped.contains(index));
+        }
+        tally
+    }
+
     fn count(&mut self, Row { span, place }: &Row) {
-        let is_live = self.firsts.get(&span.stream).is_some_and(|first| span.next_seq() > *first);
+        let is_live = self.live.get(&span.stream).is_some_and(|live| span.next_seq() > live.start);
         if !is_live || place.index < self.from {
             return;
         }
         self.tally.dead.remove(&place.index);
+        if !self.corrupt.is_empty() && !self.corrupt.contains(&place.index) {
+            self.intact.note_numbers(span.stream, span.first_seq..span.next_seq());
+        }
         let as_plain = |count: u64| count.saturating_mul(self.plain_bytes);
         if span.stream != DEFAULT_ID || span.bytes_before != as_plain(span.first_seq) {
             self.tally.batches += 1;

@@ -8,8 +8,9 @@
 //! The recent rows are in memory. After about a segment they are frozen, and a job writes them to a file,
 //! with a checkpoint of the catalog. Eight neighbours of one level are merged. A range that nothing covers
 //! is a gap: its file was lost or is corrupt, or the catalog came with a head. Jobs fill it from the log.
+//! They skip a corrupt entry until it is repaired, so that it hides no records but its own.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -178,6 +179,8 @@ pub(crate) struct Index<F> {
     first_index: u64,
     /// The first gap, as of the last [`Self::refresh`].
     gap: Option<Range<u64>>,
+    /// The corrupt entries that have no rows. They are no part of a gap.
+    skipped: BTreeSet<u64>,
     /// The encoded checkpoint that waits to be written.
     checkpoint: Option<Vec<u8>>,
     merge: Option<Merge<F>>,
@@ -196,6 +199,7 @@ impl<F: DiskFile> Index<F> {
             filling: None,
             first_index: 0,
             gap: None,
+            skipped: BTreeSet::new(),
             checkpoint: None,
             merge: None,
             obsolete: Vec::new(),
@@ -242,8 +246,12 @@ impl<F: DiskFile> Index<F> {
     }
 
     /// Drops what is corrupt or trimmed, and finds the first gap. The entries from `first_index` on need
-    /// rows. Returns the name of a file that was corrupt.
-    pub(crate) fn refresh(&mut self, first_index: u64) -> Option<String> {
+    /// rows, unless they are in `corrupt_entries`. Returns the name of a file that was corrupt.
+    pub(crate) fn refresh(
+        &mut self,
+        first_index: u64,
+        mut corrupt_entries: BTreeSet<u64>,
+    ) -> Option<String> {
         self.first_index = first_index;
         let corrupt =
             self.files.iter().find(|file| file.is_corrupt()).map(|file| file.label.name());
@@ -256,6 +264,12 @@ impl<F: DiskFile> Index<F> {
         let tables = self.tables().map(|table| table.entries.clone());
         let mut ranges: Vec<_> =
             self.files.iter().map(|file| file.label.entries.clone()).chain(tables).collect();
+        corrupt_entries.retain(|index| {
+            (first_index..self.recent.entries.start).contains(index)
+                && !ranges.iter().any(|range| range.contains(index))
+        });
+        self.skipped = corrupt_entries;
+        ranges.extend(self.skipped.iter().map(|index| *index..index + 1));
         ranges.sort_by_key(|range| range.start);
         let mut next = first_index;
         self.gap = ranges.into_iter().find_map(|range| {
@@ -270,9 +284,19 @@ impl<F: DiskFile> Index<F> {
         self.frozen.iter().map(Arc::as_ref).chain(&self.filling).chain([&self.recent])
     }
 
-    /// Returns the first range of entries that has no rows.
+    /// Returns the first range of entries that has no rows, and can be read.
     pub(crate) fn gap(&self) -> Option<Range<u64>> {
         self.gap.clone()
+    }
+
+    /// Returns the corrupt entries that have no rows.
+    pub(crate) const fn skipped(&self) -> &BTreeSet<u64> {
+        &self.skipped
+    }
+
+    /// Returns whether every entry has its rows.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.gap.is_none() && self.skipped.is_empty()
     }
 
     /// Returns whether the rows of a gap have to wait for the disk, so that they do not fill the memory.
@@ -321,6 +345,11 @@ impl<F: DiskFile> Index<F> {
         self.checkpoint = Some(encode_checkpoint(self.incarnation, catalog));
     }
 
+    /// Returns whether rows or a checkpoint wait for a job that stores them.
+    pub(crate) fn has_unstored(&self) -> bool {
+        !self.frozen.is_empty() || self.checkpoint.is_some()
+    }
+
     /// Freezes the recent rows, and goes on after this entry.
     pub(crate) fn skip_to(&mut self, catalog_index: u64) {
         let table = std::mem::replace(&mut self.recent, Table::new(catalog_index + 1));
@@ -344,14 +373,14 @@ impl<F: DiskFile> Index<F> {
         self.gap = Some(gap.start + 1..gap.end);
         if table.entries.end == gap.end || table.is_full(entry_bytes_max) {
             self.freeze(table);
-            self.refresh(self.first_index);
+            self.refresh(self.first_index, self.skipped.clone());
         } else {
             self.filling = Some(table);
         }
     }
 
-    /// Begins a search for a batch, and for those after it that have `record_count` records. While the index
-    /// has a gap, it may find a later batch, or none.
+    /// Begins a search for a batch, and for those after it that have `record_count` records. Unless the index
+    /// is complete, it may find a later batch, or none.
     pub(crate) fn lookup(&self, bounds: Bounds, record_count: u64) -> Lookup<F> {
         let first_index = self.first_index;
         let mut lookup =

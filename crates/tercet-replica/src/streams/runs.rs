@@ -1,6 +1,7 @@
 //! Which records of each stream some entries hold, in whatever order they come.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use tercet_wal::Entry;
 
@@ -38,6 +39,14 @@ impl Runs {
         }
     }
 
+    /// Adds records of which only the numbers matter.
+    pub(super) fn note_numbers(&mut self, stream: u64, seqs: Range<u64>) {
+        let first = Span { stream, first_seq: seqs.start, count: 0, log_ms: 0, bytes_before: 0 };
+        if !seqs.is_empty() {
+            self.add(Run { first, next_seq: seqs.end, bytes_after: 0 });
+        }
+    }
+
     fn add(&mut self, mut run: Run) {
         let runs = self.0.entry(run.first.stream).or_default();
         // Join the runs that touch this one.
@@ -64,5 +73,13 @@ impl Runs {
     pub(super) fn first_missing(&self, stream: u64, seq: u64) -> u64 {
         let run = self.0.get(&stream).and_then(|runs| runs.range(..=seq).next_back());
         run.map_or(seq, |(_, run)| run.next_seq.max(seq))
+    }
+
+    /// Returns the first consecutive records of `wanted` that no run has.
+    pub(super) fn first_gap(&self, stream: u64, wanted: &Range<u64>) -> Option<Range<u64>> {
+        let start = self.first_missing(stream, wanted.start);
+        let next = self.0.get(&stream).and_then(|runs| runs.range(start..).next());
+        let end = next.map_or(wanted.end, |(first, _)| wanted.end.min(*first));
+        (start < end).then_some(start..end)
     }
 }

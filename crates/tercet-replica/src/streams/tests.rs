@@ -212,7 +212,7 @@ fn run_jobs(index: &mut Index<MemFile>, disk: &mut MemDisk) {
     while let Some(mut job) = index.begin_job(u64::MAX) {
         job.run(disk);
         index.end_job(job).unwrap();
-        index.refresh(2);
+        index.refresh(2, [].into());
     }
 }
 
@@ -277,7 +277,7 @@ fn the_index_finds_what_a_list_has() {
     index.open_files(&mut disk, |_| true);
     let all = |stream| index.lookup(Bounds { stream, seq: 1, ..Bounds::default() }, u64::MAX).run();
     assert!((0..5).any(|stream| all(stream).is_err()));
-    assert_eq!(index.refresh(2), Some(format!("streams/{oldest}")));
+    assert_eq!(index.refresh(2, [].into()), Some(format!("streams/{oldest}")));
     while let Some(gap) = index.gap() {
         index.fill(&entries[usize::try_from(gap.start - 2).unwrap()], place(gap.start), 4000);
         run_jobs(&mut index, &mut disk);

@@ -69,7 +69,9 @@ impl Driver<'_> {
         let is_stalled = is_unwritable || self.desk.metrics.flush_running() > STALLED;
         let unready = if is_stopping {
             Some("this node is shutting down".to_owned())
-        } else if said.level == NO_QUORUM && !refuses_records {
+        } else if said.level == NO_QUORUM
+            && (!refuses_records || self.stalls.unrepairable.is_some())
+        {
             // Full disks leave a node ready: reads and the trim that helps must still reach it.
             Some(said.summary.clone())
         } else if raft.is_some_and(|raft| raft.role() == RoleKind::Quarantined) {

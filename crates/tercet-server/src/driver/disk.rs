@@ -76,7 +76,7 @@ impl Driver<'_> {
     }
 
     /// Waits for the disk before the node stops: `values.log` must have the records that were
-    /// acknowledged.
+    /// acknowledged, and checkpoints let the next start pass an entry that has become corrupt.
     pub(super) fn finish_disk_work(&mut self) -> Result<(), Fatal> {
         if let Some(synced) = self.syncer.wait() {
             self.end_flush(synced)?;
@@ -85,14 +85,18 @@ impl Driver<'_> {
         self.act();
         // A file that is made anew may need minutes. The next start goes on with it.
         let end = Instant::now() + Duration::from_secs(1);
-        while self.job_began.is_some() || self.replica.needs_values() && Instant::now() < end {
-            self.values_due = Some(Instant::now());
-            self.begin_job();
-            if self.job_began.take().is_some() {
-                let completed = self.jobs.wait();
-                self.replica.end_job(self.now(), completed)?;
+        loop {
+            let has_work =
+                self.replica.checkpoint_for_stop(self.now()) || self.replica.needs_values();
+            if has_work && Instant::now() < end {
+                self.values_due = Some(Instant::now());
+                self.begin_job();
             }
+            if self.job_began.take().is_none() {
+                return Ok(());
+            }
+            let completed = self.jobs.wait();
+            self.replica.end_job(self.now(), completed)?;
         }
-        Ok(())
     }
 }

@@ -1,16 +1,20 @@
 //! Notices that a node waits in vain although it has a leader: for the copy of a corrupt entry, for a
 //! commit, or for the entries that a read needs. Heartbeats pass in all these cases.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use tercet_client::explain::no_intact_copy;
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_raft::{Index, Profile, RoleKind};
+use tercet_replica::Name;
 
 use super::Driver;
 
 /// A wait for a commit or for entries is a stall after this time.
 const STALL: Duration = Duration::from_secs(5);
+/// The most streams whose lost records a status names.
+const LOST_STREAMS_MAX: usize = 10;
 
 /// The index that is waited at, and for how long.
 #[derive(Debug, Default)]
@@ -80,6 +84,25 @@ impl Driver<'_> {
         self.replica
             .awaited_by_reads()
             .is_some_and(|index| self.stalls.reads.stalled_at(index).is_some())
+    }
+
+    /// Names the live records in such an entry, with the commands that delete them.
+    pub(super) fn lost_records(&self) -> Vec<String> {
+        let lost =
+            self.stalls.unrepairable.map(|_| self.replica.lost_records()).unwrap_or_default();
+        let describe = |(stream, Range { start, end }): (Name, Range<u64>)| {
+            let last = end - 1;
+            let records = if start == last {
+                format!("record {last}")
+            } else {
+                format!("records {start} to {last}")
+            };
+            format!(
+                "no intact entry holds {records} of {stream}. To delete all up to record {last}: \
+                 tercet trim --stream {stream} --before {end}"
+            )
+        };
+        lost.into_iter().take(LOST_STREAMS_MAX).map(describe).collect()
     }
 
     /// Returns the error for a request that needs an entry of which no intact copy is left.

@@ -106,7 +106,8 @@ impl Driver<'_> {
             problems.push(format!("the disk is stalled: a write has taken {writing} s so far"));
         }
         if status.is_unwritable {
-            let why = "the disk is full to the last byte: this node can neither vote nor trim. Make space there";
+            let why = "the disk is full to the last byte: this node can neither vote nor trim. Make space there; \
+                       values.log may be deleted, because it is made again from the log";
             problems.push(why.to_owned());
         } else if status.refuses_records {
             problems.push(format!(
@@ -122,7 +123,9 @@ impl Driver<'_> {
         } else if self.leads() && !self.replica.full_peers().is_empty() {
             problems.push(format!("{}: the others take the records", self.full_disks()));
         }
-        problems.extend(damage(&raft.faulty, self.stalls.unrepairable.is_some()));
+        let has_no_copy = self.replica.raft().is_some_and(|raft| raft.unrepairable().is_some());
+        problems.extend(damage(&raft.faulty, has_no_copy || self.stalls.unrepairable.is_some()));
+        problems.extend(self.lost_records());
         problems.extend(self.replica.streams_problem());
         if let Some(SlowDisk { usual, latest }) = status.slow_disk {
             problems.push(format!(

@@ -100,6 +100,40 @@ fn a_corrupt_live_record_stays_until_it_is_deleted() {
 }
 
 #[test]
+fn a_corrupt_entry_hides_no_other_records_from_a_new_index() {
+    for (nodes, goes, at) in [(1, "goes", 8), (3, "goes", 19), (1, "default", 1), (1, "default", 8)]
+    {
+        for has_index in [true, false] {
+            eprintln!("{nodes} nodes, record {at} of {goes}, index: {has_index}");
+            let (mut cluster, records) = mixed(nodes, SEGMENT_BYTES, goes);
+            cluster.corrupt(&records[at]);
+            run_ms(&mut cluster.world, SCRUB_MS);
+            for id in cluster.world.node_ids().into_iter().filter(|_| !has_index) {
+                let disk = cluster.world.disk(id);
+                let mut files = disk.list("streams").unwrap();
+                files.retain(|file| file != "catalog");
+                files.iter().for_each(|file| disk.remove(&format!("streams/{file}")).unwrap());
+            }
+            cluster.restart();
+            run_ms(&mut cluster.world, SCRUB_MS);
+            cluster.check("kept", 1);
+            let seq = at as u64 + 1;
+            let is_named = |world: &World| {
+                let lost = |id| world.replica(id).unwrap().lost_records();
+                world.node_ids().into_iter().any(|id| lost(id) == [(name(goes), seq..seq + 1)])
+            };
+            assert!(run_until(&mut cluster.world, 20_000, |world| is_named(world)));
+            assert_eq!(cluster.corrupt_count(), usize::from(nodes), "a live record stays");
+            let trim = vec![on(goes, Action::Trim(TrimTo::Before(seq + 1)))];
+            assert_eq!(cluster.ask(trim), Ok(vec![seq + 1]));
+            run_ms(&mut cluster.world, 20_000);
+            cluster.check(goes, seq + 1);
+            cluster.check_intact("kept", 1);
+        }
+    }
+}
+
+#[test]
 fn retention_passes_a_corrupt_record_in_a_plain_log() {
     let retention = Retention { age: Some(Duration::from_secs(100)), ..Retention::default() };
     let mut cluster = Cluster::new(WorldConfig { nodes: 1, retention, ..config(31) });

@@ -190,10 +190,16 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
         ));
     }
     if !losses.is_empty() {
-        lines.push(
-            "- OLD records are gone, too, because this node was still receiving their copies. Another \
-             directory or a backup may have them:".to_owned(),
-        );
+        let why = match damage {
+            Some(_) => {
+                "cleaning has moved them behind the damage. If the cluster still starts, it loses less \
+                 by the deletions that tercet explain names"
+            }
+            None => "this node was still receiving their copies",
+        };
+        lines.push(format!(
+            "- OLD records are gone, too, because {why}. Another directory or a backup may have them:"
+        ));
     }
     lines.extend(losses.iter().map(|StreamLoss { stream, had, kept }| {
         format!(

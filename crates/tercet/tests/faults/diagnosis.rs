@@ -50,6 +50,32 @@ fn probes_fail_while_the_driver_is_stuck() {
     });
 }
 
+/// A clean stop stores checkpoints, so the next start passes an entry that has become corrupt.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_corrupt_record_is_named_with_its_deletion() {
+    on_nodes("a_corrupt_record_is_named_with_its_deletion", (1, 0), &[], |cluster, _| {
+        cluster.start_all()?;
+        cluster.await_leader()?;
+        let (node, corrupt) = (at(cluster, &[1]), "x".repeat(100));
+        for (stream, value) in [("a", "first"), ("a", &corrupt), ("a", "last"), ("b", "other")] {
+            says(&format!("submit --stream {stream} {value} {node}"), 0, "")?;
+        }
+        cluster.stop(1)?;
+        let path = cluster.data(1).join("wal/00000001.seg");
+        let found = std::fs::read(&path)?.windows(100).position(|it| it == corrupt.as_bytes());
+        let offset = found.context("the record is there")? as u64;
+        std::fs::File::options().write(true).open(path)?.write_all_at(b"y", offset)?;
+        cluster.start_all()?;
+        let deletion = "trim --stream a --before 3";
+        soon(|| says(&format!("explain {node}"), 3, deletion))?;
+        says(&format!("{deletion} {node}"), 0, "")?;
+        soon(|| says(&format!("explain {node}"), 0, "healthy"))?;
+        says(&format!("read --stream a {node}"), 0, "last")?;
+        says(&format!("read --stream b {node}"), 0, "other").map(drop)
+    });
+}
+
 /// The last record is torn on a majority, and the other node lacks it.
 #[test]
 #[ignore = "run by cargo xtask test"]

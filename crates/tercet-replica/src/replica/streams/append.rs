@@ -202,18 +202,22 @@ impl<D: Disk> Log<D> {
     /// Returns the first batch that reaches the bounds, among those that the catalog has seen. The outer
     /// `None` means that this node cannot know it now.
     pub(in crate::replica) fn find_applied(&self, bounds: Bounds) -> Option<Option<Span>> {
-        let plain = self.find_plain(bounds)?;
-        let rows = self.streams()?.index.lookup(bounds, 1).run().ok()?;
-        Some(earliest(plain, rows.first().map(|row| row.span)))
+        let (plain, index) = (self.search_plain(bounds)?, &self.streams()?.index);
+        let found =
+            earliest(plain, index.lookup(bounds, 1).run().ok()?.first().map(|row| row.span));
+        // An entry without rows may hold an earlier batch, unless this one has the first wanted record.
+        let is_first = index.is_complete() || found.is_some_and(|it| it.first_seq <= bounds.seq);
+        is_first.then_some(found)
     }
 
     /// Does the same among the plain entries, which the index lacks. It also checks that the index can
     /// answer for the others.
     pub(super) fn find_plain(&self, bounds: Bounds) -> Option<Option<Span>> {
+        self.streams()?.index.is_complete().then(|| self.search_plain(bounds))?
+    }
+
+    fn search_plain(&self, bounds: Bounds) -> Option<Option<Span>> {
         let catalog = self.complete_catalog().ok()??;
-        if self.streams()?.index.gap().is_some() {
-            return None;
-        }
         let (mut low, mut high, mut found) = (self.wal.first_index(), catalog.since + 1, None);
         while bounds.stream == DEFAULT_ID && low < high {
             let middle = low + (high - low) / 2;

@@ -111,8 +111,9 @@ impl<F: DiskFile> Streams<F> {
         })
     }
 
-    fn refresh(&mut self, first_index: u64) -> Option<String> {
-        self.index.refresh(first_index.max(self.catalog.since + 1))
+    fn refresh<D: Disk>(&mut self, first_index: u64, wal: &Wal<D>) -> Option<String> {
+        let corrupt = wal.faulty().map(|(index, _)| index).collect();
+        self.index.refresh(first_index.max(self.catalog.since + 1), corrupt)
     }
 }
 
@@ -213,7 +214,7 @@ impl<D: Disk> Log<D> {
         let catalog = load_checkpoint(disk, self.incarnation).filter(is_newer).unwrap_or(oldest);
         let mut streams = Streams::new(self.incarnation, catalog);
         streams.index.open_files(disk, |label| has(label.term, label.entries.end - 1));
-        streams.refresh(self.wal.first_index());
+        streams.refresh(self.wal.first_index(), &self.wal);
         self.streams = Some(streams);
     }
 
@@ -244,7 +245,7 @@ impl<D: Disk> Log<D> {
             }
         }
         if let Some(streams) = self.streams.as_mut().filter(|_| IS_BUILT) {
-            streams.refresh(to.index.0 + 1);
+            streams.refresh(to.index.0 + 1, &self.wal);
         }
     }
 
@@ -279,9 +280,10 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Requests checkpoints after a deletion, and when an entry is corrupt. A start must read the entries
-    /// after the checkpoints, so a corrupt one among them would stop it though its records are deleted.
-    fn checkpoint_early(&mut self, now: Time) {
+    /// Requests checkpoints after a deletion, when an entry is corrupt, and before a stop. A start must read
+    /// the entries after the checkpoints, so a corrupt one among them would stop it though its records are
+    /// deleted.
+    fn checkpoint_early(&mut self, now: Time, is_stopping: bool) {
         let Some(Streams { catalog, index, zones, early, .. }) = self.streams.as_deref_mut() else {
             return;
         };
@@ -289,13 +291,14 @@ impl<D: Disk> Log<D> {
             return;
         }
         let uncovered = early.index + 1..=catalog.index();
-        let has_corrupt = self.wal.faulty().any(|(index, _)| uncovered.contains(&index));
-        if !has_corrupt && now < early.check_at {
+        let is_urgent = is_stopping && !uncovered.is_empty()
+            || self.wal.faulty().any(|(index, _)| uncovered.contains(&index));
+        if !is_urgent && now < early.check_at {
             return;
         }
         early.check_at = now.after(DELETION_INTERVALS.0);
         let deletions = deletions(catalog);
-        if (has_corrupt || deletions != early.deletions) && !self.space.is_full() {
+        if (is_urgent || deletions != early.deletions) && !self.space.is_full() {
             let check_at = now.after(DELETION_INTERVALS.1);
             *early = EarlyCheckpoint { index: catalog.index(), deletions, check_at };
             zones.get_mut().prune(catalog);
@@ -467,9 +470,22 @@ impl<D: Disk> Replica<D> {
         }
         let left = streams.index.gap().map_or(0, |gap| streams.catalog.index() + 1 - gap.start);
         let left = left + log.applied.saturating_sub(streams.catalog.index() + 8 * SLICE.1);
+        if let Some(index) = streams.index.skipped().first().filter(|_| left == 0) {
+            return Some(format!("the index of the streams lacks the corrupt entry {index}"));
+        }
         (left > 0).then(|| {
             let does = if log.wal.last_index() < streams.catalog.index() { "receiving" } else { "indexing" };
             format!("this node is {does} its streams, and has up to {left} entries left: read at another one")
+        })
+    }
+
+    /// Requests the checkpoints for a clean stop. Returns whether a job still has to store one.
+    pub fn checkpoint_for_stop(&mut self, now: Time) -> bool {
+        let Phase::Running(log) = &mut self.phase else { return false };
+        log.checkpoint_early(now, true);
+        log.streams().is_some_and(|streams| {
+            streams.index.has_unstored()
+                || log.requests.needs_checkpoint(log.applied, self.config.wal.segment_bytes)
         })
     }
 
@@ -477,12 +493,12 @@ impl<D: Disk> Replica<D> {
     pub(super) fn tick_streams(&mut self, now: Time) -> Result<(), Fatal> {
         let Phase::Running(log) = &mut self.phase else { return Ok(()) };
         let Some(streams) = log.streams.as_mut().filter(|_| IS_BUILT) else { return Ok(()) };
-        if let Some(name) = streams.refresh(log.wal.first_index()) {
+        if let Some(name) = streams.refresh(log.wal.first_index(), &log.wal) {
             self.effects.push_back(Effect::warning(format!(
                 "{name} is corrupt: it is made again from the log"
             )));
         }
-        log.checkpoint_early(now);
+        log.checkpoint_early(now, false);
         let is_ready = log.prepare_tip();
         // A catalog has seen only committed entries.
         if let Some(pos) =

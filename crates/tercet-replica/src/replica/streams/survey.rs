@@ -2,6 +2,7 @@
 //! entry. `clean.rs` acts on the result.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use tercet_raft::Time;
@@ -11,6 +12,7 @@ use crate::replica::{Log, Replica};
 use crate::streams::catalog::Catalog;
 use crate::streams::census::{Census, Tally};
 use crate::streams::index_file::Corrupt;
+use crate::streams::operation::Name;
 
 /// The pause after a census is this many times its duration, and [`PAUSE_MIN`] at least.
 const PAUSE_TIMES: u32 = 10;
@@ -67,6 +69,27 @@ impl<D: Disk> Replica<D> {
         self.log()
             .is_some_and(|log| log.requests.is_complete() && log.dead_corrupt().contains(&index))
     }
+
+    /// Returns the first live records of each stream of which this leader finds no intact copy.
+    pub fn lost_records(&self) -> Vec<(Name, Range<u64>)> {
+        let Some(log) = self.log().filter(|log| log.raft.finds_no_copy()) else {
+            return Vec::new();
+        };
+        let Some(catalog) = log.catalog() else {
+            let applied = log.wal.faulty().filter(|(index, _)| *index <= log.applied);
+            let headers = applied.filter_map(|(index, _)| log.wal.header(index).ok());
+            let mut records = headers.map(|header| header.first_seq..header.next_seq());
+            let first = records.find(|seqs| !seqs.is_empty());
+            return first.map(|seqs| (Name::default_stream(), seqs)).into_iter().collect();
+        };
+        // The records may have been deleted since the census.
+        let still_live = |(id, lost): (&u64, &Range<u64>)| {
+            let stream = catalog.get(*id)?;
+            let first = lost.start.max(stream.extent.cut.first_seq);
+            (first < lost.end).then(|| (stream.name.clone(), first..lost.end))
+        };
+        log.survey().into_iter().flat_map(|it| &it.tally.lost).filter_map(still_live).collect()
+    }
 }
 
 impl<D: Disk> Log<D> {
@@ -88,8 +111,11 @@ impl<D: Disk> Log<D> {
         let basis =
             Some((catalog.index(), corrupt)).filter(|new| survey.basis.as_ref() != Some(new))?;
         let from = self.wal.first_index().max(catalog.cleaned + 1);
-        let tally = self.tally_plain(catalog, from, basis.1.clone());
-        let census = Box::new(Census::new(catalog, &streams.index, from, tally));
+        let plain = (
+            self.tally_plain(catalog, from, basis.1.clone()),
+            self.intact_plain(from..catalog.since),
+        );
+        let census = Box::new(Census::new(catalog, &streams.index, from, basis.1.clone(), plain));
         let survey = &mut self.streams.as_mut()?.leading.as_mut()?.survey;
         (survey.basis, survey.begin_at) = (Some(basis), None);
         survey.job = Some(CensusJob { census, begun_at: now, result: Ok(None) });
@@ -114,6 +140,18 @@ impl<D: Disk> Log<D> {
             tally.plain_stored = self.wal.bytes() - last.map_or(0, |last| last.bytes_after);
         }
         tally
+    }
+
+    /// Returns the records that the intact ones of these plain entries hold.
+    fn intact_plain(&self, entries: Range<u64>) -> Vec<Range<u64>> {
+        let first_seq = |index| Some(self.wal.header(index).ok()?.first_seq);
+        let corrupt = self.wal.faulty().map(|(index, _)| index).filter(|it| entries.contains(it));
+        let mut start = entries.start;
+        let run_before = |end: u64| {
+            let start = std::mem::replace(&mut start, end + 1);
+            (start < end).then(|| Some(first_seq(start)?..first_seq(end)?))?
+        };
+        corrupt.chain([entries.end]).filter_map(run_before).collect()
     }
 
     /// Returns the corrupt entries that hold nothing live, up to the first one that may.
