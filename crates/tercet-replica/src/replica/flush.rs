@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tercet_raft::{Input, Profile, Time};
-use tercet_wal::{CompletedWrite, Disk, PendingWrite, Written};
+use tercet_wal::{CompletedWrite, Disk, PendingWrite, Room, Written};
 
 use super::{Incoming, Log, Phase, Replica};
 use crate::error::{Fatal, fatal};
@@ -93,7 +93,13 @@ impl<D: Disk> Replica<D> {
                 log.values.make_room_for_trim();
                 Ok(())
             }
-            Written::Files => Ok(()),
+            Written::Files => {
+                // A burst of new segments could use up the reserve between two regular checks.
+                if log.wal.room(&self.disk) == Room::Full {
+                    log.check_free_space(&self.disk, &mut self.effects);
+                }
+                Ok(())
+            }
         }
     }
 

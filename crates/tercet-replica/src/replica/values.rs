@@ -25,6 +25,8 @@ const VALUES_WRITE_BYTES: u64 = 2 << 20;
 /// The size of a slice while the file is compared with the log, in bytes. After a start there may
 /// be much to compare, and new lines have to wait during a slice.
 const CONFIRM_SLICE_BYTES: u64 = 1 << 20;
+/// From this size on, a write first checks that it leaves the log enough free space.
+const LARGE_WRITE_BYTES: u64 = 64 << 10;
 
 impl<D: Disk> Replica<D> {
     /// Returns whether `values.log` has work for [`Self::begin_job`].
@@ -256,6 +258,7 @@ impl<D: Disk> ValuesWriter<D> {
             copies,
             rebuilds,
             parts,
+            free_bytes_min: wal.reserve_bytes() / 2 + wal.staged_bytes() as u64,
             kept: None,
             notices: VecDeque::new(),
             failure: None,
@@ -317,6 +320,8 @@ pub(super) struct ValuesJob<F> {
     copies: Vec<StreamRecord>,
     /// The next entries, in order.
     parts: Vec<Result<StoredEntries<F>, WalError>>,
+    /// The free space that the log needs for its next entries, and for a trim.
+    free_bytes_min: u64,
     /// The files that are kept, if this job has added one.
     kept: Option<Vec<String>>,
     notices: VecDeque<Effect>,
@@ -355,7 +360,13 @@ impl<F: DiskFile> ValuesJob<F> {
         self.file.flush().map_err(ValuesFailure::File)?;
         for part in std::mem::take(&mut self.parts) {
             let part = part.map_err(ValuesFailure::Log)?;
-            let (count, _) = part.size();
+            let (count, bytes) = part.size();
+            let lacks_space =
+                || disk.free_bytes().is_ok_and(|free| free < self.free_bytes_min + bytes);
+            if bytes >= LARGE_WRITE_BYTES && !self.file.is_unconfirmed() && lacks_space() {
+                let why = "the remaining space is reserved for the log";
+                return Err(ValuesFailure::File(io::Error::new(io::ErrorKind::StorageFull, why)));
+            }
             let entries = part.read().map_err(ValuesFailure::Log)?;
             for entry in &entries {
                 check_known(entry).map_err(ValuesFailure::Unsupported)?;

@@ -42,6 +42,30 @@ impl Cluster {
     }
 }
 
+/// The requests arrive faster than the node checks its free space, and `values.log` doubles them.
+#[test]
+fn a_burst_leaves_space_for_the_trim() {
+    for spare_kib in (0..1_500).step_by(100) {
+        let mut cluster = Cluster::new(WorldConfig { nodes: 1, ..config(25) });
+        cluster.write("default", 20, LARGE);
+        cluster.limit_disks(spare_kib << 10);
+        let value = Bytes::from("x".repeat(4 * LARGE));
+        for key in 0..200 {
+            let submit = World::request(((1 << 64) + key as u128).into(), vec![value.clone()]);
+            cluster.world.submit_all(node(1), vec![submit]);
+            run_ms(&mut cluster.world, u64::from(key % 4 == 0));
+        }
+        run_ms(&mut cluster.world, 1_000);
+        let replica = cluster.world.replica(node(1)).unwrap();
+        assert!(!replica.status().is_unwritable, "{spare_kib} KiB");
+        cluster
+            .send(&World::request(RequestId::Trim { before: replica.next_seq() }, Vec::new()))
+            .unwrap();
+        cluster.settle();
+        cluster.write("default", 1, LARGE);
+    }
+}
+
 #[test]
 fn the_advised_deletion_is_enough_beside_small_records() {
     for nodes in [1, 3] {
