@@ -176,6 +176,19 @@ impl<W, M> Coordinator<W, M> {
         }
     }
 
+    /// Returns the value that a member has joined with, as [`Joiner::memory`].
+    pub fn memory_of(&self, of: &Membership) -> Option<&M> {
+        Some(&self.groups.get(&of.group)?.members.get(&of.member.id)?.joiner.memory)
+    }
+
+    /// Makes all members of a generation join again, unless it has ended.
+    pub fn rebalance(&mut self, now: Instant, of: &Membership) {
+        let group = self.groups.get_mut(&of.group);
+        if let Some(group) = group.filter(|group| group.generation == of.generation) {
+            group.rebalance(now, &mut self.responses);
+        }
+    }
+
     /// Removes a member. A static one may be named by its instance alone.
     pub fn leave(&mut self, now: Instant, name: &str, member: &MemberId) -> Code {
         let Some(group) = self.groups.get_mut(name) else { return Code::UnknownMemberId };

@@ -152,6 +152,15 @@ fn clients_work_with_their_defaults() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn a_group_skips_nothing_in_a_topic_that_is_created_again() {
+    let name = "a_group_skips_nothing_in_a_topic_that_is_created_again";
+    if has_clients(name) {
+        on_three(name, 1, |cluster, _| Target::start(cluster)?.run(&["recreated.py"]));
+    }
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn the_command_line_knows_partitions() {
     let name = "the_command_line_knows_partitions";
     if !has_clients(name) {

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::{Client, Port, distinct, topic_name};
 use crate::api::rights;
 use crate::budget::{Budget, Reservation};
-use crate::node::NodeHandle;
+use crate::node::{NodeHandle, Query};
 use crate::operations::name_of;
 use crate::security::{Right, Scope};
 
@@ -29,7 +29,16 @@ const TICK: Duration = Duration::from_millis(50);
 /// The most bytes of a client's own name that are kept.
 const CLIENT_ID_BYTES: usize = 128;
 
-type Coordinator = tercet_kafka::Coordinator<oneshot::Sender<Response>, Reservation>;
+type Coordinator = tercet_kafka::Coordinator<oneshot::Sender<Response>, Held>;
+
+/// The data that is kept with a member, or with the assignments of a group.
+#[derive(Debug)]
+pub(super) struct Held {
+    _memory: Reservation,
+    /// The ids that the streams of a member's topics had when it joined. Its offsets belong to these, and
+    /// not to later streams with the same names.
+    pub(super) stream_ids: BTreeMap<Name, u64>,
+}
 
 #[derive(Debug)]
 pub(super) struct Groups {
@@ -112,8 +121,10 @@ impl Client {
         })
     }
 
-    fn take_memory(&self, bytes: usize) -> Result<Reservation, Code> {
-        self.port.groups.memory.share_of(&self.principal.name).take(bytes).map_err(|_| {
+    fn hold(&self, bytes: usize, stream_ids: BTreeMap<Name, u64>) -> Result<Held, Code> {
+        let names: usize = stream_ids.keys().map(|name| ELEMENT_BYTES + name.as_str().len()).sum();
+        let memory = self.port.groups.memory.share_of(&self.principal.name).take(bytes + names);
+        memory.map(|memory| Held { _memory: memory, stream_ids }).map_err(|_| {
             self.log(
                 &"the members of consumer groups fill their memory, or this client's share of it",
             );
@@ -121,14 +132,26 @@ impl Client {
         })
     }
 
+    /// Checks that the client may read these topics, and returns the ids of their streams.
+    async fn stream_ids(&self, topics: Vec<String>) -> Result<BTreeMap<Name, u64>, Code> {
+        self.check_topics(topics.iter().cloned())?;
+        let names = distinct(topics).iter().filter_map(|topic| topic_name(topic).ok()).collect();
+        let streams = self.describe(Query::Named { names, with_partitions: true }).await;
+        Ok(streams
+            .map_err(|_| Code::NotCoordinator)?
+            .into_iter()
+            .map(|it| (it.name, it.id))
+            .collect())
+    }
+
     pub(super) async fn join(&self, client_id: &str, request: Join) -> Response {
         let (waiter, response) = oneshot::channel();
-        let joined = self.check_topics(request.topics().into_iter()).and_then(|()| {
+        let joined = self.stream_ids(request.topics()).await.and_then(|stream_ids| {
             let Join { group, member, protocol_type, protocols, .. } = &request;
             let texts = member.id.len()
                 + member.instance.as_ref().map_or(0, String::len)
                 + protocol_type.len();
-            let memory = self.take_memory(MEMBER_BYTES + texts + size_of_all(protocols))?;
+            let memory = self.hold(MEMBER_BYTES + texts + size_of_all(protocols), stream_ids)?;
             let client_id = client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES)].to_owned();
             let (new_id, group) =
                 (format!("{client_id}-{:032x}", crate::random_u128()), group.clone());
@@ -149,8 +172,9 @@ impl Client {
     ) -> Response {
         let (waiter, response) = oneshot::channel();
         // Clients do not expect another code here that they could retry after.
-        let memory =
-            self.take_memory(size_of_all(&assignments)).map_err(|_| Code::CoordinatorNotAvailable);
+        let memory = self
+            .hold(size_of_all(&assignments), BTreeMap::new())
+            .map_err(|_| Code::CoordinatorNotAvailable);
         let synced = memory.and_then(|memory| {
             let sync = |groups: &mut Coordinator, _| {
                 groups.sync(Instant::now(), of, (assignments, memory), waiter);

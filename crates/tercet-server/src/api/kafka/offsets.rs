@@ -53,11 +53,16 @@ impl Client {
         while !left.is_empty() {
             let operations = left[..left.len().min(OPERATIONS_MAX)].to_vec();
             let (count, request) = (operations.len(), Some(RequestId::Unlisted(Unlisted::Unnamed)));
-            let proposal = Proposal { operations, request, ..Proposal::empty(deadline) };
+            let mut proposal = Proposal { operations, request, ..Proposal::empty(deadline) };
             // The lock orders this before each commit of the next generation, and the fence ties it to the term
             // in which the member was known.
             let submitted = self.port.groups.with(self.node(), |groups, term| {
                 groups.check_commit(Instant::now(), of)?;
+                if let Some(member) = groups.memory_of(of) {
+                    for operation in &mut proposal.operations {
+                        operation.stream_id = member.stream_ids.get(&operation.stream).copied();
+                    }
+                }
                 Ok(self.submit_fenced(proposal, &Fence::in_term(term), &Arc::default()))
             });
             let (stream, code) = match submitted.flatten() {
@@ -69,12 +74,21 @@ impl Client {
                     Err(error) => {
                         if matches!(
                             error.reason,
-                            Reason::TooMany | Reason::Future | Reason::UpgradeNeeded
+                            Reason::TooMany
+                                | Reason::Future
+                                | Reason::Recreated
+                                | Reason::UpgradeNeeded
                         ) {
                             self.log(&format_args!(
                                 "a commit of the group {}: {}",
                                 of.group, error.message
                             ));
+                        }
+                        if error.reason == Reason::Recreated {
+                            // The members then fetch their offsets again, and find none.
+                            let _ = self.port.groups.with(self.node(), |groups, _| {
+                                groups.rebalance(Instant::now(), of)
+                            });
                         }
                         (error.stream().map(str::to_owned), group_code(&refusal_of(error)))
                     }
