@@ -14,6 +14,10 @@
 //! memory while it waits for more, so one at a time gets the *overdraft*: the right to exceed the limit.
 //! Small reservations never queue, and have an eighth of the limit whatever the large ones hold.
 //!
+//! Slow clients can keep their memory for minutes. While the queue is stalled, a waiter may *overtake* it if
+//! it leaves as much free as it takes. Those that have overtaken hold at most a quarter, so they cannot keep
+//! it stalled.
+//!
 //! A client with a name gets at most half of the room that the others leave. So it cannot use up the
 //! budget, and nobody has to configure a quota.
 
@@ -33,6 +37,8 @@ pub(crate) const SMALL_BYTES: usize = 128 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The pause between two attempts of those who wait outside of the queue.
 const PAUSE: Duration = Duration::from_millis(10);
+/// The queue is stalled if it has admitted nobody for this long.
+const STALL: Duration = Duration::from_millis(100);
 
 /// The bytes that clients use, and their limit. Clones share the count.
 #[derive(Clone, Debug)]
@@ -49,7 +55,11 @@ struct Total {
     large: AtomicU64,
     bytes_max: u64,
     queue: Mutex<VecDeque<Waiter>>,
+    /// The number of waiters that the queue has admitted.
+    admitted_count: AtomicU64,
     overdraft: Arc<Semaphore>,
+    /// The room for those that overtake the queue, with a permit for each KiB.
+    overtaking: Arc<Semaphore>,
     /// The parts of all clients that have made a request since the start.
     shares: Mutex<BTreeMap<ClientName, Arc<AtomicU64>>>,
 }
@@ -75,7 +85,9 @@ impl Budget {
             large: 0.into(),
             bytes_max: bytes_max as u64,
             queue: Mutex::default(),
+            admitted_count: 0.into(),
             overdraft: Semaphore::new(1).into(),
+            overtaking: Semaphore::new((bytes_max / 4) >> 10).into(),
             shares: Mutex::default(),
         };
         Self { all: Arc::new(all), own: None }
@@ -92,7 +104,7 @@ impl Budget {
 
     /// Returns a reservation of no bytes.
     pub(crate) fn nothing(&self) -> Reservation {
-        Reservation { budget: self.clone(), bytes: 0, overdraft: None }
+        Reservation { budget: self.clone(), bytes: 0, overdraft: None, _overtaking: None }
     }
 
     /// Reserves room for a caller that cannot wait.
@@ -117,13 +129,37 @@ impl Budget {
         let mut taken = self.nothing();
         while !taken.resize_in_turn(bytes) {
             if bytes > SMALL_BYTES {
-                let (grant, granted) = oneshot::channel();
-                self.enqueue(Waiter { own: self.own.clone(), bytes: bytes as u64, grant });
-                return granted.await.expect("a waiter leaves the queue with its memory");
+                return Box::pin(self.wait_in_queue(bytes)).await;
             }
             tokio::time::sleep(PAUSE).await;
         }
         taken
+    }
+
+    async fn wait_in_queue(&self, bytes: usize) -> Reservation {
+        let (grant, mut granted) = oneshot::channel();
+        self.enqueue(Waiter { own: self.own.clone(), bytes: bytes as u64, grant });
+        loop {
+            let admitted_count = self.all.admitted_count.load(Relaxed);
+            if let Ok(taken) = tokio::time::timeout(STALL, &mut granted).await {
+                return taken.expect("a waiter leaves the queue with its memory");
+            }
+            if self.all.admitted_count.load(Relaxed) == admitted_count
+                && let Some(taken) = self.overtake(bytes)
+            {
+                drop(granted);
+                self.queue().retain(|waiter| !waiter.grant.is_closed());
+                return taken;
+            }
+        }
+    }
+
+    fn overtake(&self, bytes: usize) -> Option<Reservation> {
+        let permits = u32::try_from(bytes >> 10).ok()?;
+        let permit = Arc::clone(&self.all.overtaking).try_acquire_many_owned(permits).ok()?;
+        let mut taken = self.nothing();
+        taken._overtaking = Some(permit);
+        taken.change(bytes, |it, bytes, _| it.budget.fits(0, 2 * bytes)).then_some(taken)
     }
 
     fn enqueue(&self, waiter: Waiter) {
@@ -152,7 +188,8 @@ impl Budget {
             let budget = Self { all: Arc::clone(&self.all), own: own.clone() };
             if budget.admits(0, bytes) {
                 budget.count(0, bytes);
-                let taken = Reservation { budget, bytes, overdraft: None };
+                self.all.admitted_count.fetch_add(1, Relaxed);
+                let taken = Reservation { budget, bytes, overdraft: None, _overtaking: None };
                 granted.push((queue.remove(at).expect("it was found").grant, taken));
             } else if budget.leaves_headroom(0, bytes) {
                 at_share.push(client);
@@ -212,6 +249,7 @@ pub(crate) struct Reservation {
     budget: Budget,
     bytes: u64,
     overdraft: Option<OwnedSemaphorePermit>,
+    _overtaking: Option<OwnedSemaphorePermit>,
 }
 
 impl Reservation {
@@ -224,7 +262,7 @@ impl Reservation {
     /// # Errors
     /// `OVERLOADED` if there is no room for more. The reservation then keeps its size.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), ApiError> {
-        let may_grow = |Self { budget, bytes: before, overdraft }: &Self, bytes, _| {
+        let may_grow = |Self { budget, bytes: before, overdraft, .. }: &Self, bytes, _| {
             overdraft.is_some() || budget.fits(*before, bytes) || budget.all.taken.get() == *before
         };
         if self.change(bytes, may_grow) { Ok(()) } else { Err(no_room()) }
@@ -388,8 +426,8 @@ mod tests {
         assert_eq!(budget.all.taken.get(), 0);
     }
 
-    #[test]
-    fn waiters_are_served_in_order_without_being_polled() {
+    #[tokio::test]
+    async fn waiters_are_served_in_order_without_being_polled() {
         let budget = usual();
         let (_slow_reader, first) = (budget.take(MIB).unwrap(), budget.take(30 * MIB).unwrap());
         let [gone, huge, later] = [40, 100, 1].map(|mib| waiting(budget.reserve(mib * MIB)));
@@ -402,8 +440,8 @@ mod tests {
         assert_eq!((budget.all.taken.get(), budget.all.large.load(Relaxed)), (1 << 20, 1 << 20));
     }
 
-    #[test]
-    fn a_client_that_waits_for_its_share_delays_only_itself() {
+    #[tokio::test]
+    async fn a_client_that_waits_for_its_share_delays_only_itself() {
         let budget = usual();
         let [a, b] = ["a", "b"].map(|name| budget.share_of(&name.parse().unwrap()));
         let held = a.take(28 * MIB).unwrap();
@@ -411,6 +449,20 @@ mod tests {
         assert!(b.reserve(8 * MIB).now_or_never().is_some());
         drop(held);
         assert!(waits.into_iter().all(|wait| wait.now_or_never().is_some()));
+    }
+
+    #[tokio::test]
+    async fn slow_clients_do_not_lock_out_smaller_requests() {
+        let budget = usual();
+        let slow = budget.take(47 * MIB).unwrap();
+        let large = waiting(budget.reserve(20 * MIB));
+        let mut overtakers = vec![budget.reserve(8 * MIB).await, budget.reserve(4 * MIB).await];
+        assert!(budget.overtake(3 * MIB).is_none(), "it would take most of the rest");
+        overtakers.push(budget.reserve(MIB / 4).await);
+        assert_eq!(budget.queue().len(), 1);
+        drop(slow);
+        let _large = large.now_or_never().expect("the overtakers do not delay it");
+        assert!(budget.overtake(4 * MIB).is_none(), "they would hold more than a quarter");
     }
 
     #[test]

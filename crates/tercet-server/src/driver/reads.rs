@@ -8,12 +8,13 @@ use tokio::sync::oneshot;
 
 use super::{Driver, read_error};
 use crate::api::admin::EntriesPage;
-use crate::budget::SMALL_BYTES;
 use crate::node::{DescribeReply, Page, Query, Range, ReadReply};
 
 /// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
 /// are likely to be in the page cache, and reading them takes no longer than handing the read over.
 const READ_BESIDE_BYTES: u64 = 64 << 10;
+/// A read whose next entries have more than this many bytes will probably fill its page.
+const LONG_READ_BYTES: usize = 512 << 10;
 
 /// The receiver of the answer to a read barrier.
 #[derive(Debug)]
@@ -133,7 +134,7 @@ impl Driver<'_> {
                 Ok(FoundRecords::OnDisk(unread)) if unread.bytes() >= READ_BESIDE_BYTES => {
                     // A long read reserves its whole page, so that it is seldom dropped half done.
                     let step = usize::try_from(unread.entry_bytes()).expect("it fits into memory");
-                    let bytes = step + if step > SMALL_BYTES { held.max(page) } else { held };
+                    let bytes = step + if step > LONG_READ_BYTES { held.max(page) } else { held };
                     if !reply.is_closed()
                         && let Some(reply) = reply.reserve(bytes)
                     {
