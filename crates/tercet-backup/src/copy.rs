@@ -22,7 +22,7 @@ use crate::fetch::{Loaded, load};
 use crate::file::{BackupFile, History, split_entries};
 use crate::reader::replay_end;
 use crate::source::Source;
-use crate::store::{self, Listing, Store, end_name, file_name, write};
+use crate::store::{self, Fetched, Listing, Store, end_name, file_name, retry, write};
 
 /// A file is written when it has this many bytes of entries, or when the log has no more.
 const FILE_BYTES: usize = 8 << 20;
@@ -271,6 +271,7 @@ impl Copier {
         report(Event::Progress(done - self.begun_after, all - self.begun_after));
         if caught_up {
             self.flush().await?;
+            self.check_first_file().await?;
             self.mark_end().await?;
             report(Event::CaughtUp(self.copied.clone()));
         } else if self.entry_bytes >= FILE_BYTES {
@@ -389,6 +390,20 @@ impl Copier {
         let written = writer.await.expect("writing does not panic");
         self.writing = None;
         written.map(|()| self.unwritten = None)
+    }
+
+    /// Notices a deletion while the log is followed. A job that expires files takes the oldest one first.
+    async fn check_first_file(&self) -> Result<(), Error> {
+        let (store, name) = (&*self.store, file_name(1));
+        if self.marked.is_some()
+            && retry(store, || store.get(name.clone(), 0)).await? == Fetched::Missing
+        {
+            return Err(Error::Corrupt(format!(
+                "{}: the file was deleted. Nothing after it could be restored: back up into a new directory",
+                store.path(&name)
+            )));
+        }
+        Ok(())
     }
 
     async fn mark_end(&mut self) -> Result<(), Error> {

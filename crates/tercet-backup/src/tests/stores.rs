@@ -133,6 +133,18 @@ fn a_copier_keeps_its_file_through_a_long_outage() {
 }
 
 #[test]
+fn a_copier_reports_no_success_after_its_files_were_deleted() {
+    let store = Arc::new(Flaky::default());
+    runtime().block_on(async {
+        let mut copier = Copier::with_store(store.clone()).await.unwrap();
+        copier.take(message(7, &[entry(1, "x")]), &mut drop).await.unwrap();
+        store.files.lock().unwrap().remove(&file_name(1));
+        let failed = copier.take(message(7, &[entry(1, "x")]), &mut drop).await;
+        assert!(matches!(failed, Err(Error::Corrupt(_))), "{failed:?}");
+    });
+}
+
+#[test]
 fn a_listing_may_miss_what_a_copier_writes_meanwhile() {
     let store = Arc::new(Flaky::default());
     fill(store.clone(), &["x"; 5]).unwrap();

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use serde_json::json;
+use tercet_backup::Contents;
 use tercet_replica::EntryEffects;
 use tercet_text::show_time;
 
@@ -21,14 +22,19 @@ pub(super) fn run(location: &Path, all: bool, json: bool) -> anyhow::Result<u8> 
         print(entry.header.index, effects, json)
             .map_or_else(ControlFlow::Break, ControlFlow::Continue)
     });
-    let entries = match listed.map_err(failure)? {
-        ControlFlow::Continue(contents) => contents.entries,
+    let Contents { entries, gaps, jumps, .. } = match listed.map_err(failure)? {
+        ControlFlow::Continue(contents) => contents,
         ControlFlow::Break(error) => return Err(error.into()),
     };
     let which =
         if all { "" } else { " Without --entries, only those that can remove records are listed." };
+    let but = if gaps.is_empty() && jumps.is_empty() {
+        ""
+    } else {
+        ", without some that were trimmed before they were copied (see `tercet verify`)"
+    };
     output::note(&format!(
-        "The backup has the entries {} to {}.{which} To undo an entry and all later ones, give the number \
+        "The backup has the entries {} to {}{but}.{which} To undo an entry and all later ones, give the number \
          before it to `tercet restore --until-entry`.",
         entries.start,
         entries.end - 1
