@@ -11,6 +11,7 @@ use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
     Action, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, Operation, Retention, TrimTo,
 };
+use tercet_text::suspect_age_millis;
 
 /// What the smallest append adds to the size of a stream: one record without a value.
 const APPEND_BYTES_MIN: u64 = 313;
@@ -223,6 +224,25 @@ pub(crate) fn check_size_limit(bytes: Option<u64>) -> Result<(), String> {
         "a limit of {bytes} bytes would delete all records, and refuse every append (the smallest takes \
          {APPEND_BYTES_MIN} bytes): give a larger size, or empty the stream with a trim"
     ))
+}
+
+/// Returns the warnings for limits and ages that arrived as bare numbers, and probably have another unit.
+pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
+    let (age, bytes) = match action {
+        Action::Create(limits)
+        | Action::Configure(limits)
+        | Action::Partition { create: Some(limits), .. } => (limits.age, limits.bytes),
+        Action::Trim(TrimTo::OlderThan(age)) => (Some(*age), None),
+        Action::Append { .. }
+        | Action::Position { .. }
+        | Action::Trim(_)
+        | Action::Partition { .. }
+        | Action::Delete => (None, None),
+    };
+    let age =
+        age.and_then(|age| suspect_age_millis(millis(age))).map(|why| format!("the age {why}"));
+    let bytes = bytes.filter(|bytes| (1..1_000_000).contains(bytes));
+    age.into_iter().chain(bytes.map(|bytes| format!("the limit of size is only {bytes} bytes")))
 }
 
 /// Checks the name of a stream. An empty one means `default`.

@@ -13,7 +13,7 @@ pub use encoding::{
     BOM, NotText, decode, decode_as, has_bom, read_file, read_file_lossy, variable,
 };
 pub use lines::{LineError, Lines};
-pub use time::{Time, interpret_time, parse_time, show_time, suspect_millis};
+pub use time::{Time, interpret_time, parse_time, show_time, suspect_age_millis, suspect_millis};
 pub use units::{parse_duration, parse_size, show_duration, show_size, suspect_size};
 pub use visible::{visible, visible_json, visible_lines};
 

@@ -53,16 +53,28 @@ pub fn interpret_time(text: &str, now: SystemTime) -> Result<Time, String> {
 }
 
 /// Returns a warning if milliseconds since 1970 are probably something else: they are before March 1973
-/// or after the year 5000. A number below 1000 passes, because it is a way to say "the beginning".
+/// or after the year 2286. A number below 1000 passes, because it is a way to say "the beginning".
 pub fn suspect_millis(ms: u64) -> Option<String> {
     let advice = match ms {
         1000..100_000_000 => "it is not read as a year or a date",
         100_000_000..100_000_000_000 => "if it counts seconds, multiply it by 1000",
+        10_000_000_000_000..100_000_000_000_000 => "it is not read as a date with a time",
         100_000_000_000_000.. => "if it counts microseconds or nanoseconds, divide it",
         _ => return None,
     };
     let time = if ms > MS_MAX { "after the year 9999".to_owned() } else { show_time(ms) };
     Some(format!("{ms} is taken as milliseconds since 1970, which is {time}: {advice}"))
+}
+
+/// Returns a warning if an age in milliseconds probably counts seconds: it is no whole second, or it would be
+/// whole days and is no whole minute.
+pub fn suspect_age_millis(ms: u64) -> Option<String> {
+    let is_odd =
+        !ms.is_multiple_of(1000) || ms.is_multiple_of(86_400) && !ms.is_multiple_of(60_000);
+    (is_odd && ms <= 366 * 86_400).then(|| {
+        let age = crate::show_duration(Duration::from_millis(ms));
+        format!("{ms} is taken as milliseconds, which is {age}: if it counts seconds, multiply it by 1000")
+    })
 }
 
 /// Parses a time such as `2026-12-24T18:00:00Z` or `2026-12-24 19:00+01:00`, and returns the milliseconds
@@ -180,11 +192,19 @@ mod tests {
         for (ms, said) in [
             (2026, "a year"),
             (20_261_224, "a date"),
+            (20_261_224_180_000, "a date with a time"),
             (1_798_135_200, "1970-01-21T19:28:55.200Z: if it counts seconds"),
             (1_798_135_200_000_000, "after the year 9999: if it counts microseconds"),
         ] {
             assert!(suspect_millis(ms).unwrap().contains(said), "{ms}");
         }
+    }
+
+    #[test]
+    fn an_age_in_seconds_is_suspect() {
+        let is_suspect = |ms| suspect_age_millis(ms).is_some();
+        assert_eq!([7, 3_600, 86_400, 604_800, 2_592_000].map(is_suspect), [true; 5]);
+        assert_eq!([0, 5_000, 600_000, 86_400_000, 604_800_001].map(is_suspect), [false; 5]);
     }
 
     proptest! {

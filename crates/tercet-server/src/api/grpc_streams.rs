@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
+use axum::middleware::from_fn;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use tercet_client::v1::append_many_response::Result as Answer;
@@ -19,8 +20,9 @@ use super::grpc::{
     BoxStream, is_linearizable, known, lost_state, page_size, pipeline, request_of, status,
     take_key, timeout_of,
 };
+use super::http::warnings;
 use super::intake::{Intake, memory_of_operations};
-use super::streams::operations_of;
+use super::streams::{operations_of, warn_of_units};
 use crate::budget::Reservation;
 use crate::node::{Page, Proposal, Source};
 use crate::operations::{Step, header_message, stream_name};
@@ -73,12 +75,12 @@ impl StreamsService {
             it.change_stream(call.request().await?).await.map(answer)
         });
         Router::new()
-            .route("/tercet.v1.Streams/Append", append)
+            .route("/tercet.v1.Streams/Append", append.layer(from_fn(warnings::run)))
             .route("/tercet.v1.Streams/AppendMany", append_many)
             .route("/tercet.v1.Streams/ReadRecords", read_records)
             .route("/tercet.v1.Streams/ListStreams", list_streams)
             .route("/tercet.v1.Streams/GetStream", get_stream)
-            .route("/tercet.v1.Streams/ChangeStream", change_stream)
+            .route("/tercet.v1.Streams/ChangeStream", change_stream.layer(from_fn(warnings::run)))
     }
 
     async fn append(
@@ -164,7 +166,9 @@ impl StreamsService {
         take_key(&metadata, &mut request.key, request.in_session.is_some()).map_err(status)?;
         let proposal = Proposal {
             request: request_of(&request.key, request.in_session.as_ref()).map_err(status)?,
-            operations: vec![Step::Change(request).into_operation().map_err(status)?],
+            operations: vec![
+                Step::Change(request).into_operation().inspect(warn_of_units).map_err(status)?,
+            ],
             ..Proposal::empty(deadline)
         };
         let stream_id = context.change(proposal, begun).await.map_err(status)?;

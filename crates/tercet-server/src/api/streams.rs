@@ -33,10 +33,14 @@ pub(super) fn operations_of(
     if counts.iter().all(|(_, count)| *count == 0) {
         return Err(invalid("a request has one append, position or trim at least"));
     }
-    (trims.into_iter().map(|trim| Step::Trim(trim).into_operation()))
+    (trims.into_iter().map(|trim| Step::Trim(trim).into_operation().inspect(warn_of_units)))
         .chain(appends.into_iter().map(Append::into_operation))
         .chain(positions.into_iter().map(|change| Step::Position(change).into_operation()))
         .collect()
+}
+
+pub(super) fn warn_of_units(operation: &Operation) {
+    crate::operations::suspect_units(&operation.action).for_each(super::http::warnings::warn);
 }
 
 impl Context {

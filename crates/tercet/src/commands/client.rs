@@ -4,16 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::ops::Range;
 use std::sync::mpsc::channel;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::bail;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use serde_json::json;
 use tercet_client::v1::{self, Trim};
-use tercet_client::{ApiError, Client, Outcome, Reason, Start, SubmitOptions, Submitted};
+use tercet_client::{
+    Access, ApiError, Client, Outcome, Pki, Reason, Start, SubmitOptions, Submitted,
+};
 use tercet_replica::{escape_line, unescape_value};
-use tercet_text::{visible_json, visible_lines};
+use tercet_server::Security;
+use tercet_text::{show_time, visible_json, visible_lines};
 use tokio_stream::StreamExt as _;
 
 use super::stream_records::{self, Selection};
@@ -73,8 +76,26 @@ fn connect(address: &str) -> std::io::Result<()> {
 pub(crate) fn open(nodes: &Nodes) -> anyhow::Result<Client> {
     let (addresses, access) = nodes.resolve()?;
     check_reachable(addresses.iter().map(String::as_str), START_A_CLUSTER)?;
+    if let Some(Access::Certificate(pki)) = &access {
+        warn_of_expiry(pki);
+    }
     Client::with_access(&addresses, access.as_ref())
         .map_err(|error| Failure::new(2, format!("--node: {}", error.message)).into())
+}
+
+/// Warns of the client's own certificates. In TLS 1.3, a client that is refused may see only a closed connection.
+fn warn_of_expiry(pki: &Pki) {
+    let own = Security { client_pki: Some(pki.clone()), ..Security::default() }.certificates();
+    let is_past = |ms| UNIX_EPOCH + Duration::from_millis(ms) < SystemTime::now();
+    let sent = own.iter().filter(|it| it.is_in_chain() && it.role != "authority");
+    for due in sent.filter(|it| is_past(it.renewal_ms)) {
+        let state = if is_past(due.expiry_ms) { "has expired" } else { "expires" };
+        output::note(&format!(
+            "warning: in TERCET_CERT, \"{}\" {state} at {}. The nodes refuse an expired certificate: renew it",
+            due.subject,
+            show_time(due.expiry_ms)
+        ));
+    }
 }
 
 /// The stream that a submit appends to, and the key and headers of each record.
@@ -119,6 +140,15 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
             .into());
         }
         return super::submit_lines::run(&target, options, args.escaped, json).await;
+    }
+    // Word processors turn the two hyphens of a flag into a dash.
+    let is_flag = |rest: &str| rest.starts_with(|letter: char| letter.is_ascii_lowercase());
+    if let Some(value) =
+        args.values.iter().find(|it| it.strip_prefix(['–', '—']).is_some_and(is_flag))
+    {
+        output::note(&format!(
+            "warning: \"{value}\" is submitted as a value: a flag begins with two hyphens"
+        ));
     }
     let value = |text: String| value_of(text.into_bytes(), args.escaped);
     let values = args.values.into_iter().map(value).collect::<Result<_, _>>()?;

@@ -1,14 +1,12 @@
 //! `tercet status` and `tercet explain`.
 
 use std::io::IsTerminal as _;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use comfy_table::{Cell, Color, Table, presets};
 use serde_json::{Value, json};
 use tercet_client::explain::Report;
-use tercet_client::{Access, Client, explain as explained, v1};
-use tercet_server::Security;
-use tercet_text::visible;
+use tercet_client::{Client, explain as explained, v1};
 
 use super::client::open;
 use crate::args::{Nodes, StatusArgs};
@@ -41,28 +39,7 @@ async fn print_status(client: &Client, json: bool) -> anyhow::Result<()> {
 }
 
 async fn reports_of(client: &Client) -> anyhow::Result<Vec<Report>> {
-    let mut reports =
-        client.try_statuses_of_members().await.map_err(|error| output::read_failure(&error))?;
-    // In TLS 1.3, a client whose certificate is refused may see only a closed connection.
-    if let Some(expired) = own_expired_certificate(client) {
-        let errors = reports.iter_mut().filter_map(|(_, report)| report.as_mut().err());
-        for why in
-            errors.filter(|why| !why.contains("onnection refused") && !why.contains("no answer"))
-        {
-            why.push_str(&format!(
-                "; in TERCET_CERT, \"{}\" is an expired certificate",
-                visible(&expired.subject)
-            ));
-        }
-    }
-    Ok(reports)
-}
-
-fn own_expired_certificate(client: &Client) -> Option<v1::CertificateStatus> {
-    let Access::Certificate(pki) = client.access()? else { return None };
-    let all = Security { client_pki: Some(pki.clone()), ..Security::default() }.certificates();
-    let first = all.into_iter().find(|it| it.is_in_chain() && it.role != "authority")?;
-    (UNIX_EPOCH + Duration::from_millis(first.expiry_ms) < SystemTime::now()).then_some(first)
+    Ok(client.try_statuses_of_members().await.map_err(|error| output::read_failure(&error))?)
 }
 
 /// Returns the answers of the nodes, as JSON and as a table.

@@ -332,6 +332,20 @@ fn combine(
     limits.request_records_max = file.limits.records.map_or(limits.request_records_max, to_usize);
     limits.connections_max = file.limits.connections.map_or(limits.connections_max, to_usize);
     limits.deadline_default = file.limits.deadline.unwrap_or(limits.deadline_default);
+    let sizes = [
+        ("limits.value", file.limits.value),
+        ("limits.request", file.limits.request),
+        ("limits.inflight", file.limits.inflight),
+        ("limits.keys", file.limits.keys),
+        ("storage.disk_reserve", args.disk_reserve.or(file.storage.disk_reserve)),
+    ];
+    for (key, size) in sizes {
+        if let Some(bytes @ 1..=1000) = size {
+            warnings.push(format!(
+                "{key} is only {bytes} bytes: is its unit missing, as in {bytes}MiB?"
+            ));
+        }
+    }
     config
 }
 
@@ -572,6 +586,17 @@ size = "10GiB"
             let said = warnings.first().and_then(|warning| warning.rsplit(" uses ").next());
             assert_eq!((config.segment_bytes, said), (bytes, used), "{given}");
         }
+    }
+
+    #[test]
+    fn a_tiny_size_gets_a_warning() {
+        let file = format!("{FILE}[storage]\ndisk_reserve = 64\n");
+        let (config, _, warnings) = all_of(&file, ServeArgs::default()).unwrap();
+        assert_eq!(config.disk_reserve_bytes, 64);
+        assert!(
+            warnings.concat().contains("storage.disk_reserve is only 64 bytes"),
+            "{warnings:?}"
+        );
     }
 
     #[test]

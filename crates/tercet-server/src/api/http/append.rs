@@ -368,6 +368,7 @@ mod tests {
             (position(r#","stream_id":null"#), "stream_id is null"),
             (append(now_ms, r#","expect_next":null"#), "expect_next is null"),
             (append(now_ms / 1000, ""), " seconds"),
+            (of(r#"{"trims":[{"stream":"a","older_than_ms":3600}]}"#.into()), "the age 3600"),
             (append(now_ms * 1_000_000, ""), "nanoseconds"),
         ] {
             assert!(matches!(&warnings[..], [one] if one.contains(says)), "{says}: {warnings:?}");

@@ -245,8 +245,13 @@ fn lines(body: &Bytes, records_max: usize) -> Result<Vec<Bytes>, Problem> {
         as_utf8(body, None)?
     } else {
         // Without a mark, the bytes may be meant as they are.
+        let first_end = body.iter().position(|byte| *byte == b'\n');
         if let Err(NotText::Wide(name)) = tercet_text::decode(&body[..body.len().min(4)]) {
             warn(format!("the body looks like {name}, but is split as bytes: send UTF-8"));
+        } else if first_end.is_some_and(|at| at % 2 == 0 && body.get(at + 1) == Some(&0)) {
+            warn("the body looks like UTF-16, but is split as bytes: send UTF-8");
+        } else if first_end.is_none() && body.trim_ascii_end().contains(&b'\r') {
+            warn("the body is one record, because only a line feed ends a line: send LF or CRLF");
         }
         body.clone()
     };

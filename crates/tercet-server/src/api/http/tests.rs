@@ -122,6 +122,8 @@ fn the_encoding_of_lines_is_followed_or_named() {
     assert_eq!(of(&little[..5], "text/plain"), None);
     for (body, kind, stored, says) in [
         (&b"a\0b\0"[..], "text/plain", &b"a\0b\0"[..], "UTF-16"),
+        (b"\x34\x04\n\0", "text/plain", b"\x34\x04|\0", "UTF-16"),
+        (b"a\rb\r", "text/plain", b"a\rb", "line feed"),
         (b"\xfc\na", "text/plain; charset=klingon", b"\xfc|a", "byte for byte"),
         (b"\xfc", "text/plain; charset=latin1", "ü".as_bytes(), "application/octet-stream"),
     ] {

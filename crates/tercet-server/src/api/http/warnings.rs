@@ -1,6 +1,6 @@
 //! Warnings in answers, for a request that is valid but probably not what its sender meant.
 //!
-//! Each is a `Tercet-Warning` header. A JSON object also lists them in `warnings`, because curl shows no
+//! Each is a `Tercet-Warning` header, which is metadata in gRPC. A JSON object also lists them in `warnings`, because curl shows no
 //! headers. They are collected per task, since most arise in deserializers, which take no context.
 
 use std::cell::RefCell;
@@ -25,8 +25,8 @@ tokio::task_local! {
     static WARNINGS: RefCell<Vec<String>>;
 }
 
-/// Adds a warning to the answer of the current HTTP request, unless it has the same one. Does nothing
-/// for a request of another protocol.
+/// Adds a warning to the answer of the current request, unless it has the same one. Does nothing
+/// outside of [`run`].
 pub(in crate::api) fn warn(text: impl Into<String>) {
     let _ = WARNINGS.try_with(|warnings| {
         let (mut warnings, text) = (warnings.borrow_mut(), text.into());
@@ -43,7 +43,7 @@ pub(in crate::api) fn collect<T>(call: impl FnOnce() -> T) -> (T, Vec<String>) {
 }
 
 /// Runs a handler, and adds its warnings to its answer.
-pub(super) async fn run(request: Request, handler: Next) -> Response {
+pub(in crate::api) async fn run(request: Request, handler: Next) -> Response {
     let handled = async { (handler.run(request).await, WARNINGS.with(RefCell::take)) };
     let (response, warnings) = WARNINGS.scope(RefCell::default(), handled).await;
     if warnings.is_empty() { response } else { attach(response, &warnings).await }

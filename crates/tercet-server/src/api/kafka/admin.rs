@@ -43,6 +43,13 @@ impl Client {
             return Err(Code::RequestTimedOut
                 .because("the earlier changes took too long: send this one again"));
         }
+        // Kafka's responses have no room for a warning.
+        for warning in crate::operations::suspect_units(&action) {
+            tracing::warn!(
+                "a Kafka client at {} sets the limits of {stream}: {warning}",
+                self.from
+            );
+        }
         let proposal = Proposal {
             operations: vec![Operation::new(stream, action)],
             ..Proposal::empty(deadline)

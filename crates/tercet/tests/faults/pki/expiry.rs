@@ -113,7 +113,7 @@ fn an_intermediate_certificate_expires() {
         eventually(dir, &tercet("admin", "explain"), "or an intermediate one has")?;
         expect(dir, &check, "has expired")?;
         expect(dir, &tercet("admin", "submit x"), "ok: ")?;
-        expect(dir, &tercet("late", "explain"), "in TERCET_CERT, \"CN=short\"")?;
+        expect(dir, &tercet("late", "explain"), "in TERCET_CERT, \"CN=short\" has expired")?;
         for name in ["admin", "late"] {
             expect(dir, &(tercet(name, "explain") + " | grep -c 'Start it'"), "0")?;
         }
