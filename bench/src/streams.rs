@@ -60,8 +60,7 @@ fn spread(cluster: &Cluster, streams: u64, length: Duration) -> anyhow::Result<f
 }
 
 pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<()> {
-    let other =
-        settings.against.as_deref().context("name a program without streams with --against")?;
+    let other = settings.against.as_deref().context("name the other program with --against")?;
     let mut rates: [Vec<f64>; 5] = Default::default();
     for run in 1..=settings.runs {
         note(&format!("run {run} of {}", settings.runs));
