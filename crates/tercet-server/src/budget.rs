@@ -15,8 +15,8 @@
 //! Small reservations never queue, and have an eighth of the limit whatever the large ones hold.
 //!
 //! Slow clients can keep their memory for minutes. While the queue is stalled, a waiter may *overtake* it if
-//! it leaves as much free as it takes. Those that have overtaken hold at most a quarter, so they cannot keep
-//! it stalled.
+//! it leaves as much free as it takes. These waiters get at most a quarter together, so they cannot keep the
+//! queue stalled.
 //!
 //! A client with a name gets at most half of the room that the others leave. So it cannot use up the
 //! budget, and nobody has to configure a quota.

@@ -50,8 +50,8 @@ fn a_burst_leaves_space_for_the_trim() {
         cluster.write("default", 20, LARGE);
         cluster.limit_disks(spare_kib << 10);
         let value = Bytes::from("x".repeat(4 * LARGE));
-        for key in 0..200 {
-            let submit = World::request(((1 << 64) + key as u128).into(), vec![value.clone()]);
+        for key in 0..200_u128 {
+            let submit = World::request(((1 << 64) + key).into(), vec![value.clone()]);
             cluster.world.submit_all(node(1), vec![submit]);
             run_ms(&mut cluster.world, u64::from(key % 4 == 0));
         }

@@ -39,7 +39,7 @@ async fn print_status(client: &Client, json: bool) -> anyhow::Result<()> {
 }
 
 async fn reports_of(client: &Client) -> anyhow::Result<Vec<Report>> {
-    Ok(client.try_statuses_of_members().await.map_err(|error| output::read_failure(&error))?)
+    client.try_statuses_of_members().await.map_err(|error| output::read_failure(&error))
 }
 
 /// Returns the answers of the nodes, as JSON and as a table.

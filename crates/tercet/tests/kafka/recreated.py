@@ -9,7 +9,8 @@ from support import TIMEOUT, Record, librdkafka
 
 def fill(topic, prefix, count):
     values = [f"{prefix} {n}".encode() for n in range(count)]
-    confluent.produce(topic, [Record(0, None, value, []) for value in values])
+    confluent.create(topic, 2, {})
+    confluent.produce(topic, [Record(1, None, value, []) for value in values])
     return values
 
 

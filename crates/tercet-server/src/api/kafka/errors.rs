@@ -10,7 +10,7 @@ pub(super) fn refusal_of(error: ApiError) -> Refusal {
     let code = match error.reason {
         // Each other code tells the client that nothing was appended.
         _ if error.outcome == Outcome::Unknown => Code::RequestTimedOut,
-        Reason::NotFound | Reason::Recreated => Code::UnknownTopicOrPartition,
+        Reason::NotFound => Code::UnknownTopicOrPartition,
         Reason::Exists => Code::TopicAlreadyExists,
         Reason::Trimmed | Reason::Future => Code::OffsetOutOfRange,
         Reason::TooLarge => Code::MessageTooLarge,

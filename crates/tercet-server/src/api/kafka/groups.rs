@@ -1,6 +1,7 @@
 //! Connects the coordinator of consumer groups to the node's leadership, its clock and the clients' rights.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -37,7 +38,17 @@ pub(super) struct Held {
     _memory: Reservation,
     /// The ids that the streams of a member's topics had when it joined. Its offsets belong to these, and
     /// not to later streams with the same names.
-    pub(super) stream_ids: BTreeMap<Name, u64>,
+    stream_ids: StreamIds,
+}
+
+/// The id of each partition's stream, by topic. `default` has the id 0, and is never deleted.
+type StreamIds = BTreeMap<String, Vec<Option<NonZeroU64>>>;
+
+impl Held {
+    pub(super) fn stream_id(&self, stream: &Name) -> Option<u64> {
+        let (topic, partition) = stream.split();
+        self.stream_ids.get(topic)?.get(partition as usize)?.map(NonZeroU64::get)
+    }
 }
 
 #[derive(Debug)]
@@ -121,9 +132,12 @@ impl Client {
         })
     }
 
-    fn hold(&self, bytes: usize, stream_ids: BTreeMap<Name, u64>) -> Result<Held, Code> {
-        let names: usize = stream_ids.keys().map(|name| ELEMENT_BYTES + name.as_str().len()).sum();
-        let memory = self.port.groups.memory.share_of(&self.principal.name).take(bytes + names);
+    fn hold(&self, bytes: usize, stream_ids: StreamIds) -> Result<Held, Code> {
+        let ids: usize = stream_ids
+            .iter()
+            .map(|(topic, ids)| ELEMENT_BYTES + topic.len() + size_of_val(&ids[..]))
+            .sum();
+        let memory = self.port.groups.memory.share_of(&self.principal.name).take(bytes + ids);
         memory.map(|memory| Held { _memory: memory, stream_ids }).map_err(|_| {
             self.log(
                 &"the members of consumer groups fill their memory, or this client's share of it",
@@ -133,15 +147,18 @@ impl Client {
     }
 
     /// Checks that the client may read these topics, and returns the ids of their streams.
-    async fn stream_ids(&self, topics: Vec<String>) -> Result<BTreeMap<Name, u64>, Code> {
+    async fn stream_ids(&self, topics: Vec<String>) -> Result<StreamIds, Code> {
         self.check_topics(topics.iter().cloned())?;
         let names = distinct(topics).iter().filter_map(|topic| topic_name(topic).ok()).collect();
         let streams = self.describe(Query::Named { names, with_partitions: true }).await;
-        Ok(streams
-            .map_err(|_| Code::NotCoordinator)?
-            .into_iter()
-            .map(|it| (it.name, it.id))
-            .collect())
+        let mut all = StreamIds::new();
+        for stream in streams.map_err(|_| Code::NotCoordinator)? {
+            let (topic, partition) = stream.name.split();
+            let ids = all.entry(topic.to_owned()).or_default();
+            ids.resize(ids.len().max(partition as usize + 1), None);
+            ids[partition as usize] = NonZeroU64::new(stream.id);
+        }
+        Ok(all)
     }
 
     pub(super) async fn join(&self, client_id: &str, request: Join) -> Response {

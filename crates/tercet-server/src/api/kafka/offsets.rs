@@ -60,7 +60,7 @@ impl Client {
                 groups.check_commit(Instant::now(), of)?;
                 if let Some(member) = groups.memory_of(of) {
                     for operation in &mut proposal.operations {
-                        operation.stream_id = member.stream_ids.get(&operation.stream).copied();
+                        operation.stream_id = member.stream_id(&operation.stream);
                     }
                 }
                 Ok(self.submit_fenced(proposal, &Fence::in_term(term), &Arc::default()))
@@ -84,13 +84,16 @@ impl Client {
                                 of.group, error.message
                             ));
                         }
+                        let stream = error.stream().map(str::to_owned);
                         if error.reason == Reason::Recreated {
                             // The members then fetch their offsets again, and find none.
                             let _ = self.port.groups.with(self.node(), |groups, _| {
-                                groups.rebalance(Instant::now(), of)
+                                groups.rebalance(Instant::now(), of);
                             });
+                            (stream, Code::UnknownTopicOrPartition)
+                        } else {
+                            (stream, group_code(&refusal_of(error)))
                         }
-                        (error.stream().map(str::to_owned), group_code(&refusal_of(error)))
                     }
                 },
                 Err(code) => (None, code),
