@@ -11,10 +11,11 @@ use axum::http::uri::Authority;
 use tercet_replica::Retention;
 use tokio::sync::watch;
 
-#[cfg(feature = "lab")]
-use crate::lab::LabConfig;
 use crate::peer::frame::FRAME_BYTES_MAX;
 use crate::security::{Security, Trust};
+
+#[cfg(feature = "lab")]
+use crate::lab::LabConfig;
 
 /// The configuration of a node. [`ServerOptions`] has further settings.
 // Programs may name all fields in a literal, so a new setting belongs into `ServerOptions`.
@@ -439,8 +440,8 @@ mod tests {
     use tercet_replica::{KEY_BYTES_MAX, RequestId};
 
     use super::*;
-    use crate::forward::encode_submit;
-    use crate::node::Submit;
+    use crate::command::forward::encode_submit;
+    use crate::command::proposal::Submit;
     use crate::peer::frame::{self, Kind};
 
     /// A node must be able to forward every request that it accepts.

@@ -9,7 +9,6 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Arc;
 use std::task::Poll;
 
 use axum::body::Body;
@@ -23,15 +22,18 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tower::ServiceExt as _;
 
-use crate::api;
+use crate::command::proposal::Proposal;
+use crate::command::read::{Page, Query};
+use crate::command::state::Progress;
+use crate::command::{Command, forward};
 use crate::config::Limits;
-use crate::forward;
 use crate::lab::LabAccess;
-use crate::node::{Command, NodeHandle, Page, Progress, Proposal, Query};
 use crate::peer::frame::{self, Kind};
 use crate::peer::hello::{Channel, Local};
 use crate::peer::link::{self, Body as LinkBody, LinkEvent};
 use crate::peer::wire;
+use crate::port;
+use crate::service::handle::NodeHandle;
 
 /// How often the runtime is polled before a missing answer is given up. A stream that follows the
 /// log never ends, and a read may wait for records that do not exist yet.
@@ -116,7 +118,6 @@ impl ClientPort {
         let (progress, seen) = watch::channel(state);
         let mut node = NodeHandle::of_stand_in(commands, seen);
         node.shared_mut().lab = Some(LabAccess { token: "".into() });
-        let metrics = Arc::clone(&node.metrics);
         runtime.spawn(async move {
             while let Some(command) = inbox.recv().await {
                 answer(command);
@@ -126,7 +127,7 @@ impl ClientPort {
             let _entered = runtime.enter();
             // A compressed body may grow up to this limit.
             let limits = Limits { request_bytes_max: 256 << 10, ..Limits::default() };
-            api::for_fuzzing(node, limits, metrics).expect("the schema is whole")
+            port::for_fuzzing(node, limits).expect("the schema is whole")
         };
         Self { runtime, router, _progress: progress }
     }
@@ -205,11 +206,11 @@ pub(crate) fn answer(command: Command) {
                 first_seq: 1,
                 next_seq: NEXT_SEQ,
                 bytes: 300,
-                retention: crate::Retention::default(),
+                retention: tercet_replica::Retention::default(),
                 consumers: vec![("c".parse().expect("it is a name"), position)],
             }]));
         }
-        Command::WatchEnd { reply, .. } => drop(reply.send(None)),
+        Command::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
         Command::Status { reply } => {
             let status = v1::StatusResponse {
                 node: 1,
@@ -230,9 +231,9 @@ pub(crate) fn answer(command: Command) {
         Command::Members { reply } => drop(reply.send(v1::MembersResponse::default())),
         Command::Look { reply, .. } => drop(reply.send(Ok(v1::LookResponse::default()))),
         Command::Interfere { reply, .. } => drop(reply.send(Ok(()))),
-        Command::Entries { reply, .. } => drop(reply.send(Err(crate::node::stopping()))),
-        Command::Upgrade { reply } => drop(reply.send(Err(crate::node::stopping()))),
-        Command::Suspect { .. } | Command::Kafka(_) => {}
+        Command::Entries { reply, .. } => drop(reply.send(Err(crate::command::errors::stopping()))),
+        Command::Upgrade { reply } => drop(reply.send(Err(crate::command::errors::stopping()))),
+        Command::Suspect { .. } | Command::Topology { .. } | Command::Kafka(_) => {}
         Command::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
     }
 }
@@ -328,16 +329,19 @@ pub fn decode_peer(bytes: &[u8]) -> Result<Vec<PeerMessage>, String> {
 /// Returns a frame with operations that node 2 forwards.
 pub fn peer_operations() -> Vec<u8> {
     let submit = Proposal {
-        operations: crate::operations::of_each_kind(),
+        operations: crate::command::steps::of_each_kind(),
         request: Some(7.into()),
         ..Proposal::empty(std::time::Instant::now())
     };
-    frame_of(Kind::Forward, &forward::encode_submit(1, &crate::ClientName::ANONYMOUS, &submit))
+    frame_of(
+        Kind::Forward,
+        &forward::encode_submit(1, &tercet_replica::ClientName::ANONYMOUS, &submit),
+    )
 }
 
 /// Returns a frame with a submit that node 2 forwards, and one with an answer.
 pub fn peer_forwards() -> [Vec<u8>; 2] {
-    let submit = crate::node::Submit {
+    let submit = crate::command::proposal::Submit {
         records: vec![Bytes::from_static(b"44"), Bytes::new()],
         request: Some(7.into()),
         expect_next: Some(3),
@@ -349,7 +353,7 @@ pub fn peer_forwards() -> [Vec<u8>; 2] {
     [
         frame_of(
             Kind::Forward,
-            &forward::encode_submit(1, &crate::ClientName::ANONYMOUS, &submit.into()),
+            &forward::encode_submit(1, &tercet_replica::ClientName::ANONYMOUS, &submit.into()),
         ),
         frame_of(Kind::ForwardReply, &forward::encode_reply(1, &Err(error))),
     ]

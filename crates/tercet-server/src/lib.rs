@@ -24,47 +24,66 @@
 //! - `fuzzing`: entry points for the fuzz targets and benchmarks. It needs `lab`.
 //!
 //! # Inside
-//! The driver owns the state of the node. It has links to the peers, and the client API sends
-//! commands to it. This is a node's only async crate.
+//! The driver owns the state of the node, and everything else sends commands to it. A module uses only
+//! those in the rows below its own; the test in `layers.rs` checks that.
+//!
+//! ```text
+//!  run, embedded, for_fuzzing, port    start a node, and listen
+//!  grpc | http | xmlrpc | kafka        translate a protocol
+//!  net                                 what they share of HTTP and sockets
+//!  service | driver                    carry out requests | own the replica
+//!  command                             the messages between those two
+//!  budget, config, history, lab, metrics, peer, security
+//! ```
 
-mod api;
 mod budget;
-mod busy_poll;
-mod condition;
+mod command;
 pub mod config;
 mod driver;
 mod embedded;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod for_fuzzing;
-mod forward;
+mod grpc;
 mod history;
+mod http;
+mod kafka;
 #[cfg_attr(not(feature = "lab"), path = "lab/disabled.rs")]
 mod lab;
+#[cfg(test)]
+mod layers;
 pub mod metrics;
-pub mod node;
-mod operations;
-mod page;
+mod net;
 mod peer;
+mod port;
 mod run;
 mod security;
-mod stream_metrics;
-mod submit;
-mod syncer;
-mod timing;
-mod upgrade;
-pub mod watch;
-mod worker;
+mod service;
+mod xmlrpc;
 
-#[allow(deprecated, reason = "it is deprecated for its users")]
-pub use api::compat::request_id_of_key;
+/// A running node as the client API sees it.
+pub mod node {
+    pub use crate::command::proposal::Submit;
+    pub use crate::command::state::Progress;
+    pub use crate::service::handle::{NodeHandle, Shared};
+}
+
+/// What happens on all nodes of a cluster as one stream of lines, for pages and programs.
+/// docs/trace-format.md describes the lines.
+pub mod watch {
+    pub use crate::http::cluster::wanted;
+    pub use crate::net::watch::{Reports, answer, now, reports_of, watch_cluster};
+}
+
 pub use config::{ClassicOutput, Limits, ServerConfig, ServerOptions, Timing};
 pub use embedded::Node;
+#[allow(deprecated, reason = "it is deprecated for its users")]
+pub use http::compat::request_id_of_key;
 #[cfg(feature = "lab")]
 pub use lab::{LabConfig, broken_rules};
 pub use node::NodeHandle;
 #[cfg(feature = "page")]
-pub use page::page_service;
-pub use run::{Listening, ServeError, random_u128, run, run_with};
-pub use security::{Prefix, Right, Secret, Security};
+pub use port::page_service;
+pub use run::{Listening, ServeError, run, run_with};
+pub use security::{Prefix, Right, Secret, Security, random_u128};
 pub use tercet_replica::{ClientName, Retention};

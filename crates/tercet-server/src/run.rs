@@ -15,15 +15,17 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
-use crate::api::{self, ApiThread, Intake};
-use crate::condition::Condition;
+use crate::command::state::{Condition, Progress};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::driver::{self, DriverChannels, DriverError, Ended};
 use crate::history::{History, Reporter};
 use crate::lab;
 use crate::metrics::Metrics;
-use crate::node::{NodeHandle, Progress, Shared};
+use crate::port::{self, ApiThread};
 use crate::security::{Guard, Trust};
+use crate::service::Context;
+use crate::service::handle::{NodeHandle, Shared};
+use crate::service::intake::Intake;
 
 /// How often a node may lose its state within [`LOSSES_IN`]. After that it gives up, because
 /// something keeps deleting its files.
@@ -189,7 +191,7 @@ fn run_boxed(
     let history = Arc::new(History::new(started));
     let metrics = Arc::new(Metrics::default());
     let budget = metrics.budget(config.limits.inflight_bytes_max);
-    let mut intake = Intake::new(config.limits, Arc::clone(&metrics));
+    let mut intake = Intake::new(config.limits);
     intake.unpacks_json = options.unpack_json;
     let intake = Arc::new(intake);
     let (stop_tx, stop) = watch::channel(false);
@@ -205,7 +207,6 @@ fn run_boxed(
         id: config.node,
         #[cfg(feature = "lab")]
         lab: config.lab.as_ref().map(|lab| lab::LabAccess { token: lab.token.as_str().into() }),
-        origins: api::Origins::new(&config),
         guard: guard.clone(),
     };
     let handle = NodeHandle::new(shared, budget.clone());
@@ -213,7 +214,6 @@ fn run_boxed(
         commands,
         progress,
         condition,
-        intake: Arc::clone(&intake),
         budget,
         guard,
         metrics,
@@ -230,7 +230,7 @@ fn run_boxed(
     });
     let (api_done_tx, api_done) = tokio::sync::oneshot::channel();
     let (api_stop_tx, api_stop) = tokio::sync::oneshot::channel::<()>();
-    let configured_max = config.limits.connections_max;
+    let (configured_max, origins) = (config.limits.connections_max, port::Origins::new(&config));
     // The API opens only when the directory is known to be this node's.
     let (api_start_tx, api_start) = tokio::sync::oneshot::channel::<()>();
     api_runtime.spawn(async move {
@@ -242,11 +242,11 @@ fn run_boxed(
         let stopped = async {
             let _ = api_stop.await;
         };
-        let result = api::serve(
+        let result = port::serve(
             client_listener,
             kafka_listener,
-            handle,
-            intake,
+            Context::new(handle, intake),
+            origins,
             connections_max,
             &runtimes,
             stopped,
@@ -290,7 +290,7 @@ fn raise_descriptors() -> usize {
 /// Returns how many clients may connect: `configured`, or fewer if the process lacks descriptors.
 fn connections_max(configured: usize, descriptors_max: usize) -> usize {
     let open = std::fs::read_dir("/dev/fd").map_or(0, Iterator::count);
-    let left = descriptors_max.saturating_sub(open + DESCRIPTORS_KEPT + api::OPERATORS).max(1);
+    let left = descriptors_max.saturating_sub(open + DESCRIPTORS_KEPT + port::OPERATORS).max(1);
     if left < configured {
         tracing::warn!(
             "{left} clients may connect, not {configured} (limits.connections): this process may \
@@ -312,7 +312,7 @@ async fn own(
     let mut losses: Vec<Instant> = Vec::new();
     while losses.len() <= LOSSES_MAX {
         let tasks = LocalSet::new();
-        let mut random = random_u128;
+        let mut random = crate::security::random_u128;
         let on_open = || {
             if let Some(ready) = ready.take() {
                 ready();
@@ -367,13 +367,4 @@ fn bind(address: &str, what: &'static str) -> Result<TcpListener, ServeError> {
         };
         ServeError::Bind { address: address.to_owned(), what, source, hint }
     })
-}
-
-/// Returns a random number that is unique for all practical purposes.
-pub fn random_u128() -> u128 {
-    use std::hash::{BuildHasher, RandomState};
-    // The standard library takes its hash keys from the operating system's random generator. Each
-    // `RandomState` has other keys, so the two halves are independent.
-    let half = || u128::from(RandomState::new().hash_one(std::time::SystemTime::now()));
-    (half() << 64) | half()
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tercet_replica::Fatal;
 
 use super::Driver;
-use crate::syncer::Synced;
+use super::syncer::Synced;
 
 /// How long lines for `values.log` wait before they are written. Lines that follow within this time
 /// go into the same write.

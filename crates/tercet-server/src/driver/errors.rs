@@ -1,12 +1,11 @@
 //! The answers to requests that fail, each with the next step.
 
-use tercet_client::{ApiError, Outcome, Reason};
+use tercet_client::{ApiError, Reason};
 use tercet_raft::{NodeId, Profile, RoleKind, TransferError};
-use tercet_replica::{
-    CleaningStatus, MemberError, ReadError, StreamError, StreamRefusal, SubmitError,
-};
+use tercet_replica::{CleaningStatus, MemberError, SubmitError};
 
 use super::{Driver, replica_config};
+use crate::command::errors::stream_error;
 
 /// The remedy for full disks.
 const MAKE_SPACE: &str = "Delete old records (tercet trim), or make space there";
@@ -290,49 +289,4 @@ pub(super) fn upgrade_needed() -> ApiError {
     let why = "the version of this cluster has no streams: install this program on all nodes, and run \
                tercet upgrade";
     ApiError::new(Reason::UpgradeNeeded, why)
-}
-
-fn stream_error(error: &StreamError) -> ApiError {
-    let (reason, next_seq, first_seq) = match error.why {
-        StreamRefusal::NotFound => (Reason::NotFound, None, None),
-        StreamRefusal::Recreated => (Reason::Recreated, None, None),
-        StreamRefusal::Exists => (Reason::Exists, None, None),
-        StreamRefusal::Conflict { next_seq } => (Reason::Conflict, Some(next_seq), None),
-        StreamRefusal::Moved { position, .. } => (Reason::Conflict, Some(position), None),
-        StreamRefusal::Future { next_seq } => (Reason::Future, Some(next_seq), None),
-        StreamRefusal::Trimmed { first_seq } => (Reason::Trimmed, None, Some(first_seq)),
-        StreamRefusal::TooManyStreams | StreamRefusal::TooManyPositions => {
-            (Reason::TooMany, None, None)
-        }
-        StreamRefusal::OutOfOrder { .. } => (Reason::Conflict, None, None),
-        StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
-        StreamRefusal::TooManyProducers => (Reason::Overloaded, None, None),
-        StreamRefusal::TooLarge { .. } => (Reason::TooLarge, None, None),
-        StreamRefusal::Invalid(_) => (Reason::Invalid, None, None),
-    };
-    let mut answer = ApiError::new(reason, error.to_string()).with_outcome(Outcome::NotAppended);
-    (answer.next_seq, answer.first_seq) = (next_seq, first_seq);
-    let consumer = if let StreamRefusal::Moved { consumer, .. } = &error.why {
-        Some(consumer.as_str())
-    } else {
-        None
-    };
-    answer.with_stream(error.stream.as_str(), consumer)
-}
-
-/// Returns the answer to a client whose read failed.
-pub(crate) fn read_error(error: ReadError) -> ApiError {
-    let (reason, first_seq) = match error {
-        ReadError::Stream(error) => return stream_error(&error),
-        ReadError::Repairing => (Reason::Repairing, None),
-        ReadError::Damaged { .. } => (Reason::Overloaded, None),
-        ReadError::Trimmed { first_seq } => (Reason::Trimmed, Some(first_seq)),
-        ReadError::Wal(_) | ReadError::Records(_) | ReadError::Unsupported(_) => {
-            (Reason::Internal, None)
-        }
-    };
-    let mut answer = ApiError::new(reason, error.to_string());
-    answer.first_seq = first_seq;
-    answer.retry_after_ms = matches!(reason, Reason::Overloaded | Reason::Repairing).then_some(50);
-    answer.with_outcome(Outcome::NotAppended)
 }

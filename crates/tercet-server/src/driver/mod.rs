@@ -12,18 +12,21 @@
 //! This file has the loop. The files beside it have what the loop calls: each adds methods to
 //! [`Driver`] for one subject.
 
+mod busy_poll;
+mod catalog;
 mod diagnosis;
 mod disk;
 mod errors;
-mod kafka;
 mod notes;
 mod peers;
 mod reads;
 mod stalls;
-mod streams;
+mod stopwatch;
+mod syncer;
 mod transfers;
-mod upgrade;
+mod version;
 mod view;
+mod worker;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -43,28 +46,27 @@ use tercet_wal::{FileDisk, WalOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub(crate) use self::errors::read_error;
-pub(crate) use self::kafka::{Bounds, KafkaCommand, Memory};
+use self::busy_poll::BusyPoll;
+use self::catalog::CatalogWaiters;
 use self::peers::{Forwarded, PeerLink};
 use self::reads::{BarrierWaiter, read_records};
-use self::streams::CatalogWaiters;
+use self::stopwatch::Stopwatch;
+use self::syncer::Syncer;
 use self::transfers::TransferWaiter;
-use self::view::role_name;
-use crate::api::Intake;
+use self::worker::Worker;
 use crate::budget::{Budget, Reservation};
-use crate::busy_poll::BusyPoll;
-use crate::condition::Condition;
+use crate::command::Command;
+use crate::command::errors::read_error;
+use crate::command::proposal::{Answered, KafkaCommand, Memory, Proposal};
+use crate::command::read::ReadReply;
+use crate::command::state::{Condition, Progress};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::history::Reporter;
 use crate::lab;
 use crate::metrics::Metrics;
-use crate::node::{Answered, Command, Progress, Proposal, ReadReply};
 use crate::peer::hello::Local;
 use crate::peer::link::{Links, Mailbox};
 use crate::security::Guard;
-use crate::syncer::Syncer;
-use crate::timing::Timing;
-use crate::worker::Worker;
 
 /// The most inputs that are handled before the disk is written.
 const DRAIN_MAX: usize = 1024;
@@ -91,8 +93,6 @@ pub(crate) struct DriverChannels {
     /// It is separate from `progress`, which changes with every commit.
     pub(crate) condition: watch::Sender<Condition>,
     pub(crate) metrics: Arc<Metrics>,
-    /// The limits on what clients may submit.
-    pub(crate) intake: Arc<Intake>,
     pub(crate) budget: Budget,
     pub(crate) guard: Guard,
     /// Becomes true when the node must stop.
@@ -181,7 +181,7 @@ struct Driver<'a> {
     forwarded: BTreeMap<u64, Forwarded>,
     /// The submits that arrived in this turn. They are appended together at its end.
     submits: Vec<tercet_replica::Submit>,
-    timing: Timing,
+    stopwatch: Stopwatch,
     /// When `values.log` is written next; `None` if there is nothing to write.
     values_due: Option<Instant>,
     /// When the running background job was begun.
@@ -275,7 +275,7 @@ pub(crate) async fn run(
         transfers: Vec::new(),
         forwarded: BTreeMap::new(),
         submits: Vec::new(),
-        timing: Timing::new(),
+        stopwatch: Stopwatch::new(),
         values_due: None,
         job_began: None,
         next_tag: 1,
@@ -392,7 +392,7 @@ impl Driver<'_> {
                     busy_poll.note_arrival();
                 }
             }
-            self.timing.begin_turn();
+            self.stopwatch.begin_turn();
             for _ in 0..DRAIN_MAX {
                 if self.replica.staged_bytes() >= DRAIN_BYTES {
                     break;
@@ -492,7 +492,7 @@ impl Driver<'_> {
             && self.replica.staged_bytes() >= STAGED_BYTES_MAX;
         if !self.submits.is_empty() && !is_outrun {
             let submits = std::mem::take(&mut self.submits);
-            self.timing.taken(&self.desk.metrics);
+            self.stopwatch.taken(&self.desk.metrics);
             let now = self.now();
             let wall_ms = self.wall_ms();
             self.replica.submit(now, wall_ms, submits)?;
@@ -503,7 +503,7 @@ impl Driver<'_> {
         }
         self.desk.lab.send_delayed(&self.links);
         self.act();
-        self.timing.sent(&self.desk.metrics);
+        self.stopwatch.sent(&self.desk.metrics);
         self.flush()?;
         self.begin_job();
         Ok(())
@@ -538,7 +538,7 @@ impl Driver<'_> {
     fn on_command(&mut self, command: Command) -> Result<(), Fatal> {
         match command {
             Command::Submit { client, submit, handed_over, reply } => {
-                self.timing.queued.get_or_insert((self.next_tag + 1, handed_over));
+                self.stopwatch.queued.get_or_insert((self.next_tag + 1, handed_over));
                 self.enqueue(client, submit, None, ReplyTo::Here(reply));
             }
             Command::Forward { to, client, submit, reply } => {
@@ -558,16 +558,20 @@ impl Driver<'_> {
             Command::Describe { query, linearizable: false, reply } => {
                 let _ = reply.send(self.describe(&query));
             }
-            Command::WatchEnd { stream_id, reply } => {
-                let _ = reply.send(self.watch_end(stream_id));
+            Command::Bounds { streams, reply } => {
+                let _ = reply.send(streams.into_iter().map(|name| self.bounds(name)).collect());
             }
+            Command::Topology { reply } => drop(reply.send(self.topology())),
             Command::FirstSince { age, reply } => {
                 let _ = reply.send(self.replica.first_since(self.now(), age).map_err(read_error));
             }
             Command::Entries { from, reply } => {
                 let _ = reply.send(self.entries(from));
             }
-            Command::Kafka(command) => self.on_kafka(command),
+            Command::Kafka(KafkaCommand::Submit { client, submit, fence, memory, reply }) => {
+                let reply = ReplyTo::Kafka { reply, _memory: memory };
+                self.enqueue(client, submit, Some(fence), reply);
+            }
             Command::Suspect { index } => self.replica.suspect(index),
             Command::Upgrade { reply } => {
                 let _ = reply.send(self.upgrade()?);
@@ -618,7 +622,7 @@ impl Driver<'_> {
                     self.desk.metrics.count_submit(&result, records);
                     match reply {
                         ReplyTo::Here(reply) => {
-                            let at = self.timing.answered(tag, &self.desk.metrics);
+                            let at = self.stopwatch.answered(tag, &self.desk.metrics);
                             let _ = reply.send(Answered { result, at });
                         }
                         ReplyTo::Peer { node, id, .. } => self.answer_forwarded(node, id, &result),

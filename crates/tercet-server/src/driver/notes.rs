@@ -4,8 +4,9 @@
 use tercet_raft::{NodeId, RoleKind};
 use tercet_replica::Level;
 
-use super::{Driver, role_name};
-use crate::node::Progress;
+use super::Driver;
+use super::view::role_name;
+use crate::command::state::Progress;
 
 /// The most entries that are read at once for a report.
 const ENTRIES_MAX: usize = 128;

@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 use super::errors::upgrade_needed;
 use super::view::profile_name;
 use super::{Driver, ReplyTo};
-use crate::forward::{self, ForwardReply};
-use crate::node::{Answered, Proposal};
+use crate::command::forward::{self, ForwardReply};
+use crate::command::proposal::{Answered, Proposal};
 use crate::peer::frame::{Frame, Kind};
 use crate::peer::hello::{Caller, Channel};
 use crate::peer::link::{Body, LinkEvent, ReceivedMessage};
@@ -96,7 +96,7 @@ impl Driver<'_> {
         match frame.kind {
             Kind::Forward => match forward::decode_submit(frame.message) {
                 Ok((id, client, submit)) => {
-                    match self.desk.intake.take(&self.desk.budget.share_of(&client), &submit) {
+                    match self.config.limits.take(&self.desk.budget.share_of(&client), &submit) {
                         Ok(_taken) => {
                             self.enqueue(
                                 client,

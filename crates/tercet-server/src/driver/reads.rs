@@ -6,9 +6,9 @@ use tercet_client::{ApiError, v1};
 use tercet_replica::{Fatal, FoundRecords, PendingRecords, ReadError, Reading};
 use tokio::sync::oneshot;
 
-use super::{Driver, read_error};
-use crate::api::admin::EntriesPage;
-use crate::node::{DescribeReply, Page, Query, Range, ReadReply};
+use super::Driver;
+use crate::command::errors::read_error;
+use crate::command::read::{DescribeReply, EntriesPage, Page, Query, Range, ReadReply};
 
 /// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
 /// are likely to be in the page cache, and reading them takes no longer than handing the read over.

@@ -10,13 +10,28 @@ use tercet_raft::{
 use tercet_replica::{IdentityState, Member, ReplicaStatus, SlowDisk, UNKNOWN_VALUES_ADVICE};
 
 use super::{Driver, PeerLink};
-use crate::operations::retention_message;
+use crate::command::Topology;
+use crate::command::steps::retention_message;
 use crate::security::now_ms;
 
 /// The time that a peer has for its first answer on a new link.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 impl Driver<'_> {
+    pub(super) fn topology(&self) -> Topology {
+        let me = self.local.node;
+        let up = self.peers.iter().filter(|(_, link)| link.is_up()).map(|(node, _)| *node);
+        let peers = self.peers.iter().map(|(node, link)| (*node, link.kafka_address.clone()));
+        let own = std::iter::once((me, self.local.kafka_address.clone()));
+        Topology {
+            origin: self.replica.origin(),
+            leader: self.leader(),
+            voters: self.replica.raft().map(|raft| raft.table().voters()).unwrap_or_default(),
+            up: up.chain([me]).collect(),
+            kafka_addresses: own.chain(peers).collect(),
+        }
+    }
+
     /// Describes the members, as far as this node's log knows them.
     pub(super) fn members(&self) -> v1::MembersResponse {
         let raft = self.replica.raft().map(|raft| raft.status());

@@ -52,19 +52,3 @@ impl Hooks {
     pub(crate) const fn on_notice(&self, _: u64, _: &str, _: &str) {}
     pub(crate) const fn on_applied(&self, _: &Replica<FileDisk>) {}
 }
-
-pub(crate) mod xmlrpc {
-    use axum::http::HeaderMap;
-    use dxr::Fault;
-
-    use crate::api::Context;
-    use crate::api::xmlrpc::Method;
-
-    pub(crate) const fn methods(_: &Context) -> &'static [Method] {
-        &[]
-    }
-
-    pub(crate) const fn check_token(_: &Context, _: &HeaderMap, _: &str) -> Result<(), Fault> {
-        Ok(())
-    }
-}

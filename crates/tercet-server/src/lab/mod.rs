@@ -1,16 +1,13 @@
-//! What a node does for a lab class: injected faults, the calls that ask for them, and output in
-//! the classic wording.
+//! What a node does for a lab class: injected faults, and output in the classic wording.
 //!
 //! The driver knows only [`Hooks`]. Without the feature `lab`, `disabled.rs` stands in for this
 //! module.
 
 mod classic;
 mod faults;
-pub(crate) mod grpc;
 mod hooks;
 mod outages;
 mod values;
-pub(crate) mod xmlrpc;
 
 use std::sync::Arc;
 
@@ -74,3 +71,6 @@ impl LabAccess {
         token.len() == given.len() && differ == 0
     }
 }
+
+/// The name of the gRPC metadata, and of the HTTP header, that carries the token.
+pub(crate) const TOKEN: &str = "lab-token";

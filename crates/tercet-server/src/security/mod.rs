@@ -20,14 +20,15 @@ use tokio::sync::watch;
 
 use self::certificate::{Subject, verifier, verify};
 use self::clients::ClientTrust;
-pub(crate) use self::clients::Proof;
 use self::expiry::Expiry;
+use crate::config::{ServerConfig, ServerOptions};
+use crate::peer::transport::PeerTrust;
+
+pub(crate) use self::clients::Proof;
 pub(crate) use self::expiry::now_ms;
 pub use self::secret::Secret;
 pub use self::token::{Prefix, Right};
-pub(crate) use self::token::{Principal, Scope, token_of};
-use crate::config::{ServerConfig, ServerOptions};
-use crate::peer::transport::PeerTrust;
+pub(crate) use self::token::{Principal, Scope};
 
 /// The secrets and certificates of a node. The default has none, which is enough on loopback.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -244,4 +245,14 @@ pub(crate) fn revoked(name: Option<&ClientName>) -> ApiError {
 /// Returns the time of day.
 fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Returns a random number that is unique for all practical purposes.
+pub fn random_u128() -> u128 {
+    use std::hash::BuildHasher;
+    use std::hash::RandomState;
+    // The standard library takes its hash keys from the operating system's random generator. Each
+    // `RandomState` has other keys, so the two halves are independent.
+    let half = || u128::from(RandomState::new().hash_one(SystemTime::now()));
+    (half() << 64) | half()
 }

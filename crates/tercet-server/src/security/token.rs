@@ -4,9 +4,6 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use axum::http::HeaderMap;
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::signature::{Error as SignatureError, Signer, Verifier};
@@ -17,7 +14,6 @@ use tercet_client::{Access, ApiError, Reason};
 use tercet_replica::{ClientName, NAME_BYTES_MAX, Name};
 
 use super::{Secret, since_1970};
-use crate::api::one_header;
 
 /// A right of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -272,34 +268,6 @@ impl Tokens {
 pub(super) const MAKE_ONE: &str =
     "make one with `tercet token` and the cluster's configuration file";
 
-/// Returns the token of a request. Programs that only know names and passwords, such as browsers, send
-/// it as the password.
-///
-/// # Errors
-/// Says what is wrong with the header, without quoting it.
-pub(crate) fn token_of(headers: &HeaderMap) -> Result<Option<String>, &'static str> {
-    const FORM: &str = "the header Authorization is \"Bearer TOKEN\", or Basic with the token as \
-                        the password";
-    let text = one_header(headers, "Authorization");
-    let Some(text) = text.map_err(|_| "the header Authorization is there twice")? else {
-        return Ok(None);
-    };
-    if text.eq_ignore_ascii_case("bearer") {
-        return Err("the header Authorization has no token after Bearer: is its variable empty?");
-    }
-    let (kind, value) = text.split_once(' ').ok_or(FORM)?;
-    let token = if kind.eq_ignore_ascii_case("bearer") {
-        value.to_owned()
-    } else if kind.eq_ignore_ascii_case("basic") {
-        let pair = BASE64_STANDARD.decode(value.trim()).map_err(|_| FORM)?;
-        String::from_utf8_lossy(&pair).split_once(':').ok_or(FORM)?.1.to_owned()
-    } else {
-        return Err(FORM);
-    };
-    // The token may come from a file that an editor has saved.
-    Ok(Some(token.trim().trim_start_matches(tercet_text::BOM).to_owned()))
-}
-
 /// HMAC with SHA-256, by the library that also does TLS.
 struct Hmac(hmac::Key);
 
@@ -349,9 +317,11 @@ fn install_hmac() {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::HeaderValue;
+    use axum::http::{HeaderMap, HeaderValue};
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
 
     use super::*;
+    use crate::net::headers::token_of;
 
     fn principal(secret: &Secret, headers: &HeaderMap) -> Result<Principal, String> {
         let token = token_of(headers).unwrap().expect("there is a token");

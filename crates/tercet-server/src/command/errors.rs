@@ -1,0 +1,69 @@
+//! The errors that several layers give, so that all protocols have the same reasons and words.
+
+use tercet_client::{ApiError, Outcome, Reason};
+use tercet_replica::{Name, ReadError, StreamError, StreamRefusal};
+
+pub(crate) fn invalid(why: impl Into<String>) -> ApiError {
+    ApiError::new(Reason::Invalid, why)
+}
+
+/// Returns a part of a request for an error message: in quotes, short, and on one line.
+pub(crate) fn quoted(text: &str) -> String {
+    let end = text.char_indices().nth(80).map_or(text.len(), |(end, _)| end);
+    format!("\"{}{}\"", tercet_text::visible(&text[..end]), if end < text.len() { "…" } else { "" })
+}
+
+/// Names the stream that caused an error, in its message and in its fields.
+pub(crate) fn of_stream(stream: &Name, mut error: ApiError) -> ApiError {
+    error.message = format!("stream {stream}: {}", error.message);
+    error.with_stream(stream.as_str(), None)
+}
+
+pub(crate) fn stopping() -> ApiError {
+    ApiError::new(Reason::NoLeader, "this node is shutting down").with_outcome(Outcome::NotAppended)
+}
+
+pub(crate) fn stream_error(error: &StreamError) -> ApiError {
+    let (reason, next_seq, first_seq) = match error.why {
+        StreamRefusal::NotFound => (Reason::NotFound, None, None),
+        StreamRefusal::Recreated => (Reason::Recreated, None, None),
+        StreamRefusal::Exists => (Reason::Exists, None, None),
+        StreamRefusal::Conflict { next_seq } => (Reason::Conflict, Some(next_seq), None),
+        StreamRefusal::Moved { position, .. } => (Reason::Conflict, Some(position), None),
+        StreamRefusal::Future { next_seq } => (Reason::Future, Some(next_seq), None),
+        StreamRefusal::Trimmed { first_seq } => (Reason::Trimmed, None, Some(first_seq)),
+        StreamRefusal::TooManyStreams | StreamRefusal::TooManyPositions => {
+            (Reason::TooMany, None, None)
+        }
+        StreamRefusal::OutOfOrder { .. } => (Reason::Conflict, None, None),
+        StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
+        StreamRefusal::TooManyProducers => (Reason::Overloaded, None, None),
+        StreamRefusal::TooLarge { .. } => (Reason::TooLarge, None, None),
+        StreamRefusal::Invalid(_) => (Reason::Invalid, None, None),
+    };
+    let mut answer = ApiError::new(reason, error.to_string()).with_outcome(Outcome::NotAppended);
+    (answer.next_seq, answer.first_seq) = (next_seq, first_seq);
+    let consumer = if let StreamRefusal::Moved { consumer, .. } = &error.why {
+        Some(consumer.as_str())
+    } else {
+        None
+    };
+    answer.with_stream(error.stream.as_str(), consumer)
+}
+
+/// Returns the answer to a client whose read failed.
+pub(crate) fn read_error(error: ReadError) -> ApiError {
+    let (reason, first_seq) = match error {
+        ReadError::Stream(error) => return stream_error(&error),
+        ReadError::Repairing => (Reason::Repairing, None),
+        ReadError::Damaged { .. } => (Reason::Overloaded, None),
+        ReadError::Trimmed { first_seq } => (Reason::Trimmed, Some(first_seq)),
+        ReadError::Wal(_) | ReadError::Records(_) | ReadError::Unsupported(_) => {
+            (Reason::Internal, None)
+        }
+    };
+    let mut answer = ApiError::new(reason, error.to_string());
+    answer.first_seq = first_seq;
+    answer.retry_after_ms = matches!(reason, Reason::Overloaded | Reason::Repairing).then_some(50);
+    answer.with_outcome(Outcome::NotAppended)
+}

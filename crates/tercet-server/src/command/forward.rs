@@ -1,0 +1,222 @@
+//! The encoding of submits that a node forwards to the leader, and of the answers. A submit is
+//! forwarded at most once.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use prost::Message as _;
+use tercet_client::v1::SubmitResponse;
+use tercet_client::v1::submit_stream_response::Result as Answer;
+use tercet_client::{ApiError, from_detail, to_detail};
+use tercet_raft::NodeId;
+use tercet_replica::{ClientName, OPERATIONS_MAX, RequestId, Submitted};
+
+use super::proposal::Proposal;
+use super::steps::Step;
+
+/// A forwarded submit on the wire.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct WireSubmit {
+    /// A number that the answer repeats.
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    records: Vec<Bytes>,
+    /// The request's name, encoded as in the log.
+    #[prost(bytes = "bytes", tag = "3")]
+    request: Bytes,
+    #[prost(uint64, optional, tag = "4")]
+    expect_next: Option<u64>,
+    #[prost(bool, tag = "5")]
+    wait_all: bool,
+    /// How long the caller still waits, in milliseconds.
+    #[prost(uint64, tag = "6")]
+    deadline_ms: u64,
+    /// The name of the client; empty if it is anonymous.
+    #[prost(string, tag = "7")]
+    client: String,
+    /// A program that does not know this field finds no records, and refuses the submit.
+    #[prost(message, repeated, tag = "8")]
+    operations: Vec<WireOperation>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireOperation {
+    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5")]
+    step: Option<Step>,
+}
+
+/// The answer on the wire: a `SubmitStreamResponse`, with the results of the operations.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct WireReply {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(oneof = "Answer", tags = "2, 3")]
+    result: Option<Answer>,
+    #[prost(uint64, repeated, tag = "15")]
+    results: Vec<u64>,
+}
+
+/// The answer to a forwarded submit. `id` is the number that this node gave it.
+#[derive(Debug)]
+pub(crate) struct ForwardReply {
+    pub(crate) id: u64,
+    pub(crate) result: Result<Submitted, ApiError>,
+}
+
+pub(crate) fn encode_submit(id: u64, client: &ClientName, submit: &Proposal) -> WireSubmit {
+    let left = submit.deadline.saturating_duration_since(Instant::now());
+    WireSubmit {
+        id,
+        client: client.to_string(),
+        records: submit.records.clone(),
+        operations: submit
+            .operations
+            .iter()
+            .map(|operation| WireOperation { step: Some(operation.into()) })
+            .collect(),
+        request: submit.request.as_ref().expect("a node names what it forwards").to_bytes(),
+        expect_next: submit.expect_next,
+        wait_all: submit.wait_all,
+        deadline_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
+    }
+}
+
+pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, ClientName, Proposal), String> {
+    let wire = WireSubmit::decode(message).map_err(|error| error.to_string())?;
+    let request = RequestId::from_bytes(&wire.request).ok_or("its name cannot be read")?;
+    let client = match &*wire.client {
+        "" => ClientName::ANONYMOUS,
+        name => ClientName::new(name).ok_or("the name of its client is not valid")?,
+    };
+    let needs_records = matches!(request, RequestId::Numbered(_) | RequestId::Key(_));
+    if wire.operations.is_empty() {
+        if wire.records.is_empty() && needs_records && !wire.wait_all {
+            return Err("it has no records".to_owned());
+        }
+    } else if !needs_records || !wire.records.is_empty() || wire.expect_next.is_some() {
+        return Err("it has operations, and is another request as well".to_owned());
+    } else if wire.operations.len() > OPERATIONS_MAX {
+        return Err("it has too many operations".to_owned());
+    }
+    let operation = |WireOperation { step }| {
+        step.ok_or("an operation is unknown")?.into_forwarded().map_err(|error| error.message)
+    };
+    let submit = Proposal {
+        operations: wire.operations.into_iter().map(operation).collect::<Result<_, String>>()?,
+        records: wire.records,
+        request: Some(request),
+        expect_next: wire.expect_next,
+        wait_all: wire.wait_all,
+        never_forward: true,
+        deadline: Instant::now() + Duration::from_millis(wire.deadline_ms.min(3_600_000)),
+    };
+    Ok((wire.id, client, submit))
+}
+
+pub(crate) fn encode_reply(id: u64, result: &Result<Submitted, ApiError>) -> WireReply {
+    let answer = Some(match result {
+        Ok(done) => Answer::Done(response_of(done)),
+        Err(error) => Answer::Error(to_detail(error)),
+    });
+    WireReply {
+        id,
+        result: answer,
+        results: result.as_ref().map(|done| done.results.clone()).unwrap_or_default(),
+    }
+}
+
+/// Returns the message for clients.
+pub(crate) fn response_of(done: &Submitted) -> SubmitResponse {
+    SubmitResponse {
+        first_seq: done.first_seq,
+        last_seq: done.last_seq,
+        term: done.term,
+        index: done.index,
+        duplicate: done.duplicate,
+        durable_on: done.durable_on.iter().map(|node| u32::from(node.slot())).collect(),
+        key_held_s: done.key_held_ms.map(|ms| ms / 1000),
+    }
+}
+
+pub(crate) fn decode_reply(message: Bytes) -> Result<ForwardReply, String> {
+    let wire = WireReply::decode(message).map_err(|error| error.to_string())?;
+    let node = |slot: u32| u8::try_from(slot).ok().and_then(NodeId::new);
+    let result = match wire.result.ok_or("the answer is empty")? {
+        Answer::Done(done) => Ok(Submitted {
+            first_seq: done.first_seq,
+            last_seq: done.last_seq,
+            term: done.term,
+            index: done.index,
+            duplicate: done.duplicate,
+            key_held_ms: done.key_held_s.map(|s| s.saturating_mul(1000)),
+            durable_on: done.durable_on.into_iter().filter_map(node).collect(),
+            results: wire.results,
+        }),
+        Answer::Error(detail) => Err(from_detail(detail)),
+    };
+    Ok(ForwardReply { id: wire.id, result })
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_client::Reason;
+
+    use super::*;
+
+    #[test]
+    fn answers_come_back_as_they_were_given() {
+        let done = Submitted {
+            first_seq: 3,
+            last_seq: 4,
+            term: 2,
+            index: 9,
+            duplicate: true,
+            key_held_ms: Some(600_000),
+            durable_on: [1, 3].into_iter().filter_map(NodeId::new).collect(),
+            results: vec![3, 0, u64::MAX],
+        };
+        let mut error = ApiError::new(Reason::Conflict, "no");
+        error.next_seq = Some(7);
+        let unknown =
+            ApiError::new(Reason::LeadershipLost, "lost").with_leader(Some("a:1".to_owned()));
+        for result in [Ok(done), Err(error), Err(unknown)] {
+            let message = Bytes::from(encode_reply(5, &result).encode_to_vec());
+            let reply = decode_reply(message).unwrap();
+            assert_eq!((reply.id, reply.result), (5, result));
+        }
+    }
+
+    #[test]
+    fn operations_come_back_and_have_no_records_for_an_older_program() {
+        let submit = Proposal {
+            operations: crate::command::steps::of_each_kind(),
+            request: Some(RequestId::from(77)),
+            ..Proposal::empty(Instant::now())
+        };
+        let mut wire = encode_submit(8, &ClientName::ANONYMOUS, &submit);
+        let (_, _, back) = decode_submit(wire.encode_to_vec().into()).unwrap();
+        assert_eq!(back.operations, submit.operations);
+        wire.operations.clear();
+        assert_eq!(decode_submit(wire.encode_to_vec().into()).unwrap_err(), "it has no records");
+    }
+
+    #[test]
+    fn a_submit_comes_back_and_is_never_forwarded_again() {
+        let submit = Proposal {
+            operations: Vec::new(),
+            records: vec![Bytes::from_static(b"a"), Bytes::new()],
+            request: Some(RequestId::from(77)),
+            expect_next: Some(3),
+            wait_all: true,
+            never_forward: false,
+            deadline: Instant::now() + Duration::from_secs(5),
+        };
+        let message =
+            Bytes::from(encode_submit(8, &"billing".parse().unwrap(), &submit).encode_to_vec());
+        let (id, client, back) = decode_submit(message).unwrap();
+        assert_eq!((id, client.as_str()), (8, "billing"));
+        assert_eq!((back.records, back.request), (submit.records, submit.request));
+        assert_eq!((back.expect_next, back.wait_all, back.never_forward), (Some(3), true, true));
+    }
+}

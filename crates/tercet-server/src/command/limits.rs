@@ -1,0 +1,217 @@
+//! Checks a [`Proposal`] against the configured limits, and says how much memory it takes. The service
+//! checks the requests of clients with it, and the driver those that peers forward.
+
+use bytes::Bytes;
+use tercet_client::{ApiError, Reason};
+use tercet_replica::{NewRecord, Operation};
+
+use super::errors::of_stream;
+use super::proposal::Proposal;
+use crate::budget::{Budget, Reservation};
+use crate::config::Limits;
+
+/// The memory that a request uses in addition to its values, in bytes.
+const REQUEST_BYTES: usize = 256;
+
+/// The most bytes that an operation, a record and a header add to their content in a frame or an entry.
+const FRAMING_BYTES: (usize, usize, usize) = (1024, 32, 8);
+
+/// The most bytes of operations with their framing. They then fit into a frame, whatever the limits are.
+const FRAMED_BYTES_MAX: usize = 15 << 20;
+
+/// The memory of a value of a submit, without its bytes. A request is kept for retries while the driver has
+/// a copy.
+const VALUE_BYTES: usize = 2 * size_of::<Bytes>();
+
+/// The same for a record of an operation, with its framing. A header takes less, while it is decoded.
+const PART_BYTES: usize = 256;
+
+/// Returns the memory of a submit with so many bytes and values.
+pub(crate) const fn memory_of_values(bytes: usize, values: usize) -> usize {
+    REQUEST_BYTES + bytes + values * VALUE_BYTES
+}
+
+/// Returns the memory of a request with so many bytes, operations, and records and headers in these.
+pub(crate) const fn memory_of_operations(bytes: usize, operations: usize, parts: usize) -> usize {
+    REQUEST_BYTES + bytes + operations * FRAMING_BYTES.0 + parts * PART_BYTES
+}
+
+impl Limits {
+    /// Checks records against the limits. Returns the sum of their lengths in bytes.
+    fn check_values(&self, records: &[Bytes]) -> Result<usize, ApiError> {
+        let mut total = (0, 0);
+        self.add(&mut total, "value", records.iter().map(Bytes::len))?;
+        Ok(total.1)
+    }
+
+    /// Checks operations against the limits. Returns their size with their framing, in bytes.
+    pub(crate) fn check_operations(&self, operations: &[Operation]) -> Result<usize, ApiError> {
+        let (of_operation, of_record, of_header) = FRAMING_BYTES;
+        let (mut total, mut framing) = ((0, 0), 0);
+        for operation in operations {
+            let (records, name) =
+                (operation.records(), |error| of_stream(&operation.stream, error));
+            self.add(&mut total, "record", records.iter().map(NewRecord::bytes)).map_err(name)?;
+            let framed = |record: &NewRecord| of_record + of_header * record.headers.count();
+            framing += of_operation + records.iter().map(framed).sum::<usize>();
+            if total.1 + framing > FRAMED_BYTES_MAX {
+                let why = format!(
+                    "with its framing, the request exceeds {FRAMED_BYTES_MAX} bytes: send less"
+                );
+                return Err(name(ApiError::new(Reason::TooLarge, why)));
+            }
+        }
+        Ok(total.1 + framing)
+    }
+
+    /// Checks the number of records in a request.
+    pub(crate) fn check_count(&self, count: usize) -> Result<(), ApiError> {
+        let allowed = self.request_records_max;
+        if count > allowed {
+            let why = format!("{count} records in one request; {allowed} are allowed");
+            return Err(ApiError::new(Reason::TooLarge, why));
+        }
+        Ok(())
+    }
+
+    /// Adds records of these sizes to the count and the bytes of a request, within the limits.
+    fn add(
+        &self,
+        (count, bytes): &mut (usize, usize),
+        kind: &str,
+        sizes: impl ExactSizeIterator<Item = usize>,
+    ) -> Result<(), ApiError> {
+        let Limits { value_bytes_max, request_bytes_max, .. } = *self;
+        let too_large = |why: String| Err(ApiError::new(Reason::TooLarge, why));
+        *count += sizes.len();
+        self.check_count(*count)?;
+        for size in sizes {
+            if size > value_bytes_max {
+                return too_large(format!(
+                    "a {kind} of {size} bytes; {value_bytes_max} are allowed"
+                ));
+            }
+            *bytes += size;
+        }
+        if *bytes > request_bytes_max {
+            return too_large(format!(
+                "a request of {bytes} bytes; {request_bytes_max} are allowed"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks a forwarded submit against the limits, and reserves room for its entry.
+    ///
+    /// # Errors
+    /// `TOO_LARGE` if a limit is exceeded, `OVERLOADED` if the budget has no room.
+    pub(crate) fn take(&self, budget: &Budget, submit: &Proposal) -> Result<Reservation, ApiError> {
+        let bytes =
+            self.check_values(&submit.records)? + self.check_operations(&submit.operations)?;
+        budget.take(bytes + REQUEST_BYTES)
+    }
+
+    /// Checks a submit against the limits, and returns its memory.
+    pub(crate) fn memory_of(
+        &self,
+        Proposal { records, operations, .. }: &Proposal,
+    ) -> Result<usize, ApiError> {
+        if operations.is_empty() {
+            return Ok(memory_of_values(self.check_values(records)?, records.len()));
+        }
+        let bytes = self.check_operations(operations)?;
+        let records: usize = operations.iter().map(|operation| operation.records().len()).sum();
+        // The framing is in `bytes` already.
+        Ok(REQUEST_BYTES + bytes + records * (PART_BYTES - FRAMING_BYTES.1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use tercet_client::Outcome;
+    use tercet_replica::{Action, ClientName, Header, RequestId};
+
+    use super::*;
+
+    fn append(stream: &str, records: Vec<NewRecord>) -> Operation {
+        Operation::new(stream.parse().unwrap(), Action::Append { records, expect_next: None })
+    }
+
+    #[test]
+    fn keys_and_headers_count_and_the_stream_is_named() {
+        let limits = Limits {
+            value_bytes_max: 12,
+            request_bytes_max: 20,
+            request_records_max: 3,
+            ..Limits::default()
+        };
+        let record = |key_bytes| NewRecord {
+            key: Some(vec![0; key_bytes].into()),
+            headers: vec![Header { name: "h".to_owned(), value: None }].into(),
+            ..NewRecord::from(Bytes::from_static(b"v"))
+        };
+        let check = |b| limits.check_operations(&[append("a", vec![record(0)]), append("b", b)]);
+        assert!(check(vec![record(0), NewRecord::default()]).is_ok());
+        for (records, says) in [
+            (vec![record(3)], "stream b: a record of 13 bytes"),
+            (vec![record(1)], "stream b: a request of 21 bytes"),
+            (vec![NewRecord::default(); 3], "stream b: 4 records"),
+        ] {
+            let error = check(records).unwrap_err();
+            assert_eq!((error.reason, error.stream()), (Reason::TooLarge, Some("b")));
+            assert!(error.message.starts_with(says), "{error}");
+        }
+    }
+
+    /// A node must be able to forward every request that it accepts.
+    #[test]
+    fn the_framing_is_not_underestimated() {
+        let limits = Limits::default();
+        let long = || Some(Bytes::from(vec![0; 20_000]));
+        let headers = vec![Header { name: "h".repeat(20_000), value: long() }; 20].into();
+        let record = NewRecord { value: long(), key: long(), headers, time_ms: Some(u64::MAX) };
+        let small =
+            NewRecord { time_ms: Some(u64::MAX), key: Some(Bytes::new()), ..Bytes::new().into() };
+        let name = "n".repeat(249);
+        let (next_seq, expect_seq, note) = (Some(u64::MAX), Some(u64::MAX), "n".repeat(255));
+        let position =
+            Action::Position { consumer: name.parse().unwrap(), next_seq, expect_seq, note };
+        for operation in [
+            append(&name, vec![record; 9]),
+            append(&name, vec![small; 10_000]),
+            Operation::new(name.parse().unwrap(), position),
+        ] {
+            let (operations, request) = (vec![operation], Some(RequestId::from(1)));
+            let submit = Proposal { operations, request, ..Proposal::empty(Instant::now()) };
+            let wire = crate::command::forward::encode_submit(1, &ClientName::ANONYMOUS, &submit);
+            assert!(
+                prost::Message::encoded_len(&wire)
+                    <= limits.check_operations(&submit.operations).unwrap()
+            );
+        }
+    }
+
+    #[test]
+    fn limits_hold_to_the_byte() {
+        let limits = Limits {
+            value_bytes_max: 10,
+            request_bytes_max: 15,
+            request_records_max: 3,
+            ..Limits::default()
+        };
+        let values =
+            |sizes: &[usize]| sizes.iter().map(|n| Bytes::from(vec![b'x'; *n])).collect::<Vec<_>>();
+        assert_eq!(limits.check_values(&values(&[10])).unwrap(), 10);
+        assert_eq!(limits.check_values(&values(&[0, 5, 10])).unwrap(), 15);
+        for (sizes, reason) in [
+            (vec![11], Reason::TooLarge),
+            (vec![8, 8], Reason::TooLarge),
+            (vec![0, 0, 0, 0], Reason::TooLarge),
+        ] {
+            let error = limits.check_values(&values(&sizes)).unwrap_err();
+            assert_eq!((error.reason, error.outcome), (reason, Outcome::NotAppended));
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The vocabulary between the service and the driver, which do not know each other.
+//!
+//! ```text
+//!  service ── Command::Read { range, reply } ──► driver
+//!          ◄── Page, on `reply` ────────────────
+//!          ◄── Progress, Condition: published to all, without a question
+//! ```
+
+pub(crate) mod errors;
+pub(crate) mod forward;
+pub(crate) mod limits;
+pub(crate) mod proposal;
+pub(crate) mod read;
+pub(crate) mod state;
+pub(crate) mod steps;
+
+use std::time::{Duration, Instant};
+
+use tercet_client::{ApiError, v1};
+use tercet_raft::{NodeId, NodeSet};
+use tercet_replica::{ClientName, Name, Upgrade};
+use tokio::sync::oneshot;
+
+use self::proposal::{Answered, KafkaCommand, Proposal};
+use self::read::{Bounds, DescribeReply, EntriesPage, Query, Range, ReadReply};
+
+/// A request to the driver. The answer comes on `reply`.
+#[derive(Debug)]
+pub(crate) enum Command {
+    /// Append records, if this node leads. `handed_over` is when the command was sent.
+    Submit {
+        client: ClientName,
+        submit: Proposal,
+        handed_over: Instant,
+        reply: oneshot::Sender<Answered>,
+    },
+    /// Forward a submit to this peer, which is believed to lead.
+    Forward { to: u8, client: ClientName, submit: Proposal, reply: oneshot::Sender<Answered> },
+    /// Answer as soon as a read of the applied records is linearizable.
+    Barrier { reply: oneshot::Sender<Result<(), ApiError>> },
+    /// Read committed records, after a read barrier if the read is to be linearizable.
+    Read { range: Range, linearizable: bool, reply: ReadReply },
+    /// Describe streams, after a read barrier if the answer is to be linearizable.
+    Describe { query: Query, linearizable: bool, reply: DescribeReply },
+    /// Find the bounds of streams as this node has applied them. `None` stands for an unknown one.
+    Bounds { streams: Vec<Name>, reply: oneshot::Sender<Result<Vec<Option<Bounds>>, ApiError>> },
+    /// Say which nodes there are, and where they listen.
+    Topology { reply: oneshot::Sender<Topology> },
+    /// Find the first applied record that is not older than this, in the log's own time.
+    FirstSince { age: Duration, reply: oneshot::Sender<Result<u64, ApiError>> },
+    /// Find applied entries from this index on.
+    Entries { from: u64, reply: oneshot::Sender<Result<EntriesPage, ApiError>> },
+    /// Do something for a client of Kafka.
+    Kafka(KafkaCommand),
+    /// Repair an entry that a read has found corrupt. There is no answer.
+    Suspect { index: u64 },
+    /// Raise the version of the cluster, if this node leads.
+    Upgrade { reply: oneshot::Sender<Result<Upgrade, ApiError>> },
+    /// Describe the node and its peers.
+    Status { reply: oneshot::Sender<v1::StatusResponse> },
+    /// Describe the members.
+    Members { reply: oneshot::Sender<v1::MembersResponse> },
+    /// Describe the node for the lab, with the lab's events from this number on.
+    #[cfg(feature = "lab")]
+    Look { events_from: u64, reply: oneshot::Sender<Result<v1::LookResponse, ApiError>> },
+    /// Carry out an action of the lab.
+    #[cfg(feature = "lab")]
+    Interfere { action: crate::lab::Action, reply: oneshot::Sender<Result<(), ApiError>> },
+    /// Report what a client did, or that it was refused. There is no answer.
+    Audit { client: ClientName, text: String },
+    /// Transfer leadership to this peer, or to the most up-to-date one. Answers with the new
+    /// leader's slot.
+    Transfer { client: ClientName, to: Option<u8>, reply: oneshot::Sender<Result<u8, ApiError>> },
+}
+
+/// The nodes of the cluster, as this one sees them.
+#[derive(Debug)]
+pub(crate) struct Topology {
+    /// The id of the cluster's first generation.
+    pub(crate) origin: Option<u128>,
+    pub(crate) leader: Option<NodeId>,
+    pub(crate) voters: NodeSet,
+    /// This node, and the peers that it is connected to.
+    pub(crate) up: NodeSet,
+    /// The address of each node's port for Kafka; empty if it has none.
+    pub(crate) kafka_addresses: Vec<(NodeId, String)>,
+}

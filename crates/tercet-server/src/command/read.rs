@@ -1,0 +1,151 @@
+//! A read on its way to the driver: a [`Range`] is answered with a [`Page`].
+//!
+//! Only the driver knows how much memory a page takes. So the [`ReadReply`] carries a reservation that the
+//! driver enlarges. Without room it answers [`Found::Needs`], and the reader waits and asks again.
+
+use std::fs::File;
+use std::sync::LazyLock;
+
+use tercet_client::{ApiError, v1};
+use tercet_replica::{
+    CommittedEntries, Name, Reading, RecordPage, Start, StreamInfo, StreamRecord,
+};
+use tokio::sync::{oneshot, watch};
+
+use crate::budget::Reservation;
+
+/// The stream that a read is for.
+#[derive(Clone, Debug)]
+pub(crate) struct Source {
+    pub(crate) name: Name,
+    /// If set, the stream must have this id.
+    pub(crate) id: Option<u64>,
+}
+
+impl Default for Source {
+    fn default() -> Self {
+        static NAME: LazyLock<Name> = LazyLock::new(Name::default_stream);
+        Self { name: NAME.clone(), id: None }
+    }
+}
+
+/// The records that a read asks for.
+#[derive(Clone, Debug)]
+pub(crate) struct Range {
+    pub(crate) source: Source,
+    pub(crate) start: Start,
+    pub(crate) limit: u64,
+    /// The most bytes of records to return, approximately. At least one record is returned.
+    pub(crate) bytes_max: u64,
+}
+
+impl Range {
+    pub(crate) fn of_default(from_seq: u64, limit: u64, bytes_max: u64) -> Self {
+        Self { source: Source::default(), start: Start::Seq(from_seq.max(1)), limit, bytes_max }
+    }
+}
+
+/// Committed records of a stream, and its bounds when they were read.
+#[derive(Debug)]
+pub(crate) struct Page {
+    pub(crate) records: Vec<StreamRecord>,
+    pub(crate) stream_id: u64,
+    /// The first record that the stream keeps.
+    pub(crate) first_seq: u64,
+    /// The sequence number after the stream's last applied record, which may be beyond this page.
+    pub(crate) next_seq: u64,
+    /// The sequence number after this page. It exceeds `next_seq` if the read began beyond the end.
+    pub(crate) resume_seq: u64,
+    /// The memory of the records; `None` until [`ReadReply::send`] sets it.
+    pub(crate) taken: Option<Reservation>,
+}
+
+impl From<RecordPage> for Page {
+    fn from(page: RecordPage) -> Self {
+        let RecordPage { stream_id, first_seq, next_seq, resume_seq, records } = page;
+        Self { records, stream_id, first_seq, next_seq, resume_seq, taken: None }
+    }
+}
+
+/// The driver's answer to a read.
+#[derive(Debug)]
+pub(crate) enum Found {
+    Page(Page),
+    /// The reader must reserve so many bytes, and ask again.
+    Needs(usize),
+}
+
+/// The channel on which a reader waits for its records, with their memory.
+#[derive(Debug)]
+pub(crate) struct ReadReply {
+    pub(crate) reply: oneshot::Sender<Result<Found, ApiError>>,
+    pub(crate) taken: Reservation,
+    /// The bytes that stay reserved even if the page is smaller.
+    pub(crate) bytes_min: usize,
+    pub(crate) is_ahead: bool,
+}
+
+impl ReadReply {
+    pub(crate) fn is_closed(&self) -> bool {
+        self.reply.is_closed()
+    }
+
+    /// Reserves at least so many bytes for the read. Without room, ends it: the reader then waits.
+    pub(crate) fn reserve(mut self, bytes: usize) -> Option<Self> {
+        let resize =
+            if self.is_ahead { Reservation::resize_ahead } else { Reservation::resize_in_turn };
+        if bytes <= self.taken.bytes() || resize(&mut self.taken, bytes) {
+            return Some(self);
+        }
+        drop(self.taken);
+        let _ = self.reply.send(Ok(Found::Needs(bytes)));
+        None
+    }
+
+    /// Sends the records to the reader, if there is room for them.
+    pub(crate) fn send(self, page: Result<Page, ApiError>) {
+        let records = page.iter().flat_map(|page| &page.records);
+        let bytes = records.map(Reading::memory_of).sum::<usize>().max(self.bytes_min);
+        let Some(Self { reply, mut taken, .. }) = self.reserve(bytes) else { return };
+        taken.resize_anyway(bytes);
+        // The reader may have gone away.
+        let _ = reply.send(page.map(|page| Found::Page(Page { taken: Some(taken), ..page })));
+    }
+}
+
+/// The streams to describe.
+#[derive(Clone, Debug)]
+pub(crate) enum Query {
+    One(Name),
+    /// The existing streams with these names, each perhaps followed by its further partitions.
+    Named {
+        names: Vec<Name>,
+        with_partitions: bool,
+    },
+    /// The first `limit` streams after the name `after` that have one of the prefixes. These are
+    /// sorted, and none begins with another.
+    List {
+        prefixes: Vec<String>,
+        after: String,
+        limit: usize,
+    },
+}
+
+/// The channel on which a caller waits for the streams that it asked about.
+pub(crate) type DescribeReply = oneshot::Sender<Result<Vec<StreamInfo>, ApiError>>;
+
+/// The entries that the driver finds for one message.
+#[derive(Debug)]
+pub(crate) struct EntriesPage {
+    pub(crate) history: v1::History,
+    pub(crate) found: CommittedEntries<File>,
+}
+
+/// The records that a stream holds.
+#[derive(Debug)]
+pub(crate) struct Bounds {
+    pub(crate) stream_id: u64,
+    pub(crate) seqs: std::ops::Range<u64>,
+    /// `seqs` as they change. The channel is closed when the stream is deleted.
+    pub(crate) changes: watch::Receiver<std::ops::Range<u64>>,
+}

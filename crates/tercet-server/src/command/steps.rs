@@ -1,0 +1,332 @@
+//! Turns the messages of the service `Streams` into operations, and back. Clients and forwarding peers
+//! send the same messages, so both get the same checks.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use tercet_client::v1::change_stream_request::Change;
+use tercet_client::v1::stream_trim::What;
+use tercet_client::{ApiError, Reason, v1};
+use tercet_replica::{
+    Action, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, Operation, Retention, TrimTo,
+};
+use tercet_text::suspect_age_millis;
+
+use super::errors::of_stream;
+
+/// What the smallest append adds to the size of a stream: one record without a value.
+const APPEND_BYTES_MIN: u64 = 313;
+
+/// An operation, as a client words it.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub(crate) enum Step {
+    #[prost(message, tag = "1")]
+    Append(Appending),
+    #[prost(message, tag = "2")]
+    Position(v1::PositionChange),
+    #[prost(message, tag = "3")]
+    Trim(v1::StreamTrim),
+    #[prost(message, tag = "4")]
+    Change(v1::ChangeStreamRequest),
+    #[prost(message, tag = "5")]
+    Partition(Partitioning),
+}
+
+/// A `StreamAppend` whose records are encoded, so that only one at a time has its headers as a list.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Appending {
+    #[prost(string, tag = "1")]
+    stream: String,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    records: Vec<Bytes>,
+    #[prost(uint64, optional, tag = "3")]
+    expect_next: Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    stream_id: Option<u64>,
+}
+
+/// An append of a client that is not checked yet.
+pub(crate) struct Append {
+    pub(crate) stream: String,
+    pub(crate) records: Vec<NewRecord>,
+    pub(crate) expect_next: Option<u64>,
+    pub(crate) stream_id: Option<u64>,
+}
+
+impl From<v1::StreamAppend> for Append {
+    fn from(
+        v1::StreamAppend { stream, records, expect_next, stream_id }: v1::StreamAppend,
+    ) -> Self {
+        let records = records.into_iter().map(record_of).collect();
+        Self { stream, records, expect_next, stream_id }
+    }
+}
+
+impl Append {
+    /// Checks it as [`Step::into_operation`] does.
+    pub(crate) fn into_operation(self) -> Result<Operation, ApiError> {
+        let Self { stream, records, expect_next, stream_id } = self;
+        let stream = stream_name(&stream)?;
+        let action = append_of(records, expect_next).map_err(|error| of_stream(&stream, error))?;
+        Ok(Operation { stream, stream_id, action })
+    }
+}
+
+fn append_of(records: Vec<NewRecord>, expect_next: Option<u64>) -> Result<Action, ApiError> {
+    if records.is_empty() {
+        return Err(ApiError::new(Reason::Invalid, "an append has one record at least"));
+    }
+    Ok(Action::Append { records, expect_next })
+}
+
+/// An [`Action::Partition`]. Only Kafka's clients ask for it, so only peers send this message.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Partitioning {
+    #[prost(string, tag = "1")]
+    stream: String,
+    #[prost(uint64, optional, tag = "2")]
+    stream_id: Option<u64>,
+    #[prost(uint32, tag = "3")]
+    count: u32,
+    #[prost(message, optional, tag = "4")]
+    create: Option<v1::Retention>,
+}
+
+impl Step {
+    /// Checks the step of a client.
+    ///
+    /// # Errors
+    /// `INVALID` or `TOO_LARGE`, with the stream.
+    pub(crate) fn into_operation(self) -> Result<Operation, ApiError> {
+        let operation = self.into_forwarded()?;
+        if let Action::Create(limits) | Action::Configure(limits) = &operation.action {
+            check_size_limit(limits.bytes)
+                .map_err(|why| of_stream(&operation.stream, ApiError::new(Reason::Invalid, why)))?;
+        }
+        Ok(operation)
+    }
+
+    /// Checks a step that a peer has forwarded. An error drops the link, so this must accept all that
+    /// an earlier release does.
+    pub(crate) fn into_forwarded(self) -> Result<Operation, ApiError> {
+        let (stream, stream_id) = match &self {
+            Self::Append(append) => (&append.stream, append.stream_id),
+            Self::Position(position) => (&position.stream, position.stream_id),
+            Self::Trim(trim) => (&trim.stream, trim.stream_id),
+            Self::Change(change) => (&change.stream, change.stream_id),
+            Self::Partition(partition) => (&partition.stream, partition.stream_id),
+        };
+        let stream = stream_name(stream)?;
+        let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
+        Ok(Operation { stream, stream_id, action })
+    }
+
+    fn into_action(self) -> Result<Action, ApiError> {
+        let invalid = |why: &str| ApiError::new(Reason::Invalid, why);
+        Ok(match self {
+            Self::Append(Appending { records, expect_next, .. }) => {
+                let record = |encoded| v1::NewRecord::decode(encoded).map(record_of);
+                let records: Result<_, _> = records.into_iter().map(record).collect();
+                append_of(records.map_err(|error| invalid(&error.to_string()))?, expect_next)?
+            }
+            Self::Position(v1::PositionChange { consumer, next_seq, expect_seq, note, .. }) => {
+                if note.len() > NOTE_BYTES_MAX {
+                    let why =
+                        format!("a note of {} bytes; {NOTE_BYTES_MAX} are allowed", note.len());
+                    return Err(ApiError::new(Reason::TooLarge, why));
+                }
+                Action::Position {
+                    consumer: name_of("consumer", &consumer)?,
+                    next_seq,
+                    expect_seq,
+                    note,
+                }
+            }
+            Self::Trim(trim) => Action::Trim(match trim.what {
+                Some(What::Before(seq)) => TrimTo::Before(seq),
+                Some(What::Keep(count)) => TrimTo::Keep(count),
+                Some(What::OlderThanMs(ms)) => TrimTo::OlderThan(Duration::from_millis(ms)),
+                None => {
+                    return Err(invalid("a trim needs one of before, keep and older_than_ms"));
+                }
+            }),
+            Self::Partition(Partitioning { count, create, .. }) => {
+                Action::Partition { count, create: create.map(retention_of) }
+            }
+            Self::Change(request) => match request.change {
+                Some(Change::Create(limits)) => {
+                    let set = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
+                    Action::Create(retention_of(v1::Retention {
+                        age_ms: set(limits.age_ms),
+                        bytes: set(limits.bytes),
+                        records: set(limits.records),
+                    }))
+                }
+                Some(Change::Configure(limits)) => Action::Configure(retention_of(limits)),
+                Some(Change::Delete(true)) => Action::Delete,
+                Some(Change::Delete(false)) | None => {
+                    return Err(invalid("say what to change: create, configure or delete"));
+                }
+            },
+        })
+    }
+}
+
+impl From<&Operation> for Step {
+    fn from(operation: &Operation) -> Self {
+        let (stream, stream_id) = (operation.stream.to_string(), operation.stream_id);
+        let change = match &operation.action {
+            Action::Append { records, expect_next } => {
+                let record = |record: &NewRecord| v1::NewRecord {
+                    value: record.value.clone(),
+                    key: record.key.clone(),
+                    headers: record.headers.to_vec().into_iter().map(header_message).collect(),
+                    time_ms: record.time_ms,
+                };
+                let records = records.iter().map(|it| record(it).encode_to_vec().into());
+                let (records, expect_next) = (records.collect(), *expect_next);
+                return Self::Append(Appending { stream, records, expect_next, stream_id });
+            }
+            Action::Position { consumer, next_seq, expect_seq, note } => {
+                return Self::Position(v1::PositionChange {
+                    stream,
+                    consumer: consumer.to_string(),
+                    next_seq: *next_seq,
+                    expect_seq: *expect_seq,
+                    note: note.clone(),
+                    stream_id,
+                });
+            }
+            Action::Trim(to) => {
+                let what = Some(match *to {
+                    TrimTo::Before(seq) => What::Before(seq),
+                    TrimTo::Keep(count) => What::Keep(count),
+                    TrimTo::OlderThan(age) => What::OlderThanMs(millis(age)),
+                });
+                return Self::Trim(v1::StreamTrim { stream, stream_id, what });
+            }
+            Action::Partition { count, create } => {
+                let (count, create) = (*count, create.map(retention_message));
+                return Self::Partition(Partitioning { stream, stream_id, count, create });
+            }
+            Action::Create(limits) => Change::Create(retention_message(*limits)),
+            Action::Configure(limits) => Change::Configure(retention_message(*limits)),
+            Action::Delete => Change::Delete(true),
+        };
+        let change = Some(change);
+        Self::Change(v1::ChangeStreamRequest { stream, stream_id, change, ..Default::default() })
+    }
+}
+
+/// Refuses a limit of size that no append fits into. 0 stands for no limit.
+pub(crate) fn check_size_limit(bytes: Option<u64>) -> Result<(), String> {
+    let Some(bytes @ 1..APPEND_BYTES_MIN) = bytes else { return Ok(()) };
+    Err(format!(
+        "a limit of {bytes} bytes would delete all records, and refuse every append (the smallest takes \
+         {APPEND_BYTES_MIN} bytes): give a larger size, or empty the stream with a trim"
+    ))
+}
+
+/// Returns the warnings for limits and ages that arrived as bare numbers, and probably have another unit.
+pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
+    let (age, bytes) = match action {
+        Action::Create(limits)
+        | Action::Configure(limits)
+        | Action::Partition { create: Some(limits), .. } => (limits.age, limits.bytes),
+        Action::Trim(TrimTo::OlderThan(age)) => (Some(*age), None),
+        Action::Append { .. }
+        | Action::Position { .. }
+        | Action::Trim(_)
+        | Action::Partition { .. }
+        | Action::Delete => (None, None),
+    };
+    let age =
+        age.and_then(|age| suspect_age_millis(millis(age))).map(|why| format!("the age {why}"));
+    let bytes = bytes.filter(|bytes| (1..1_000_000).contains(bytes));
+    age.into_iter().chain(bytes.map(|bytes| format!("the limit of size is only {bytes} bytes")))
+}
+
+/// Checks the name of a stream. An empty one means `default`.
+pub(crate) fn stream_name(text: &str) -> Result<Name, ApiError> {
+    if text.is_empty() {
+        return Ok(Name::default_stream());
+    }
+    name_of("stream", text)
+        .map_err(|error| error.with_stream(&text[..text.floor_char_boundary(NAME_BYTES_MAX)], None))
+}
+
+/// Checks the name of a stream, a consumer, a topic or a group, as `kind` says.
+pub(crate) fn name_of(kind: &str, text: &str) -> Result<Name, ApiError> {
+    let bad = |why| format!("{kind} {}: {why}", crate::command::errors::quoted(text));
+    // Only a stream has partitions. The parser's message lists the characters, without the colon.
+    let checked = if kind != "stream" && text.contains(':') { ":" } else { text };
+    checked.parse().map_err(|why: String| ApiError::new(Reason::Invalid, bad(why)))
+}
+
+fn record_of(v1::NewRecord { value, key, headers, time_ms }: v1::NewRecord) -> NewRecord {
+    let header = |v1::Header { name, value }| Header { name, value };
+    NewRecord { value, key, headers: headers.into_iter().map(header).collect(), time_ms }
+}
+
+pub(crate) fn header_message(Header { name, value }: Header) -> v1::Header {
+    v1::Header { name, value }
+}
+
+fn retention_of(v1::Retention { age_ms, bytes, records }: v1::Retention) -> Retention {
+    Retention { age: age_ms.map(Duration::from_millis), bytes, records }
+}
+
+pub(crate) fn retention_message(Retention { age, bytes, records }: Retention) -> v1::Retention {
+    v1::Retention { age_ms: age.map(millis), bytes, records }
+}
+
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns an operation of each kind, with all of its fields set.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn of_each_kind() -> Vec<Operation> {
+    let name: Name = "a.b".parse().expect("it is a name");
+    let bytes = |text: &'static str| Some(text.into());
+    let header = |value| Header { name: "h".to_owned(), value };
+    let headers = vec![header(bytes("")), header(None)];
+    let full =
+        NewRecord { value: bytes(""), key: bytes("k"), headers: headers.into(), time_ms: Some(0) };
+    let age = Duration::from_millis(1500);
+    let (consumer, note) = (name.clone(), "ä".to_owned());
+    [
+        Action::Trim(TrimTo::Before(2)),
+        Action::Trim(TrimTo::Keep(0)),
+        Action::Trim(TrimTo::OlderThan(age)),
+        Action::Append { records: vec![full, NewRecord::default()], expect_next: Some(3) },
+        Action::Position { consumer, next_seq: Some(4), expect_seq: Some(0), note },
+        Action::Create(Retention { age: Some(age), bytes: None, records: Some(5) }),
+        Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
+        Action::Delete,
+        Action::Partition {
+            count: 7,
+            create: Some(Retention { bytes: Some(0), ..Retention::default() }),
+        },
+    ]
+    .map(|action| Operation { stream: name.clone(), stream_id: Some(6), action })
+    .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Earlier releases forward a `StreamAppend`.
+    #[test]
+    fn a_forwarded_append_has_the_bytes_of_the_schema() {
+        let records = vec![v1::NewRecord::new("v").with_header("h", ""), v1::NewRecord::default()];
+        let (stream, expect_next, stream_id) = ("s".to_owned(), Some(3), Some(4));
+        let sent = v1::StreamAppend { stream, records, expect_next, stream_id };
+        let operation = Append::from(sent.clone()).into_operation().unwrap();
+        let Step::Append(forwarded) = Step::from(&operation) else { panic!("no append") };
+        assert_eq!(forwarded.encode_to_vec(), sent.encode_to_vec());
+        assert_eq!(Step::Append(forwarded).into_operation(), Ok(operation));
+    }
+}

@@ -1,0 +1,133 @@
+//! Questions about the catalog of streams, and the readers that wait for it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use tercet_client::ApiError;
+use tercet_replica::{Name, PARTITIONS_MAX, ReadError, StreamInfo, VERSION_STREAMS};
+use tokio::sync::watch;
+
+use super::Driver;
+use super::errors::upgrade_needed;
+use super::reads::BarrierWaiter;
+use crate::command::errors::read_error;
+use crate::command::read::{Bounds, Query};
+
+/// How long a linearizable request waits for the catalog after its barrier.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The requests and readers that wait for the catalog to change.
+#[derive(Debug, Default)]
+pub(super) struct CatalogWaiters {
+    /// Requests whose barrier is confirmed, each with the index that the catalog must reach and its
+    /// deadline. Both rise from front to back.
+    requests: VecDeque<(u64, Instant, BarrierWaiter)>,
+    /// The records of each stream that has followers, by its id.
+    bounds: BTreeMap<u64, (Name, watch::Sender<Range<u64>>)>,
+    /// The catalog index as of which `bounds` are published.
+    published: u64,
+}
+
+impl CatalogWaiters {
+    /// Returns when the oldest request must be refused.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.requests.front().map(|(_, deadline, _)| *deadline)
+    }
+}
+
+impl Driver<'_> {
+    pub(super) fn has_streams(&self) -> bool {
+        self.replica.versions().cluster >= VERSION_STREAMS
+    }
+
+    /// Checks that this node can know of streams other than `default`.
+    pub(super) fn check_streams(&self) -> Result<(), ApiError> {
+        match self.replica.raft() {
+            None => Err(self.no_leader()),
+            Some(_) if self.has_streams() => Ok(()),
+            Some(_) => Err(upgrade_needed()),
+        }
+    }
+
+    /// Serves a request whose barrier is confirmed, as soon as the catalog shows all that is applied now.
+    pub(super) fn await_catalog(&mut self, waiter: BarrierWaiter) {
+        let applied = self.replica.applied_index();
+        if !self.has_streams() || self.replica.catalog_index() >= applied {
+            self.serve_waiter(waiter);
+        } else {
+            self.catalog.requests.push_back((applied, Instant::now() + CATALOG_TIMEOUT, waiter));
+        }
+    }
+
+    /// Serves the requests that the catalog has caught up with, and wakes the followers of the streams
+    /// that have changed.
+    pub(super) fn follow_catalog(&mut self) {
+        let index = self.replica.catalog_index();
+        while let Some((needed, _, waiter)) = (self.catalog.requests)
+            .pop_front_if(|(needed, deadline, _)| *needed <= index || *deadline <= Instant::now())
+        {
+            if needed <= index {
+                self.serve_waiter(waiter);
+            } else {
+                waiter.fail(read_error(ReadError::Repairing));
+            }
+        }
+        // Only `default`, with the id 0, can change without the catalog.
+        let is_changed = std::mem::replace(&mut self.catalog.published, index) != index;
+        let ids = ..=if is_changed { u64::MAX } else { 0 };
+        let ended = self.catalog.bounds.extract_if(ids, |id, (name, known)| {
+            let found = self.replica.bounds_of(name).ok().flatten();
+            let Some((_, seqs)) = found.filter(|(found, _)| found == id) else { return true };
+            known.send_if_modified(|known| std::mem::replace(known, seqs.clone()) != seqs);
+            known.is_closed()
+        });
+        ended.for_each(drop);
+    }
+
+    pub(super) fn bounds(&mut self, name: Name) -> Result<Option<Bounds>, ApiError> {
+        Ok(self.replica.bounds_of(&name).map_err(read_error)?.map(|(stream_id, seqs)| {
+            let entry = self.catalog.bounds.entry(stream_id);
+            let (_, known) = entry.or_insert_with(|| (name, watch::Sender::new(seqs.clone())));
+            Bounds { stream_id, seqs, changes: known.subscribe() }
+        }))
+    }
+
+    pub(super) fn describe(&self, query: &Query) -> Result<Vec<StreamInfo>, ApiError> {
+        let mut found = Vec::new();
+        match query {
+            Query::One(name) => {
+                if !name.is_default() {
+                    self.check_streams()?;
+                }
+                found.push(self.replica.stream(name).map_err(read_error)?);
+            }
+            Query::Named { names, with_partitions } => {
+                let count = if *with_partitions { PARTITIONS_MAX } else { 1 };
+                for name in names {
+                    let further = (1..count).filter_map(|number| name.partition(number));
+                    for name in std::iter::once(name.clone()).chain(further) {
+                        match self.replica.stream(&name) {
+                            Ok(stream) => found.push(stream),
+                            Err(ReadError::Stream(_)) => break,
+                            Err(error) => return Err(read_error(error)),
+                        }
+                    }
+                }
+            }
+            Query::List { prefixes, after, limit } => {
+                for prefix in prefixes {
+                    let streams = self.replica.streams(prefix.max(after)).map_err(read_error)?;
+                    let streams = streams
+                        .skip_while(|stream| stream.name.as_str() == after)
+                        .take_while(|stream| stream.name.as_str().starts_with(prefix));
+                    found.extend(streams.take(limit - found.len()));
+                }
+            }
+        }
+        if let Some(default) = found.iter_mut().find(|stream| stream.name.is_default()) {
+            default.retention = self.config.retention;
+        }
+        Ok(found)
+    }
+}

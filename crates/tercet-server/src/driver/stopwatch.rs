@@ -1,0 +1,67 @@
+//! Measures where the time of a submit goes, for one submit in each batch.
+//!
+//! One is enough, because all submits of a batch share every stage but the queue. The first submit
+//! is measured: it waited longest.
+
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use crate::metrics::{Metrics, Stage};
+
+/// The submits whose stages are being measured.
+#[derive(Debug)]
+pub(crate) struct Stopwatch {
+    /// The tag of this turn's first submit, and when the API handed it to the driver.
+    pub(crate) queued: Option<(u64, Instant)>,
+    /// When the driver last began to handle inputs, or the end of its own disk write.
+    turn: Instant,
+    /// The tag of a submit that was taken but not sent yet, and when it was taken.
+    taken: Option<(u64, Instant)>,
+    /// The tags of the submits that were sent and not answered yet, in order, and when they were
+    /// sent.
+    sent: VecDeque<(u64, Instant)>,
+}
+
+impl Stopwatch {
+    pub(crate) fn new() -> Self {
+        Self { queued: None, turn: Instant::now(), taken: None, sent: VecDeque::new() }
+    }
+
+    /// Notes that the driver begins to handle inputs or the end of a disk write.
+    pub(crate) fn begin_turn(&mut self) {
+        self.turn = Instant::now();
+    }
+
+    /// Notes that the submits of this turn are being appended to the log.
+    pub(crate) fn taken(&mut self, metrics: &Metrics) {
+        if let Some((tag, arrived)) = self.queued.take() {
+            let now = Instant::now();
+            metrics.observe_stage(Stage::Queue, now.saturating_duration_since(arrived));
+            self.taken = Some((tag, now));
+        }
+    }
+
+    /// Notes that the messages of this turn were handed to the links.
+    pub(crate) fn sent(&mut self, metrics: &Metrics) {
+        if let Some((tag, since)) = self.taken.take() {
+            let now = Instant::now();
+            metrics.observe_stage(Stage::Append, now.saturating_duration_since(since));
+            self.sent.push_back((tag, now));
+        }
+    }
+
+    /// Notes that a submit is answered. Returns the current time if this submit is measured.
+    pub(crate) fn answered(&mut self, tag: u64, metrics: &Metrics) -> Option<Instant> {
+        if self.taken.is_some_and(|(taken, _)| taken == tag) {
+            // The submit was refused, or repeats one that is in the log. Nothing was sent for it.
+            self.taken = None;
+            return None;
+        }
+        let at = self.sent.iter().position(|(sent, _)| *sent == tag)?;
+        let (_, since) = self.sent.remove(at)?;
+        let now = Instant::now();
+        metrics.observe_stage(Stage::Quorum, self.turn.saturating_duration_since(since));
+        metrics.observe_stage(Stage::Apply, now.saturating_duration_since(self.turn));
+        Some(now)
+    }
+}

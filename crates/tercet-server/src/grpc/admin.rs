@@ -1,0 +1,174 @@
+//! The gRPC service `tercet.v1.Admin`.
+//!
+//! The stream of entries for a backup goes in rounds. A round begins with a read barrier, and ends where the log ended then. So a node
+//! that is cut off ends the stream, and never passes for one with a quiet log.
+
+use std::fs::File;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use futures_util::stream::{self, Stream, StreamExt as _};
+use tercet_client::{ApiError, Outcome, Reason, v1};
+use tercet_replica::{CommittedEntries, ReadError};
+use tercet_wal::StoredEntries;
+use tonic::{Request, Status};
+
+use super::calls::{answer, answers, method};
+use super::{BoxStream, status, timeout_of};
+use crate::command::Command;
+use crate::command::errors::read_error;
+use crate::command::read::EntriesPage;
+use crate::service::Context;
+use crate::service::handle::NodeHandle;
+
+/// How long a node may take for a barrier or a page, after the first ones.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The shortest and the longest pause between two rounds.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_hours(24));
+
+#[derive(Debug)]
+pub(super) struct AdminService(pub(super) Context);
+
+impl AsRef<Context> for AdminService {
+    fn as_ref(&self) -> &Context {
+        &self.0
+    }
+}
+
+impl AdminService {
+    pub(super) fn routes(self) -> Router {
+        let service = Arc::new(self);
+        let read_entries = method(&service, |it, call| async move {
+            it.read_entries(call.request().await?).await.map(answers)
+        });
+        let upgrade = method(&service, |it, call| async move {
+            it.upgrade(call.request().await?).await.map(answer)
+        });
+        Router::new()
+            .route("/tercet.v1.Admin/ReadEntries", read_entries)
+            .route("/tercet.v1.Admin/Upgrade", upgrade)
+    }
+
+    async fn read_entries(
+        &self,
+        request: Request<v1::ReadEntriesRequest>,
+    ) -> Result<BoxStream<v1::ReadEntriesResponse>, Status> {
+        let Context { node, intake, .. } = &self.0.of(request.extensions());
+        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
+        if request.get_ref().report_stored {
+            node.metrics().note_backup_stored();
+            return Ok(Box::pin(stream::empty()));
+        }
+        let pages = read(node, request.into_inner(), deadline).await.map_err(status)?;
+        Ok(Box::pin(pages.map(|page| page.map_err(status))))
+    }
+
+    async fn upgrade(
+        &self,
+        request: Request<v1::UpgradeRequest>,
+    ) -> Result<v1::UpgradeResponse, Status> {
+        let Context { node, intake, .. } = &self.0.of(request.extensions());
+        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
+        node.upgrade(deadline).await.map_err(status)
+    }
+}
+
+struct Reader {
+    node: NodeHandle,
+    next: u64,
+    /// The index at which the round ends; `None` between two rounds.
+    end: Option<u64>,
+    /// The pause between two rounds; `None` if there is only one.
+    pause: Option<Duration>,
+}
+
+/// Begins a read. The first message is read here, so that a client which cannot get it asks another node.
+async fn read(
+    node: &NodeHandle,
+    request: v1::ReadEntriesRequest,
+    deadline: Instant,
+) -> Result<impl Stream<Item = Result<v1::ReadEntriesResponse, ApiError>> + use<>, ApiError> {
+    let pause = request.follow_ms.map(|ms| Duration::from_millis(ms).clamp(PAUSE.0, PAUSE.1));
+    let (handle, next) = (node.clone().in_this_generation(), request.from_index.max(1));
+    let mut reader = Reader { node: handle, next, end: None, pause };
+    let first = node.operate(format!("back up from entry {next}"), reader.page(deadline)).await?;
+    let rest = stream::unfold(Some(reader), |reader| async {
+        let mut reader = reader?;
+        let page = reader.next().await?;
+        let goes_on = page.is_ok();
+        Some((page, goes_on.then_some(reader)))
+    });
+    Ok(stream::iter([Ok(first)]).chain(rest))
+}
+
+impl Reader {
+    async fn next(&mut self) -> Option<Result<v1::ReadEntriesResponse, ApiError>> {
+        let ended = self.node.until(NodeHandle::check_reader);
+        let pause = if self.end.is_none() { Some(self.pause?) } else { None };
+        let page = async {
+            if let Some(pause) = pause {
+                tokio::time::sleep(pause).await;
+            }
+            self.page(Instant::now() + TIMEOUT).await
+        };
+        Some(tokio::select! {
+            biased;
+            error = ended => Err(error),
+            page = page => page,
+        })
+    }
+
+    async fn page(&mut self, deadline: Instant) -> Result<v1::ReadEntriesResponse, ApiError> {
+        let Self { node, next: from, .. } = self;
+        let from = *from;
+        if self.end.is_none() {
+            node.read_barrier(deadline).await?;
+        }
+        let EntriesPage { history, found } =
+            node.ask(deadline, |reply| Command::Entries { from, reply }).await??;
+        let CommittedEntries { head, entries, applied } = found;
+        // A head that cleaning has stored during the round relies on copies that came after its beginning.
+        self.end.take_if(|end| head.is_some() && *end < applied);
+        let end = *self.end.get_or_insert(applied);
+        if applied < end {
+            let why = "this node has lost its state during the read: go on at another";
+            return Err(ApiError::new(Reason::Quarantined, why));
+        }
+        let bytes = usize::try_from(entries.size().1).unwrap_or(usize::MAX);
+        // The entries are read, and then joined.
+        let _taken = node.budget.reserve(bytes.saturating_mul(2)).await;
+        let (last, entries) = load(node, entries).await?;
+        node.check_reader()?;
+        let last = last.unwrap_or(applied);
+        self.next = from.max(last + 1);
+        self.end.take_if(|end| last >= *end);
+        Ok(v1::ReadEntriesResponse {
+            history: Some(history),
+            head: head.map(|head| head.frame).unwrap_or_default(),
+            entries: entries.into(),
+            end_index: end,
+            caught_up: self.end.is_none(),
+        })
+    }
+}
+
+/// Returns the index of the last entry, and the bytes of all.
+async fn load(
+    node: &NodeHandle,
+    entries: StoredEntries<File>,
+) -> Result<(Option<u64>, Vec<u8>), ApiError> {
+    let read = tokio::task::spawn_blocking(|| {
+        let entries = entries.read().map_err(ReadError::from)?;
+        let frames: Vec<&[u8]> = entries.iter().map(|entry| &entry.frame[..]).collect();
+        Ok((entries.last().map(|entry| entry.header.index), frames.concat()))
+    });
+    let stopped = |_| crate::command::errors::stopping().with_outcome(Outcome::NotAppended);
+    read.await.map_err(stopped)?.map_err(|error| {
+        if let ReadError::Damaged { index } = error {
+            // A node that stops repairs nothing.
+            let _ = node.commands.send(Command::Suspect { index });
+        }
+        read_error(error)
+    })
+}

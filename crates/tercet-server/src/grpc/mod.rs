@@ -1,0 +1,136 @@
+//! The gRPC services, one in each file. A handler translates, and leaves the rest to [`crate::service`]:
+//!
+//! ```text
+//!  Log.Submit ─► calls.rs decodes ─► Proposal ─► service ─► Submitted or ApiError ─► response or Status
+//! ```
+//! `Log`, `Streams` and `Admin` carry records, so they are framed within the memory budget (`calls.rs`).
+//! The others use tonic's generated servers.
+
+mod admin;
+mod calls;
+mod cluster;
+mod compat;
+#[cfg(feature = "lab")]
+mod lab;
+pub(crate) mod log;
+mod pipeline;
+mod streams;
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use tercet_client::v1::cluster_server::ClusterServer;
+use tercet_client::{ApiError, from_status, to_status, v1};
+use tokio_stream::Stream;
+use tonic::{Request, Status};
+use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_reflection::server::Builder as Reflection;
+
+use crate::command::errors::invalid;
+use crate::service::Context;
+
+pub(crate) type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+#[allow(clippy::needless_pass_by_value, reason = "as map_err wants it")]
+pub(crate) fn status(error: ApiError) -> Status {
+    to_status(&error)
+}
+
+/// Returns how long the node may take to answer: the client's timeout, less some time for the
+/// answer to reach the client. If the client gave up first, it would not learn the outcome.
+pub(crate) fn timeout_of<T>(request: &Request<T>) -> Result<Option<Duration>, Status> {
+    let Some(text) = request.metadata().get("grpc-timeout") else { return Ok(None) };
+    let given = text.to_str().ok().and_then(duration_of).ok_or_else(|| {
+        status(invalid("the header grpc-timeout is a number with a unit, such as 500m"))
+    })?;
+    Ok(Some(given - (given / 10).min(Duration::from_millis(100))))
+}
+
+/// Parses a duration as gRPC writes it.
+fn duration_of(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let number: u64 = number.parse().ok()?;
+    Some(match unit {
+        "H" => Duration::from_secs(number.saturating_mul(3600)),
+        "M" => Duration::from_secs(number.saturating_mul(60)),
+        "S" => Duration::from_secs(number),
+        "m" => Duration::from_millis(number),
+        "u" => Duration::from_micros(number),
+        "n" => Duration::from_nanos(number),
+        _ => return None,
+    })
+}
+
+/// Gives a reason and an outcome to the status with which the library refuses a message that is too long.
+pub(crate) fn explain_refusal(response: axum::response::Response) -> axum::response::Response {
+    let headers = response.headers();
+    if headers.get("grpc-status").is_none_or(|code| code != "11") {
+        return response;
+    }
+    match Status::from_header_map(headers).filter(|refusal| refusal.details().is_empty()) {
+        Some(refusal) => status(from_status(&refusal)).into_http(),
+        None => response,
+    }
+}
+
+/// The gRPC services of every node, besides reflection.
+const SERVICES: [&str; 5] = [
+    "tercet.v1.Log",
+    "tercet.v1.Streams",
+    "tercet.v1.Cluster",
+    "tercet.v1.Admin",
+    "grpc.health.v1.Health",
+];
+
+/// Returns the health service of gRPC, which reports whether this node can serve clients.
+pub(crate) fn health(context: &Context) -> HealthServer<impl Health + use<>> {
+    let (reporter, health) = tonic_health::server::health_reporter();
+    tokio::spawn(cluster::report_health(reporter, context.node.clone()));
+    health
+}
+
+fn cluster(context: &Context) -> ClusterServer<cluster::ClusterService> {
+    ClusterServer::new(cluster::ClusterService::new(context.clone()))
+        .max_decoding_message_size(64 << 10)
+}
+
+/// Returns the routes for all clients within the limit on connections.
+pub(crate) fn router(
+    context: &Context,
+    health: HealthServer<impl Health>,
+) -> Result<axum::Router, std::io::Error> {
+    #[cfg(feature = "lab")]
+    let lab = context.node.lab.as_ref().map(|_| "tercet.v1.Lab");
+    #[cfg(not(feature = "lab"))]
+    let lab = None;
+    let reflection = |version: &str| {
+        // The schema also has services that this node does not offer.
+        SERVICES
+            .into_iter()
+            .chain(lab)
+            .fold(Reflection::configure(), Reflection::with_service_name)
+            .with_service_name(format!("grpc.reflection.{version}.ServerReflection"))
+            .register_encoded_file_descriptor_set(v1::FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
+    let other = std::io::Error::other;
+    let routes = tonic::service::Routes::new(cluster(context));
+    #[cfg(feature = "lab")]
+    let routes = lab::add_service(routes, context);
+    Ok(routes
+        .add_service(health)
+        .add_service(reflection("v1").build_v1().map_err(other)?)
+        .add_service(reflection("v1alpha").build_v1alpha().map_err(other)?)
+        .into_axum_router()
+        .merge(log::LogService::new(context.clone()).routes())
+        .merge(streams::StreamsService(context.clone()).routes())
+        .merge(admin::AdminService(context.clone()).routes()))
+}
+
+/// Returns the routes for connections beyond the limit: only what operators need.
+pub(crate) fn router_for_operators(
+    context: &Context,
+    health: HealthServer<impl Health>,
+) -> axum::Router {
+    tonic::service::Routes::new(cluster(context)).add_service(health).into_axum_router()
+}

@@ -1,0 +1,452 @@
+//! `POST /v1/append`: the atomic request as JSON. A field that is unknown, repeated or of another type is
+//! an error. The comments and types are the source of `openapi.json`.
+
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::HeaderMap;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::Bytes;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use tercet_client::v1::stream_trim::What;
+use tercet_client::{ApiError, v1};
+use tercet_replica::{Header, NewRecord as Record, Operation};
+
+use super::format::as_utf8;
+use super::json;
+use super::params::{self, Params};
+use super::records::{Wait, proposal_of};
+use crate::command::errors::invalid;
+use crate::command::steps::{Append, name_of};
+use crate::net::body::{unsupported, whole_body};
+use crate::net::headers::{self, ContentType};
+use crate::net::problem::Problem;
+use crate::service::Context;
+use crate::service::operations::operations_of;
+use crate::service::warnings::warn;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct AppendParams {
+    /// Whether a majority or every member must have the request on disk.
+    #[serde(default)]
+    #[cfg_attr(test, param(inline, required = false))]
+    wait: Wait,
+    /// How long the node may try; at most an hour. The default is `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
+}
+
+/// An atomic request. Its trims happen first, then its appends, then its positions.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct AppendRequest {
+    #[serde(default, deserialize_with = "objects")]
+    appends: Vec<StreamAppend>,
+    #[serde(default, deserialize_with = "objects")]
+    positions: Vec<PositionChange>,
+    #[serde(default, deserialize_with = "objects")]
+    trims: Vec<StreamTrim>,
+}
+
+/// Records for one stream. The first append creates the stream.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct StreamAppend {
+    stream: String,
+    #[serde(deserialize_with = "records")]
+    #[cfg_attr(test, schema(value_type = Vec<NewRecord>))]
+    records: Vec<Record>,
+    /// The request fails unless the first record gets this number.
+    #[serde(default, deserialize_with = "expect_next")]
+    expect_next: Option<u64>,
+    /// The request fails unless the stream exists with this id.
+    #[serde(default, deserialize_with = "stream_id")]
+    stream_id: Option<u64>,
+}
+
+/// A record to append. It has exactly one of `value` and `json`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct NewRecord {
+    /// The value, or null for a record without one.
+    #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schema(value_type = Option<json::RecordValue>))]
+    value: Option<Option<Blob>>,
+    /// The value as a JSON document, which is stored as it is written.
+    #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schema(value_type = Option<serde_json::Value>))]
+    json: Option<Box<RawValue>>,
+    #[cfg_attr(test, schema(value_type = Option<json::RecordValue>))]
+    key: Option<Blob>,
+    #[serde(default, deserialize_with = "objects")]
+    headers: Vec<NewHeader>,
+    /// The time in milliseconds since 1970. The default is the leader's.
+    time_ms: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct NewHeader {
+    name: String,
+    #[cfg_attr(test, schema(value_type = Option<json::RecordValue>))]
+    value: Option<Blob>,
+}
+
+/// A change of the position of a consumer.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct PositionChange {
+    stream: String,
+    consumer: String,
+    /// The next record that the consumer reads, or null to delete the position.
+    // A field that is forgotten must not delete anything.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[cfg_attr(test, schema(required))]
+    next_seq: Option<u64>,
+    /// The request fails unless this position is stored now. 0 stands for none.
+    #[serde(default, deserialize_with = "expect_seq")]
+    expect_seq: Option<u64>,
+    /// A text of up to 255 bytes that is stored with the position.
+    note: Option<String>,
+    /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "stream_id")]
+    stream_id: Option<u64>,
+}
+
+/// The removal of the oldest records. It has exactly one of `before`, `keep` and `older_than_ms`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct StreamTrim {
+    stream: String,
+    before: Option<u64>,
+    keep: Option<u64>,
+    older_than_ms: Option<u64>,
+    /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "stream_id")]
+    stream_id: Option<u64>,
+}
+
+/// Bytes, written as a string or as `{"base64":"…"}`.
+struct Blob(Bytes);
+
+impl<'de> Deserialize<'de> for Blob {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Encoded {
+            base64: String,
+        }
+        struct Either;
+        impl<'de> Visitor<'de> for Either {
+            type Value = Blob;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str("a string or {\"base64\":…}")
+            }
+
+            fn visit_str<E>(self, text: &str) -> Result<Blob, E> {
+                Ok(Blob(Bytes::copy_from_slice(text.as_bytes())))
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Blob, A::Error> {
+                let Encoded { base64 } = Encoded::deserialize(MapAccessDeserializer::new(map))?;
+                let broken = |error| A::Error::custom(format!("the base64 is broken: {error}"));
+                Ok(Blob(BASE64_STANDARD.decode(base64).map_err(broken)?.into()))
+            }
+        }
+        from.deserialize_any(Either)
+    }
+}
+
+/// A struct that is written as an object. Serde would also take a list of its fields.
+struct Object<T>(T);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct Fields<T>(std::marker::PhantomData<T>);
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for Fields<T> {
+            type Value = T;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<T, A::Error> {
+                T::deserialize(MapAccessDeserializer::new(map))
+            }
+        }
+        from.deserialize_map(Fields(std::marker::PhantomData)).map(Self)
+    }
+}
+
+fn objects<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
+    Ok(Vec::deserialize(from)?.into_iter().map(|Object(item)| item).collect())
+}
+
+/// Tells a field that is null from one that is left out.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
+}
+
+/// Reads a condition. A null is none, though it often comes from a variable that means "nothing is stored".
+fn condition<'de, D: Deserializer<'de>>(
+    from: D,
+    field: &str,
+    advice: &str,
+) -> Result<Option<u64>, D::Error> {
+    let number = Option::deserialize(from)?;
+    if number.is_none() {
+        warn(format!(
+            "{field} is null, which means no condition: {advice}, or leave the field out"
+        ));
+    }
+    Ok(number)
+}
+
+fn expect_seq<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    condition(from, "expect_seq", "send 0 to require that no position is stored")
+}
+
+fn expect_next<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    condition(from, "expect_next", "send 1 to require a stream that never had a record")
+}
+
+fn stream_id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    condition(from, "stream_id", "send the id that a read of the stream has returned")
+}
+
+/// Reads records. Each is checked at once, so that a long list of empty ones takes no memory.
+fn records<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Record>, D::Error> {
+    struct Checked(Record);
+    impl<'de> Deserialize<'de> for Checked {
+        fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+            let Object(NewRecord { value, json, key, headers, time_ms }) =
+                Object::deserialize(from)?;
+            let bytes = |blob: Option<Blob>| blob.map(|Blob(bytes)| bytes);
+            let value = match (value, json) {
+                (Some(value), None) => bytes(value),
+                (None, Some(document)) => {
+                    json::check(document.get().as_bytes()).map_err(D::Error::custom)?;
+                    Some(Bytes::copy_from_slice(document.get().as_bytes()))
+                }
+                _ => return Err(D::Error::custom("a record has exactly one of value and json")),
+            };
+            let header = |NewHeader { name, value }| Header { name, value: bytes(value) };
+            let headers = headers.into_iter().map(header).collect();
+            Ok(Self(Record { value, key: bytes(key), headers, time_ms }))
+        }
+    }
+    Ok(Vec::deserialize(from)?.into_iter().map(|Checked(record)| record).collect())
+}
+
+/// Returns the operations in a body.
+fn parse(body: &[u8]) -> Result<Vec<Operation>, ApiError> {
+    let mut from = serde_json::Deserializer::from_slice(body);
+    let bad = |why: String| {
+        // The message may quote a long part of the body.
+        let why = &why[..why.floor_char_boundary(400)];
+        invalid(format!("the body: {}", tercet_text::visible(&why.replace('`', "\""))))
+    };
+    let Object(AppendRequest { appends, positions, trims }) =
+        serde_path_to_error::deserialize(&mut from).map_err(|error| bad(error.to_string()))?;
+    from.end().map_err(|error| bad(error.to_string()))?;
+    // An empty name is more likely a variable that is not set than a wish for `default`.
+    let names =
+        appends.iter().map(|item| &item.stream).chain(positions.iter().map(|item| &item.stream));
+    for name in names.chain(trims.iter().map(|item| &item.stream)).filter(|name| name.is_empty()) {
+        name_of("stream", name)?;
+    }
+    let mut records = appends.iter().flat_map(|append| &append.records);
+    if let Some(why) = records.find_map(|record| tercet_text::suspect_millis(record.time_ms?)) {
+        warn(format!("time_ms: {why}"));
+    }
+    let append = |StreamAppend { stream, records, expect_next, stream_id }| Append {
+        stream,
+        records,
+        expect_next,
+        stream_id,
+    };
+    let position = |change: PositionChange| v1::PositionChange {
+        stream: change.stream,
+        consumer: change.consumer,
+        next_seq: change.next_seq,
+        expect_seq: change.expect_seq,
+        note: change.note.unwrap_or_default(),
+        stream_id: change.stream_id,
+    };
+    let trim = |StreamTrim { stream, before, keep, older_than_ms, stream_id }| {
+        let what = match (before, keep, older_than_ms) {
+            (Some(seq), None, None) => Some(What::Before(seq)),
+            (None, Some(count), None) => Some(What::Keep(count)),
+            (None, None, Some(ms)) => Some(What::OlderThanMs(ms)),
+            _ => None,
+        };
+        v1::StreamTrim { stream, stream_id, what }
+    };
+    operations_of(
+        appends.into_iter().map(append).collect(),
+        positions.into_iter().map(position).collect(),
+        trims.into_iter().map(trim).collect(),
+    )
+}
+
+/// Append to several streams, move positions and trim, atomically
+///
+/// All of the request happens, or nothing. Appends need the right to append to their streams, positions
+/// the right to read, and trims the right to operate.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/v1/append", operation_id = "appendAtomically", params(AppendParams),
+    request_body(content = AppendRequest, content_type = "application/json"),
+    responses((status = 200, description = "The request is committed.", body = v1::AppendResponse)),
+))]
+pub(crate) async fn append(
+    context: Context,
+    Params(params): Params<AppendParams>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<v1::AppendResponse>, Problem> {
+    let (body, taken) = whole_body(&context, &headers, body, params.timeout).await?;
+    let ContentType { essence, charset } = ContentType::of(&headers)?;
+    // curl calls everything a form.
+    if !matches!(essence.as_str(), "application/json" | "application/x-www-form-urlencoded" | "") {
+        return Err(unsupported(format!("this request takes application/json, and not {essence}")));
+    }
+    headers::absent(&headers, "Expect-Next")?;
+    let begun = Instant::now();
+    let mut proposal = proposal_of(&headers, context.intake.deadline(begun, params.timeout))?;
+    proposal.wait_all = params.wait == Wait::All;
+    proposal.operations = parse(&as_utf8(&body, charset.as_deref())?)?;
+    drop(body);
+    Ok(Json(context.append(proposal, taken, begun).await?))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use serde_json::{Value, json};
+    use tercet_replica::{Action, TrimTo};
+
+    use super::*;
+
+    #[test]
+    fn trims_come_first_and_documents_keep_their_spelling() {
+        let body = r#"{"positions":[{"stream":"a","consumer":"c","next_seq":null}],
+            "appends":[{"stream":"b","records":[{"json":{"n": 1.0}},{"json":null},{"value":null}]}],
+            "trims":[{"stream":"a","keep":0}]}"#;
+        let operations = parse(body.as_bytes()).unwrap();
+        assert_eq!(operations[0].action, Action::Trim(TrimTo::Keep(0)));
+        let values: Vec<_> =
+            operations[1].records().iter().map(|record| record.value.clone()).collect();
+        assert_eq!(values, [Some(r#"{"n": 1.0}"#.into()), Some("null".into()), None]);
+        assert!(matches!(operations[2].action, Action::Position { next_seq: None, .. }));
+    }
+
+    #[test]
+    fn a_null_condition_and_a_time_in_another_unit_get_a_warning() {
+        let of =
+            |body: String| crate::service::warnings::collect(|| parse(body.as_bytes()).unwrap());
+        let position = |more: &str| {
+            of(format!(r#"{{"positions":[{{"stream":"a","consumer":"c","next_seq":2{more}}}]}}"#))
+        };
+        let append = |time_ms: u64, more: &str| {
+            let records = json!([{"value": "", "time_ms": time_ms}]);
+            of(format!(r#"{{"appends":[{{"stream":"a","records":{records}{more}}}]}}"#))
+        };
+        let now_ms = 1_798_135_200_000;
+        for ((_, warnings), says) in [
+            (position(r#","expect_seq":null"#), "null, which means no condition: send 0"),
+            (position(r#","stream_id":null"#), "stream_id is null"),
+            (append(now_ms, r#","expect_next":null"#), "expect_next is null"),
+            (append(now_ms / 1000, ""), " seconds"),
+            (of(r#"{"trims":[{"stream":"a","older_than_ms":3600}]}"#.into()), "the age 3600"),
+            (append(now_ms * 1_000_000, ""), "nanoseconds"),
+        ] {
+            assert!(matches!(&warnings[..], [one] if one.contains(says)), "{says}: {warnings:?}");
+        }
+        assert_eq!(position(r#","expect_seq":null"#).0, position("").0);
+        for (_, warnings) in [position(""), position(r#","expect_seq":0"#), append(now_ms, "")] {
+            assert!(warnings.is_empty(), "{warnings:?}");
+        }
+    }
+
+    #[test]
+    fn a_mistake_is_named_with_its_place() {
+        let record = |text: &str| format!(r#"{{"appends":[{{"stream":"a","records":[{text}]}}]}}"#);
+        let many = vec![json!({"stream": "a", "keep": 1}); 101];
+        for (body, says) in [
+            ("[]".to_owned(), "expected an object"),
+            ("{}".to_owned(), "one append, position or trim at least"),
+            ("{} {}".to_owned(), "trailing characters"),
+            (r#"{"append":[]}"#.to_owned(), "unknown field \"append\""),
+            (r#"{"trims":[],"trims":[]}"#.to_owned(), "duplicate field \"trims\""),
+            (
+                r#"{"trims":[{"stream":"a","keep":1,"before":1}]}"#.to_owned(),
+                "stream a: a trim needs one",
+            ),
+            (r#"{"trims":[{"stream":"a","keep":-1}]}"#.to_owned(), "trims[0].keep"),
+            (r#"{"trims":[{"stream":"a/b","keep":1}]}"#.to_owned(), "stream \"a/b\": a name has"),
+            (r#"{"trims":[{"stream":"","keep":0}]}"#.to_owned(), "stream \"\": a name has"),
+            (
+                r#"{"positions":[{"stream":"a","consumer":"c"}]}"#.to_owned(),
+                "missing field \"next_seq\"",
+            ),
+            (json!({"trims": many}).to_string(), "101 trims"),
+            (record(""), "stream a: an append has one record"),
+            (record("{}"), "exactly one of value and json"),
+            (record(r#"{"value":"","json":1}"#), "exactly one of value and json"),
+            (record(r#"["a"]"#), "appends[0].records[0]"),
+            (record(r#"{"value":44}"#), "a string or {\"base64\""),
+            (record(r#"{"value":{"base64":"?"}}"#), "base64 is broken"),
+            (record(r#"{"json":1e999}"#), "not a JSON document"),
+        ] {
+            let error = parse(body.as_bytes()).unwrap_err();
+            assert!(error.message.contains(says), "{body}: {error}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn a_record_has_the_bytes_that_were_sent(
+            [value, key, of_header] in prop::array::uniform3(prop::option::of(prop_oneof![
+                prop::collection::vec(any::<u8>(), 0..6),
+                any::<String>().prop_map(String::into_bytes),
+            ].prop_map(Bytes::from))),
+            name: String,
+            time_ms: Option<u64>,
+            cut: prop::sample::Index,
+        ) {
+            let written = |bytes: &Option<Bytes>| match bytes.as_deref().map(std::str::from_utf8) {
+                None => Value::Null,
+                Some(Ok(text)) => json!(text),
+                Some(Err(_)) => json!({"base64": BASE64_STANDARD.encode(bytes.as_ref().unwrap())}),
+            };
+            let headers = json!([{"name": name, "value": written(&of_header)}]);
+            let record = json!({"value": written(&value), "key": written(&key), "headers": headers, "time_ms": time_ms});
+            let body = json!({"appends": [{"stream": "a", "records": [record]}]}).to_string().into_bytes();
+            let headers = vec![Header { name, value: of_header }].into();
+            let operations = parse(&body).unwrap();
+            prop_assert_eq!(operations[0].records(), [Record { value, key, headers, time_ms }]);
+            prop_assert!(parse(&body[..cut.index(body.len())]).is_err());
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The routes of the HTTP/JSON API.
+//!
+//! `path`, `params` and `format` turn a request into types before a handler acts on it. A part that they
+//! cannot read is an error, never a default: `?limt=5` is refused. The other modules have the handlers.
+
+pub(crate) mod append;
+pub(crate) mod cluster;
+pub(crate) mod compat;
+pub(crate) mod events;
+mod format;
+pub(crate) mod json;
+mod params;
+pub(crate) mod path;
+pub(crate) mod records;
+mod stream_metrics;
+pub(crate) mod streams;
+#[cfg(test)]
+mod tests;
+pub(crate) mod web_ui;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::middleware::{Next, from_fn};
+use axum::response::Response;
+use axum::routing::{MethodRouter, get, post};
+
+use crate::net::problem;
+use crate::net::response::with_warnings;
+use crate::service::Context;
+
+/// Returns all routes. `xmlrpc` takes the posts to `/` and `/RPC2`.
+pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router {
+    let records = get(records::read).post(records::submit).delete(records::trim);
+    let stream = get(streams::describe)
+        .put(streams::create)
+        .patch(streams::configure)
+        .delete(streams::delete);
+    let position =
+        get(streams::position).put(streams::store_position).delete(streams::delete_position);
+    Router::new()
+        .route("/", get(web_ui::file).merge(xmlrpc.clone()))
+        .route("/RPC2", xmlrpc)
+        .route("/openapi.json", get(cluster::openapi))
+        .route("/v1/records", records.clone())
+        .route("/v1/streams", get(streams::list))
+        .route("/v1/streams/{name}", stream)
+        .route("/v1/streams/{name}/records", records)
+        .route("/v1/streams/{name}/consumers/{consumer}", position)
+        .route("/v1/append", post(append::append))
+        .route("/v1/tail", get(records::tail))
+        .route("/v1/members", get(cluster::members).post(cluster::change_member))
+        .route("/v1/transfer", post(cluster::transfer))
+        .route("/v1/revoke", post(cluster::revoke))
+        .route("/v1/watch", get(cluster::watch_all))
+        .route("/v1/events", get(compat::events))
+        .route_layer(from_fn(complete))
+        .with_state(context.clone())
+        .merge(router_for_operators(context))
+}
+
+/// Returns the routes that operators need when something is wrong.
+pub(crate) fn router_for_operators(context: Context) -> Router {
+    Router::new()
+        .route("/livez", get(cluster::live))
+        .route("/readyz", get(cluster::ready))
+        .route("/metrics", get(cluster::metrics))
+        .route("/v1/status", get(cluster::status))
+        .route("/v1/explain", get(cluster::explain))
+        .route_layer(from_fn(with_warnings))
+        .with_state(context)
+}
+
+/// Runs a handler, and adds the warnings and the target of a redirect to its answer.
+async fn complete(request: Request, handler: Next) -> Response {
+    let uri = request.uri().clone();
+    problem::locate(&uri, with_warnings(request, handler).await)
+}

@@ -1,0 +1,284 @@
+//! The parameters in the URL of a request, as a struct. One that is unknown, repeated or unreadable is
+//! an error, because a typing error must not look like success.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::{Duration, SystemTime};
+
+use axum::body::to_bytes;
+use axum::extract::{FromRequest, FromRequestParts, Query, Request};
+use axum::http::request::Parts;
+use percent_encoding::percent_decode_str;
+use serde::de::value::{Error, MapDeserializer};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use tercet_client::ApiError;
+use tercet_replica::Name;
+use tercet_text::{interpret_time, parse_duration, parse_size, suspect_millis, suspect_size};
+
+use super::path::stream_in;
+use crate::command::errors::{invalid, quoted};
+use crate::net::problem::Problem;
+use crate::service::warnings::warn;
+
+/// Extracts the parameters. `T` must deny unknown fields.
+pub(crate) struct Params<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Params<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
+        Ok(Self(parse(pairs_of(request)?)?))
+    }
+}
+
+/// The parameters that a route of records takes only if its path names a stream.
+pub(crate) trait OfStream: DeserializeOwned {
+    const NAMES: &[&str];
+}
+
+/// Extracts the parameters `T` of a route of records. If the path names a stream, it also extracts that,
+/// with the parameters `X`.
+pub(crate) struct RecordParams<T, X>(pub(super) T, pub(super) Option<(Name, X)>);
+
+impl<T: DeserializeOwned, X: OfStream, S: Sync> FromRequestParts<S> for RecordParams<T, X> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let pairs = pairs_of(request)?;
+        let Some(name) = stream_in(request.uri.path())? else {
+            return Ok(Self(parse(pairs)?, None));
+        };
+        let (own, shared) = pairs.into_iter().partition(|(name, _)| X::NAMES.contains(&&**name));
+        let shared = parse(shared).map_err(|mut error| {
+            if error.message.starts_with("unknown parameter") {
+                error.message.extend(X::NAMES.iter().map(|name| format!(", \"{name}\"")));
+            }
+            error
+        })?;
+        Ok(Self(shared, Some((name, parse(own)?))))
+    }
+}
+
+fn pairs_of(request: &Parts) -> Result<Vec<(String, String)>, ApiError> {
+    // `Query` would replace such bytes, and so change a record key.
+    if percent_decode_str(request.uri.query().unwrap_or_default()).decode_utf8().is_err() {
+        let why = "the parameters are not UTF-8: send text. A binary record key needs base64 in /v1/append";
+        return Err(invalid(why));
+    }
+    let Query(pairs) =
+        Query::try_from_uri(&request.uri).map_err(|error| invalid(error.body_text()))?;
+    Ok(pairs)
+}
+
+/// Warns of parameters in a request that takes none and changes nothing. Release 7b2ceea ignored them.
+pub(crate) struct NoParams;
+
+impl<S: Sync> FromRequestParts<S> for NoParams {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        let pairs = request.uri.query().unwrap_or_default().split('&');
+        let names = pairs.filter_map(|pair| pair.split('=').next());
+        for name in names.filter(|name| !matches!(*name, "" | "_")) {
+            warn(format!("the parameter {} is ignored: this request takes none", quoted(name)));
+        }
+        Ok(Self)
+    }
+}
+
+/// Refuses a body, because it would hold parameters that were meant for the URL.
+pub(crate) struct NoBody;
+
+impl<S: Sync> FromRequest<S> for NoBody {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        // Some libraries send an empty document in place of no body.
+        match to_bytes(request.into_body(), 64).await.as_deref().map(<[u8]>::trim_ascii) {
+            Ok(b"" | b"{}" | b"null") => Ok(Self),
+            _ => Err(invalid("this request takes no body: put its parameters into the URL").into()),
+        }
+    }
+}
+
+pub(super) fn parse<T: DeserializeOwned>(mut pairs: Vec<(String, String)>) -> Result<T, ApiError> {
+    // jQuery adds this one to get past caches.
+    pairs.retain(|(name, _)| name != "_");
+    let mut names = BTreeSet::new();
+    if let Some((name, _)) = pairs.iter().find(|(name, _)| !names.insert(name)) {
+        return Err(invalid(format!("the parameter {} is there twice", quoted(name))));
+    }
+    let pairs = MapDeserializer::<_, Error>::new(pairs.into_iter());
+    serde_path_to_error::deserialize(pairs).map_err(|error| {
+        let why = error.inner().to_string().replacen("unknown field", "unknown parameter", 1);
+        let why = why.replacen("missing field", "missing parameter", 1).replace('`', "\"");
+        let is_named = why.starts_with("unknown parameter") || why.starts_with("missing parameter");
+        let why = if is_named { why } else { format!("the parameter {}: {why}", error.path()) };
+        invalid(tercet_text::visible(&why))
+    })
+}
+
+fn with<'de, D: Deserializer<'de>, T>(
+    from: D,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Option<T>, D::Error> {
+    parse(&String::deserialize(from)?).map(Some).map_err(D::Error::custom)
+}
+
+pub(super) fn text<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    String::deserialize(from).map(Some)
+}
+
+pub(super) fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    with(from, parse_number)
+}
+
+fn parse_number(text: &str) -> Result<u64, String> {
+    text.parse().map_err(|_| format!("{} is not a number", quoted(text)))
+}
+
+/// Reads a flag as JavaScript, Python and PHP write it.
+pub(super) fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    parse_flag(&String::deserialize(from)?).map_err(D::Error::custom)
+}
+
+/// Reads a flag that is also true without a value.
+pub(super) fn bare_flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    let text = String::deserialize(from)?;
+    if text.is_empty() { Ok(true) } else { parse_flag(&text).map_err(D::Error::custom) }
+}
+
+fn parse_flag(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "1" => Ok(true),
+        "false" | "0" => Ok(false),
+        _ => Err(format!("{} is not true or false", quoted(text))),
+    }
+}
+
+/// Reads a node such as `n4` or `4`.
+pub(super) fn slot<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u8>, D::Error> {
+    with(from, |text| {
+        let slot = text.strip_prefix('n').unwrap_or(text).parse();
+        slot.map_err(|_| format!("{} is no node, such as n2", quoted(text)))
+    })
+}
+
+/// Parses `older-than`. It needs a unit, because records are deleted by it. Only on the route that release
+/// 7b2ceea had does a bare number mean seconds, as it did then.
+pub(super) fn age(text: &str, is_of_log: bool) -> Result<Duration, ApiError> {
+    let parsed = match text.parse::<u64>() {
+        Ok(seconds @ 1..) if is_of_log => {
+            warn(format!("older-than has no unit, so it is {seconds} seconds: write {seconds}s"));
+            parse_duration(&format!("{seconds}s"))
+        }
+        _ => parse_duration(text),
+    };
+    parsed.map_err(|why| invalid(format!("the parameter older-than: {why}")))
+}
+
+/// Reads a time, a date, or milliseconds since 1970.
+pub(super) fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    with(from, |text| {
+        let (ms, note) = if let Ok(ms) = text.parse() {
+            (ms, suspect_millis(ms))
+        } else {
+            let read = |text: &str| interpret_time(text, SystemTime::now());
+            // The `+` of a zone arrives as a space, unless the client has escaped it.
+            let with_plus = || {
+                let (time, zone) = text.rsplit_once(' ')?;
+                read(&format!("{time}+{zone}")).ok()
+            };
+            let time = read(text).or_else(|why| with_plus().ok_or(why))?;
+            (time.ms, time.note)
+        };
+        if let Some(note) = note {
+            warn(note);
+        }
+        Ok(ms)
+    })
+}
+
+/// Reads a limit of retention. The result is 0 for `none`. The number 0 is refused, because it could mean
+/// that all is kept, or nothing.
+fn limit<'de, D: Deserializer<'de>>(
+    from: D,
+    parse: impl FnOnce(&str) -> Result<u64, String>,
+) -> Result<Option<u64>, D::Error> {
+    with(from, |text| {
+        if text.eq_ignore_ascii_case("none") {
+            return Ok(0);
+        }
+        match parse(text) {
+            Ok(0) => Err("a limit is more than 0: say none to keep everything".to_owned()),
+            limit => limit.map_err(|why| format!("{why}; none stands for no limit")),
+        }
+    })
+}
+
+pub(super) fn age_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    limit(from, |text| parse_duration(text).map(crate::command::steps::millis))
+}
+
+pub(super) fn size_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    limit(from, |text| {
+        if let Some(warning) = suspect_size(text) {
+            warn(warning);
+        }
+        parse_size(text)
+    })
+}
+
+pub(super) fn count_limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    limit(from, parse_number)
+}
+
+/// Reads how long to wait. A number without a unit means seconds.
+pub(super) fn wait<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    with(from, |text| {
+        let is_bare = text.parse::<f64>().is_ok_and(f64::is_finite);
+        parse_duration(&if is_bare { format!("{text}s") } else { text.to_owned() })
+    })
+}
+
+/// Reads a timeout as [`wait`] does. It refuses 0, which many programs take for no limit.
+pub(super) fn timeout<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    match wait(from)? {
+        Some(Duration::ZERO) => Err(D::Error::custom("nothing is done in no time: leave it out")),
+        timeout => Ok(timeout),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::de::value::StrDeserializer;
+
+    use super::*;
+    use crate::service::warnings::collect;
+
+    #[test]
+    fn a_time_is_exact_or_has_a_warning() {
+        for (text, ms, warnings) in [
+            ("1798135200000", 1_798_135_200_000, 0),
+            ("2026-12-24T19:00 01:00", 1_798_135_200_000, 0),
+            ("2026-12-24T19:00:00 01:00", 1_798_135_200_000, 0),
+            ("2026-12-24 19:00:00.0 01", 1_798_135_200_000, 0),
+            ("2026-12-24 18:00", 1_798_135_200_000, 1),
+            ("1798135200", 1_798_135_200, 1),
+            ("20261224", 20_261_224, 1),
+            ("2026", 2026, 1),
+        ] {
+            let (read, said) = collect(|| time(StrDeserializer::<Error>::new(text)));
+            assert_eq!((read, said.len()), (Ok(Some(ms)), warnings), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_the_log_takes_an_age_without_a_unit() {
+        let (read, warnings) = collect(|| age("86400", true));
+        assert_eq!((read, warnings.len()), (Ok(Duration::from_hours(24)), 1));
+        assert_eq!(collect(|| age("1d", true)), (Ok(Duration::from_hours(24)), Vec::new()));
+        assert!(age("86400", false).unwrap_err().message.ends_with("it needs a unit"));
+    }
+}

@@ -1,0 +1,57 @@
+//! The names in the path of a request. The check of rights and the handlers read them with the same
+//! function, so that they cannot mean different streams.
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use percent_encoding::percent_decode_str;
+use tercet_client::ApiError;
+use tercet_replica::Name;
+
+use crate::command::steps::{name_of, stream_name};
+use crate::net::problem::Problem;
+
+/// The beginning of the paths that name a stream.
+pub(crate) const STREAMS: &str = "/v1/streams/";
+
+/// Returns whether a path fits a pattern such as `/v1/streams/{name}`.
+pub(crate) fn fits(pattern: &str, path: &str) -> bool {
+    if !pattern.starts_with(STREAMS) {
+        return pattern == path;
+    }
+    let mut parts = path.split('/');
+    let fits = |wanted: &str| {
+        parts
+            .next()
+            .is_some_and(|part| part == wanted || wanted.starts_with('{') && !part.is_empty())
+    };
+    pattern.split('/').all(fits) && parts.next().is_none()
+}
+
+/// Returns the stream that a path names, if it names one.
+pub(crate) fn stream_in(path: &str) -> Result<Option<Name>, ApiError> {
+    let part = path.strip_prefix(STREAMS).and_then(|rest| rest.split('/').next());
+    // Libraries escape the colon of a partition.
+    part.map(|part| stream_name(&percent_decode_str(part).decode_utf8_lossy())).transpose()
+}
+
+/// Extracts `{name}`. A route without it is for `default`.
+pub(crate) struct StreamName(pub(super) Name);
+
+impl<S: Sync> FromRequestParts<S> for StreamName {
+    type Rejection = Problem;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
+        Ok(Self(stream_in(request.uri.path())?.unwrap_or_else(Name::default_stream)))
+    }
+}
+
+/// Extracts `{consumer}`, which ends its path.
+pub(crate) struct ConsumerName(pub(super) Name);
+
+impl<S: Sync> FromRequestParts<S> for ConsumerName {
+    type Rejection = Problem;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
+        Ok(Self(name_of("consumer", request.uri.path().rsplit('/').next().unwrap_or(""))?))
+    }
+}

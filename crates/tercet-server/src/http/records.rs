@@ -1,0 +1,395 @@
+//! The handlers that append, read and delete records: those of `default` at `/v1/records`, and those of
+//! any stream at `/v1/streams/{name}/records`. Their comments and types are the source of `openapi.json`.
+
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tercet_client::{ApiError, v1};
+use tercet_replica::{Action, NewRecord, Operation, Start, TrimTo};
+
+use super::events;
+use super::format::Format;
+use super::json::{self, Fields};
+use super::params::{self, NoBody, NoParams, OfStream, RecordParams};
+use crate::command::errors::{invalid, of_stream};
+use crate::command::forward::response_of;
+use crate::command::proposal::Proposal;
+use crate::command::read::{Page, Source};
+use crate::command::steps::millis;
+use crate::net::body::whole_body;
+use crate::net::headers;
+use crate::net::problem::Problem;
+use crate::service::Context;
+use crate::service::cursor::Cursor;
+use crate::service::intake::key;
+use crate::service::operations::trim_of;
+use crate::service::warnings::warn;
+
+/// How many records a read returns if the client gives no limit.
+const LIMIT_DEFAULT: u64 = 1000;
+/// The longest time that a read may wait for a record.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The most bytes of values in one answer.
+const READ_BYTES: u64 = 4 << 20;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct SubmitParams {
+    /// Whether a majority or every member must have the records on disk.
+    #[serde(default)]
+    #[cfg_attr(test, param(inline, required = false))]
+    wait: Wait,
+    /// How long the node may try; at most an hour. The default is `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
+    /// Each line of `text/plain` is a record.
+    #[serde(default, deserialize_with = "params::bare_flag")]
+    #[cfg_attr(test, param(required = false))]
+    lines: bool,
+}
+
+#[derive(Deserialize, Default, PartialEq)]
+#[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) enum Wait {
+    #[default]
+    Quorum,
+    All,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct StreamSubmitParams {
+    /// The record key of all records of the request.
+    #[serde(default, deserialize_with = "params::text")]
+    record_key: Option<String>,
+    /// The request fails unless the stream exists with this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
+}
+
+impl OfStream for StreamSubmitParams {
+    const NAMES: &[&str] = &["record_key", "stream_id"];
+}
+
+/// Returns an empty proposal with the key in the headers, and their rule for forwarding.
+pub(super) fn proposal_of(headers: &HeaderMap, deadline: Instant) -> Result<Proposal, ApiError> {
+    let name = |text: &str| {
+        key(text).map_err(|error| invalid(format!("the header Idempotency-Key: {}", error.message)))
+    };
+    let is_never = |text: &str| text.eq_ignore_ascii_case("never").then_some(());
+    Ok(Proposal {
+        request: headers::one(headers, "Idempotency-Key")?.as_deref().map(name).transpose()?,
+        never_forward: headers::parsed(headers, "Forward", "\"never\"", is_never)?.is_some(),
+        ..Proposal::empty(deadline)
+    })
+}
+
+/// Append records
+///
+/// The body is one record, or as `application/x-ndjson` one in each line. All are appended, or none.
+/// Success means that a majority of the nodes has them on disk. The body may be compressed with gzip
+/// or deflate. A node with `api.unpack_json` takes `application/json` for a list of records.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/v1/records", operation_id = "appendRecords",
+    params(
+        SubmitParams,
+        ("Idempotency-Key" = Option<String>, Header, min_length = 1, max_length = 64,
+            description = "A repetition with the same key gets the first answer, and appends nothing."),
+        ("Expect-Next" = Option<u64>, Header,
+            description = "The request appends only if its first record gets this number."),
+        ("Forward" = Option<String>, Header, pattern = "^never$",
+            description = "A follower answers with a redirect in place of passing the request on."),
+    ),
+    request_body(content(
+        (serde_json::Value = "application/json"),
+        (String = "application/x-ndjson"),
+        (String = "text/plain"),
+        ("application/octet-stream"),
+    )),
+    responses((status = 200, description = "The records are committed.", body = v1::SubmitResponse)),
+))]
+pub(crate) async fn submit(
+    context: Context,
+    RecordParams(params, named): RecordParams<SubmitParams, StreamSubmitParams>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<v1::SubmitResponse>, Problem> {
+    let Context { node, intake, .. } = &context;
+    let (body, taken) = whole_body(&context, &headers, body, params.timeout).await?;
+    let begun = Instant::now();
+    let format = Format::of(&headers, params.lines, intake.unpacks_json)?;
+    let values = format.records(body, intake.limits.request_records_max)?;
+    let mut proposal = proposal_of(&headers, intake.deadline(begun, params.timeout))?;
+    proposal.wait_all = params.wait == Wait::All;
+    let expect_next = headers::number(&headers, "Expect-Next")?;
+    let Some((stream, StreamSubmitParams { record_key, stream_id })) = named else {
+        (proposal.records, proposal.expect_next) = (values, expect_next);
+        return Ok(Json(response_of(&intake.submit_reserved(node, proposal, taken, begun).await?)));
+    };
+    if values.is_empty() {
+        return Err(of_stream(&stream, invalid("an append has one record at least")).into());
+    }
+    let (key, count) = (record_key.map(Bytes::from), values.len() as u64);
+    let record = |value| NewRecord { key: key.clone(), ..NewRecord::from(value) };
+    let action = Action::Append { records: values.into_iter().map(record).collect(), expect_next };
+    proposal.operations.push(Operation { stream, stream_id, action });
+    let done = context.propose(proposal, taken, begun).await?;
+    let first_seq = done.results[0];
+    Ok(Json(v1::SubmitResponse {
+        first_seq,
+        last_seq: first_seq + count - 1,
+        ..response_of(&done)
+    }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct ReadParams {
+    /// The first sequence number. The default is the first record that is kept.
+    #[serde(default, deserialize_with = "params::number")]
+    from: Option<u64>,
+    /// The most records; 1000 by default. An answer also ends at about 4 MiB of values.
+    #[serde(default, deserialize_with = "params::number")]
+    limit: Option<u64>,
+    /// How long to wait if `from` is the next record; at most 60 s.
+    #[serde(default, deserialize_with = "params::wait")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "30s"))]
+    wait: Option<Duration>,
+    /// `local` returns what this node has applied, and needs no leader.
+    #[serde(default)]
+    #[cfg_attr(test, param(inline, required = false))]
+    consistency: Consistency,
+    /// The request fails unless the log is of this generation.
+    #[serde(default, deserialize_with = "params::number")]
+    generation: Option<u64>,
+}
+
+#[derive(Deserialize, Default, PartialEq)]
+#[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) enum Consistency {
+    #[default]
+    Linearizable,
+    Local,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct StreamReadParams {
+    /// Begins at the first record whose time is this or later: RFC 3339, a date, or milliseconds since
+    /// 1970. The zone is UTC unless the time has one.
+    #[serde(default, deserialize_with = "params::time")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "2026-01-31T12:00:00Z"))]
+    since: Option<u64>,
+    /// Begins at the last so many records. 0 means the end.
+    #[serde(default, deserialize_with = "params::number")]
+    last: Option<u64>,
+    /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
+}
+
+impl OfStream for StreamReadParams {
+    const NAMES: &[&str] = &["since", "last", "stream_id"];
+}
+
+/// Read records
+///
+/// `Accept` chooses between a page as JSON, a page with one escaped value in each line, and
+/// server-sent events without an end.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/records", operation_id = "readRecords",
+    params(
+        ReadParams,
+        ("Last-Event-ID" = Option<u64>, Header,
+            description = "The read begins after this record, whatever `from` says."),
+    ),
+    responses((status = 200, description = "Committed records, in order.", content(
+        (json::RecordPage = "application/json"),
+        (String = "text/plain"),
+        (String = "text/event-stream"),
+    ))),
+))]
+pub(crate) async fn read(
+    mut context: Context,
+    RecordParams(params, named): RecordParams<ReadParams, StreamReadParams>,
+    headers: HeaderMap,
+    _: NoBody,
+) -> Result<Response, Problem> {
+    let offers = ["application/json", "text/plain", events::CONTENT_TYPE];
+    let Some(kind) = headers::negotiate(&headers, &offers)? else {
+        let why = format!("the header Accept rules out all of {}", offers.join(", "));
+        return Err(Problem::with_status(invalid(why), StatusCode::NOT_ACCEPTABLE));
+    };
+    let pinned = context.node.generation;
+    if params.generation.zip(pinned).is_some_and(|(param, header)| param != header) {
+        let why = "the parameter generation and the header Tercet-Generation differ";
+        return Err(invalid(why).into());
+    }
+    context.node.generation = params.generation.or(pinned);
+    // Some clients send an empty id before the first event.
+    let id = |text: &str| if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) };
+    let last: Option<u64> = headers::parsed(&headers, "Last-Event-ID", "a number", id)?.flatten();
+    let (source, since, latest, fields) = match named {
+        None => (Source::default(), None, None, Fields::Values),
+        Some((name, StreamReadParams { since, last, stream_id })) => {
+            (Source { name, id: stream_id }, since, last, Fields::All)
+        }
+    };
+    let start = match (params.from, since, latest) {
+        (None, None, None) => Start::First,
+        (Some(from), None, None) => Start::Seq(from.max(1)),
+        (None, Some(time_ms), None) => Start::Since(time_ms),
+        (None, None, Some(count)) => Start::Last(count),
+        _ => return Err(invalid("a read begins at one of from, since and last").into()),
+    };
+    let start = last.map_or(start, |last| Start::Seq(last.saturating_add(1)));
+    let cursor = Cursor::new(context.node.clone(), source, start);
+    let mut response = if kind != events::CONTENT_TYPE {
+        page(&context, cursor, &params, (kind != "text/plain").then_some(fields)).await?
+    } else {
+        if params.limit.is_some() {
+            warn("the parameter limit is ignored: a stream of events has no end");
+        }
+        events::follow(context, cursor, fields, params.consistency == Consistency::Local).await?
+    };
+    response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept"));
+    Ok(response)
+}
+
+/// Answers with the records that are there, or that come while the request waits. Without `fields`, the
+/// answer is text.
+async fn page(
+    context: &Context,
+    mut cursor: Cursor,
+    params: &ReadParams,
+    fields: Option<Fields>,
+) -> Result<Response, ApiError> {
+    let deadline = Instant::now() + params.wait.unwrap_or_default().min(WAIT_MAX);
+    let is_local = params.consistency == Consistency::Local;
+    cursor.open((!is_local).then(|| context.intake.deadline(Instant::now(), None))).await?;
+    if cursor.is_at_end() && Instant::now() < deadline {
+        tokio::select! {
+            () = cursor.wait() => {}
+            () = tokio::time::sleep_until(deadline.into()) => {}
+            error = context.freshness.end_of_stream(cursor.node(), is_local) => return Err(error),
+        }
+    }
+    let encode = |page: &Page| {
+        if let Some(fields) = fields {
+            return json::page_to_json(page, fields).into_bytes();
+        }
+        let mut text = Vec::new();
+        for record in &page.records {
+            tercet_replica::escape_line(record.value.as_deref().unwrap_or_default(), &mut text);
+            text.push(b'\n');
+        }
+        text
+    };
+    let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
+    let (page, body) = cursor.read_encoded(limit, READ_BYTES, encode).await?;
+    cursor.check_start(&page)?;
+    let kind = if fields.is_some() { "application/json" } else { "text/plain; charset=utf-8" };
+    Ok(([(header::CONTENT_TYPE, kind)], body).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct TrimParams {
+    /// The first sequence number to keep; that of the next record deletes all.
+    #[serde(default, deserialize_with = "params::number")]
+    before: Option<u64>,
+    /// How many of the latest records to keep.
+    #[serde(default, deserialize_with = "params::number")]
+    keep: Option<u64>,
+    /// The age from which records go. Give it a unit.
+    #[serde(default, deserialize_with = "params::text")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "7d"))]
+    older_than: Option<String>,
+    /// How long the node may try; at most an hour. The default is `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct StreamTrimParams {
+    /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
+}
+
+impl OfStream for StreamTrimParams {
+    const NAMES: &[&str] = &["stream_id"];
+}
+
+/// The result of a trim.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(crate) struct Trimmed {
+    /// The first record that is left. In `default` it may be lower than `before`, because a request is
+    /// deleted whole.
+    first_seq: u64,
+}
+
+/// Delete the oldest records
+///
+/// Exactly one of `before`, `keep` and `older-than` says which records go, on all nodes.
+#[cfg_attr(test, utoipa::path(
+    delete, path = "/v1/records", operation_id = "trimRecords", params(TrimParams),
+    responses((status = 200, description = "The trim is committed.", body = Trimmed)),
+))]
+pub(crate) async fn trim(
+    context: Context,
+    RecordParams(params, named): RecordParams<TrimParams, StreamTrimParams>,
+    headers: HeaderMap,
+    _: NoBody,
+) -> Result<Json<Trimmed>, Problem> {
+    headers::absent(&headers, "Expect-Next")?;
+    let age = params.older_than.map(|text| params::age(&text, named.is_none())).transpose()?;
+    let to = match (params.before, params.keep, age) {
+        (Some(before), None, None) => TrimTo::Before(before),
+        (None, Some(count), None) => TrimTo::Keep(count),
+        // A forwarded request has whole milliseconds, and its repetition must be the same.
+        (None, None, Some(age)) => TrimTo::OlderThan(Duration::from_millis(millis(age))),
+        _ => {
+            let why =
+                "say which records go, with one of ?before=901, ?keep=1000 and ?older-than=7d";
+            return Err(invalid(why).into());
+        }
+    };
+    let begun = Instant::now();
+    let deadline = context.intake.deadline(begun, params.timeout);
+    let Some((stream, StreamTrimParams { stream_id })) = named else {
+        return Ok(Json(Trimmed { first_seq: context.node.trim(trim_of(to), deadline).await? }));
+    };
+    let mut proposal = proposal_of(&headers, deadline)?;
+    proposal.operations.push(Operation { stream, stream_id, action: Action::Trim(to) });
+    Ok(Json(Trimmed { first_seq: context.change(proposal, begun).await? }))
+}
+
+/// Get the beginning and the end of the log
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/tail", operation_id = "getTail",
+    responses((status = 200, description = "A linearizable answer.", body = v1::TailResponse)),
+))]
+pub(crate) async fn tail(context: Context, _: NoParams) -> Result<Json<v1::TailResponse>, Problem> {
+    context.node.read_barrier(context.intake.deadline(Instant::now(), None)).await?;
+    let progress = *context.node.progress().borrow();
+    Ok(Json(v1::TailResponse {
+        first_seq: progress.first_seq,
+        next_seq: progress.next_seq,
+        term: progress.term,
+    }))
+}

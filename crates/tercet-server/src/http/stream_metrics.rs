@@ -1,0 +1,131 @@
+//! The metrics of single streams and consumers. They are collected for each scrape, a page of the catalog
+//! at a time, so that the driver serves others in between.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use tercet_client::ApiError;
+use tercet_replica::{Name, StreamInfo};
+
+use crate::command::read::Query;
+use crate::service::handle::NodeHandle;
+
+/// The most streams that have series of their own, and the most consumers.
+const SERIES_MAX: usize = 1000;
+/// How many streams the driver describes at a time.
+const PAGE: usize = 500;
+/// How long a scrape waits for all pages.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The largest streams, the consumers with the greatest lag, and the totals of all.
+#[derive(Debug, Default)]
+pub(crate) struct StreamMetrics {
+    streams: Vec<StreamInfo>,
+    /// Each has the lag, the stream and the consumer.
+    lags: Vec<(u64, Name, Name)>,
+    count: u64,
+    bytes: u64,
+    consumers: u64,
+}
+
+impl StreamMetrics {
+    /// Reads the catalog of this node.
+    pub(crate) async fn collect(node: &NodeHandle) -> Result<Self, ApiError> {
+        let (mut metrics, mut after, deadline) =
+            (Self::default(), String::new(), Instant::now() + TIMEOUT);
+        loop {
+            let query = Query::List { prefixes: vec![String::new()], after, limit: PAGE };
+            let page = node.describe(query, false, deadline).await?;
+            let last = page.get(PAGE - 1).map(|stream| stream.name.to_string());
+            metrics.add(page);
+            let Some(last) = last else { return Ok(metrics) };
+            after = last;
+        }
+    }
+
+    fn add(&mut self, page: Vec<StreamInfo>) {
+        for mut stream in page {
+            self.count += 1;
+            self.bytes += stream.bytes;
+            for (consumer, position) in std::mem::take(&mut stream.consumers) {
+                self.consumers += 1;
+                let lag = stream.next_seq.saturating_sub(position.next_seq);
+                self.lags.push((lag, stream.name.clone(), consumer));
+            }
+            self.streams.push(stream);
+        }
+        // The sort is stable, so that equal ones keep their series from scrape to scrape.
+        self.streams.sort_by_key(|stream| Reverse(stream.bytes));
+        self.streams.truncate(SERIES_MAX);
+        self.lags.sort_by_key(|(lag, ..)| Reverse(*lag));
+        self.lags.truncate(SERIES_MAX);
+    }
+
+    /// Returns the metrics in the OpenMetrics text format. The library would leave out a metric that has
+    /// no series. Names need no escapes.
+    pub(crate) fn encode(&self) -> String {
+        let total = |value| vec![(String::new(), value)];
+        let by_stream = |value: fn(&StreamInfo) -> u64| {
+            let series = |of: &StreamInfo| (format!("{{stream=\"{}\"}}", of.name), value(of));
+            self.streams.iter().map(series).collect()
+        };
+        let lags = self.lags.iter().map(|(lag, stream, consumer)| {
+            (format!("{{stream=\"{stream}\",consumer=\"{consumer}\"}}"), *lag)
+        });
+        let lag_max = self.lags.first().map_or(0, |(lag, ..)| *lag);
+        let mut out = String::new();
+        for (name, help, series) in [
+            ("streams", "Streams, including default", total(self.count)),
+            ("streams_bytes", "What the records of all streams take", total(self.bytes)),
+            ("consumers", "Stored positions of consumers", total(self.consumers)),
+            ("consumer_lag_max", "The greatest lag of a consumer", total(lag_max)),
+            ("stream_first_seq", "The first record that is kept", by_stream(|of| of.first_seq)),
+            ("stream_next_seq", "The number of the next record", by_stream(|of| of.next_seq)),
+            ("stream_bytes", "What the records of a stream take", by_stream(|of| of.bytes)),
+            ("consumer_lag", "Records from a position to the end of its stream", lags.collect()),
+        ] {
+            out += &format!("# HELP tercet_{name} {help}.\n# TYPE tercet_{name} gauge\n");
+            out.extend(
+                series.iter().map(|(labels, value)| format!("tercet_{name}{labels} {value}\n")),
+            );
+        }
+        out + "# EOF\n"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_replica::{Position, Retention};
+
+    use super::*;
+
+    #[test]
+    fn the_largest_get_series_and_all_are_counted() {
+        let stream = |n: u64| StreamInfo {
+            name: format!("s{n}").parse().unwrap(),
+            id: n,
+            first_seq: 1,
+            next_seq: 5001,
+            bytes: n,
+            retention: Retention::default(),
+            consumers: vec![("c".parse().unwrap(), Position { next_seq: n, note: String::new() })],
+        };
+        let mut metrics = StreamMetrics::default();
+        for page in 0..6 {
+            metrics.add((1..=500).map(|n| stream(500 * page + n)).collect());
+        }
+        let text = metrics.encode();
+        let count = |start: &str| text.lines().filter(|line| line.starts_with(start)).count();
+        assert_eq!((count("tercet_stream_bytes{"), count("tercet_consumer_lag{")), (1000, 1000));
+        for line in [
+            "tercet_streams 3000",
+            "tercet_streams_bytes 4501500",
+            "tercet_consumers 3000",
+            "tercet_consumer_lag_max 5000",
+            "tercet_stream_bytes{stream=\"s2001\"} 2001",
+            "tercet_consumer_lag{stream=\"s1000\",consumer=\"c\"} 4001",
+        ] {
+            assert_eq!(count(line), 1, "{line}");
+        }
+    }
+}

@@ -1,0 +1,335 @@
+//! The handlers for streams and the positions of their consumers. The handlers for records are in
+//! `records`. The comments and types are the source of `openapi.json`.
+
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::http::HeaderMap;
+use serde::{Deserialize, Serialize};
+use tercet_client::v1::change_stream_request::Change;
+use tercet_client::{ApiError, Reason, v1};
+use tercet_replica::Name;
+
+use super::params::{self, NoBody, Params};
+use super::path::{ConsumerName, StreamName};
+use super::records::{Consistency, proposal_of};
+use crate::command::errors::invalid;
+use crate::command::steps::Step;
+use crate::net::headers;
+use crate::net::problem::Problem;
+use crate::service::Context;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct ListParams {
+    /// Only names that begin with this.
+    #[serde(default, deserialize_with = "params::text")]
+    prefix: Option<String>,
+    /// Only names after this one.
+    #[serde(default, deserialize_with = "params::text")]
+    after: Option<String>,
+    /// The most streams. The default, also for 0, is 1000, which is the most.
+    #[serde(default, deserialize_with = "params::number")]
+    limit: Option<u64>,
+    /// `local` returns what this node has applied, and needs no leader.
+    #[serde(default)]
+    #[cfg_attr(test, param(inline, required = false))]
+    consistency: Consistency,
+}
+
+/// List the streams
+///
+/// The list has the streams that the client may read, in the order of their names.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/streams", operation_id = "listStreams", params(ListParams),
+    responses((status = 200, description = "A part of the list.", body = v1::ListStreamsResponse)),
+))]
+pub(crate) async fn list(
+    context: Context,
+    Params(params): Params<ListParams>,
+    _: NoBody,
+) -> Result<Json<v1::ListStreamsResponse>, Problem> {
+    let consistency = match params.consistency {
+        Consistency::Linearizable => v1::Consistency::Linearizable,
+        Consistency::Local => v1::Consistency::Local,
+    };
+    let request = v1::ListStreamsRequest {
+        prefix: params.prefix.unwrap_or_default(),
+        after: params.after.unwrap_or_default(),
+        limit: u32::try_from(params.limit.unwrap_or(0)).unwrap_or(u32::MAX),
+        consistency: consistency.into(),
+    };
+    Ok(Json(context.streams(request, context.intake.deadline(Instant::now(), None)).await?))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct GetParams {
+    /// `local` returns what this node has applied, and needs no leader.
+    #[serde(default)]
+    #[cfg_attr(test, param(inline, required = false))]
+    consistency: Consistency,
+}
+
+/// Describe a stream
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/streams/{name}", operation_id = "getStream", params(GetParams),
+    responses((status = 200, description = "The stream with its consumers.", body = v1::StreamInfo)),
+))]
+pub(crate) async fn describe(
+    context: Context,
+    StreamName(name): StreamName,
+    Params(params): Params<GetParams>,
+    _: NoBody,
+) -> Result<Json<v1::StreamInfo>, Problem> {
+    let deadline = context.intake.deadline(Instant::now(), None);
+    Ok(Json(context.stream(name, params.consistency == Consistency::Linearizable, deadline).await?))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct LimitParams {
+    /// How long records are kept. It needs a unit. `none` means no limit.
+    #[serde(default, deserialize_with = "params::age_limit")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "7d"))]
+    retention_age: Option<u64>,
+    /// How many bytes of the log the records may take. `none` means no limit.
+    #[serde(default, deserialize_with = "params::size_limit")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "10GiB"))]
+    retention_size: Option<u64>,
+    /// How many of the latest records are kept. `none` means no limit.
+    #[serde(default, deserialize_with = "params::count_limit")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "1000"))]
+    retention_records: Option<u64>,
+    /// The request fails unless the stream exists with this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
+    /// How long the node may try; at most an hour. The default is `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
+}
+
+impl LimitParams {
+    const fn limits(&self) -> v1::Retention {
+        v1::Retention {
+            age_ms: self.retention_age,
+            bytes: self.retention_size,
+            records: self.retention_records,
+        }
+    }
+}
+
+/// The result of a change of a stream or a position.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(crate) struct Changed {
+    /// The id of the stream.
+    stream_id: u64,
+}
+
+fn change_of(stream: &Name, stream_id: Option<u64>, change: Change) -> Step {
+    let (stream, change) = (stream.to_string(), Some(change));
+    Step::Change(v1::ChangeStreamRequest { stream, stream_id, change, ..Default::default() })
+}
+
+async fn carry_out(
+    context: &Context,
+    step: Step,
+    headers: &HeaderMap,
+    timeout: Option<Duration>,
+) -> Result<Json<Changed>, Problem> {
+    headers::absent(headers, "Expect-Next")?;
+    let begun = Instant::now();
+    let mut proposal = proposal_of(headers, context.intake.deadline(begun, timeout))?;
+    proposal.operations.push(step.into_operation()?);
+    Ok(Json(Changed { stream_id: context.change(proposal, begun).await? }))
+}
+
+/// Create a stream
+///
+/// The request succeeds, too, if the stream exists with the same limits.
+#[cfg_attr(test, utoipa::path(
+    put, path = "/v1/streams/{name}", operation_id = "createStream", params(LimitParams),
+    responses((status = 200, description = "The stream exists.", body = Changed)),
+))]
+pub(crate) async fn create(
+    context: Context,
+    StreamName(name): StreamName,
+    Params(params): Params<LimitParams>,
+    headers: HeaderMap,
+    _: NoBody,
+) -> Result<Json<Changed>, Problem> {
+    let step = change_of(&name, params.stream_id, Change::Create(params.limits()));
+    carry_out(&context, step, &headers, params.timeout).await
+}
+
+/// Change the limits of a stream
+///
+/// The limits that the request leaves out stay as they are.
+#[cfg_attr(test, utoipa::path(
+    patch, path = "/v1/streams/{name}", operation_id = "configureStream", params(LimitParams),
+    responses((status = 200, description = "The change is committed.", body = Changed)),
+))]
+pub(crate) async fn configure(
+    context: Context,
+    StreamName(name): StreamName,
+    Params(params): Params<LimitParams>,
+    headers: HeaderMap,
+    _: NoBody,
+) -> Result<Json<Changed>, Problem> {
+    if params.limits() == v1::Retention::default() {
+        let why = "say what to change, with retention_age, retention_size or retention_records";
+        return Err(invalid(why).into());
+    }
+    let step = change_of(&name, params.stream_id, Change::Configure(params.limits()));
+    carry_out(&context, step, &headers, params.timeout).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct DeleteParams {
+    /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
+    /// How long the node may try; at most an hour. The default is `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
+}
+
+/// Delete a stream
+///
+/// Its records and the positions of its consumers go with it.
+#[cfg_attr(test, utoipa::path(
+    delete, path = "/v1/streams/{name}", operation_id = "deleteStream", params(DeleteParams),
+    responses((status = 200, description = "The deletion is committed.", body = Changed)),
+))]
+pub(crate) async fn delete(
+    context: Context,
+    StreamName(name): StreamName,
+    Params(params): Params<DeleteParams>,
+    headers: HeaderMap,
+    _: NoBody,
+) -> Result<Json<Changed>, Problem> {
+    let step = change_of(&name, params.stream_id, Change::Delete(true));
+    carry_out(&context, step, &headers, params.timeout).await
+}
+
+/// The position of a consumer.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(crate) struct Consumer {
+    #[serde(flatten)]
+    position: v1::ConsumerInfo,
+    /// The id of the stream.
+    stream_id: u64,
+}
+
+/// Get the position of a consumer
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/streams/{name}/consumers/{consumer}", operation_id = "getPosition",
+    params(GetParams),
+    responses((status = 200, description = "The stored position.", body = Consumer)),
+))]
+pub(crate) async fn position(
+    context: Context,
+    name: StreamName,
+    ConsumerName(consumer): ConsumerName,
+    params: Params<GetParams>,
+    _: NoBody,
+) -> Result<Json<Consumer>, Problem> {
+    let Json(stream) = describe(context, name, params, NoBody).await?;
+    let found = stream.consumers.into_iter().find(|stored| stored.name == consumer.as_str());
+    let position = found.ok_or_else(|| {
+        let why = format!("stream {}: the consumer {consumer} has no position", stream.name);
+        ApiError::new(Reason::NotFound, why).with_stream(&stream.name, Some(consumer.as_str()))
+    })?;
+    Ok(Json(Consumer { position, stream_id: stream.id }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct StoreParams {
+    /// The next record that the consumer reads.
+    #[serde(deserialize_with = "params::number")]
+    #[cfg_attr(test, param(value_type = u64))]
+    next_seq: Option<u64>,
+    /// The request fails unless this position is stored now. 0 stands for none.
+    #[serde(default, deserialize_with = "params::number")]
+    expect_seq: Option<u64>,
+    /// A text of up to 255 bytes that is stored with the position.
+    #[serde(default, deserialize_with = "params::text")]
+    note: Option<String>,
+    /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
+    /// How long the node may try; at most an hour. The default is `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
+}
+
+/// Store the position of a consumer
+#[cfg_attr(test, utoipa::path(
+    put, path = "/v1/streams/{name}/consumers/{consumer}", operation_id = "storePosition",
+    params(StoreParams),
+    responses((status = 200, description = "The position is committed.", body = Changed)),
+))]
+pub(crate) async fn store_position(
+    context: Context,
+    StreamName(name): StreamName,
+    ConsumerName(consumer): ConsumerName,
+    Params(params): Params<StoreParams>,
+    headers: HeaderMap,
+    _: NoBody,
+) -> Result<Json<Changed>, Problem> {
+    let step = Step::Position(v1::PositionChange {
+        stream: name.to_string(),
+        consumer: consumer.to_string(),
+        next_seq: params.next_seq,
+        expect_seq: params.expect_seq,
+        note: params.note.unwrap_or_default(),
+        stream_id: params.stream_id,
+    });
+    carry_out(&context, step, &headers, params.timeout).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct ForgetParams {
+    /// The request fails unless this position is stored now.
+    #[serde(default, deserialize_with = "params::number")]
+    expect_seq: Option<u64>,
+    /// The request fails unless the stream has this id.
+    #[serde(default, deserialize_with = "params::number")]
+    stream_id: Option<u64>,
+    /// How long the node may try; at most an hour. The default is `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
+}
+
+/// Delete the position of a consumer
+#[cfg_attr(test, utoipa::path(
+    delete, path = "/v1/streams/{name}/consumers/{consumer}", operation_id = "deletePosition",
+    params(ForgetParams),
+    responses((status = 200, description = "The consumer has no position.", body = Changed)),
+))]
+pub(crate) async fn delete_position(
+    context: Context,
+    name: StreamName,
+    consumer: ConsumerName,
+    Params(ForgetParams { expect_seq, stream_id, timeout }): Params<ForgetParams>,
+    headers: HeaderMap,
+    _: NoBody,
+) -> Result<Json<Changed>, Problem> {
+    let params = StoreParams { next_seq: None, expect_seq, note: None, stream_id, timeout };
+    store_position(context, name, consumer, Params(params), headers, NoBody).await
+}

@@ -1,0 +1,136 @@
+//! The page that shows consensus and the streams: its files, which are part of the program.
+
+use axum::http::{StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+
+macro_rules! files {
+    ($($name:literal,)*) => {
+        &[$(#[cfg(feature = "page")] ($name, include_bytes!(concat!("../../../../web/", $name))),)*]
+    };
+}
+
+/// The files in `web/`; none without the feature `page`.
+static FILES: &[(&str, &[u8])] = files![
+    "app.js",
+    "board.js",
+    "clock.js",
+    "cluster.js",
+    "dialogs.js",
+    "errors.js",
+    "files.js",
+    "flights.js",
+    "fonts/LICENSE.txt",
+    "fonts/atkinson-hyperlegible-mono-latin-wght-normal.woff2",
+    "fonts/atkinson-hyperlegible-next-latin-wght-normal.woff2",
+    "frame.js",
+    "hands.js",
+    "headline.js",
+    "health.js",
+    "icon.svg",
+    "index.html",
+    "keys.js",
+    "lanes.js",
+    "layout.js",
+    "legend.js",
+    "link.js",
+    "live.js",
+    "log.js",
+    "marks.js",
+    "messages.js",
+    "pace.js",
+    "page.css",
+    "play.js",
+    "player.js",
+    "reasons.js",
+    "screen.js",
+    "script.js",
+    "sentence.js",
+    "simulator.js",
+    "source.js",
+    "spans.js",
+    "story.js",
+    "streams/format.js",
+    "streams/graph.js",
+    "streams/metrics.js",
+    "streams/nodes.js",
+    "streams/overview.js",
+    "streams/place.js",
+    "streams/reader.js",
+    "streams/records.js",
+    "streams/view.css",
+    "streams/view.js",
+    "table.js",
+    "trace.js",
+    "vendor/preact.LICENSE.txt",
+    "vendor/preact.js",
+    "visit.js",
+    "watch.js",
+    "widths.js",
+    "wording.js",
+    "words.js",
+];
+
+/// The page may load only its own files, so that a value with markup in it can do no harm. It may ask
+/// other nodes: it goes on at the next one when its own dies.
+const POLICY: &str = "default-src 'self'; script-src 'self' 'wasm-unsafe-eval'; \
+     connect-src 'self' http: https:; style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
+     frame-ancestors 'none'";
+
+/// Get the page that shows the cluster
+#[cfg_attr(test, utoipa::path(
+    get, path = "/", operation_id = "getPage",
+    responses((status = 200, description = "The page.", body = String, content_type = "text/html")),
+))]
+pub(crate) async fn file(uri: Uri) -> Response {
+    let path = uri.path();
+    let hint =
+        if FILES.is_empty() { ": this build has no page; `tercet page` serves it" } else { "" };
+    let missing = || (StatusCode::NOT_FOUND, format!("there is no {path}{hint}\n")).into_response();
+    find(path).unwrap_or_else(missing)
+}
+
+/// Returns the file of the page at this path.
+pub(crate) fn find(path: &str) -> Option<Response> {
+    let path = path.trim_start_matches('/');
+    let path = if path.is_empty() { "index.html" } else { path };
+    let (_, content) = FILES.iter().find(|(name, _)| *name == path)?;
+    let headers = [
+        (header::CONTENT_TYPE, content_type(path)?),
+        (header::CACHE_CONTROL, "no-cache"),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+    ];
+    Some((headers, *content).into_response())
+}
+
+fn content_type(name: &str) -> Option<&'static str> {
+    Some(match name.rsplit_once('.')?.1 {
+        "css" => "text/css",
+        "html" => "text/html",
+        "js" => "text/javascript",
+        "svg" => "image/svg+xml",
+        "txt" => "text/plain",
+        "woff2" => "font/woff2",
+        _ => return None,
+    })
+}
+
+#[cfg(all(test, feature = "page"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_file_of_the_page_is_served() {
+        let mut served = 0;
+        for folder in ["", "fonts/", "streams/", "vendor/"] {
+            for file in std::fs::read_dir(format!("../../web/{folder}")).unwrap() {
+                let name = format!("{folder}{}", file.unwrap().file_name().display());
+                if content_type(&name).is_some() {
+                    assert!(find(&name).is_some(), "add {name} to FILES");
+                    served += 1;
+                }
+            }
+        }
+        assert_eq!(served, FILES.len());
+        assert!(find("/").is_some() && find("/package.json").is_none());
+    }
+}

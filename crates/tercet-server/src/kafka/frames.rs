@@ -1,0 +1,130 @@
+//! The frames of a connection: a length of four bytes, and so many bytes. They are counted in the budget,
+//! and a client that stalls within one is noticed.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut as _, Bytes};
+use tercet_kafka::Api;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, ReadHalf, WriteHalf};
+
+use crate::budget::Reservation;
+use crate::net::Socket;
+use crate::net::connection::{Connection, PeerWait};
+
+/// The longest frame before a login, in bytes. It holds a token.
+pub(super) const LOGIN_BYTES_MAX: usize = 16 << 10;
+/// How long a connection may be without a request. Clients expect this of a broker.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
+/// The bytes of a frame that must arrive before memory is reserved for its length.
+const FIRST_BYTES: usize = 4 << 10;
+/// The memory of a decoded request for each byte on the wire. That of `Produce` is counted exactly.
+const DECODED_WEIGHT: usize = 16;
+/// How long a connection that ends waits for the client to read the last responses.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The receiving half of a connection.
+pub(super) struct Input {
+    socket: BufReader<ReadHalf<Box<dyn Socket>>>,
+    connection: Arc<Connection>,
+}
+
+/// The sending half.
+pub(super) struct Output {
+    socket: WriteHalf<Box<dyn Socket>>,
+    connection: Arc<Connection>,
+}
+
+pub(super) fn split(socket: Box<dyn Socket>, connection: &Arc<Connection>) -> (Input, Output) {
+    let (input, output) = tokio::io::split(socket);
+    let input = Input { socket: BufReader::new(input), connection: Arc::clone(connection) };
+    (input, Output { socket: output, connection: Arc::clone(connection) })
+}
+
+impl Input {
+    /// Returns the next frame without its length.
+    ///
+    /// # Errors
+    /// `InvalidData` with a sentence if it is longer than `bytes_max`; another kind at the end.
+    pub(super) async fn next(&mut self, bytes_max: usize) -> io::Result<(Bytes, Reservation)> {
+        let length = tokio::time::timeout(IDLE_TIMEOUT, self.socket.read_u32()).await?? as usize;
+        if length > bytes_max {
+            let why = match &(length as u64).to_be_bytes()[4..] {
+                b"GET " | b"POST" | b"PUT " | b"PRI " => {
+                    "this port speaks Kafka's protocol: HTTP and gRPC use the client port"
+                        .to_owned()
+                }
+                _ if bytes_max == LOGIN_BYTES_MAX => format!(
+                    "a request of {length} bytes, where {bytes_max} are allowed until the client has \
+                     logged in: check that it uses SASL, with only the token as its password"
+                ),
+                _ => {
+                    format!(
+                        "a request of {length} bytes, where {bytes_max} are allowed: send smaller batches"
+                    )
+                }
+            };
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        let mut frame = Vec::new();
+        self.fill(&mut frame, length.min(FIRST_BYTES)).await?;
+        let is_produce = frame.starts_with(&(Api::Produce as i16).to_be_bytes());
+        let bytes = if is_produce { length } else { length * DECODED_WEIGHT };
+        let taken = self.connection.budget().reserve(bytes).await;
+        self.fill(&mut frame, length).await?;
+        Ok((frame.into(), taken))
+    }
+
+    async fn fill(&mut self, frame: &mut Vec<u8>, length: usize) -> io::Result<()> {
+        frame.reserve_exact(length - frame.len());
+        while frame.len() < length {
+            let (_awaited, left) = (PeerWait::new(&self.connection), length - frame.len());
+            if self.socket.read_buf(&mut (&mut *frame).limit(left)).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Output {
+    pub(super) async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
+        let (_taken, mut rest) = (self.connection.budget().take_anyway(frame.len()), frame);
+        while !rest.is_empty() {
+            let _awaited = PeerWait::new(&self.connection);
+            if self.socket.write_buf(&mut rest).await? == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+        }
+        let _awaited = PeerWait::new(&self.connection);
+        self.socket.flush().await
+    }
+}
+
+/// Ends a connection. If requests were left unread, the system would reset it, and the last responses could
+/// be lost.
+pub(super) async fn close(mut input: Input, mut output: Output) {
+    let linger = async {
+        output.socket.shutdown().await?;
+        tokio::io::copy_buf(&mut input.socket, &mut tokio::io::sink()).await
+    };
+    let _ = tokio::time::timeout(LINGER, linger).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_long_frame_gets_the_advice_that_fits() {
+        let budget = crate::metrics::Metrics::default().budget(1000);
+        let connection = Connection::new(budget.clone(), budget, None);
+        for (bytes_max, advice) in [(LOGIN_BYTES_MAX, "password"), (1 << 20, "smaller batches")] {
+            let (ours, mut theirs) = tokio::io::duplex(4);
+            theirs.write_u32(2 << 20).await.unwrap();
+            let error = split(Box::new(ours), &connection).0.next(bytes_max).await.unwrap_err();
+            assert!(error.to_string().ends_with(advice), "{error}");
+        }
+    }
+}

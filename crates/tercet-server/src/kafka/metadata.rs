@@ -1,0 +1,144 @@
+//! Tells a client the nodes, the leader and the topics.
+//!
+//! A node that no leader confirms names none, and ends the connection. The client would otherwise ask it again
+//! and again, while the other nodes have a leader. If that lasts, the listener refuses new connections, too.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use tercet_client::{ApiError, Reason};
+use tercet_kafka::cluster::{Broker, Metadata, MetadataRequest};
+use tercet_kafka::{Code, Response};
+use tercet_raft::NodeId;
+use tercet_replica::{Action, Name, Operation, Retention, StreamInfo};
+
+use super::errors::refusal_of;
+use super::{Client, Reply, distinct, topic_name};
+use crate::command::proposal::Proposal;
+use crate::command::read::Query;
+use crate::command::{Command, Topology};
+use crate::security::{Right, Scope};
+
+/// The number of partitions of each topic.
+type Counts = BTreeMap<String, u32>;
+
+fn counts_of(streams: &[StreamInfo]) -> Counts {
+    let mut counts = Counts::new();
+    for stream in streams {
+        *counts.entry(stream.name.split().0.to_owned()).or_default() += 1;
+    }
+    counts
+}
+
+impl Client {
+    /// Describes the nodes. With `is_current`, names the leader and leaves out those that seem to be down.
+    pub(super) async fn nodes(&self, is_current: bool) -> Result<Metadata, ApiError> {
+        let Topology { origin, leader, voters, up, kafka_addresses } =
+            self.node().ask(self.deadline(), |reply| Command::Topology { reply }).await?;
+        let (leader, id) = (leader.filter(|_| is_current), |node: NodeId| i32::from(node.slot()));
+        // Tools ask all nodes that are listed, and fail if one is down.
+        let brokers: Vec<Broker> = (kafka_addresses.into_iter())
+            .filter(|(node, _)| leader.is_none_or(|leader| leader == *node || up.contains(*node)))
+            .filter_map(|(node, address)| Broker::at(id(node), &address))
+            .collect();
+        Ok(Metadata {
+            leader: leader.map(id).filter(|id| brokers.iter().any(|broker| broker.id == *id)),
+            brokers,
+            cluster_id: origin.map(|origin| format!("{origin:032x}")),
+            replicas: voters.iter().map(id).collect(),
+            in_sync: voters.iter().filter(|node| up.contains(*node)).map(id).collect(),
+            topics: Vec::new(),
+        })
+    }
+
+    pub(super) async fn find_coordinator(&self) -> Response {
+        let nodes = self.nodes(self.barrier().await.is_ok()).await.unwrap_or_default();
+        let leader = nodes.brokers.into_iter().find(|broker| Some(broker.id) == nodes.leader);
+        let why = "this node knows no leader with a Kafka address: see tercet explain";
+        let result = leader.ok_or_else(|| Code::CoordinatorNotAvailable.because(why));
+        Response::FindCoordinator(result)
+    }
+
+    pub(super) async fn metadata(&self, request: MetadataRequest) -> Reply {
+        let named = request.topics.map(|topics| {
+            let checked = distinct(topics).into_iter().map(|topic| (self.visible(&topic), topic));
+            checked.collect::<Vec<_>>()
+        });
+        let query = named.as_ref().map_or_else(
+            || self.all_streams(),
+            |named| {
+                let names = named.iter().filter_map(|(name, _)| name.clone().ok()).collect();
+                Query::Named { names, with_partitions: true }
+            },
+        );
+        let current = self.describe(query.clone()).await;
+        let Ok(mut metadata) = self.nodes(current.is_ok()).await else { return Reply::HANG_UP };
+        let is_current = current.is_ok();
+        let streams = match current {
+            Ok(streams) => Ok(streams),
+            Err(_) => self.node().describe(query, false, self.deadline()).await,
+        };
+        match (named, streams.map(|streams| counts_of(&streams))) {
+            (None, Ok(counts)) => {
+                metadata.topics =
+                    counts.into_iter().map(|(name, count)| (name, Ok(count))).collect();
+            }
+            // An empty list would make consumers of a pattern give up their topics.
+            (None, Err(_)) => return Reply::HANG_UP,
+            (Some(named), counts) => {
+                let (counts, deadline) = (counts.unwrap_or_default(), self.deadline());
+                for (name, topic) in named {
+                    let count = match (name, counts.get(&topic)) {
+                        (Err(code), _) => Err(code),
+                        (Ok(_), Some(count)) => Ok(*count),
+                        (Ok(_), None) if !is_current => Err(Code::LeaderNotAvailable),
+                        (Ok(name), None) if request.creates => {
+                            self.create_for_use(name, deadline).await
+                        }
+                        (Ok(_), None) => Err(Code::UnknownTopicOrPartition),
+                    };
+                    metadata.topics.push((topic, count));
+                }
+            }
+        }
+        Reply { response: Some(Response::Metadata(metadata)), is_last: !is_current }
+    }
+
+    /// Returns the stream of a topic that the client may read or append to.
+    fn visible(&self, topic: &str) -> Result<Name, Code> {
+        let may_append =
+            |name: &Name| self.principal.check(Right::Append, Scope::Stream(name)).is_ok();
+        let name = topic_name(topic).ok().filter(may_append);
+        name.map_or_else(|| self.stream(Right::Read, topic, 0), Ok).map_err(|refusal| refusal.code)
+    }
+
+    /// Creates a topic, if an append of the client would. Returns the number of its partitions.
+    async fn create_for_use(&self, name: Name, deadline: Instant) -> Result<u32, Code> {
+        // Consumers ask in the same way, and would give up after a refusal of their rights.
+        if self.principal.check(Right::Append, Scope::Stream(&name)).is_err() {
+            self.lacks_topic.call_once(|| {
+                self.log(&format_args!(
+                    "there is no topic {name}, and only the right append would create it"
+                ));
+            });
+            return Err(Code::UnknownTopicOrPartition);
+        }
+        if Instant::now() >= deadline {
+            return Err(Code::LeaderNotAvailable);
+        }
+        let create = Action::Partition { count: 1, create: Some(Retention::default()) };
+        let proposal = Proposal {
+            operations: vec![Operation::new(name, create)],
+            ..Proposal::empty(deadline)
+        };
+        match self.context.intake.submit(self.node(), proposal, Instant::now()).await {
+            Ok(_) => Ok(1),
+            // Another client was faster.
+            Err(error) if error.reason == Reason::Exists => Err(Code::LeaderNotAvailable),
+            Err(error) => {
+                let code = self.logged(refusal_of(error)).code;
+                Err(if code == Code::PolicyViolation { code } else { Code::LeaderNotAvailable })
+            }
+        }
+    }
+}

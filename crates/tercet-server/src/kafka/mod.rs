@@ -1,0 +1,238 @@
+//! The port for Kafka's clients. `tercet-kafka` has the protocol; these files map it to streams:
+//!
+//! ```text
+//!  topic "orders", partition 3    the stream orders:3         offset             seq − 1
+//!  leader, coordinator            the leader of Raft          a group's offset   a consumer position − 1
+//! ```
+//! A client shares the budget, the places and the rights with those of the client port.
+
+mod admin;
+mod errors;
+mod fetch;
+mod frames;
+mod gaps;
+mod groups;
+mod listener;
+mod metadata;
+mod offsets;
+mod produce;
+mod serve;
+mod settings;
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::{Arc, Once};
+use std::time::{Duration, Instant};
+
+use tercet_client::ApiError;
+use tercet_kafka::{Code, Header, Refusal, Request, Response, Topics};
+use tercet_replica::{Name, StreamInfo};
+use tokio::sync::watch;
+
+use self::errors::refusal_of;
+use self::gaps::Gaps;
+use self::groups::Groups;
+use crate::command::read::Query;
+use crate::command::steps::name_of;
+use crate::security::{Principal, Right};
+use crate::service::handle::NodeHandle;
+use crate::service::{Context, rights};
+
+pub(crate) use self::listener::Listener;
+pub(crate) use self::serve::serve;
+
+/// How long a request waits for a leader to confirm a read. An election fits into it.
+const BARRIER_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The state that all connections of the port share.
+#[derive(Debug)]
+pub(crate) struct Port {
+    context: Context,
+    groups: Groups,
+    gaps: Gaps,
+    /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
+    is_open: watch::Receiver<bool>,
+}
+
+impl Port {
+    fn start(context: Context, is_open: watch::Receiver<bool>) -> Arc<Self> {
+        let (groups, gaps) = (Groups::new(), Gaps::default());
+        let port = Arc::new(Self { context, groups, gaps, is_open });
+        tokio::spawn(groups::keep_time(Arc::clone(&port)));
+        port
+    }
+
+    /// Completes when this node turns its clients away. One that stops still answers what it can.
+    async fn closed(&self) {
+        if self.is_open.clone().wait_for(|is_open| !is_open).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// A client that has logged in, or needs not.
+#[derive(Debug)]
+struct Client {
+    port: Arc<Port>,
+    /// The context with the client's name and rights.
+    context: Context,
+    principal: Arc<Principal>,
+    from: IpAddr,
+    /// A client that waits for a topic asks again and again, and is logged once.
+    lacks_topic: Once,
+}
+
+/// The result of a request.
+#[derive(Debug)]
+struct Reply {
+    response: Option<Response>,
+    /// Whether the connection ends: soon after the response, or at once without one.
+    is_last: bool,
+}
+
+impl Reply {
+    const HANG_UP: Self = Self { response: None, is_last: true };
+}
+
+impl From<Response> for Reply {
+    fn from(response: Response) -> Self {
+        Self { response: Some(response), is_last: false }
+    }
+}
+
+impl Client {
+    const fn node(&self) -> &NodeHandle {
+        &self.context.node
+    }
+
+    /// Carries out a request, except `Produce`, which does not wait for its turn.
+    async fn answer(&self, header: &Header, request: Request) -> Reply {
+        Reply::from(match request {
+            Request::ApiVersions => Response::ApiVersions,
+            Request::SaslHandshake(_) => Response::SaslHandshake(Code::IllegalSaslState),
+            Request::SaslAuthenticate(_) => Response::SaslAuthenticate(Err(
+                Code::IllegalSaslState.because("a login comes first")
+            )),
+            Request::Produce(_) => unreachable!("the connection submits it when it arrives"),
+            Request::Metadata(request) => return self.metadata(request).await,
+            Request::FindCoordinator { is_transactional: true } => {
+                Response::FindCoordinator(Err(self.logged(Refusal::of_transactions())))
+            }
+            Request::FindCoordinator { .. } => self.find_coordinator().await,
+            Request::InitProducerId { is_transactional: true } => {
+                Response::InitProducerId(Err(self.logged(Refusal::of_transactions())))
+            }
+            Request::InitProducerId { .. } => return self.register_producer().await,
+            Request::Fetch(request) => Response::Fetch(self.fetch(request).await),
+            Request::ListOffsets(seeks) => Response::ListOffsets(self.list_offsets(seeks).await),
+            Request::JoinGroup(request) => self.join(&header.client_id, request).await,
+            Request::SyncGroup(of, assignments) => self.sync(&of, assignments).await,
+            Request::Heartbeat(of) => Response::Heartbeat(self.heartbeat(&of)),
+            Request::LeaveGroup(group, members) => {
+                Response::LeaveGroup(self.leave(&group, members))
+            }
+            Request::OffsetCommit(of, offsets) => {
+                Response::OffsetCommit(self.commit(&of, offsets).await)
+            }
+            Request::OffsetFetch(group, topics) => self.committed(&group, topics).await,
+            Request::ListGroups => Response::ListGroups(self.list_groups().await),
+            Request::DescribeGroups(names) => {
+                Response::DescribeGroups(self.describe_groups(names).await)
+            }
+            Request::DeleteGroups(names) => Response::Deleted(self.delete_groups(names).await),
+            Request::CreateTopics(topics) => Response::Created(self.create_topics(topics).await),
+            Request::CreatePartitions(topics) => {
+                Response::Created(self.add_partitions(topics).await)
+            }
+            Request::DeleteTopics(names) => Response::Deleted(self.delete_topics(names).await),
+            Request::DeleteRecords(cuts) => {
+                Response::DeleteRecords(self.delete_records(cuts).await)
+            }
+            Request::DescribeConfigs(of) => {
+                Response::DescribeConfigs(self.describe_configs(of).await)
+            }
+            Request::AlterConfigs(changes) => {
+                Response::AlterConfigs(self.alter_configs(changes).await)
+            }
+        })
+    }
+
+    /// Returns the stream of a partition for which the client has a right.
+    fn stream(&self, right: Right, topic: &str, partition: i32) -> Result<Name, Refusal> {
+        let name = topic_name(topic).map_err(|refusal| self.logged(refusal))?;
+        self.context.allow(right, &name).map_err(refusal_of)?;
+        let stream = u32::try_from(partition).ok().and_then(|number| name.partition(number));
+        stream.ok_or_else(no_such_partition)
+    }
+
+    /// Adds its stream to each partition of a request.
+    fn streams<T>(&self, right: Right, topics: Topics<T>) -> Topics<Result<(Name, T), Refusal>> {
+        map_partitions(topics, |topic, number, value| {
+            Ok((self.stream(right, topic, number)?, value))
+        })
+    }
+
+    /// Describes streams with all that was committed before this call.
+    async fn describe(&self, query: Query) -> Result<Vec<StreamInfo>, ApiError> {
+        self.node().describe(query, true, Instant::now() + BARRIER_TIMEOUT).await
+    }
+
+    /// Waits until this node's streams show all that was committed before this call.
+    async fn barrier(&self) -> Result<(), ApiError> {
+        self.describe(Query::Named { names: Vec::new(), with_partitions: false }).await.map(drop)
+    }
+
+    /// Returns the query for all streams that the client has some right for.
+    fn all_streams(&self) -> Query {
+        Query::List { prefixes: self.principal.narrow(""), after: String::new(), limit: usize::MAX }
+    }
+
+    fn deadline(&self) -> Instant {
+        self.context.intake.deadline(Instant::now(), None)
+    }
+
+    /// Logs a refusal that a person must act on. Most responses have no room for its message.
+    fn logged(&self, refusal: Refusal) -> Refusal {
+        self.log(&refusal);
+        refusal
+    }
+
+    fn log(&self, why: &dyn fmt::Display) {
+        let what = format_args!("a Kafka client at {} is refused: {why}", self.from);
+        rights::audit_refusal(self.node(), &self.principal.name, what);
+    }
+}
+
+fn topic_name(text: &str) -> Result<Name, Refusal> {
+    name_of("topic", text).map_err(|error| Code::InvalidTopic.because(error.message))
+}
+
+fn no_such_partition() -> Refusal {
+    Code::UnknownTopicOrPartition.because("there is no such topic or partition: see tercet streams")
+}
+
+fn map_partitions<T, U>(topics: Topics<T>, mut map: impl FnMut(&str, i32, T) -> U) -> Topics<U> {
+    let of_topic = |(topic, partitions): (String, Vec<(i32, T)>)| {
+        let mapped = partitions.into_iter().map(|(number, it)| (number, map(&topic, number, it)));
+        let mapped = mapped.collect();
+        (topic, mapped)
+    };
+    topics.into_iter().map(of_topic).collect()
+}
+
+fn partitions<T>(topics: &Topics<T>) -> impl Iterator<Item = &T> {
+    topics.iter().flat_map(|(_, partitions)| partitions).map(|(_, value)| value)
+}
+
+/// Returns the partitions of a request with these values, in order.
+fn with_values<T, U>(topics: Topics<T>, values: Vec<U>) -> Topics<U> {
+    let mut values = values.into_iter();
+    map_partitions(topics, |_, _, _| values.next().expect("each partition has a value"))
+}
+
+/// Removes repetitions from a request. Otherwise a short one could ask for a huge response.
+fn distinct(mut names: Vec<String>) -> Vec<String> {
+    let mut seen = std::collections::BTreeSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    names
+}

@@ -1,0 +1,366 @@
+//! What happens on all nodes of a cluster as one stream of lines, for pages and programs.
+//! docs/trace-format.md describes the lines.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use axum::body::Body;
+use axum::response::Response;
+use futures_util::stream::{self, BoxStream, Stream, StreamExt as _};
+use serde_json::json;
+use tercet_client::v1::cluster_client::ClusterClient;
+use tercet_client::{Access, ApiError, Channel, Reason, to_status, v1};
+use tercet_replica::ClientName;
+use tercet_replica::report::{Micros, micros};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Request, Status};
+
+use super::response::streamed;
+use crate::history::{KEPT_FOR, Place, Report};
+use crate::service::handle::NodeHandle;
+
+/// How long reports are collected before they are sent.
+const COLLECTED_FOR: Duration = Duration::from_millis(20);
+/// The most reports in one message between nodes.
+const REPORTS_MAX: usize = 500;
+/// The pause before a node that did not answer is asked again.
+const RETRY: Duration = Duration::from_millis(250);
+/// The pause between two looks for new members.
+const MEMBERS_EVERY: Duration = Duration::from_millis(500);
+/// How long a node may be silent before it is asked whether it lives, and how long it may take to
+/// answer.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The header in which a node names the client for which it asks. The other node checks that name, too:
+/// the first one may not know of a revocation.
+const FOR_CLIENT: &str = "tercet-for-bin";
+
+/// The reports of one node.
+pub type Reports = BoxStream<'static, Result<v1::WatchResponse, Status>>;
+
+/// Returns the reports of this node. They end with an error when it stops, or when the handle's client
+/// may not have them any more.
+pub(crate) fn reports(node: &NodeHandle, wanted: &v1::WatchRequest) -> Reports {
+    let back = wanted.back_ms.map_or(KEPT_FOR, Duration::from_millis);
+    let kinds = wanted.kinds.clone();
+    let ended = node.until(NodeHandle::check_revocations);
+    let revoked = node.guard.clone().until_revoked(node.client.clone());
+    let from = (node.clone(), Place::Back(back), None, true);
+    let read = stream::unfold(from, move |(node, mut place, mut last, is_first)| {
+        let kinds = kinds.clone();
+        async move {
+            if !is_first {
+                tokio::time::sleep(COLLECTED_FOR).await;
+            }
+            let reports = node.history.read(&mut place).await;
+            let missed = missed(&reports, &mut last);
+            let wanted = |report: &&Report| {
+                kinds.is_empty() || kinds.iter().any(|kind| kind == report.kind())
+            };
+            let reports: Vec<&Report> = reports.iter().filter(wanted).collect();
+            let mut messages: Vec<v1::WatchResponse> = Vec::new();
+            for part in reports.chunks(REPORTS_MAX) {
+                let lines = part.iter().map(|report| {
+                    serde_json::to_string(report).expect("a report has only text as keys") + "\n"
+                });
+                messages.push(v1::WatchResponse { lines: lines.collect(), ..Default::default() });
+            }
+            if is_first && messages.is_empty() {
+                // The first message shows that the node answers.
+                messages.push(v1::WatchResponse::default());
+            }
+            if let Some(first) = messages.first_mut() {
+                (first.boot_us, first.now_us) = (node.history.boot, node.history.now());
+                first.missed = missed;
+            }
+            Some((stream::iter(messages.into_iter().map(Ok)), (node, place, last, false)))
+        }
+    });
+    let end = async move {
+        let error = tokio::select! {
+            error = ended => error,
+            error = revoked => error,
+        };
+        Err(to_status(&error))
+    };
+    end_with(read.flatten(), end).boxed()
+}
+
+/// Returns the items of an endless stream until `last` completes, and then its result.
+pub(crate) fn end_with<T: Send>(
+    items: impl Stream<Item = T> + Send,
+    last: impl Future<Output = T> + Send,
+) -> impl Stream<Item = T> + Send {
+    stream::unfold(Some((Box::pin(items), Box::pin(last))), async |state| {
+        let (mut items, mut last) = state?;
+        tokio::select! {
+            biased;
+            item = &mut last => Some((item, None)),
+            Some(item) = items.next() => Some((item, Some((items, last)))),
+        }
+    })
+}
+
+/// Returns the line that says why a node's reports have ended.
+pub(crate) fn away(node: u8, why: &str) -> String {
+    format!("{}\n", json!({"kind": "away", "at": now(), "node": node, "why": why}))
+}
+
+/// Returns the client for which another node asks, if it names one.
+pub(crate) fn client_behind(headers: &MetadataMap) -> Result<Option<ClientName>, ApiError> {
+    let Some(value) = headers.get_bin(FOR_CLIENT) else { return Ok(None) };
+    let name = value.to_bytes().ok().and_then(|name| ClientName::new(str::from_utf8(&name).ok()?));
+    name.map(Some).ok_or_else(|| ApiError::new(Reason::Invalid, format!("{FOR_CLIENT} is no name")))
+}
+
+/// Returns how many events and messages are missing between these and the `last` one before them, if
+/// there was one.
+pub(crate) fn missed(reports: &[Report], last: &mut Option<u64>) -> u64 {
+    let mut numbers = reports.iter().filter_map(Report::seq);
+    let Some(first) = numbers.next() else { return 0 };
+    let before = last.replace(numbers.next_back().unwrap_or(first));
+    before.map_or(0, |before| first.saturating_sub(before + 1))
+}
+
+/// Connects to the node that serves clients at this address, and returns its reports.
+///
+/// # Errors
+/// Returns the reason if the node does not answer.
+pub async fn reports_of(
+    address: &str,
+    access: Option<&Access>,
+    wanted: v1::WatchRequest,
+) -> Result<Reports, String> {
+    reports_for(&ClientName::ANONYMOUS, address, access, wanted).await
+}
+
+/// Does the same as [`reports_of`], for this client.
+async fn reports_for(
+    client: &ClientName,
+    address: &str,
+    access: Option<&Access>,
+    wanted: v1::WatchRequest,
+) -> Result<Reports, String> {
+    let mut wanted = Request::new(wanted);
+    if !client.is_anonymous() {
+        wanted
+            .metadata_mut()
+            .insert_bin(FOR_CLIENT, MetadataValue::from_bytes(client.as_str().as_bytes()));
+    }
+    let channel = Channel::new(address, access, |endpoint| {
+        endpoint
+            .connect_timeout(PATIENCE)
+            .http2_keep_alive_interval(PATIENCE)
+            .keep_alive_timeout(PATIENCE)
+            .keep_alive_while_idle(true)
+    });
+    let mut client = ClusterClient::new(channel?);
+    let answer = tokio::time::timeout(2 * PATIENCE, client.watch(wanted)).await;
+    let answer = answer.map_err(|_| "it does not answer".to_owned())?;
+    Ok(answer.map_err(|status| root_cause(&status))?.into_inner().boxed())
+}
+
+/// Returns the reports of this node or of one of its peers.
+pub(crate) async fn reports_of_peer(
+    node: &NodeHandle,
+    slot: u8,
+    wanted: v1::WatchRequest,
+) -> Result<Reports, String> {
+    if slot == node.id() {
+        return Ok(reports(node, &wanted));
+    }
+    let status = node.status().await.map_err(|error| error.message)?;
+    let peer = status.peers.into_iter().find(|peer| peer.id == u32::from(slot));
+    match peer.map(|peer| peer.client_address).filter(|address| !address.is_empty()) {
+        Some(address) => {
+            // While secrets are being replaced, the other node may accept only one of them.
+            let mut reports = Err(String::new());
+            for access in &node.guard.trust().accesses {
+                reports =
+                    reports_for(&node.client, &address, access.as_ref(), wanted.clone()).await;
+                if reports.is_ok() {
+                    break;
+                }
+            }
+            reports
+        }
+        None => Err("it was not seen yet".to_owned()),
+    }
+}
+
+/// Returns the slots of a node and of its peers.
+pub(crate) fn slots_of(status: &v1::StatusResponse) -> Vec<u8> {
+    let nodes = status.peers.iter().map(|peer| peer.id).chain([status.node]);
+    nodes.filter_map(|slot| u8::try_from(slot).ok()).collect()
+}
+
+/// Returns lines as an HTTP response that goes on for as long as they do.
+pub fn answer(lines: impl Stream<Item = String> + Send + 'static) -> Response {
+    streamed("application/jsonl", Body::from_stream(lines.map(Ok::<_, Infallible>)))
+}
+
+/// Returns the innermost reason of an error, such as `Connection refused`.
+fn root_cause(status: &Status) -> String {
+    let mut reason = status.message().to_owned();
+    let mut source = std::error::Error::source(status);
+    while let Some(error) = source {
+        reason = error.to_string();
+        source = error.source();
+    }
+    reason
+}
+
+/// Returns what happens on these nodes, as lines, without an end. The first line is `about`.
+/// `connect` returns the reports of a node. It is called again when they have ended.
+/// `members` is called again and again, and each new node that it returns is watched, too.
+pub fn watch_cluster<C, F, M, G>(
+    about: &serde_json::Value,
+    mut nodes: Vec<u8>,
+    members: M,
+    wanted: &v1::WatchRequest,
+    connect: C,
+) -> impl Stream<Item = String> + use<C, F, M, G>
+where
+    C: Fn(u8, v1::WatchRequest) -> F + Clone + Send + Sync + 'static,
+    F: Future<Output = Result<Reports, String>> + Send + 'static,
+    M: Fn() -> G + Send + 'static,
+    G: Future<Output = Vec<u8>> + Send,
+{
+    let (lines, received) = mpsc::channel(16);
+    let (closed, wanted) = (lines.clone(), wanted.clone());
+    let follow_all = async move {
+        // The followers end when this set is dropped.
+        let mut followers = tokio::task::JoinSet::new();
+        let mut followed = BTreeSet::new();
+        loop {
+            for node in nodes.into_iter().filter(|node| followed.insert(*node)) {
+                let (lines, wanted, connect) = (lines.clone(), wanted.clone(), connect.clone());
+                followers.spawn(Follower { node, lines, wanted, connect }.follow());
+            }
+            tokio::time::sleep(MEMBERS_EVERY).await;
+            nodes = members().await;
+        }
+    };
+    tokio::spawn(async move {
+        tokio::select! {
+            () = follow_all => {}
+            () = closed.closed() => {}
+        }
+    });
+    stream::iter([format!("{about}\n")]).chain(ReceiverStream::new(received))
+}
+
+/// Passes on the reports of one node.
+struct Follower<C> {
+    node: u8,
+    lines: mpsc::Sender<String>,
+    wanted: v1::WatchRequest,
+    connect: C,
+}
+
+impl<C, F> Follower<C>
+where
+    C: Fn(u8, v1::WatchRequest) -> F,
+    F: Future<Output = Result<Reports, String>>,
+{
+    /// Follows the node for as long as somebody reads the lines. If the node does not answer, says
+    /// so once, and tries again and again.
+    async fn follow(mut self) {
+        let mut told = String::new();
+        loop {
+            let mut heard = Instant::now();
+            let asked = now();
+            let why = match (self.connect)(self.node, self.wanted.clone()).await {
+                Ok(reports) => {
+                    told.clear();
+                    let why = self.pass_on(reports, asked, &mut heard).await;
+                    // The next reports begin where these have ended.
+                    let silence = heard.elapsed() + COLLECTED_FOR;
+                    self.wanted.back_ms = Some(u64::try_from(silence.as_millis()).unwrap_or(0));
+                    why
+                }
+                Err(why) => why,
+            };
+            if told != why {
+                if self.lines.send(away(self.node, &why)).await.is_err() {
+                    return;
+                }
+                told = why;
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Passes on the reports that were `asked` for at this time. Returns the reason for which they
+    /// ended.
+    async fn pass_on(&self, mut reports: Reports, asked: Micros, heard: &mut Instant) -> String {
+        let mut is_first = true;
+        while let Some(next) = reports.next().await {
+            let next = match next {
+                Ok(next) => next,
+                Err(status) => return status.message().to_owned(),
+            };
+            let node = self.node;
+            let mut lines = String::new();
+            if is_first {
+                let ahead = ahead(next.now_us, asked, now());
+                let clock =
+                    json!({"kind": "clock", "node": node, "boot": next.boot_us, "ahead": ahead});
+                lines = format!("{clock}\n");
+            } else if next.missed > 0 {
+                let at = next.now_us;
+                let gap = json!({"kind": "gap", "at": at, "node": node, "missed": next.missed});
+                lines = format!("{gap}\n");
+            }
+            is_first = false;
+            lines.push_str(&next.lines);
+            if self.lines.send(lines).await.is_err() {
+                break;
+            }
+            *heard = Instant::now();
+        }
+        "it has stopped".to_owned()
+    }
+}
+
+/// Returns how far the clock of a node is ahead at least, if it showed `then` between these two times
+/// of this clock. Clocks that may be the same are taken as such.
+fn ahead(then: Micros, asked: Micros, answered: Micros) -> i64 {
+    let nearest = then.clamp(asked, answered.max(asked));
+    i64::try_from(i128::from(then) - i128::from(nearest)).unwrap_or(0)
+}
+
+/// Returns the present time in microseconds since 1970.
+pub fn now() -> Micros {
+    micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_replica::report::{Event, State};
+
+    use super::*;
+
+    #[test]
+    fn a_slow_answer_does_not_make_a_clock_wrong() {
+        assert_eq!(ahead(150, 100, 900), 0);
+        assert_eq!(ahead(950, 100, 900), 50);
+        assert_eq!(ahead(70, 100, 900), -30);
+    }
+
+    #[test]
+    fn only_reports_between_two_others_are_missed() {
+        let event = |seq| Report::Event(Event { seq: Some(seq), ..Event::default() });
+        let state = || Report::State(State::default());
+        let mut last = None;
+        let mut missed = |reports: &[Report]| missed(reports, &mut last);
+        assert_eq!(missed(&[state()]), 0);
+        assert_eq!(missed(&[state(), event(57), state(), event(58), event(59)]), 0);
+        assert_eq!(missed(&[state()]), 0);
+        assert_eq!(missed(&[event(60)]), 0);
+        assert_eq!(missed(&[state(), event(71), event(72)]), 10);
+    }
+}

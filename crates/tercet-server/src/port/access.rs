@@ -1,0 +1,444 @@
+//! The right that each request needs, and the check of it before any handler.
+//!
+//! A request that is not in [`ROUTES`] gets no handler, in no cluster. So a new route cannot be
+//! forgotten here.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use hyper::body::{Body as HttpBody, Frame};
+use tercet_client::{ApiError, Outcome, Reason, to_status};
+use tercet_replica::ClientName;
+
+use super::routes;
+use crate::command::errors::invalid;
+use crate::command::read::Source;
+use crate::http::{events, path, web_ui};
+use crate::net::Arrival;
+use crate::net::headers::{is_grpc, token_of};
+use crate::net::problem::Problem;
+use crate::security::{Principal, Proof, Right, Scope};
+use crate::service::handle::NodeHandle;
+use crate::service::rights::{allow, audit_refusal};
+
+/// The requirement of a request on a port with TLS.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Need {
+    /// Nothing: it reveals only whether the node is well.
+    Nothing,
+    /// A name. The handler asks for the right, because the path does not say what is called.
+    Name,
+    /// A right that is not limited to prefixes.
+    Right(Right),
+    /// A right for the stream in the path, or else for `default`.
+    OfStream(Right),
+    /// A right for any stream. If the request names streams, the handler checks each.
+    OfAny(Right),
+    /// Some right for some stream.
+    AnyRight,
+}
+
+const READ: Need = Need::Right(Right::Read);
+const OPERATE: Need = Need::Right(Right::Operate);
+const READ_STREAM: Need = Need::OfStream(Right::Read);
+const APPEND_STREAM: Need = Need::OfStream(Right::Append);
+const OPERATE_STREAM: Need = Need::OfStream(Right::Operate);
+const READ_ANY: Need = Need::OfAny(Right::Read);
+
+/// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
+/// of the page need the right to read.
+const ROUTES: [(&str, &str, Need); 59] = [
+    ("GET", "/", READ),
+    // XML-RPC: each of its methods has its right.
+    ("POST", "/", Need::Name),
+    ("POST", "/RPC2", Need::Name),
+    ("GET", "/livez", Need::Nothing),
+    ("GET", "/readyz", Need::Nothing),
+    ("GET", "/metrics", READ),
+    ("GET", "/openapi.json", READ_ANY),
+    ("GET", "/v1/records", READ_STREAM),
+    ("POST", "/v1/records", APPEND_STREAM),
+    ("DELETE", "/v1/records", OPERATE_STREAM),
+    ("GET", "/v1/tail", READ_STREAM),
+    ("GET", "/v1/streams", READ_ANY),
+    ("GET", "/v1/streams/{name}", READ_STREAM),
+    ("PUT", "/v1/streams/{name}", OPERATE_STREAM),
+    ("PATCH", "/v1/streams/{name}", OPERATE_STREAM),
+    ("DELETE", "/v1/streams/{name}", OPERATE_STREAM),
+    ("GET", "/v1/streams/{name}/records", READ_STREAM),
+    ("POST", "/v1/streams/{name}/records", APPEND_STREAM),
+    ("DELETE", "/v1/streams/{name}/records", OPERATE_STREAM),
+    ("GET", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
+    ("PUT", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
+    ("DELETE", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
+    ("POST", "/v1/append", Need::Name),
+    ("GET", "/v1/status", READ),
+    ("GET", "/v1/explain", READ),
+    ("GET", "/v1/members", READ),
+    ("POST", "/v1/members", OPERATE),
+    ("POST", "/v1/transfer", OPERATE),
+    ("POST", "/v1/revoke", OPERATE),
+    ("GET", "/v1/watch", READ),
+    ("GET", "/v1/events", READ),
+    ("POST", "/tercet.v1.Log/Submit", APPEND_STREAM),
+    ("POST", "/tercet.v1.Log/SubmitStream", APPEND_STREAM),
+    // Each right allows some request that changes the log: that to read, a position.
+    ("POST", "/tercet.v1.Log/OpenSession", Need::AnyRight),
+    ("POST", "/tercet.v1.Log/Read", READ_STREAM),
+    ("POST", "/tercet.v1.Log/ReadStream", READ_STREAM),
+    ("POST", "/tercet.v1.Log/Tail", READ_STREAM),
+    ("POST", "/tercet.v1.Log/Trim", OPERATE_STREAM),
+    ("POST", "/tercet.v1.Streams/Append", Need::Name),
+    ("POST", "/tercet.v1.Streams/AppendMany", Need::Name),
+    ("POST", "/tercet.v1.Streams/ReadRecords", READ_ANY),
+    ("POST", "/tercet.v1.Streams/ListStreams", READ_ANY),
+    ("POST", "/tercet.v1.Streams/GetStream", READ_ANY),
+    ("POST", "/tercet.v1.Streams/ChangeStream", Need::OfAny(Right::Operate)),
+    ("POST", "/tercet.v1.Cluster/Status", READ),
+    ("POST", "/tercet.v1.Cluster/Explain", READ),
+    ("POST", "/tercet.v1.Cluster/Watch", READ),
+    ("POST", "/tercet.v1.Cluster/Members", READ),
+    ("POST", "/tercet.v1.Cluster/ChangeMember", OPERATE),
+    ("POST", "/tercet.v1.Cluster/TransferLeadership", OPERATE),
+    ("POST", "/tercet.v1.Cluster/Revoke", OPERATE),
+    ("POST", "/tercet.v1.Admin/ReadEntries", OPERATE),
+    ("POST", "/tercet.v1.Admin/Upgrade", OPERATE),
+    ("POST", "/tercet.v1.Lab/Look", READ),
+    ("POST", "/tercet.v1.Lab/Interfere", OPERATE),
+    ("POST", "/grpc.health.v1.Health/Check", Need::Nothing),
+    ("POST", "/grpc.health.v1.Health/Watch", Need::Nothing),
+    ("POST", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", READ_ANY),
+    ("POST", "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", READ_ANY),
+];
+
+/// Returns what a request needs, or `None` if it has no handler.
+pub(super) fn need_of(method: &Method, path: &str) -> Option<Need> {
+    let method = if method == Method::HEAD { "GET" } else { method.as_str() };
+    let listed = ROUTES.iter().find(|(of, at, _)| *of == method && path::fits(at, path));
+    let is_file = || method == "GET" && web_ui::find(path).is_some();
+    listed.map(|(.., need)| *need).or_else(|| is_file().then_some(READ))
+}
+
+/// How many bytes of a refused request are read before the answer.
+const UNREAD_MAX: usize = 64 << 10;
+
+/// Finds out who makes a request, and passes it on if they may. Handlers find the [`Principal`] among its
+/// extensions.
+pub(super) async fn check<F: Future<Output = Response>>(
+    node: &NodeHandle,
+    mut request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
+    let Some(need) = need_of(request.method(), request.uri().path()) else {
+        return without_handler(&request);
+    };
+    let arrival = request.extensions_mut().remove::<Arrival>();
+    let proof = match arrival.as_ref().map(|arrival| &arrival.proof) {
+        None | Some(Proof::Plain) => Proof::Plain,
+        Some(_) if need == Need::Nothing => return next(request).await,
+        Some(shown) => match token_of(request.headers()) {
+            Ok(token) => token.map_or_else(|| shown.clone(), Proof::Token),
+            Err(why) => Proof::Unreadable(why),
+        },
+    };
+    let is_grpc = is_grpc(request.headers());
+    match admit(node, need, &request, &proof, arrival.as_ref()) {
+        Ok(principal) => drop(request.extensions_mut().insert(Arc::new(principal))),
+        Err(error) => {
+            if !is_grpc {
+                // If the body of a short request is left unread, some clients report a broken
+                // HTTP/2 stream, and not the refusal.
+                let rest = to_bytes(request.into_body(), UNREAD_MAX);
+                let _ = tokio::time::timeout(Duration::from_secs(1), rest).await;
+            }
+            return refuse(is_grpc, &proof, error);
+        }
+    }
+    // A request may last longer than its proof: the client decides when it sends the body.
+    let mut refused = Box::pin(node.guard.clone().until_refused(proof.clone()));
+    let response = tokio::select! {
+        biased;
+        error = &mut refused => return refuse(is_grpc, &proof, error.with_outcome(Outcome::Unknown)),
+        response = next(request) => response,
+    };
+    if response.body().size_hint().exact().is_some() {
+        return response;
+    }
+    let kind = response.headers().get(header::CONTENT_TYPE);
+    let framing = if is_grpc {
+        Framing::Grpc
+    } else if kind.is_some_and(|kind| kind == events::CONTENT_TYPE) {
+        Framing::Events
+    } else {
+        Framing::Lines(node.id())
+    };
+    response.map(|body| Body::new(GuardedBody { body, framing, refused: Some(refused) }))
+}
+
+/// Returns who makes a request, if they may.
+fn admit(
+    node: &NodeHandle,
+    need: Need,
+    request: &Request,
+    proof: &Proof,
+    arrival: Option<&Arrival>,
+) -> Result<Principal, ApiError> {
+    let what = fmt::from_fn(|f| {
+        write!(f, "{} {}", request.method(), request.uri().path())?;
+        arrival.map_or(Ok(()), |arrival| write!(f, " from {}", arrival.from))
+    });
+    let principal = node.guard.principal(proof).inspect_err(|error| {
+        let why = &error.message;
+        audit_refusal(node, &ClientName::ANONYMOUS, format_args!("{what} is refused: {why}"));
+    })?;
+    let allow =
+        |right, scope: Scope<'_>| allow(node, &principal, right, scope, format_args!("{what}"));
+    match need {
+        Need::Nothing | Need::Name => {}
+        Need::AnyRight if principal.check(Right::Read, Scope::Any).is_ok() => {}
+        Need::AnyRight => allow(Right::Append, Scope::Any)?,
+        Need::Right(right) => allow(right, Scope::Cluster)?,
+        Need::OfAny(right) => allow(right, Scope::Any)?,
+        Need::OfStream(right) => match path::stream_in(request.uri().path())? {
+            Some(name) => allow(right, Scope::Stream(&name))
+                .map_err(|error| error.with_stream(name.as_str(), None))?,
+            None => allow(right, Scope::Stream(&Source::default().name))?,
+        },
+    }
+    if let Some(Arrival { connection, .. }) = arrival {
+        connection.note_proof(proof.clone());
+        // An operator must get in to revoke those who take all connections.
+        let as_operator = |full| principal.check(Right::Operate, Scope::Cluster).map_err(|_| full);
+        connection.assign(&principal.name).or_else(as_operator)?;
+    }
+    Ok(principal)
+}
+
+/// The form of a streamed answer, in which its last error is written.
+#[derive(Clone, Copy)]
+enum Framing {
+    Grpc,
+    Events,
+    /// The lines of a trace, from the node in this slot.
+    Lines(u8),
+}
+
+/// An answer that ends as soon as the proof of its client is not valid any more.
+struct GuardedBody {
+    body: Body,
+    framing: Framing,
+    /// Completes at that moment; `None` after it.
+    refused: Option<BoxFuture<'static, ApiError>>,
+}
+
+impl HttpBody for GuardedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        task: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Some(refused) = &mut self.refused else { return Poll::Ready(None) };
+        let Poll::Ready(error) = refused.as_mut().poll(task) else {
+            return Pin::new(&mut self.body).poll_frame(task);
+        };
+        self.refused = None;
+        Poll::Ready(Some(Ok(match self.framing {
+            Framing::Grpc => {
+                // A stream may have submits in flight.
+                let status = to_status(&error.with_outcome(Outcome::Unknown));
+                let mut trailers = HeaderMap::new();
+                status.add_header(&mut trailers).map_err(axum::Error::new)?;
+                Frame::trailers(trailers)
+            }
+            Framing::Events => Frame::data(events::error_event(&error).into()),
+            Framing::Lines(slot) => {
+                Frame::data(crate::net::watch::away(slot, &error.message).into())
+            }
+        })))
+    }
+}
+
+/// Answers a request that has no handler.
+fn without_handler(request: &Request) -> Response {
+    let (method, path) = (request.method(), request.uri().path());
+    let others = ROUTES.iter().filter(|(_, at, _)| path::fits(at, path)).map(|(of, ..)| *of);
+    let others = others.collect::<Vec<_>>().join(", ");
+    if others.is_empty() || is_grpc(request.headers()) {
+        return routes::nothing(method, path, request.headers());
+    }
+    let error = invalid(format!("{path} takes {others}, and not {method}"));
+    let problem = Problem::with_status(error, StatusCode::METHOD_NOT_ALLOWED);
+    ([(header::ALLOW, others)], problem).into_response()
+}
+
+/// Refuses a request, in the protocol of the request.
+fn refuse(is_grpc: bool, proof: &Proof, error: ApiError) -> Response {
+    if is_grpc {
+        return to_status(&error).into_http();
+    }
+    if matches!(proof, Proof::Plain) {
+        // A browser must not ask for a token that it would send without TLS.
+        return Problem::with_status(error, StatusCode::BAD_REQUEST).into_response();
+    }
+    let asks_for_token = error.reason == Reason::Unauthenticated;
+    let mut response = Problem::from(error).into_response();
+    if asks_for_token {
+        // A browser asks its user for the password, which is the token. Chromium does so only if each
+        // way has its own header.
+        for way in ["Basic realm=\"tercet\"", "Bearer"] {
+            response.headers_mut().append(header::WWW_AUTHENTICATE, HeaderValue::from_static(way));
+        }
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use futures_util::FutureExt as _;
+    use prost::Message as _;
+    use prost_types::FileDescriptorSet;
+    use tercet_client::v1;
+    use tokio::sync::{mpsc, watch};
+    use tower::ServiceExt as _;
+
+    use super::*;
+    use crate::command::state::Progress;
+    use crate::net::connection::Connection;
+    use crate::security::{Guard, Trust};
+    use crate::{Secret, ServerConfig};
+
+    fn guarded(secret: &Secret) -> NodeHandle {
+        let mut config = ServerConfig::new(1, [(1, "h:7")], "", ([127, 0, 0, 1], 8));
+        config.security.secrets.push(secret.clone());
+        let progress = watch::channel(Progress::default()).1;
+        let mut node = NodeHandle::of_stand_in(mpsc::unbounded_channel().0, progress);
+        node.shared_mut().guard = Guard::new(Trust::new(&config, &Default::default()).unwrap());
+        node
+    }
+
+    #[tokio::test]
+    async fn a_request_that_waits_ends_with_its_proof() {
+        let mut node = guarded(&Secret::random());
+        let with_tls = std::mem::take(&mut node.shared_mut().guard);
+        let guard = node.guard.clone();
+        let request = Request::post("/RPC2").body(Body::empty()).unwrap();
+        let mut answer = Box::pin(check(&node, request, |_| std::future::pending()));
+        assert!((&mut answer).now_or_never().is_none());
+        guard.set_trust(with_tls.trust());
+        assert_eq!(answer.await.status(), StatusCode::BAD_REQUEST);
+    }
+
+    /// Asks for every route with every proof that is not enough for it.
+    #[tokio::test]
+    async fn no_refusal_lets_anything_through() {
+        let secret = Secret::random();
+        let node = guarded(&secret);
+        node.guard.note_revoked(&Arc::new([("gone".parse().unwrap(), 1)].into()));
+        let connection = Connection::new(node.budget.clone(), node.budget.clone(), None);
+        let router = axum::Router::new().fallback(async move |request| {
+            check(&node, request, async |_| StatusCode::IM_A_TEAPOT.into_response()).await
+        });
+        let token = |secret: &Secret, name: &str, right| {
+            secret.token(&name.parse().unwrap(), &[right], None)
+        };
+        let limited = |right, prefix: &str| {
+            secret.token_for_prefixes(
+                &"a".parse().unwrap(),
+                &[right],
+                &[prefix.parse().unwrap()],
+                None,
+            )
+        };
+        let (open, named) = (Need::Nothing, Need::Name);
+        let enough = |kinds: &[fn(Right) -> Need], rights: &[Right]| -> Vec<Need> {
+            let needs = kinds.iter().flat_map(|kind| rights.iter().copied().map(kind));
+            needs.chain([open, named, Need::AnyRight]).collect()
+        };
+        let all = [Need::OfAny, Need::OfStream, Need::Right];
+        for (proof, token, enough_for) in [
+            (Proof::Plain, token(&secret, "a", Right::Operate), vec![]),
+            (Proof::Missing, String::new(), vec![open]),
+            (Proof::Missing, token(&Secret::random(), "a", Right::Operate), vec![open]),
+            (Proof::Missing, token(&secret, "gone", Right::Operate), vec![open]),
+            (Proof::Missing, token(&secret, "a", Right::Read), enough(&all, &[Right::Read])),
+            (Proof::Missing, token(&secret, "a", Right::Append), enough(&all, &[Right::Append])),
+            (Proof::Missing, token(&secret, "a", Right::Operate), enough(&all, &Right::ALL)),
+            // The prefix covers both `default` and the stream in the paths.
+            (Proof::Missing, limited(Right::Read, "de"), enough(&all[..2], &[Right::Read])),
+            (Proof::Missing, limited(Right::Operate, "de"), enough(&all[..2], &Right::ALL)),
+            (Proof::Missing, limited(Right::Operate, "e"), enough(&all[..1], &Right::ALL)),
+        ] {
+            let arrival =
+                Arrival { connection: Arc::clone(&connection), from: [127, 0, 0, 1].into(), proof };
+            for (method, path, need) in ROUTES {
+                let path = path.replace("{name}", "demo").replace("{consumer}", "e");
+                let request =
+                    Request::builder().method(method).uri(&path).extension(arrival.clone());
+                let request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+                let answer = router.clone().oneshot(request.body(Body::empty()).unwrap()).await;
+                let is_through = answer.unwrap().status() == StatusCode::IM_A_TEAPOT;
+                assert_eq!(
+                    is_through,
+                    enough_for.contains(&need),
+                    "{method} {path} {enough_for:?}"
+                );
+            }
+        }
+    }
+
+    /// Without a right, nobody could use a route: not even in a cluster without a secret.
+    #[test]
+    fn every_route_has_its_right() {
+        let mut routes = BTreeSet::new();
+        let described: serde_json::Value =
+            serde_json::from_str(include_str!("../http/openapi.json")).unwrap();
+        for (path, methods) in described["paths"].as_object().unwrap() {
+            for method in methods.as_object().unwrap().keys() {
+                routes.insert((method.to_uppercase(), path.clone()));
+            }
+        }
+        for schema in [
+            v1::FILE_DESCRIPTOR_SET,
+            tonic_health::pb::FILE_DESCRIPTOR_SET,
+            tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
+            tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
+        ] {
+            for file in FileDescriptorSet::decode(schema).unwrap().file {
+                for service in &file.service {
+                    let path = format!("/{}.{}", file.package(), service.name());
+                    let methods = service.method.iter().map(|method| method.name());
+                    let methods =
+                        methods.map(|method| ("POST".to_owned(), format!("{path}/{method}")));
+                    // Another program serves the agents of the lab.
+                    routes.extend(methods.filter(|_| !path.ends_with(".LabAgent")));
+                }
+            }
+        }
+        let listed: BTreeSet<_> = ROUTES
+            .iter()
+            .map(|(method, path, _)| ((*method).to_owned(), (*path).to_owned()))
+            .collect();
+        assert_eq!(listed, routes);
+        assert_eq!(need_of(&Method::GET, "/app.js"), Some(READ));
+        assert_eq!(need_of(&Method::HEAD, "/metrics"), Some(READ));
+        assert_eq!(need_of(&Method::POST, "/v1/forgotten"), None);
+        for path in
+            ["/v1/streams/", "/v1/streams//records", "/v1/streams/a/", "/v1/streams/a/b/records"]
+        {
+            assert_eq!(need_of(&Method::GET, path), None, "{path}");
+        }
+    }
+}

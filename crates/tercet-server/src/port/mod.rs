@@ -1,0 +1,289 @@
+//! The listening ports. One has gRPC, HTTP/JSON, XML-RPC and the web UI; Kafka's protocol has its own.
+//!
+//! ```text
+//!  accept ─► places ─► API thread ─► TLS? ─┬─► routes: origin ─► access ─► pin ─► grpc, http, xmlrpc
+//!                                          └─► kafka
+//! ```
+//! This is the only module that knows all protocols.
+
+mod access;
+mod cork;
+#[cfg(test)]
+mod openapi;
+mod origin;
+mod pin;
+mod places;
+mod routes;
+#[cfg(test)]
+mod tests;
+mod threads;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::BoxError;
+use axum::body::Body;
+use futures_util::FutureExt as _;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use prometheus_client::metrics::gauge::Gauge;
+use tercet_client::{tls_advice, tls_error};
+use tercet_replica::ClientName;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use self::places::Places;
+use self::routes::Routes;
+use crate::budget::Budget;
+use crate::kafka;
+use crate::metrics::Metrics;
+use crate::net::connection::{self, Connection};
+use crate::net::{Arrival, Socket};
+use crate::peer::transport::TLS_HANDSHAKE;
+use crate::security::Proof;
+use crate::service::handle::NodeHandle;
+use crate::service::{Context, rights};
+
+pub(crate) use self::origin::Origins;
+#[cfg(feature = "page")]
+pub use self::origin::page_service;
+pub(crate) use self::places::OPERATORS;
+#[cfg(feature = "fuzzing")]
+pub(crate) use self::routes::for_fuzzing;
+pub(crate) use self::threads::ApiThread;
+
+/// How long an HTTP/1 connection may be idle, up to the end of the next request's headers. It is longer
+/// than the minute after which load balancers close theirs. The first request has [`PATIENCE`].
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// How long a client may stall: it sends no more of a request, or receives no more of an answer.
+/// Its connection is closed after this time, or after up to twice as long.
+const PATIENCE: Duration = Duration::from_secs(15);
+/// The memory for all connections that have not proved a name yet, in bytes.
+const STRANGERS_BYTES: usize = 4 << 20;
+/// How many bytes a client may send on an HTTP/2 stream before the node has read them. A connection has
+/// twice as many; see [`WaitSlot`].
+const WINDOW_BYTES: u32 = 512 << 10;
+/// The longest HTTP/2 frame that is accepted, in bytes.
+const FRAME_BYTES: u32 = 256 << 10;
+/// The buffer size of an HTTP/1 connection, in bytes. It limits the headers of a request, and how
+/// much of a body is read at a time.
+const HTTP1_BYTES: usize = 32 << 10;
+/// The interval between HTTP/2 pings, and how long a client may take to answer one. A slow client sees a ping only
+/// after the data before it.
+const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(120));
+/// The answer to a client that uses TLS where there is none. It recognises that this is no TLS.
+const NO_TLS: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\nThere is no TLS here.\n";
+/// How long requests in flight may take when the node stops.
+const DRAIN: Duration = Duration::from_secs(3);
+
+/// Serves clients until `shutdown` completes, then finishes the requests in flight. The connections go to
+/// the `runtimes` in turn.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    kafka_listener: Option<TcpListener>,
+    context: Context,
+    origins: Origins,
+    connections_max: usize,
+    runtimes: &[Handle],
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), std::io::Error> {
+    let [for_all, for_operators] = Routes::new(&context, origins)?;
+    let mut places = Places::new(connections_max);
+    let shares = Budget::new(Gauge::default(), connections_max);
+    let of_strangers = Budget::new(Gauge::default(), STRANGERS_BYTES);
+    let graceful = GracefulShutdown::new();
+    // Nothing is sent: the sender is dropped when the node stops accepting clients.
+    let (accepting, _) = watch::channel(());
+    let builder = builder();
+    let mut kafka =
+        kafka_listener.map(|it| kafka::Listener::start(it, context.clone())).transpose()?;
+    tokio::pin!(shutdown);
+    for runtime in runtimes.iter().cycle() {
+        let for_kafka = async { Some(kafka.as_mut()?.accept().await) };
+        let (accepted, kafka_port) = tokio::select! {
+            accepted = listener.accept() => (accepted, None),
+            Some((accepted, port)) = for_kafka => (accepted, Some(port)),
+            () = &mut shutdown => break,
+        };
+        let stream = match accepted {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                // The process is probably out of file descriptors, which passes.
+                tracing::warn!("a client could not be accepted: {error}");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        // The socket must be registered with the runtime that serves it.
+        let Ok(stream) = connection::set_options(&stream).and_then(|()| stream.into_std()) else {
+            continue;
+        };
+        let node = context.node.clone();
+        let guard = node.guard.clone();
+        let of_strangers = guard.trust().clients.requires_tls.then(|| of_strangers.clone());
+        let connection = Connection::new(node.budget.clone(), shares.clone(), of_strangers);
+        let served = match (kafka_port, places.admit(&connection)) {
+            (Some(port), true) => Served::Kafka(port),
+            (Some(_), false) => continue,
+            (None, has_place) => Served::Http(Box::new(Http {
+                builder: builder.clone(),
+                router: if has_place { &for_all } else { &for_operators }.clone(),
+                stop: graceful.watcher(),
+            })),
+        };
+        let (counted, own) =
+            (CountedConnection::new(Arc::clone(node.metrics())), Arc::clone(&connection));
+        let mut accepting = accepting.subscribe();
+        let mut serving = runtime.spawn(async move {
+            let greeted = tokio::select! {
+                biased;
+                greeted = greet(stream, &node, own, &served) => greeted,
+                // The client has no request in flight, so a stop need not wait for it.
+                _ = accepting.changed() => Ok(None),
+            };
+            let ended = match greeted {
+                Ok(Some((stream, arrival))) => served.serve(stream, arrival).await,
+                other => other.map(drop),
+            };
+            // An error on a connection is usually the client's, so it is logged only for debugging.
+            if let Err(error) = ended {
+                tracing::debug!("a client connection ended: {error}");
+            }
+            drop(counted);
+        });
+        // A separate task watches the client, because the connection's own task runs for every
+        // request.
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = &mut serving => {}
+                () = connection.stalled(PATIENCE) => serving.abort(),
+                () = connection.unwelcome(&guard, PATIENCE) => serving.abort(),
+                () = connection.displaced.notified() => serving.abort(),
+            }
+        });
+    }
+    drop((listener, kafka, accepting));
+    let _ = tokio::time::timeout(DRAIN, graceful.shutdown()).await;
+    Ok(())
+}
+
+/// Waits for the first byte, and begins TLS if the client asks for it. Returns `None` if this node has no TLS.
+async fn greet(
+    stream: std::net::TcpStream,
+    node: &NodeHandle,
+    connection: Arc<Connection>,
+    served: &Served,
+) -> Result<Option<(Box<dyn Socket>, Arrival)>, BoxError> {
+    let mut stream = TcpStream::from_std(stream)?;
+    let (mut first, from) = ([0], stream.peer_addr()?.ip().to_canonical());
+    if stream.peek(&mut first).await? == 0 || first != [TLS_HANDSHAKE] {
+        return Ok(Some((Box::new(stream), Arrival { connection, from, proof: Proof::Plain })));
+    }
+    let refuse = |why: &str| {
+        rights::audit_refusal(
+            node,
+            &ClientName::ANONYMOUS,
+            format_args!("{from} is refused: {why}"),
+        );
+    };
+    let trust = node.guard.trust();
+    if !trust.clients.has_tls() {
+        let needs = match served {
+            Served::Http(_) => "http:// and no TERCET_URL",
+            Served::Kafka(_) => "security.protocol=PLAINTEXT",
+        };
+        refuse(&format!(
+            "a client uses TLS, but this node has no secret: the client needs {needs}, or this node the \
+             configuration file of the others"
+        ));
+        stream.write_all(NO_TLS).await?;
+        return Ok(None);
+    }
+    let (stream, proof) = trust.clients.accept(stream).await.inspect_err(|error| {
+        if let Some(error) = tls_error(error) {
+            refuse(&tls_advice(error));
+        }
+    })?;
+    Ok(Some((Box::new(stream), Arrival { connection, from, proof })))
+}
+
+/// Everything that serves a client but its socket.
+enum Served {
+    Http(Box<Http>),
+    Kafka(Arc<kafka::Port>),
+}
+
+struct Http {
+    builder: auto::Builder<TokioExecutor>,
+    router: Arc<Routes>,
+    stop: Watcher,
+}
+
+impl Served {
+    async fn serve(self, stream: Box<dyn Socket>, arrival: Arrival) -> Result<(), BoxError> {
+        let Http { builder, router, stop } = match self {
+            Self::Http(http) => *http,
+            Self::Kafka(port) => {
+                Box::pin(kafka::serve(port, stream, arrival)).await;
+                return Ok(());
+            }
+        };
+        let service = service_fn(move |request| {
+            let of = Arc::clone(&arrival.connection);
+            let mut request = of.receive(request);
+            request.extensions_mut().insert(arrival.clone());
+            // Boxed, because the library copies the future several times.
+            let answer = Box::pin(Arc::clone(&router).call(request.map(Body::new)));
+            answer.map(|answer| Ok::<_, Infallible>(of.send(answer)))
+        });
+        let connection = |socket| {
+            stop.watch(builder.serve_connection(TokioIo::new(socket), service).into_owned())
+        };
+        cork::serve(stream, connection).await
+    }
+}
+
+fn builder() -> auto::Builder<TokioExecutor> {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(HTTP1_BYTES)
+        // Write answers without copying them: only the original bytes are counted in the budget.
+        .writev(true);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING.0)
+        .keep_alive_timeout(PING.1)
+        .max_concurrent_streams(1024)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(2 * WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES);
+    builder
+}
+
+/// A client connection that is counted in the metrics.
+struct CountedConnection {
+    metrics: Arc<Metrics>,
+}
+
+impl CountedConnection {
+    fn new(metrics: Arc<Metrics>) -> Self {
+        metrics.note_connections(1);
+        Self { metrics }
+    }
+}
+
+impl Drop for CountedConnection {
+    fn drop(&mut self) {
+        self.metrics.note_connections(-1);
+    }
+}

@@ -1,0 +1,150 @@
+//! Admits a write. Its memory is reserved at each step, before it is taken:
+//!
+//! ```text
+//!  announced ─admit─► arrived ─prepare─► decoded ─submit_reserved─► committed, and released
+//! ```
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ring::digest::{SHA256, digest};
+use tercet_client::{ApiError, Reason, v1};
+use tercet_replica::{KEY_BYTES_MAX, RequestId, Submitted};
+use tokio::sync::Semaphore;
+
+use super::Context;
+use super::handle::NodeHandle;
+use crate::budget::{self, Reservation, SMALL_BYTES};
+use crate::command::errors::invalid;
+use crate::command::proposal::Proposal;
+use crate::config::Limits;
+
+/// The most requests over HTTP/2 that wait to arrive. Each has up to a window of bytes in memory.
+const WAITING_STREAMS_MAX: usize = 64;
+
+/// The limits on requests.
+#[derive(Debug)]
+pub(crate) struct Intake {
+    pub(crate) limits: Limits,
+    /// See [`crate::ServerOptions::unpack_json`].
+    pub(crate) unpacks_json: bool,
+    waiting_streams: Semaphore,
+}
+
+/// Refuses a body or a message for its length.
+pub(crate) fn too_large(what: &str, bytes_max: usize) -> ApiError {
+    let why =
+        format!("{what} is larger than {bytes_max} bytes: send less, or raise limits.request");
+    ApiError::new(Reason::TooLarge, why)
+}
+
+impl Context {
+    /// Reserves memory for a body or a message that is about to arrive. A large one waits for its turn.
+    ///
+    /// # Errors
+    /// `OVERLOADED` after the timeout, or if there is no room and the request cannot wait.
+    pub(crate) async fn admit(
+        &self,
+        bytes: usize,
+        timeout: Option<Duration>,
+    ) -> Result<Reservation, ApiError> {
+        let budget = &self.node.budget;
+        if bytes <= SMALL_BYTES {
+            return budget.take(bytes);
+        }
+        let slots = self.wait_slot.as_ref().map(|WaitSlot(slot)| {
+            slot.try_acquire().and_then(|own| Ok((own, self.intake.waiting_streams.try_acquire()?)))
+        });
+        let Ok(_slots) = slots.transpose() else { return budget.take(bytes) };
+        // Boxed, because this case would make the future of every request larger.
+        Box::pin(budget::within(timeout, budget.reserve(bytes))).await
+    }
+}
+
+impl Intake {
+    pub(crate) const fn new(limits: Limits) -> Self {
+        let waiting_streams = Semaphore::const_new(WAITING_STREAMS_MAX);
+        Self { limits, unpacks_json: false, waiting_streams }
+    }
+
+    /// Returns the deadline of a request that arrived at `begun`. `asked` is the timeout that the
+    /// client gave, if it gave one. A request may take an hour at most.
+    pub(crate) fn deadline(&self, begun: Instant, asked: Option<Duration>) -> Instant {
+        begun + asked.unwrap_or(self.limits.deadline_default).min(Duration::from_secs(3600))
+    }
+
+    /// Checks a submit that arrived at `begun`, and carries it out.
+    pub(crate) async fn submit(
+        &self,
+        node: &NodeHandle,
+        submit: Proposal,
+        begun: Instant,
+    ) -> Result<Submitted, ApiError> {
+        self.submit_reserved(node, submit, node.budget.nothing(), begun).await
+    }
+
+    /// Does the same with the memory in which the submit was decoded.
+    pub(crate) async fn submit_reserved(
+        &self,
+        node: &NodeHandle,
+        submit: Proposal,
+        mut taken: Reservation,
+        begun: Instant,
+    ) -> Result<Submitted, ApiError> {
+        if submit.records.is_empty() && submit.operations.is_empty() {
+            return Err(ApiError::new(Reason::Invalid, "a submit has one record at least"));
+        }
+        taken.resize(self.limits.memory_of(&submit)?)?;
+        let result = crate::service::submit::run(node, submit, begun, &mut Some(taken)).await;
+        node.metrics.observe_submit(begun.elapsed());
+        result
+    }
+}
+
+/// Returns the name of a request with this key.
+///
+/// # Errors
+/// `INVALID` if the key is empty or too long.
+pub(crate) fn key(key: &str) -> Result<RequestId, ApiError> {
+    // The quotes of HTTP's syntax do not count, though they are stored if there is room for them.
+    let bare = key.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let key = bare.filter(|bare| bare.is_empty() || key.len() > KEY_BYTES_MAX).unwrap_or(key);
+    let length = key.chars().count();
+    if !(1..=KEY_BYTES_MAX).contains(&length) {
+        let why = format!("a key has 1 to {KEY_BYTES_MAX} characters; this one has {length}");
+        return Err(ApiError::new(Reason::Invalid, why));
+    }
+    // An entry has room for as many bytes, so a key of wider characters is stored as its hash.
+    let hash = || BASE64_STANDARD.encode(digest(&SHA256, key.as_bytes()));
+    let stored = if key.len() > KEY_BYTES_MAX { &format!("sha256:{}", hash()) } else { key };
+    RequestId::from_key(stored).map_err(|why| ApiError::new(Reason::Invalid, why))
+}
+
+/// Checks the number of an enum. The generated accessors would take an unknown one for the default.
+pub(crate) fn known<E: TryFrom<i32>>(field: &str, number: i32) -> Result<E, ApiError> {
+    E::try_from(number).map_err(|_| invalid(format!("the field {field} has no value {number}")))
+}
+
+pub(crate) fn is_linearizable(consistency: i32) -> Result<bool, ApiError> {
+    Ok(known::<v1::Consistency>("consistency", consistency)? == v1::Consistency::Linearizable)
+}
+
+/// The right of one request on an HTTP/2 connection to wait for memory. Its unread bytes take half of the
+/// connection's window. A second one would take the rest, and block the requests that have the memory.
+#[derive(Clone, Debug)]
+pub(crate) struct WaitSlot(pub(crate) Arc<Semaphore>);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_counted_in_characters() {
+        assert_eq!(key("müller-1").ok(), RequestId::from_key("müller-1").ok());
+        let long = |last: char| key(&format!("{}{last}", "ü".repeat(63))).unwrap();
+        assert!(long('a') == long('a') && long('a') != long('b'));
+        assert_eq!(key(&format!("\"{:64}\"", 1)).unwrap(), key(&format!("{:64}", 1)).unwrap());
+        assert!(key("").is_err() && key("\"\"").is_err() && key(&"k".repeat(65)).is_err());
+    }
+}

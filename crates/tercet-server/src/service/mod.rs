@@ -1,0 +1,59 @@
+//! What a client can ask of a node, in any protocol. A protocol decodes a request, and calls this module
+//! with the [`Context`] of its client:
+//!
+//! ```text
+//!  write ─► rights ─► operations ─► intake ─► submit (retries, forwards) ─┐
+//!  read  ─► rights ─► cursor ─► fanout (if many follow the stream) ───────┴─► Command ─► driver
+//! ```
+//! It knows no socket, header or frame: only the `v1` schema and `ApiError`.
+
+pub(crate) mod admin;
+pub(crate) mod cursor;
+pub(crate) mod fanout;
+pub(crate) mod handle;
+pub(crate) mod intake;
+#[cfg(feature = "lab")]
+pub(crate) mod lab;
+pub(crate) mod operations;
+pub(crate) mod readiness;
+pub(crate) mod rights;
+#[cfg(any(test, feature = "fuzzing"))]
+mod stand_in;
+pub(crate) mod submit;
+pub(crate) mod warnings;
+
+use std::sync::Arc;
+
+use self::fanout::TailBroadcaster;
+use self::handle::NodeHandle;
+use self::intake::{Intake, WaitSlot};
+use self::readiness::Freshness;
+use crate::security::Principal;
+
+/// The state that all request handlers share.
+#[derive(Clone, Debug)]
+pub(crate) struct Context {
+    pub(crate) node: NodeHandle,
+    pub(crate) intake: Arc<Intake>,
+    pub(crate) feed: Arc<TailBroadcaster>,
+    pub(crate) freshness: Freshness,
+    /// The client of the request; `None` in the context that all requests share.
+    principal: Option<Arc<Principal>>,
+    /// Set if the request has come over HTTP/2.
+    pub(crate) wait_slot: Option<WaitSlot>,
+}
+
+impl Context {
+    pub(crate) fn new(node: NodeHandle, intake: Arc<Intake>) -> Self {
+        let feed = TailBroadcaster::start(node.clone());
+        let freshness = Freshness::start(node.clone());
+        Self { freshness, node, intake, feed, principal: None, wait_slot: None }
+    }
+
+    pub(crate) fn for_principal(&self, principal: Arc<Principal>) -> Self {
+        let mut context = self.clone();
+        context.node = context.node.for_client(&principal.name);
+        context.principal = Some(principal);
+        context
+    }
+}

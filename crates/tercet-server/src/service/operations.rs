@@ -1,0 +1,247 @@
+//! The requests about streams, in any protocol. The rights for each stream are checked here.
+
+use std::time::Instant;
+
+use tercet_client::{ApiError, Reason, v1};
+use tercet_replica::{Action, Name, NewRecord, Operation, Position, StreamInfo, Submitted, TrimTo};
+
+use super::Context;
+use super::admin::which_records;
+use super::intake::is_linearizable;
+use crate::budget::Reservation;
+use crate::command::errors::{invalid, quoted};
+use crate::command::forward::response_of;
+use crate::command::proposal::Proposal;
+use crate::command::read::Query;
+use crate::command::steps::{Append, Step, millis, retention_message};
+use crate::security::{Prefix, Right};
+
+/// The most appends, positions or trims in a request.
+pub(crate) const ITEMS_MAX: usize = 100;
+/// The most streams in a list.
+const LIST_MAX: usize = 1000;
+
+/// Returns the operations of an atomic request, in the order in which they happen.
+pub(crate) fn operations_of(
+    appends: Vec<Append>,
+    positions: Vec<v1::PositionChange>,
+    trims: Vec<v1::StreamTrim>,
+) -> Result<Vec<Operation>, ApiError> {
+    let counts =
+        [("appends", appends.len()), ("positions", positions.len()), ("trims", trims.len())];
+    if let Some((list, count)) = counts.into_iter().find(|(_, count)| *count > ITEMS_MAX) {
+        let why = format!("{count} {list} in one request; {ITEMS_MAX} are allowed");
+        return Err(ApiError::new(Reason::TooLarge, why));
+    }
+    if counts.iter().all(|(_, count)| *count == 0) {
+        return Err(invalid("a request has one append, position or trim at least"));
+    }
+    (trims.into_iter().map(|trim| Step::Trim(trim).into_operation().inspect(warn_of_units)))
+        .chain(appends.into_iter().map(Append::into_operation))
+        .chain(positions.into_iter().map(|change| Step::Position(change).into_operation()))
+        .collect()
+}
+
+pub(crate) fn warn_of_units(operation: &Operation) {
+    crate::command::steps::suspect_units(&operation.action).for_each(super::warnings::warn);
+}
+
+impl Context {
+    /// Carries out the operations of a request that arrived at `begun`. The answer has a result for each.
+    pub(crate) async fn propose(
+        &self,
+        proposal: Proposal,
+        taken: Reservation,
+        begun: Instant,
+    ) -> Result<Submitted, ApiError> {
+        for Operation { stream, action, .. } in &proposal.operations {
+            self.allow(right_for(action), stream)?;
+        }
+        let audited: Vec<String> = proposal.operations.iter().filter_map(audit_text).collect();
+        let count = proposal.operations.len();
+        let request = self.carry_out(proposal, taken, begun);
+        let done = if audited.is_empty() {
+            request.await
+        } else {
+            // Boxed, because this case is rare and would make the future of every append larger.
+            Box::pin(self.node.operate(audited.join(", "), request)).await
+        }?;
+        if done.results.len() != count {
+            return Err(ApiError::new(Reason::Internal, "the leader's answer lacks a result"));
+        }
+        Ok(done)
+    }
+
+    /// Makes a request that the service `Log` can express in the way of that service. It then works at
+    /// any version of the cluster, and both services recognise its repetition.
+    async fn carry_out(
+        &self,
+        mut proposal: Proposal,
+        taken: Reservation,
+        begun: Instant,
+    ) -> Result<Submitted, ApiError> {
+        let lone = match &mut proposal.operations[..] {
+            [Operation { stream, stream_id: None | Some(0), action }] if stream.is_default() => {
+                Some(action)
+            }
+            _ => None,
+        };
+        let done = match lone {
+            Some(Action::Append { records, expect_next })
+                if records.iter().all(NewRecord::is_plain) =>
+            {
+                proposal.records = records.drain(..).filter_map(|record| record.value).collect();
+                proposal.expect_next = *expect_next;
+                proposal.operations.clear();
+                self.intake.submit_reserved(&self.node, proposal, taken, begun).await
+            }
+            Some(&mut Action::Trim(to)) if !proposal.wait_all => {
+                drop(taken);
+                let Proposal { deadline, never_forward, .. } = proposal;
+                Box::pin(crate::service::submit::trim(
+                    &self.node,
+                    trim_of(to),
+                    never_forward,
+                    deadline,
+                ))
+                .await
+            }
+            Some(_) | None => {
+                return self.intake.submit_reserved(&self.node, proposal, taken, begun).await;
+            }
+        };
+        match done {
+            Ok(done) => Ok(Submitted { results: vec![done.first_seq], ..done }),
+            Err(error)
+                if matches!(error.reason, Reason::Conflict | Reason::Future | Reason::TooLarge) =>
+            {
+                Err(crate::command::errors::of_stream(&Name::default_stream(), error))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Carries out an atomic request, and returns what became of its appends and trims.
+    pub(crate) async fn append(
+        &self,
+        proposal: Proposal,
+        taken: Reservation,
+        begun: Instant,
+    ) -> Result<v1::AppendResponse, ApiError> {
+        let summary = |operation: &Operation| {
+            let is_trim = matches!(operation.action, Action::Trim(_));
+            (operation.stream.clone(), is_trim, operation.records().len() as u64)
+        };
+        let asked: Vec<_> = proposal.operations.iter().map(summary).collect();
+        let done = self.propose(proposal, taken, begun).await?;
+        let (mut appends, mut trims) = (Vec::new(), Vec::new());
+        for ((stream, is_trim, count), &first_seq) in asked.into_iter().zip(&done.results) {
+            let stream = stream.to_string();
+            if is_trim {
+                trims.push(v1::TrimmedStream { stream, first_seq });
+            } else if count > 0 {
+                let last_seq = first_seq + count - 1;
+                appends.push(v1::AppendedRecords { stream, first_seq, last_seq });
+            }
+        }
+        let v1::SubmitResponse { term, index, duplicate, durable_on, key_held_s, .. } =
+            response_of(&done);
+        Ok(v1::AppendResponse { appends, trims, term, index, duplicate, durable_on, key_held_s })
+    }
+
+    /// Carries out a request with one operation, and returns its result.
+    pub(crate) async fn change(&self, proposal: Proposal, begun: Instant) -> Result<u64, ApiError> {
+        let done = self.propose(proposal, self.node.budget.nothing(), begun).await?;
+        Ok(done.results[0])
+    }
+
+    /// Describes a stream.
+    pub(crate) async fn stream(
+        &self,
+        name: Name,
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<v1::StreamInfo, ApiError> {
+        self.allow(Right::Read, &name)?;
+        let mut found = self.node.describe(Query::One(name), linearizable, deadline).await?;
+        Ok(info_message(found.pop().expect("a stream is found, or the query fails")))
+    }
+
+    /// Lists the streams that the client may read. The route has checked that it may read some.
+    pub(crate) async fn streams(
+        &self,
+        request: v1::ListStreamsRequest,
+        deadline: Instant,
+    ) -> Result<v1::ListStreamsResponse, ApiError> {
+        let linearizable = is_linearizable(request.consistency)?;
+        let v1::ListStreamsRequest { prefix, after, limit, .. } = request;
+        for (field, text) in [("prefix", &prefix), ("after", &after)] {
+            if !text.is_empty() {
+                text.parse::<Prefix>()
+                    .map_err(|why| invalid(format!("{field} {}: {why}", quoted(text))))?;
+            }
+        }
+        let limit = if limit == 0 { LIST_MAX } else { LIST_MAX.min(limit as usize) };
+        let prefixes = self.principal()?.narrow(&prefix);
+        let query = Query::List { prefixes, after, limit: limit + 1 };
+        let found = self.node.describe(query, linearizable, deadline).await?;
+        let more = found.len() > limit;
+        let streams = found.into_iter().take(limit).map(info_message).collect();
+        Ok(v1::ListStreamsResponse { streams, more })
+    }
+}
+
+const fn right_for(action: &Action) -> Right {
+    match action {
+        Action::Append { .. } => Right::Append,
+        Action::Position { .. } => Right::Read,
+        Action::Trim(_)
+        | Action::Create(_)
+        | Action::Configure(_)
+        | Action::Delete
+        | Action::Partition { .. } => Right::Operate,
+    }
+}
+
+/// Returns the words for the audit event of an operator's action.
+fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
+    Some(match action {
+        Action::Append { .. } | Action::Position { .. } => return None,
+        Action::Trim(to) => {
+            format!("delete {} in the stream {stream}", which_records(trim_of(*to)))
+        }
+        Action::Partition { count, create: None } => {
+            format!("give the stream {stream} {count} partitions")
+        }
+        Action::Create(_) | Action::Partition { .. } => format!("create the stream {stream}"),
+        Action::Configure(_) => format!("change the limits of the stream {stream}"),
+        Action::Delete => format!("delete the stream {stream}"),
+    })
+}
+
+pub(crate) fn trim_of(to: TrimTo) -> v1::Trim {
+    match to {
+        TrimTo::Before(seq) => v1::Trim::Before(seq),
+        TrimTo::Keep(count) => v1::Trim::Keep(count),
+        TrimTo::OlderThan(age) => v1::Trim::OlderThanMs(millis(age)),
+    }
+}
+
+fn info_message(info: StreamInfo) -> v1::StreamInfo {
+    let StreamInfo { name, id, first_seq, next_seq: end, bytes, retention, consumers } = info;
+    let consumer = |(name, Position { next_seq, note }): (Name, Position)| v1::ConsumerInfo {
+        name: name.to_string(),
+        next_seq,
+        lag: end.saturating_sub(next_seq),
+        note,
+    };
+    v1::StreamInfo {
+        name: name.to_string(),
+        id,
+        first_seq,
+        next_seq: end,
+        bytes,
+        retention: Some(retention_message(retention)),
+        consumers: consumers.into_iter().map(consumer).collect(),
+    }
+}

@@ -1,0 +1,67 @@
+//! Checks the rights of a client, and logs refusals. The port checks what a path says, such as `read` for
+//! `GET /v1/streams/orders`. A stream that only the body names is checked with [`Context::allow`].
+
+use std::fmt;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use tercet_client::{ApiError, Reason};
+use tercet_replica::{ClientName, Name};
+
+use super::Context;
+use super::handle::NodeHandle;
+use crate::security::{Principal, Right, Scope};
+
+/// Checks that a client has a right. A refusal is an audit event.
+///
+/// # Errors
+/// `FORBIDDEN` if the client has not.
+pub(crate) fn allow(
+    node: &NodeHandle,
+    principal: &Principal,
+    right: Right,
+    scope: Scope<'_>,
+    what: fmt::Arguments<'_>,
+) -> Result<(), ApiError> {
+    principal.check(right, scope).inspect_err(|error| {
+        audit_refusal(node, &principal.name, format_args!("{what} is refused: {}", error.message));
+    })
+}
+
+/// The most refusals that are logged in a second.
+const LOGGED_MAX: u32 = 5;
+
+/// Makes a refusal an audit event, unless there are many: strangers must not fill the disk.
+pub(crate) fn audit_refusal(node: &NodeHandle, client: &ClientName, what: fmt::Arguments<'_>) {
+    /// The start of the current second, and the refusals since. Strangers are counted apart, so that
+    /// they cannot hide the refusals of clients with names.
+    static LATEST: [Mutex<Option<(Instant, u32)>>; 2] = [Mutex::new(None), Mutex::new(None)];
+    let latest = &LATEST[usize::from(client.is_anonymous())];
+    let mut latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
+    let (begun, before) = latest
+        .filter(|(begun, _)| begun.elapsed() < Duration::from_secs(1))
+        .unwrap_or_else(|| (Instant::now(), 0));
+    *latest = Some((begun, before + 1));
+    drop(latest);
+    match before {
+        0..LOGGED_MAX => node.audit(client, what.to_string()),
+        LOGGED_MAX => {
+            tracing::info!(target: "audit", "further refusals in this second are not logged");
+        }
+        _ => {}
+    }
+}
+
+impl Context {
+    pub(super) fn principal(&self) -> Result<&Principal, ApiError> {
+        let unknown = || ApiError::new(Reason::Unauthenticated, "the request has no client");
+        self.principal.as_deref().ok_or_else(unknown)
+    }
+
+    /// Checks that the client has a right for a stream.
+    pub(crate) fn allow(&self, right: Right, stream: &Name) -> Result<(), ApiError> {
+        let what = format_args!("a request for the stream {stream}");
+        allow(&self.node, self.principal()?, right, Scope::Stream(stream), what)
+            .map_err(|error| error.with_stream(stream.as_str(), None))
+    }
+}

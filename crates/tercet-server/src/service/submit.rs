@@ -1,0 +1,331 @@
+//! Carries out a submit: appends the records on this node or forwards them to the leader, and
+//! retries until the submit is answered or its deadline passes.
+//!
+//! An attempt with an unknown outcome may be repeated, because every attempt has the same request
+//! name, and the log recognises it. But once the outcome of one attempt is unknown, a later refusal
+//! does not prove that nothing was appended. The result is then unknown, too.
+
+use std::time::{Duration, Instant};
+
+use tercet_client::v1::Trim;
+use tercet_client::{ApiError, Outcome, Reason, random_u64};
+use tercet_replica::{ClientName, MemberRequest, Numbered, RequestId, Submitted, session_id};
+use tokio::sync::watch;
+
+use super::handle::{LEAST_TIME, NodeHandle};
+use crate::budget::Reservation;
+use crate::command::Command;
+use crate::command::proposal::{Answered, Proposal};
+use crate::command::state::Progress;
+use crate::metrics::Stage;
+
+/// How long to wait before the next attempt if the node's progress does not change.
+const PAUSE: Duration = Duration::from_millis(20);
+/// How long a change of a member waits for voters that the leader does not hear. A new leader has not
+/// heard all of them yet, and the removal of a leader always goes to a new one.
+const HEAR_VOTERS: Duration = Duration::from_secs(1);
+
+/// Carries out a submit that arrived at `begun`. A submit without a name gets a number in a session
+/// of this node. `taken` is the budget of its records, which is released as soon as they are
+/// committed.
+pub(crate) async fn run(
+    node: &NodeHandle,
+    mut submit: Proposal,
+    begun: Instant,
+    taken: &mut Option<Reservation>,
+) -> Result<Submitted, ApiError> {
+    if submit.request.is_some() {
+        return run_named(node, &mut submit, begun, taken, &mut false).await;
+    }
+    let sessions = &node.sessions()[usize::from(submit.wait_all)];
+    loop {
+        let open = async || Box::pin(open_session(node, submit.deadline)).await;
+        let numbered = sessions.next(open).await?;
+        submit.request = Some(RequestId::Numbered(Numbered {
+            session: numbered.session(),
+            number: numbered.number(),
+            answered_below: numbered.answered_below(),
+        }));
+        let mut maybe_appended = false;
+        match run_named(node, &mut submit, begun, taken, &mut maybe_appended).await {
+            // The log has forgotten the session, because this node did not use it for long. Open
+            // another one.
+            Err(error) if error.reason == Reason::KeyExpired && !maybe_appended => {
+                sessions.forget(&numbered);
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Carries out a submit that has a name. Sets `maybe_appended` if an attempt may have appended the
+/// records.
+async fn run_named(
+    node: &NodeHandle,
+    submit: &mut Proposal,
+    begun: Instant,
+    taken: &mut Option<Reservation>,
+    maybe_appended: &mut bool,
+) -> Result<Submitted, ApiError> {
+    let wait_all = std::mem::take(&mut submit.wait_all);
+    let committed = repeat(node, submit, begun, maybe_appended).await;
+    submit.wait_all = wait_all;
+    let committed = committed?;
+    // Committed records are not in flight any more, even if the client waits for every member.
+    (submit.records, submit.operations) = (Vec::new(), Vec::new());
+    drop(taken.take());
+    if !wait_all {
+        return Ok(committed);
+    }
+    *maybe_appended = true;
+    // Boxed, because this case is rare and would make the future of every submit larger.
+    match Box::pin(repeat(node, submit, Instant::now(), maybe_appended)).await {
+        Ok(on_all) => {
+            Ok(Submitted { duplicate: committed.duplicate, results: committed.results, ..on_all })
+        }
+        // The records are appended, whatever went wrong after that.
+        Err(error) => Err(error.with_outcome(Outcome::Unknown)),
+    }
+}
+
+/// Returns a request that changes the log, but appends no records.
+fn without_records(request: RequestId, deadline: Instant) -> Proposal {
+    Proposal { request: Some(request), ..Proposal::empty(deadline) }
+}
+
+/// Revokes the name of a client.
+pub(crate) async fn revoke(
+    node: &NodeHandle,
+    name: ClientName,
+    deadline: Instant,
+) -> Result<(), ApiError> {
+    let submit = without_records(RequestId::Revoke(name), deadline);
+    repeat(node, &submit, Instant::now(), &mut false).await.map(drop)
+}
+
+/// Opens a session of the log and returns its id.
+pub(crate) async fn open_session(node: &NodeHandle, deadline: Instant) -> Result<u128, ApiError> {
+    let nonce = random_u64();
+    let submit = without_records(RequestId::OpenSession { nonce }, deadline);
+    match repeat(node, &submit, Instant::now(), &mut false).await {
+        Ok(done) => Ok(session_id(nonce, done.index)),
+        // The session may have been opened, but no record was submitted.
+        Err(error) => Err(error.with_outcome(Outcome::NotAppended)),
+    }
+}
+
+/// Trims `default`. The answer has the first record that is left in `first_seq`.
+pub(crate) async fn trim(
+    node: &NodeHandle,
+    what: Trim,
+    never_forward: bool,
+    deadline: Instant,
+) -> Result<Submitted, ApiError> {
+    let before = match what {
+        Trim::Before(before) => before,
+        Trim::Keep(count) => {
+            node.read_barrier(deadline).await?;
+            node.progress.borrow().next_seq.saturating_sub(count)
+        }
+        Trim::OlderThanMs(age_ms) => {
+            node.read_barrier(deadline).await?;
+            let age = Duration::from_millis(age_ms);
+            node.ask(deadline, |reply| Command::FirstSince { age, reply }).await??
+        }
+    };
+    let submit =
+        Proposal { never_forward, ..without_records(RequestId::Trim { before }, deadline) };
+    match repeat(node, &submit, Instant::now(), &mut false).await {
+        Err(mut error) if error.reason == Reason::Conflict => {
+            error.reason = Reason::Future;
+            Err(error)
+        }
+        result => result,
+    }
+}
+
+/// Changes a member. Waits while another change is pending.
+pub(crate) async fn change_member(
+    node: &NodeHandle,
+    request: MemberRequest,
+    deadline: Instant,
+) -> Result<(), ApiError> {
+    let removes = matches!(request, MemberRequest::Remove { .. });
+    let submit = without_records(RequestId::Member(request), deadline);
+    let mut maybe_done = false;
+    let mut unheard_since = None;
+    let mut may_pass = |reason| {
+        reason == Reason::ChangePending
+            || reason == Reason::NoQuorumAfter
+                && unheard_since.get_or_insert_with(Instant::now).elapsed() < HEAR_VOTERS
+    };
+    loop {
+        match repeat(node, &submit, Instant::now(), &mut maybe_done).await {
+            Ok(_) => return Ok(()),
+            // An earlier attempt has removed the member.
+            Err(error) if error.reason == Reason::NotAMember && removes && maybe_done => {
+                return Ok(());
+            }
+            Err(error)
+                if may_pass(error.reason) && Instant::now() + PAUSE + LEAST_TIME < deadline =>
+            {
+                tokio::time::sleep(PAUSE).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Tries a submit again and again until an attempt is answered or the deadline passes.
+async fn repeat(
+    node: &NodeHandle,
+    submit: &Proposal,
+    begun: Instant,
+    maybe_appended: &mut bool,
+) -> Result<Submitted, ApiError> {
+    let mut handed_over = begun;
+    let mut waits_for: Option<watch::Receiver<Progress>> = None;
+    let deadline = submit.deadline;
+    let mut may_miss_upgrade = true;
+    loop {
+        // Subscribe to changes only after a failed attempt. Most submits succeed at the first one.
+        let leader = match &mut waits_for {
+            Some(progress) => progress.borrow_and_update().leader,
+            None => node.progress.borrow().leader,
+        };
+        let client = node.client.clone();
+        let attempt = match leader {
+            // The node may have joined another generation while this request waited.
+            _ if let Err(error) = node.check_generation() => Err(error),
+            Some(leader) if leader != node.id && !submit.never_forward => {
+                let submit = submit.clone();
+                node.ask(submit.deadline, |reply| Command::Forward {
+                    to: leader,
+                    client,
+                    submit,
+                    reply,
+                })
+                .await
+            }
+            Some(_) | None => {
+                let submit = submit.clone();
+                let command = |reply| Command::Submit { client, submit, handed_over, reply };
+                node.ask(deadline, command).await
+            }
+        };
+        let answered = attempt.and_then(|answered: Answered| {
+            if let Some(at) = answered.at {
+                node.metrics.observe_stage(Stage::Answer, at.elapsed());
+            }
+            answered.result
+        });
+        let mut error = match answered {
+            Ok(done) => return Ok(done),
+            Err(error) => error,
+        };
+        // An attempt that fails with `KEY_EXPIRED` appended nothing. Only an earlier one may have.
+        *maybe_appended |= error.outcome == Outcome::Unknown && error.reason != Reason::KeyExpired;
+        // A follower learns of an upgrade later than the operator who made it.
+        if error.reason == Reason::UpgradeNeeded
+            && std::mem::take(&mut may_miss_upgrade)
+            && Box::pin(node.read_barrier(deadline)).await.is_ok()
+        {
+            continue;
+        }
+        let waits = matches!(error.reason, Reason::NoLeader | Reason::Quarantined);
+        // A caller that declines forwarding looks for the next leader itself.
+        let moved = matches!(error.reason, Reason::LeadershipLost | Reason::NotLeader);
+        let retry = waits || (moved && !submit.never_forward);
+        // A retry with `expect_next` is safe, too. The log recognises the request's name before it
+        // checks the condition, so a success does not turn into a conflict.
+        let mut again =
+            retry && !node.progress.borrow().stopping && node.condition.borrow().fenced.is_none();
+        if again {
+            // The next attempt is likely to succeed only after a change of the leader, the term or
+            // the log. The first call returns at once, because this receiver has not seen any value
+            // yet.
+            let progress = waits_for.get_or_insert_with(|| node.progress());
+            let until = deadline.min(Instant::now() + PAUSE);
+            let _ = tokio::time::timeout_at(until.into(), progress.changed()).await;
+            handed_over = Instant::now();
+            again = handed_over + LEAST_TIME < deadline;
+        }
+        if !again {
+            if *maybe_appended {
+                error.outcome = Outcome::Unknown;
+            }
+            return Err(error);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use tokio::sync::mpsc;
+    use tokio::task::JoinSet;
+
+    use super::*;
+    use crate::command::proposal::Submit;
+
+    /// Returns a node whose driver answers at once that no leader is known.
+    fn without_a_leader() -> (NodeHandle, watch::Sender<Progress>) {
+        let (commands, mut inbox) = mpsc::unbounded_channel();
+        let progress = watch::Sender::new(Progress::default());
+        tokio::spawn(async move {
+            let refusal = || ApiError::new(Reason::NoLeader, "no leader");
+            while let Some(command) = inbox.recv().await {
+                if let Command::Submit { reply, .. } = command {
+                    let _ = reply.send(Err(refusal()).into());
+                } else if let Command::Barrier { reply } = command {
+                    let _ = reply.send(Err(refusal()));
+                }
+            }
+        });
+        (NodeHandle::of_stand_in(commands, progress.subscribe()), progress)
+    }
+
+    /// How many requests are made. Their deadlines are spread evenly over several pauses.
+    const REQUESTS: u32 = 400;
+
+    fn deadlines() -> impl Iterator<Item = Instant> {
+        let begun = Instant::now() + Duration::from_millis(50);
+        (0..REQUESTS).map(move |at| begun + 5 * PAUSE * at / REQUESTS)
+    }
+
+    #[tokio::test]
+    async fn a_submit_that_was_only_refused_says_that_nothing_was_appended() {
+        let (node, _progress) = without_a_leader();
+        let mut submits = JoinSet::new();
+        for deadline in deadlines() {
+            let submit = Submit {
+                records: vec![Bytes::from_static(b"1")],
+                request: Some(RequestId::from(1)),
+                expect_next: None,
+                wait_all: false,
+                never_forward: false,
+                deadline,
+            };
+            let node = node.clone();
+            submits.spawn(async move { node.submit(submit).await });
+        }
+        while let Some(ended) = submits.join_next().await {
+            let error = ended.expect("no panic").expect_err("nobody leads");
+            assert_eq!((error.reason, error.outcome), (Reason::NoLeader, Outcome::NotAppended));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_read_that_was_only_refused_says_why() {
+        let (node, _progress) = without_a_leader();
+        let mut reads = JoinSet::new();
+        for deadline in deadlines() {
+            let node = node.clone();
+            reads.spawn(async move { node.read_barrier(deadline).await });
+        }
+        while let Some(ended) = reads.join_next().await {
+            let error = ended.expect("no panic").expect_err("nobody leads");
+            assert_eq!(error.reason, Reason::NoLeader);
+        }
+    }
+}
