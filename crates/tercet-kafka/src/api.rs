@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use crate::code::{Code, Refusal};
+use crate::records::encode_batch;
 use crate::wire::{ELEMENTS_MAX, Reader, Topics, Writer, length};
 use crate::{admin, cluster, data, groups};
 
@@ -182,6 +183,8 @@ pub enum Response {
     Produce(Topics<Result<u64, Refusal>>),
     /// The records.
     Fetch(Topics<Result<data::Fetched, Refusal>>),
+    /// The same, as consecutive batches that [`encode_batch`] has made.
+    FetchEncoded(Topics<Result<data::Fetched<Vec<Bytes>>, Refusal>>),
     /// The offsets.
     ListOffsets(Topics<Result<data::Found, Refusal>>),
     /// The new generation.
@@ -299,7 +302,10 @@ impl Response {
                 w.throttle(0).code_of(result).number(result.as_ref().ok().copied()).i16(epoch)
             }
             Self::Produce(topics) => data::encode_produced(w, topics),
-            Self::Fetch(topics) => data::encode_fetched(w, topics),
+            Self::Fetch(topics) => data::encode_fetched(w, topics, |out, it| encode_batch(out, it)),
+            Self::FetchEncoded(topics) => data::encode_fetched(w, topics, |out, batches| {
+                batches.iter().for_each(|batch| out.extend_from_slice(batch));
+            }),
             Self::ListOffsets(topics) => data::encode_found(w, topics),
             Self::JoinGroup(result) => groups::encode_joined(w, result),
             Self::SyncGroup(Ok(assignment)) => w.throttle(1).code(Code::None).bytes(assignment),

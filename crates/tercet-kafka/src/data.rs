@@ -6,7 +6,6 @@ use bytes::Bytes;
 use tercet_replica::StreamRecord;
 
 use crate::code::{Code, Refusal};
-use crate::records::encode_batch;
 use crate::wire::{Reader, Topics, Writer};
 
 /// A request to append one batch to each of some partitions.
@@ -82,19 +81,20 @@ impl Fetch {
 
 /// Records of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Fetched {
+pub struct Fetched<R = Vec<StreamRecord>> {
     /// The first offset that the partition keeps.
     pub first_offset: u64,
     /// The offset after its last record.
     pub end_offset: u64,
     /// Consecutive records.
-    pub records: Vec<StreamRecord>,
+    pub records: R,
 }
 
 /// Session 0 tells the client to name all partitions in each request.
-pub(crate) fn encode_fetched<'w>(
+pub(crate) fn encode_fetched<'w, R>(
     w: &'w mut Writer,
-    topics: &Topics<Result<Fetched, Refusal>>,
+    topics: &Topics<Result<Fetched<R>, Refusal>>,
+    put: impl Fn(&mut Vec<u8>, &R),
 ) -> &'w mut Writer {
     w.throttle(1).since(7, |w| w.code(Code::None).i32(0)).topics(topics, |w, result| {
         let fetched = result.as_ref().ok();
@@ -106,7 +106,7 @@ pub(crate) fn encode_fetched<'w>(
             .since(5, |w| w.number(fetched.map(|fetched| fetched.first_offset)))
             .i32(0)
             .since(11, |w| w.i32(-1))
-            .sized(|out| encode_batch(out, fetched.map_or(&[], |fetched| &fetched.records)))
+            .sized(|out| fetched.iter().for_each(|fetched| put(out, &fetched.records)))
     })
 }
 

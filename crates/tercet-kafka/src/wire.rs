@@ -210,7 +210,7 @@ impl Writer {
     pub(crate) fn topics<T>(
         &mut self,
         topics: &Topics<T>,
-        put: for<'w> fn(&'w mut Self, &T) -> &'w mut Self,
+        put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
     ) -> &mut Self {
         self.array(topics, |w, (name, partitions)| {
             w.string(name).array(partitions, |w, (number, value)| put(w.i32(*number), value))

@@ -440,8 +440,8 @@ mod tests {
     use tercet_replica::{KEY_BYTES_MAX, RequestId};
 
     use super::*;
+    use crate::command::Submit;
     use crate::command::forward::encode_submit;
-    use crate::command::proposal::Submit;
     use crate::peer::frame::{self, Kind};
 
     /// A node must be able to forward every request that it accepts.

@@ -17,23 +17,20 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tercet_client::{ApiError, Reason, v1};
 use tercet_raft::{Incarnation, NodeId};
-use tercet_replica::{Name, PeerMessage, Position, StreamInfo, Submitted};
+use tercet_replica::{ClientName, Name, PeerMessage, Position, StreamInfo, Submitted};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tower::ServiceExt as _;
 
-use crate::command::proposal::Proposal;
-use crate::command::read::{Page, Query};
-use crate::command::state::Progress;
-use crate::command::{Command, forward};
+use crate::command::{Command, Page, Progress, Proposal, Query, forward};
 use crate::config::Limits;
 use crate::lab::LabAccess;
 use crate::peer::frame::{self, Kind};
 use crate::peer::hello::{Channel, Local};
 use crate::peer::link::{self, Body as LinkBody, LinkEvent};
 use crate::peer::wire;
-use crate::port;
-use crate::service::handle::NodeHandle;
+use crate::port::{Origins, Routes};
+use crate::service::{Context, NodeHandle};
 
 /// How often the runtime is polled before a missing answer is given up. A stream that follows the
 /// log never ends, and a read may wait for records that do not exist yet.
@@ -127,7 +124,9 @@ impl ClientPort {
             let _entered = runtime.enter();
             // A compressed body may grow up to this limit.
             let limits = Limits { request_bytes_max: 256 << 10, ..Limits::default() };
-            port::for_fuzzing(node, limits).expect("the schema is whole")
+            let routes = Routes::new(&Context::new(node, limits, false), Origins::default());
+            let [routes, _] = routes.expect("the schema is whole");
+            axum::Router::new().fallback(move |request| routes.call(request))
         };
         Self { runtime, router, _progress: progress }
     }
@@ -231,8 +230,8 @@ pub(crate) fn answer(command: Command) {
         Command::Members { reply } => drop(reply.send(v1::MembersResponse::default())),
         Command::Look { reply, .. } => drop(reply.send(Ok(v1::LookResponse::default()))),
         Command::Interfere { reply, .. } => drop(reply.send(Ok(()))),
-        Command::Entries { reply, .. } => drop(reply.send(Err(crate::command::errors::stopping()))),
-        Command::Upgrade { reply } => drop(reply.send(Err(crate::command::errors::stopping()))),
+        Command::Entries { reply, .. } => drop(reply.send(Err(crate::command::stopping()))),
+        Command::Upgrade { reply } => drop(reply.send(Err(crate::command::stopping()))),
         Command::Suspect { .. } | Command::Topology { .. } | Command::Kafka(_) => {}
         Command::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
     }
@@ -333,28 +332,21 @@ pub fn peer_operations() -> Vec<u8> {
         request: Some(7.into()),
         ..Proposal::empty(std::time::Instant::now())
     };
-    frame_of(
-        Kind::Forward,
-        &forward::encode_submit(1, &tercet_replica::ClientName::ANONYMOUS, &submit),
-    )
+    frame_of(Kind::Forward, &forward::encode_submit(1, &ClientName::ANONYMOUS, &submit))
 }
 
 /// Returns a frame with a submit that node 2 forwards, and one with an answer.
 pub fn peer_forwards() -> [Vec<u8>; 2] {
-    let submit = crate::command::proposal::Submit {
+    let submit = Proposal {
         records: vec![Bytes::from_static(b"44"), Bytes::new()],
         request: Some(7.into()),
         expect_next: Some(3),
         wait_all: true,
-        never_forward: false,
-        deadline: std::time::Instant::now() + std::time::Duration::from_secs(1),
+        ..Proposal::empty(std::time::Instant::now() + std::time::Duration::from_secs(1))
     };
     let error = ApiError::new(Reason::Conflict, "no").with_leader(Some("h3:8".to_owned()));
     [
-        frame_of(
-            Kind::Forward,
-            &forward::encode_submit(1, &tercet_replica::ClientName::ANONYMOUS, &submit.into()),
-        ),
+        frame_of(Kind::Forward, &forward::encode_submit(1, &ClientName::ANONYMOUS, &submit)),
         frame_of(Kind::ForwardReply, &forward::encode_reply(1, &Err(error))),
     ]
 }

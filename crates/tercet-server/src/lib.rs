@@ -63,9 +63,8 @@ mod xmlrpc;
 
 /// A running node as the client API sees it.
 pub mod node {
-    pub use crate::command::proposal::Submit;
-    pub use crate::command::state::Progress;
-    pub use crate::service::handle::{NodeHandle, Shared};
+    pub use crate::command::{Progress, Submit};
+    pub use crate::service::{NodeHandle, Shared};
 }
 
 /// What happens on all nodes of a cluster as one stream of lines, for pages and programs.

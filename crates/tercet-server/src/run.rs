@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
-use crate::command::state::{Condition, Progress};
+use crate::command::{Condition, Progress};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::driver::{self, DriverChannels, DriverError, Ended};
 use crate::history::{History, Reporter};
@@ -23,9 +23,7 @@ use crate::lab;
 use crate::metrics::Metrics;
 use crate::port::{self, ApiThread};
 use crate::security::{Guard, Trust};
-use crate::service::Context;
-use crate::service::handle::{NodeHandle, Shared};
-use crate::service::intake::Intake;
+use crate::service::{Context, NodeHandle, Shared};
 
 /// How often a node may lose its state within [`LOSSES_IN`]. After that it gives up, because
 /// something keeps deleting its files.
@@ -191,9 +189,6 @@ fn run_boxed(
     let history = Arc::new(History::new(started));
     let metrics = Arc::new(Metrics::default());
     let budget = metrics.budget(config.limits.inflight_bytes_max);
-    let mut intake = Intake::new(config.limits);
-    intake.unpacks_json = options.unpack_json;
-    let intake = Arc::new(intake);
     let (stop_tx, stop) = watch::channel(false);
     let guard = Guard::new(Trust::new(&config, &options).map_err(ServeError::Config)?);
     api_runtime.spawn(guard.clone().follow_changes(config.clone(), options.clone()));
@@ -230,7 +225,8 @@ fn run_boxed(
     });
     let (api_done_tx, api_done) = tokio::sync::oneshot::channel();
     let (api_stop_tx, api_stop) = tokio::sync::oneshot::channel::<()>();
-    let (configured_max, origins) = (config.limits.connections_max, port::Origins::new(&config));
+    let (limits, unpacks_json) = (config.limits, desk.options.unpack_json);
+    let origins = port::Origins::new(&config);
     // The API opens only when the directory is known to be this node's.
     let (api_start_tx, api_start) = tokio::sync::oneshot::channel::<()>();
     api_runtime.spawn(async move {
@@ -238,14 +234,14 @@ fn run_boxed(
             return;
         }
         // The log is open, so its descriptors are counted.
-        let connections_max = connections_max(configured_max, descriptors_max);
+        let connections_max = connections_max(limits.connections_max, descriptors_max);
         let stopped = async {
             let _ = api_stop.await;
         };
         let result = port::serve(
             client_listener,
             kafka_listener,
-            Context::new(handle, intake),
+            Context::new(handle, limits, unpacks_json),
             origins,
             connections_max,
             &runtimes,

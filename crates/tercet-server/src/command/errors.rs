@@ -67,3 +67,9 @@ pub(crate) fn read_error(error: ReadError) -> ApiError {
     answer.retry_after_ms = matches!(reason, Reason::Overloaded | Reason::Repairing).then_some(50);
     answer.with_outcome(Outcome::NotAppended)
 }
+
+/// Returns the error for a read that does not find the records that were there when it began.
+pub(crate) fn lost_state() -> ApiError {
+    let why = "this node has lost its state during the read: go on at another";
+    ApiError::new(Reason::Quarantined, why)
+}

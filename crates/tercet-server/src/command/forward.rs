@@ -11,7 +11,7 @@ use tercet_client::{ApiError, from_detail, to_detail};
 use tercet_raft::NodeId;
 use tercet_replica::{ClientName, OPERATIONS_MAX, RequestId, Submitted};
 
-use super::proposal::Proposal;
+use super::Proposal;
 use super::steps::Step;
 
 /// A forwarded submit on the wire.

@@ -5,8 +5,7 @@ use bytes::Bytes;
 use tercet_client::{ApiError, Reason};
 use tercet_replica::{NewRecord, Operation};
 
-use super::errors::of_stream;
-use super::proposal::Proposal;
+use super::{Proposal, of_stream};
 use crate::budget::{Budget, Reservation};
 use crate::config::Limits;
 
@@ -81,7 +80,7 @@ impl Limits {
         kind: &str,
         sizes: impl ExactSizeIterator<Item = usize>,
     ) -> Result<(), ApiError> {
-        let Limits { value_bytes_max, request_bytes_max, .. } = *self;
+        let Self { value_bytes_max, request_bytes_max, .. } = *self;
         let too_large = |why: String| Err(ApiError::new(Reason::TooLarge, why));
         *count += sizes.len();
         self.check_count(*count)?;

@@ -6,12 +6,12 @@
 //!          ◄── Progress, Condition: published to all, without a question
 //! ```
 
-pub(crate) mod errors;
+mod errors;
 pub(crate) mod forward;
-pub(crate) mod limits;
-pub(crate) mod proposal;
-pub(crate) mod read;
-pub(crate) mod state;
+mod limits;
+mod proposal;
+mod read;
+mod state;
 pub(crate) mod steps;
 
 use std::time::{Duration, Instant};
@@ -21,8 +21,17 @@ use tercet_raft::{NodeId, NodeSet};
 use tercet_replica::{ClientName, Name, Upgrade};
 use tokio::sync::oneshot;
 
-use self::proposal::{Answered, KafkaCommand, Proposal};
-use self::read::{Bounds, DescribeReply, EntriesPage, Query, Range, ReadReply};
+pub(crate) use self::errors::{
+    invalid, lost_state, of_stream, quoted, read_error, stopping, stream_error,
+};
+pub(crate) use self::limits::{memory_of_operations, memory_of_values};
+pub use self::proposal::Submit;
+pub(crate) use self::proposal::{Answered, KafkaCommand, Memory, Proposal};
+pub(crate) use self::read::{
+    Bounds, DescribeReply, EntriesPage, Found, Page, Query, Range, ReadReply, Source,
+};
+pub(crate) use self::state::Condition;
+pub use self::state::Progress;
 
 /// A request to the driver. The answer comes on `reply`.
 #[derive(Debug)]

@@ -39,12 +39,6 @@ pub(crate) struct Range {
     pub(crate) bytes_max: u64,
 }
 
-impl Range {
-    pub(crate) fn of_default(from_seq: u64, limit: u64, bytes_max: u64) -> Self {
-        Self { source: Source::default(), start: Start::Seq(from_seq.max(1)), limit, bytes_max }
-    }
-}
-
 /// Committed records of a stream, and its bounds when they were read.
 #[derive(Debug)]
 pub(crate) struct Page {
@@ -58,6 +52,18 @@ pub(crate) struct Page {
     pub(crate) resume_seq: u64,
     /// The memory of the records; `None` until [`ReadReply::send`] sets it.
     pub(crate) taken: Option<Reservation>,
+}
+
+impl Page {
+    /// Returns the size of the records, as [`Range::bytes_max`] counts it.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.records.iter().map(|record| record.bytes() as u64).sum()
+    }
+
+    /// Returns the bounds without the records.
+    pub(crate) const fn empty(&self) -> Self {
+        Self { records: Vec::new(), taken: None, ..*self }
+    }
 }
 
 impl From<RecordPage> for Page {

@@ -13,7 +13,7 @@ use tercet_replica::{
 };
 use tercet_text::suspect_age_millis;
 
-use super::errors::of_stream;
+use super::of_stream;
 
 /// What the smallest append adds to the size of a stream: one record without a value.
 const APPEND_BYTES_MIN: u64 = 313;
@@ -258,7 +258,7 @@ pub(crate) fn stream_name(text: &str) -> Result<Name, ApiError> {
 
 /// Checks the name of a stream, a consumer, a topic or a group, as `kind` says.
 pub(crate) fn name_of(kind: &str, text: &str) -> Result<Name, ApiError> {
-    let bad = |why| format!("{kind} {}: {why}", crate::command::errors::quoted(text));
+    let bad = |why| format!("{kind} {}: {why}", crate::command::quoted(text));
     // Only a stream has partitions. The parser's message lists the characters, without the colon.
     let checked = if kind != "stream" && text.contains(':') { ":" } else { text };
     checked.parse().map_err(|why: String| ApiError::new(Reason::Invalid, bad(why)))

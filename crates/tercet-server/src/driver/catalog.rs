@@ -11,8 +11,7 @@ use tokio::sync::watch;
 use super::Driver;
 use super::errors::upgrade_needed;
 use super::reads::BarrierWaiter;
-use crate::command::errors::read_error;
-use crate::command::read::{Bounds, Query};
+use crate::command::{Bounds, Query, read_error};
 
 /// How long a linearizable request waits for the catalog after its barrier.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);

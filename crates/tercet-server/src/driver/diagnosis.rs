@@ -9,7 +9,7 @@ use tercet_replica::report::Health;
 
 use super::Driver;
 use super::view::{has_found_no_log, refuses_a_new_log};
-use crate::command::state::Condition;
+use crate::command::Condition;
 
 /// The longest time between two diagnoses.
 const EVERY: Duration = Duration::from_millis(250);

@@ -5,7 +5,7 @@ use tercet_raft::{NodeId, Profile, RoleKind, TransferError};
 use tercet_replica::{CleaningStatus, MemberError, SubmitError};
 
 use super::{Driver, replica_config};
-use crate::command::errors::stream_error;
+use crate::command::stream_error;
 
 /// The remedy for full disks.
 const MAKE_SPACE: &str = "Delete old records (tercet trim), or make space there";

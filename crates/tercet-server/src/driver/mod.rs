@@ -55,11 +55,9 @@ use self::syncer::Syncer;
 use self::transfers::TransferWaiter;
 use self::worker::Worker;
 use crate::budget::{Budget, Reservation};
-use crate::command::Command;
-use crate::command::errors::read_error;
-use crate::command::proposal::{Answered, KafkaCommand, Memory, Proposal};
-use crate::command::read::ReadReply;
-use crate::command::state::{Condition, Progress};
+use crate::command::{
+    Answered, Command, Condition, KafkaCommand, Memory, Progress, Proposal, ReadReply, read_error,
+};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::history::Reporter;
 use crate::lab;
@@ -556,7 +554,7 @@ impl Driver<'_> {
                 self.read_barrier(BarrierWaiter::Describe(query, reply))?;
             }
             Command::Describe { query, linearizable: false, reply } => {
-                let _ = reply.send(self.describe(&query));
+                drop(reply.send(self.describe(&query)));
             }
             Command::Bounds { streams, reply } => {
                 let _ = reply.send(streams.into_iter().map(|name| self.bounds(name)).collect());
@@ -565,23 +563,15 @@ impl Driver<'_> {
             Command::FirstSince { age, reply } => {
                 let _ = reply.send(self.replica.first_since(self.now(), age).map_err(read_error));
             }
-            Command::Entries { from, reply } => {
-                let _ = reply.send(self.entries(from));
-            }
+            Command::Entries { from, reply } => drop(reply.send(self.entries(from))),
             Command::Kafka(KafkaCommand::Submit { client, submit, fence, memory, reply }) => {
                 let reply = ReplyTo::Kafka { reply, _memory: memory };
                 self.enqueue(client, submit, Some(fence), reply);
             }
             Command::Suspect { index } => self.replica.suspect(index),
-            Command::Upgrade { reply } => {
-                let _ = reply.send(self.upgrade()?);
-            }
-            Command::Status { reply } => {
-                let _ = reply.send(self.status());
-            }
-            Command::Members { reply } => {
-                let _ = reply.send(self.members());
-            }
+            Command::Upgrade { reply } => drop(reply.send(self.upgrade()?)),
+            Command::Status { reply } => drop(reply.send(self.status())),
+            Command::Members { reply } => drop(reply.send(self.members())),
             #[cfg(feature = "lab")]
             Command::Look { events_from, reply } => {
                 let (status, members) = (self.status(), self.members().members);

@@ -6,7 +6,7 @@ use tercet_replica::Level;
 
 use super::Driver;
 use super::view::role_name;
-use crate::command::state::Progress;
+use crate::command::Progress;
 
 /// The most entries that are read at once for a report.
 const ENTRIES_MAX: usize = 128;

@@ -11,7 +11,7 @@ use super::errors::upgrade_needed;
 use super::view::profile_name;
 use super::{Driver, ReplyTo};
 use crate::command::forward::{self, ForwardReply};
-use crate::command::proposal::{Answered, Proposal};
+use crate::command::{Answered, Proposal};
 use crate::peer::frame::{Frame, Kind};
 use crate::peer::hello::{Caller, Channel};
 use crate::peer::link::{Body, LinkEvent, ReceivedMessage};

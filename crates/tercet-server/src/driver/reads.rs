@@ -7,8 +7,7 @@ use tercet_replica::{Fatal, FoundRecords, PendingRecords, ReadError, Reading};
 use tokio::sync::oneshot;
 
 use super::Driver;
-use crate::command::errors::read_error;
-use crate::command::read::{DescribeReply, EntriesPage, Page, Query, Range, ReadReply};
+use crate::command::{DescribeReply, EntriesPage, Page, Query, Range, ReadReply, read_error};
 
 /// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
 /// are likely to be in the page cache, and reading them takes no longer than handing the read over.

@@ -4,74 +4,43 @@
 //! that is cut off ends the stream, and never passes for one with a quiet log.
 
 use std::fs::File;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
 use futures_util::stream::{self, Stream, StreamExt as _};
-use tercet_client::{ApiError, Outcome, Reason, v1};
+use tercet_client::{ApiError, Outcome, v1};
 use tercet_replica::{CommittedEntries, ReadError};
 use tercet_wal::StoredEntries;
-use tonic::{Request, Status};
 
-use super::calls::{answer, answers, method};
-use super::{BoxStream, status, timeout_of};
-use crate::command::Command;
-use crate::command::errors::read_error;
-use crate::command::read::EntriesPage;
-use crate::service::Context;
-use crate::service::handle::NodeHandle;
+use super::calls::{Call, Reply, answer, answers, method};
+use super::status;
+use crate::command::{Command, EntriesPage, lost_state, read_error, stopping};
+use crate::service::{Context, NodeHandle};
 
 /// How long a node may take for a barrier or a page, after the first ones.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest and the longest pause between two rounds.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_hours(24));
 
-#[derive(Debug)]
-pub(super) struct AdminService(pub(super) Context);
-
-impl AsRef<Context> for AdminService {
-    fn as_ref(&self) -> &Context {
-        &self.0
-    }
+pub(super) fn routes(context: &Context) -> Router {
+    Router::new()
+        .route("/tercet.v1.Admin/ReadEntries", method(context, read_entries))
+        .route("/tercet.v1.Admin/Upgrade", method(context, upgrade))
 }
 
-impl AdminService {
-    pub(super) fn routes(self) -> Router {
-        let service = Arc::new(self);
-        let read_entries = method(&service, |it, call| async move {
-            it.read_entries(call.request().await?).await.map(answers)
-        });
-        let upgrade = method(&service, |it, call| async move {
-            it.upgrade(call.request().await?).await.map(answer)
-        });
-        Router::new()
-            .route("/tercet.v1.Admin/ReadEntries", read_entries)
-            .route("/tercet.v1.Admin/Upgrade", upgrade)
+async fn read_entries(mut call: Call) -> Reply {
+    let request: v1::ReadEntriesRequest = call.request().await?;
+    let (deadline, node) = (call.deadline(), call.context.node);
+    if request.report_stored {
+        node.metrics().note_backup_stored();
+        return answers::<v1::ReadEntriesResponse>(stream::empty());
     }
+    answers(read(&node, request, deadline).await?.map(|page| page.map_err(status)))
+}
 
-    async fn read_entries(
-        &self,
-        request: Request<v1::ReadEntriesRequest>,
-    ) -> Result<BoxStream<v1::ReadEntriesResponse>, Status> {
-        let Context { node, intake, .. } = &self.0.of(request.extensions());
-        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
-        if request.get_ref().report_stored {
-            node.metrics().note_backup_stored();
-            return Ok(Box::pin(stream::empty()));
-        }
-        let pages = read(node, request.into_inner(), deadline).await.map_err(status)?;
-        Ok(Box::pin(pages.map(|page| page.map_err(status))))
-    }
-
-    async fn upgrade(
-        &self,
-        request: Request<v1::UpgradeRequest>,
-    ) -> Result<v1::UpgradeResponse, Status> {
-        let Context { node, intake, .. } = &self.0.of(request.extensions());
-        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
-        node.upgrade(deadline).await.map_err(status)
-    }
+async fn upgrade(mut call: Call) -> Reply {
+    let _: v1::UpgradeRequest = call.request().await?;
+    answer(call.context.node.upgrade(call.deadline()).await?)
 }
 
 struct Reader {
@@ -93,11 +62,8 @@ async fn read(
     let (handle, next) = (node.clone().in_this_generation(), request.from_index.max(1));
     let mut reader = Reader { node: handle, next, end: None, pause };
     let first = node.operate(format!("back up from entry {next}"), reader.page(deadline)).await?;
-    let rest = stream::unfold(Some(reader), |reader| async {
-        let mut reader = reader?;
-        let page = reader.next().await?;
-        let goes_on = page.is_ok();
-        Some((page, goes_on.then_some(reader)))
+    let rest = stream::try_unfold(reader, async |mut reader| {
+        Ok(reader.next().await.transpose()?.map(|page| (page, reader)))
     });
     Ok(stream::iter([Ok(first)]).chain(rest))
 }
@@ -132,8 +98,7 @@ impl Reader {
         self.end.take_if(|end| head.is_some() && *end < applied);
         let end = *self.end.get_or_insert(applied);
         if applied < end {
-            let why = "this node has lost its state during the read: go on at another";
-            return Err(ApiError::new(Reason::Quarantined, why));
+            return Err(lost_state());
         }
         let bytes = usize::try_from(entries.size().1).unwrap_or(usize::MAX);
         // The entries are read, and then joined.
@@ -163,7 +128,7 @@ async fn load(
         let frames: Vec<&[u8]> = entries.iter().map(|entry| &entry.frame[..]).collect();
         Ok((entries.last().map(|entry| entry.header.index), frames.concat()))
     });
-    let stopped = |_| crate::command::errors::stopping().with_outcome(Outcome::NotAppended);
+    let stopped = |_| stopping().with_outcome(Outcome::NotAppended);
     read.await.map_err(stopped)?.map_err(|error| {
         if let ReadError::Damaged { index } = error {
             // A node that stops repairs nothing.

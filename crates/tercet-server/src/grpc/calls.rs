@@ -8,24 +8,26 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{self, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::{Body, BodyDataStream};
-use axum::http::{Extensions, HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use axum::routing::{MethodRouter, post};
 use bytes::{Buf as _, BufMut as _, Bytes};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use hyper::body::Frame;
 use prost::Message;
 use tercet_client::ApiError;
-use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::{Code, Request, Status};
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
 
 use super::{BoxStream, status, timeout_of};
 use crate::budget::{Reservation, SMALL_BYTES};
+use crate::config::Limits;
+use crate::net::connection::{Connection, PeerWait};
 use crate::service::Context;
-use crate::service::intake::{Intake, too_large};
+use crate::service::intake::too_large;
 
 const HEADER_BYTES: usize = 5;
 /// Messages up to this length are decoded even if the configured limits are lower. A longer one ends its
@@ -35,91 +37,106 @@ const MESSAGE_BYTES_MIN: usize = 1 << 20;
 const FRAME_BYTES: usize = 32 << 10;
 
 /// Returns the most memory that a message takes when it is decoded, or refuses it.
-pub(super) type Weigh = fn(&Intake, &[u8]) -> Result<usize, ApiError>;
+pub(super) type Weigh = fn(&Limits, &[u8]) -> Result<usize, ApiError>;
 
 /// Weighs a message that has no lists.
 pub(super) const FLAT: Weigh = |_, message| Ok(message.len());
 
+/// The result of a handler.
+pub(super) type Reply = Result<Response, Failure>;
+
+/// The status with which a call fails. `?` makes it of an [`ApiError`], too.
+#[derive(Debug)]
+pub(super) struct Failure(Status);
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        Self(status)
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self(status(error))
+    }
+}
+
 /// Returns the route of a method.
-pub(super) fn method<S, F>(service: &Arc<S>, handle: fn(Arc<S>, Call) -> F) -> MethodRouter
+pub(super) fn method<F>(shared: &Context, handle: fn(Call) -> F) -> MethodRouter
 where
-    S: AsRef<Context> + Send + Sync + 'static,
-    F: Future<Output = Result<Response, Status>> + Send + 'static,
+    F: Future<Output = Reply> + Send + 'static,
 {
-    let service = Arc::clone(service);
+    let shared = Arc::new(shared.clone());
     post(move |request: axum::extract::Request| async move {
-        match Call::new((*service).as_ref(), request) {
-            Ok(call) => handle(service, call).await.unwrap_or_else(Status::into_http),
-            Err(refusal) => refusal.into_http(),
-        }
+        let reply = async { handle(Call::new(&shared, request)?).await };
+        reply.await.unwrap_or_else(|Failure(status)| status.into_http())
     })
 }
 
-/// A call whose requests are not read yet.
+/// A call, with its requests as far as they are not read yet.
 pub(super) struct Call {
-    metadata: MetadataMap,
-    extensions: Extensions,
-    input: Input,
+    pub(super) context: Context,
+    pub(super) metadata: HeaderMap,
+    pub(super) timeout: Option<Duration>,
+    body: BodyDataStream,
+    /// Set if the call takes many requests, and must itself mark when it waits for the client.
+    connection: Option<Arc<Connection>>,
+    /// The bytes that have arrived, and belong to no message yet.
+    piece: Bytes,
 }
 
 impl Call {
     fn new(shared: &Context, request: axum::extract::Request) -> Result<Self, Status> {
-        if request.headers().get("grpc-encoding").is_some_and(|name| name != "identity") {
+        let (head, body) = request.into_parts();
+        if head.headers.get("grpc-encoding").is_some_and(|name| name != "identity") {
             let mut refusal =
                 Status::unimplemented("compressed messages are not supported: switch that off");
             let accepted = MetadataValue::from_static("identity");
             refusal.metadata_mut().insert("grpc-accept-encoding", accepted);
             return Err(refusal);
         }
-        let request = Request::from_http(request);
-        let (context, timeout) = (shared.of(request.extensions()), timeout_of(&request)?);
-        let (metadata, extensions, body) = request.into_parts();
-        let input = Input { body: body.into_data_stream(), piece: Bytes::new(), context, timeout };
-        Ok(Self { metadata, extensions, input })
+        let (context, timeout) = (shared.of(&head.extensions), timeout_of(&head.headers)?);
+        let (metadata, body) = (head.headers, body.into_data_stream());
+        let connection = head.extensions.get().cloned();
+        Ok(Self { context, metadata, timeout, body, connection, piece: Bytes::new() })
+    }
+
+    /// Returns the deadline of a request that has just arrived.
+    pub(super) fn deadline(&self) -> Instant {
+        self.context.deadline(self.timeout)
     }
 
     /// Reads the only request, which has no records.
-    pub(super) async fn request<R: Message + Default>(self) -> Result<Request<R>, Status> {
-        Ok(self.reserved(FLAT).await?.map(|(request, _)| request))
+    pub(super) async fn request<R: Message + Default>(&mut self) -> Result<R, Status> {
+        Ok(self.reserved(FLAT).await?.0)
     }
 
     /// Reads the only request, and returns it with its memory.
     pub(super) async fn reserved<R: Message + Default>(
-        mut self,
+        &mut self,
         weigh: Weigh,
-    ) -> Result<Request<(R, Reservation)>, Status> {
-        let arrived = self.input.next().await?;
+    ) -> Result<(R, Reservation), Status> {
+        let arrived = self.next().await?;
         let arrived = arrived.ok_or_else(|| Status::internal("the call has no request"))?;
-        while self.input.has_more().await? {
-            self.input.piece.clear();
+        while self.has_more().await? {
+            self.piece.clear();
         }
-        let request = self.input.decode(arrived, weigh).await?;
-        Ok(Request::from_parts(self.metadata, self.extensions, request))
+        self.decode(arrived, weigh).await
     }
 
     /// Returns the requests with their memory, up to the first error.
     pub(super) fn requests<R: Message + Default + 'static>(
-        self,
+        mut self,
         weigh: Weigh,
-    ) -> Request<BoxStream<(R, Reservation)>> {
+    ) -> BoxStream<(R, Reservation)> {
+        self.metadata = HeaderMap::new();
         // Boxed, because the state is moved for each message.
-        let requests = stream::try_unfold(Box::new(self.input), move |mut input| async move {
-            let Some(arrived) = input.next().await? else { return Ok(None) };
-            Ok(Some((input.decode(arrived, weigh).await?, input)))
-        });
-        Request::from_parts(self.metadata, self.extensions, Box::pin(requests))
+        Box::pin(stream::try_unfold(Box::new(self), move |mut call| async move {
+            let Some(arrived) = call.next().await? else { return Ok(None) };
+            Ok(Some((call.decode(arrived, weigh).await?, call)))
+        }))
     }
-}
 
-struct Input {
-    body: BodyDataStream,
-    /// The bytes that have arrived, and belong to no message yet.
-    piece: Bytes,
-    context: Context,
-    timeout: Option<Duration>,
-}
-
-impl Input {
     /// Returns the next message without its header, or `None` at the end.
     async fn next(&mut self) -> Result<Option<(Bytes, Reservation)>, Status> {
         if !self.has_more().await? {
@@ -148,13 +165,15 @@ impl Input {
         (message, mut taken): (Bytes, Reservation),
         weigh: Weigh,
     ) -> Result<(R, Reservation), Status> {
-        let bytes = weigh(&self.context.intake, &message).map_err(status)?;
+        let bytes = weigh(&self.context.intake.limits, &message).map_err(status)?;
         taken.prepare(bytes, self.timeout).await.map_err(status)?;
         Ok((R::decode(message).map_err(|error| Status::internal(error.to_string()))?, taken))
     }
 
     async fn copy(&mut self, mut left: usize, to: &mut impl bytes::BufMut) -> Result<(), Status> {
         while left > 0 {
+            let _awaited =
+                self.connection.as_ref().filter(|_| self.piece.is_empty()).map(PeerWait::new);
             if !self.has_more().await? {
                 return Err(Status::internal("the call ends within a message"));
             }
@@ -183,16 +202,56 @@ impl Input {
 }
 
 /// Returns the response with one answer.
-pub(super) fn answer<A: Message + 'static>(answer: A) -> Response {
-    answers(Box::pin(stream::iter([Ok(answer)])))
+pub(super) fn answer<A: Message + 'static>(answer: A) -> Reply {
+    answers(stream::iter([Ok(answer)]))
 }
 
 /// Returns the response with these answers, up to the first error.
-pub(super) fn answers<A: Message + 'static>(answers: BoxStream<A>) -> Response {
-    let mut response = Response::new(Body::new(Output::Answers(answers)));
+pub(super) fn answers<A: Answer + 'static>(
+    answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
+) -> Reply {
+    let mut response = Response::new(Body::new(Output::Answers(Box::pin(answers))));
     let kind = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
-    response
+    Ok(response)
+}
+
+/// Returns the response with the pages of a read.
+pub(super) fn pages(
+    first: Option<Vec<u8>>,
+    rest: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,
+) -> Reply {
+    let all = stream::iter(first.map(|first| Ok(first.into()))).chain(rest);
+    answers(all.map(|page| page.map(Framed).map_err(status)))
+}
+
+/// A message of a response.
+pub(super) trait Answer {
+    /// Adds the message to a frame, or returns it as a frame of its own.
+    fn add_to(self, frame: &mut Vec<u8>) -> Option<Bytes>;
+}
+
+impl<A: Message> Answer for A {
+    fn add_to(self, frame: &mut Vec<u8>) -> Option<Bytes> {
+        encode(&self, frame);
+        None
+    }
+}
+
+/// The result of [`framed`]. Many responses can send it without a copy.
+struct Framed(Bytes);
+
+impl Answer for Framed {
+    fn add_to(self, _: &mut Vec<u8>) -> Option<Bytes> {
+        Some(self.0)
+    }
+}
+
+/// Returns a message with its header.
+pub(super) fn framed(message: &impl Message) -> Vec<u8> {
+    let mut frame = Vec::new();
+    encode(message, &mut frame);
+    frame
 }
 
 /// The part of a response that comes next.
@@ -202,7 +261,7 @@ enum Output<A> {
     End,
 }
 
-impl<A: Message> hyper::body::Body for Output<A> {
+impl<A: Answer> hyper::body::Body for Output<A> {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -216,7 +275,11 @@ impl<A: Message> hyper::body::Body for Output<A> {
             && let Poll::Ready(next) = answers.poll_next_unpin(task)
         {
             match next {
-                Some(Ok(answer)) => encode(&answer, &mut frame),
+                Some(Ok(answer)) => {
+                    if let Some(own) = answer.add_to(&mut frame) {
+                        return Poll::Ready(Some(Ok(Frame::data(own))));
+                    }
+                }
                 Some(Err(error)) => *self = Self::Trailers(error),
                 None => *self = Self::Trailers(Status::ok("")),
             }
@@ -257,19 +320,18 @@ mod tests {
     use tokio::sync::{mpsc, watch};
 
     use super::*;
-    use crate::Limits;
-    use crate::command::state::Progress;
-    use crate::service::handle::NodeHandle;
+    use crate::command::Progress;
+    use crate::service::NodeHandle;
 
     /// Returns the requests in a body that arrives in pieces of this size.
     #[tokio::main(flavor = "current_thread")]
     async fn requests_in(body: &[u8], size: usize) -> Vec<Result<Vec<u8>, ApiError>> {
         let (commands, progress) = (mpsc::unbounded_channel(), watch::channel(Progress::default()));
-        let intake = Arc::new(Intake::new(Limits::default()));
-        let context = Context::new(NodeHandle::of_stand_in(commands.0, progress.1), intake);
+        let context =
+            Context::new(NodeHandle::of_stand_in(commands.0, progress.1), Limits::default(), false);
         let pieces: Vec<_> = body.chunks(size).map(|it| Ok::<_, Infallible>(it.to_vec())).collect();
         let request = axum::extract::Request::new(Body::from_stream(stream::iter(pieces)));
-        let requests = Call::new(&context, request).unwrap().requests(FLAT).into_inner();
+        let requests = Call::new(&context, request).unwrap().requests(FLAT);
         requests.map(|it| it.map(|it| it.0).map_err(|error| from_status(&error))).collect().await
     }
 
@@ -282,6 +344,29 @@ mod tests {
             "a request of 16777216 bytes is larger than 8534144 bytes: send less, or raise limits.request"
         );
         assert!(matches!(requests_in(&[1, 0, 0, 0, 0], 5)[..], [Err(_)]));
+    }
+
+    #[tokio::test]
+    async fn a_client_may_be_idle_between_messages_but_not_within_one() {
+        let (commands, progress) = (mpsc::unbounded_channel(), watch::channel(Progress::default()));
+        let context =
+            Context::new(NodeHandle::of_stand_in(commands.0, progress.1), Limits::default(), false);
+        for (sent, stalls) in
+            [(&[0, 0, 0, 0, 0][..], false), (&[0, 0], true), (&[0, 0, 0, 0, 2, 8], true)]
+        {
+            let connection =
+                Connection::new(context.node.budget.clone(), context.node.budget.clone(), None);
+            // A connection that has never moved counts as stalled.
+            drop(PeerWait::new(&connection));
+            let pieces = stream::iter([Ok::<_, Infallible>(sent)]).chain(stream::pending());
+            let mut request = axum::extract::Request::new(Body::from_stream(pieces));
+            request.extensions_mut().insert(Arc::clone(&connection));
+            let mut requests = Call::new(&context, request).unwrap().requests::<Vec<u8>>(FLAT);
+            while futures_util::FutureExt::now_or_never(requests.next()).is_some() {}
+            let stalled = connection.stalled(Duration::ZERO);
+            let patience = Duration::from_millis(if stalls { 60_000 } else { 20 });
+            assert_eq!(tokio::time::timeout(patience, stalled).await.is_ok(), stalls, "{sent:?}");
+        }
     }
 
     proptest! {

@@ -1,26 +1,19 @@
 //! The gRPC service `tercet.v1.Cluster`, and the status of the standard health service.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tercet_client::{ApiError, Reason, v1};
 use tonic::{Request, Response, Status};
+use tonic_health::ServingStatus;
+use tonic_health::server::HealthReporter;
 
 use super::{BoxStream, status, timeout_of};
 use crate::net::watch::{client_behind, reports};
-use crate::service::Context;
 use crate::service::admin::{explained, member_request};
-use crate::service::handle::NodeHandle;
+use crate::service::{Context, NodeHandle};
 
 #[derive(Clone, Debug)]
-pub(crate) struct ClusterService {
-    context: Context,
-}
-
-impl ClusterService {
-    pub(crate) fn new(context: Context) -> Self {
-        Self { context }
-    }
-}
+pub(super) struct ClusterService(pub(super) Context);
 
 #[tonic::async_trait]
 impl v1::cluster_server::Cluster for ClusterService {
@@ -28,14 +21,14 @@ impl v1::cluster_server::Cluster for ClusterService {
         &self,
         _request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
-        self.context.node.status().await.map(Response::new).map_err(status)
+        self.0.node.status().await.map(Response::new).map_err(status)
     }
 
     async fn explain(
         &self,
         _request: Request<v1::ExplainRequest>,
     ) -> Result<Response<v1::ExplainResponse>, Status> {
-        explained(&self.context.node).await.map(Response::new).map_err(status)
+        explained(&self.0.node).await.map(Response::new).map_err(status)
     }
 
     type WatchStream = BoxStream<v1::WatchResponse>;
@@ -44,7 +37,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         &self,
         request: Request<v1::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let mut node = self.context.of(request.extensions()).node;
+        let mut node = self.0.of(request.extensions()).node;
         if let Some(client) = client_behind(request.metadata()).map_err(status)? {
             node = node.for_client(&client);
         }
@@ -58,17 +51,17 @@ impl v1::cluster_server::Cluster for ClusterService {
         &self,
         _request: Request<v1::MembersRequest>,
     ) -> Result<Response<v1::MembersResponse>, Status> {
-        Ok(Response::new(self.context.node.members().await.map_err(status)?))
+        Ok(Response::new(self.0.node.members().await.map_err(status)?))
     }
 
     async fn change_member(
         &self,
         request: Request<v1::ChangeMemberRequest>,
     ) -> Result<Response<v1::ChangeMemberResponse>, Status> {
-        let Context { node, intake, .. } = &self.context.of(request.extensions());
-        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
+        let context = self.0.of(request.extensions());
+        let deadline = context.deadline(timeout_of(request.metadata().as_ref())?);
         let wanted = member_request(request.into_inner()).map_err(status)?;
-        node.change_member(wanted, deadline).await.map_err(status)?;
+        context.node.change_member(wanted, deadline).await.map_err(status)?;
         Ok(Response::new(v1::ChangeMemberResponse {}))
     }
 
@@ -76,11 +69,11 @@ impl v1::cluster_server::Cluster for ClusterService {
         &self,
         request: Request<v1::RevokeRequest>,
     ) -> Result<Response<v1::RevokeResponse>, Status> {
-        let Context { node, intake, .. } = &self.context.of(request.extensions());
-        let deadline = intake.deadline(Instant::now(), timeout_of(&request)?);
+        let context = self.0.of(request.extensions());
+        let deadline = context.deadline(timeout_of(request.metadata().as_ref())?);
         let name = request.into_inner().name.parse();
         let name = name.map_err(|why: String| status(ApiError::new(Reason::Invalid, why)))?;
-        node.revoke(name, deadline).await.map_err(status)?;
+        context.node.revoke(name, deadline).await.map_err(status)?;
         Ok(Response::new(v1::RevokeResponse {}))
     }
 
@@ -88,7 +81,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         &self,
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Result<Response<v1::TransferLeadershipResponse>, Status> {
-        let node = self.context.of(request.extensions()).node;
+        let node = self.0.of(request.extensions()).node;
         let to = match request.into_inner().to {
             0 => None,
             slot => Some(u8::try_from(slot).map_err(|_| {
@@ -101,17 +94,10 @@ impl v1::cluster_server::Cluster for ClusterService {
 }
 
 /// Keeps the status in `grpc.health.v1.Health` up to date; it is that of `/readyz`.
-pub(crate) async fn report_health(
-    reporter: tonic_health::server::HealthReporter,
-    node: NodeHandle,
-) {
+pub(crate) async fn report_health(reporter: HealthReporter, node: NodeHandle) {
     let (mut changes, mut reported) = (node.condition.clone(), None);
     loop {
-        let status = if node.unready().is_none() {
-            tonic_health::ServingStatus::Serving
-        } else {
-            tonic_health::ServingStatus::NotServing
-        };
+        let status = node.unready().map_or(ServingStatus::Serving, |_| ServingStatus::NotServing);
         if reported.replace(status) != Some(status) {
             reporter.set_service_status("", status).await;
             reporter.set_service_status("tercet.v1.Log", status).await;

@@ -5,7 +5,7 @@ use prost::encoding::{self, DecodeContext, WireType};
 use prost::{DecodeError, Message};
 use tercet_client::{ApiError, v1};
 
-use crate::command::errors::invalid;
+use crate::command::invalid;
 
 /// Returns the key for field 2 of a submit. Text stays as it is, also with 16 bytes.
 fn key_of(field: Vec<u8>) -> Result<String, ApiError> {

@@ -9,10 +9,8 @@ use tonic::{Request, Response, Status};
 
 use super::status;
 use crate::command::Command;
-use crate::lab::{Action, LabAccess, TOKEN};
-use crate::service::Context;
-use crate::service::handle::NodeHandle;
-use crate::service::lab::{self, TIMEOUT};
+use crate::lab::{Action, LabAccess, TIMEOUT, TOKEN};
+use crate::service::{Context, NodeHandle};
 
 /// Adds the service if the node runs with `--lab`.
 pub(crate) fn add_service(routes: Routes, context: &Context) -> Routes {
@@ -57,7 +55,7 @@ impl v1::lab_server::Lab for LabService {
     ) -> Result<Response<v1::InterfereResponse>, Status> {
         let (node, asked) = self.check(request)?;
         let action = Action::of(asked).map_err(status)?;
-        lab::interfere(&node, action).await.map_err(status)?;
+        node.interfere(action).await.map_err(status)?;
         Ok(Response::new(v1::InterfereResponse {}))
     }
 }

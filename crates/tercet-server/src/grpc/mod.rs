@@ -12,34 +12,35 @@ mod cluster;
 mod compat;
 #[cfg(feature = "lab")]
 mod lab;
-pub(crate) mod log;
+mod log;
 mod pipeline;
 mod streams;
 
 use std::pin::Pin;
 use std::time::Duration;
 
+use axum::http::HeaderMap;
 use tercet_client::v1::cluster_server::ClusterServer;
 use tercet_client::{ApiError, from_status, to_status, v1};
 use tokio_stream::Stream;
-use tonic::{Request, Status};
-use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic::Status;
+use tonic::service::Routes;
 use tonic_reflection::server::Builder as Reflection;
 
-use crate::command::errors::invalid;
+use crate::command::invalid;
 use crate::service::Context;
 
-pub(crate) type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[allow(clippy::needless_pass_by_value, reason = "as map_err wants it")]
-pub(crate) fn status(error: ApiError) -> Status {
+fn status(error: ApiError) -> Status {
     to_status(&error)
 }
 
 /// Returns how long the node may take to answer: the client's timeout, less some time for the
 /// answer to reach the client. If the client gave up first, it would not learn the outcome.
-pub(crate) fn timeout_of<T>(request: &Request<T>) -> Result<Option<Duration>, Status> {
-    let Some(text) = request.metadata().get("grpc-timeout") else { return Ok(None) };
+fn timeout_of(metadata: &HeaderMap) -> Result<Option<Duration>, Status> {
+    let Some(text) = metadata.get("grpc-timeout") else { return Ok(None) };
     let given = text.to_str().ok().and_then(duration_of).ok_or_else(|| {
         status(invalid("the header grpc-timeout is a number with a unit, such as 500m"))
     })?;
@@ -82,23 +83,13 @@ const SERVICES: [&str; 5] = [
     "grpc.health.v1.Health",
 ];
 
-/// Returns the health service of gRPC, which reports whether this node can serve clients.
-pub(crate) fn health(context: &Context) -> HealthServer<impl Health + use<>> {
+/// Returns the routes for all clients, and those that operators need when something is wrong.
+pub(crate) fn routers(context: &Context) -> std::io::Result<[axum::Router; 2]> {
     let (reporter, health) = tonic_health::server::health_reporter();
     tokio::spawn(cluster::report_health(reporter, context.node.clone()));
-    health
-}
-
-fn cluster(context: &Context) -> ClusterServer<cluster::ClusterService> {
-    ClusterServer::new(cluster::ClusterService::new(context.clone()))
-        .max_decoding_message_size(64 << 10)
-}
-
-/// Returns the routes for all clients within the limit on connections.
-pub(crate) fn router(
-    context: &Context,
-    health: HealthServer<impl Health>,
-) -> Result<axum::Router, std::io::Error> {
+    let cluster = ClusterServer::new(cluster::ClusterService(context.clone()));
+    let for_operators =
+        Routes::new(cluster.max_decoding_message_size(64 << 10)).add_service(health);
     #[cfg(feature = "lab")]
     let lab = context.node.lab.as_ref().map(|_| "tercet.v1.Lab");
     #[cfg(not(feature = "lab"))]
@@ -114,23 +105,15 @@ pub(crate) fn router(
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
     let other = std::io::Error::other;
-    let routes = tonic::service::Routes::new(cluster(context));
+    let routes = for_operators.clone();
     #[cfg(feature = "lab")]
     let routes = lab::add_service(routes, context);
-    Ok(routes
-        .add_service(health)
+    let for_all = routes
         .add_service(reflection("v1").build_v1().map_err(other)?)
         .add_service(reflection("v1alpha").build_v1alpha().map_err(other)?)
         .into_axum_router()
-        .merge(log::LogService::new(context.clone()).routes())
-        .merge(streams::StreamsService(context.clone()).routes())
-        .merge(admin::AdminService(context.clone()).routes()))
-}
-
-/// Returns the routes for connections beyond the limit: only what operators need.
-pub(crate) fn router_for_operators(
-    context: &Context,
-    health: HealthServer<impl Health>,
-) -> axum::Router {
-    tonic::service::Routes::new(cluster(context)).add_service(health).into_axum_router()
+        .merge(log::routes(context))
+        .merge(streams::routes(context))
+        .merge(admin::routes(context));
+    Ok([for_all, for_operators.into_axum_router()])
 }

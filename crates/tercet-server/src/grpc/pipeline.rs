@@ -4,19 +4,20 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::http::HeaderMap;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
+use prost::Message;
 use tercet_client::{ApiError, Outcome, Reason, from_status, v1};
 use tercet_replica::{Numbered, RequestId};
 use tokio::sync::oneshot;
-use tonic::metadata::MetadataMap;
-use tonic::{Request, Status};
+use tonic::Status;
 
-use super::{BoxStream, status, timeout_of};
+use super::calls::{Call, Reply, Weigh, answers};
+use super::{BoxStream, status};
 use crate::budget::Reservation;
 use crate::net::headers;
-use crate::service::Context;
-use crate::service::handle::NodeHandle;
 use crate::service::intake::key;
+use crate::service::{Context, NodeHandle};
 
 /// How many requests of one stream are handled at the same time.
 pub(super) const STREAM_WINDOW: usize = 1024;
@@ -41,13 +42,13 @@ pub(crate) fn request_of(
 
 /// Gives a request without a name the key in its metadata.
 pub(crate) fn take_key(
-    metadata: &MetadataMap,
+    metadata: &HeaderMap,
     key: &mut String,
     is_in_session: bool,
 ) -> Result<(), ApiError> {
-    headers::absent(metadata.as_ref(), "Expect-Next")?;
+    headers::absent(metadata, "Expect-Next")?;
     if key.is_empty() && !is_in_session {
-        *key = headers::one(metadata.as_ref(), "Idempotency-Key")?.unwrap_or_default().into_owned();
+        *key = headers::one(metadata, "Idempotency-Key")?.unwrap_or_default().into_owned();
     }
     Ok(())
 }
@@ -55,20 +56,20 @@ pub(crate) fn take_key(
 /// Answers a stream of submits, each as soon as it is done. `answer` gets the request, the time of its
 /// arrival and its deadline.
 pub(crate) fn pipeline<
-    R: Send + 'static,
-    A: Send + 'static,
+    R: Message + Default + 'static,
+    A: Message + 'static,
     F: Future<Output = A> + Send + 'static,
 >(
-    shared: &Context,
-    request: Request<BoxStream<(R, Reservation)>>,
+    call: Call,
+    weigh: Weigh,
     timeout_ms: fn(&R) -> u32,
     answer: impl Fn(Arc<Context>, (R, Reservation), Instant, Instant) -> F + Copy + Send + 'static,
-) -> Result<BoxStream<A>, Status> {
-    let of_stream = timeout_of(&request)?;
+) -> Reply {
     for name in ["Idempotency-Key", "Expect-Next"] {
-        headers::absent(request.metadata().as_ref(), name).map_err(status)?;
+        headers::absent(&call.metadata, name)?;
     }
-    let context = Arc::new(shared.of(request.extensions()));
+    let (context, of_stream) = (Arc::new(call.context.clone()), call.timeout);
+    let (requests, end) = until_stop(&context.node, call.requests(weigh));
     let submit = move |request: Result<(R, Reservation), Status>| {
         let context = Arc::clone(&context);
         async move {
@@ -77,12 +78,11 @@ pub(crate) fn pipeline<
             let (begun, request) = (Instant::now(), request.map_err(ends)?);
             let own = Duration::from_millis(timeout_ms(&request.0).into());
             let timeout = Some(own).filter(|own| !own.is_zero()).or(of_stream);
-            let deadline = context.intake.deadline(begun, timeout);
+            let deadline = context.deadline(timeout);
             Ok(answer(context, request, begun, deadline).await)
         }
     };
-    let (requests, end) = until_stop(&shared.node, request.into_inner());
-    Ok(Box::pin(requests.map(submit).buffer_unordered(STREAM_WINDOW).chain(end)))
+    answers(requests.map(submit).buffer_unordered(STREAM_WINDOW).chain(end))
 }
 
 /// Takes requests until the node begins to stop. The second stream has the error that must follow

@@ -20,11 +20,11 @@ use super::format::as_utf8;
 use super::json;
 use super::params::{self, Params};
 use super::records::{Wait, proposal_of};
-use crate::command::errors::invalid;
+use crate::command::invalid;
 use crate::command::steps::{Append, name_of};
+use crate::net::Problem;
 use crate::net::body::{unsupported, whole_body};
 use crate::net::headers::{self, ContentType};
-use crate::net::problem::Problem;
 use crate::service::Context;
 use crate::service::operations::operations_of;
 use crate::service::warnings::warn;
@@ -326,7 +326,7 @@ pub(crate) async fn append(
     }
     headers::absent(&headers, "Expect-Next")?;
     let begun = Instant::now();
-    let mut proposal = proposal_of(&headers, context.intake.deadline(begun, params.timeout))?;
+    let mut proposal = proposal_of(&headers, context.deadline(params.timeout))?;
     proposal.wait_all = params.wait == Wait::All;
     proposal.operations = parse(&as_utf8(&body, charset.as_deref())?)?;
     drop(body);

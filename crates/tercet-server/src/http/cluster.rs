@@ -2,7 +2,7 @@
 //! types are the source of `openapi.json`.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::Json;
 use axum::http::{HeaderMap, header};
@@ -15,14 +15,12 @@ use tercet_client::{ApiError, Outcome, Reason, v1};
 
 use super::params::{self, NoBody, NoParams, Params};
 use super::stream_metrics::StreamMetrics;
-use crate::command::errors::{invalid, quoted};
+use crate::command::{invalid, quoted};
 use crate::history::is_kind;
 use crate::metrics::Metrics;
-use crate::net::problem::Problem;
-use crate::net::{headers, watch};
-use crate::service::Context;
+use crate::net::{Problem, headers, watch};
 use crate::service::admin::{explained, member_request};
-use crate::service::handle::NodeHandle;
+use crate::service::{Context, NodeHandle};
 
 /// Get the state of this node
 #[cfg_attr(test, utoipa::path(
@@ -131,7 +129,7 @@ pub(crate) async fn change_member(
         learner: params.learner,
         even_if_alive: params.alive,
     };
-    let deadline = context.intake.deadline(Instant::now(), params.timeout);
+    let deadline = context.deadline(params.timeout);
     context.node.change_member(member_request(wanted)?, deadline).await?;
     // The change is made, even if this node has ended over it.
     Ok(Json(context.node.members().await.map_err(|error| error.with_outcome(Outcome::Unknown))?))
@@ -165,7 +163,7 @@ pub(crate) async fn revoke(
     Params(RevokeParams { name }): Params<RevokeParams>,
     _: NoBody,
 ) -> Result<Json<Revoked>, Problem> {
-    let deadline = context.intake.deadline(Instant::now(), None);
+    let deadline = context.deadline(None);
     context.node.revoke(name.parse().map_err(invalid)?, deadline).await?;
     Ok(Json(Revoked { revoked: name }))
 }

@@ -19,13 +19,12 @@ use tercet_replica::report::Event;
 use super::events::{COMMENT, CONTENT_TYPE, SILENCE_MAX};
 use super::json;
 use super::params::NoParams;
-use crate::command::errors::invalid;
+use crate::command::invalid;
 use crate::history::{History, Place, Report};
-use crate::net::problem::Problem;
+use crate::net::Problem;
 use crate::net::response::streamed;
 use crate::net::watch::missed;
-use crate::service::Context;
-use crate::service::handle::NodeHandle;
+use crate::service::{Context, NodeHandle};
 
 /// Splits text into one record for each line. The end of the last line may be missing.
 pub(crate) fn lines(text: &Bytes, records_max: usize) -> Result<Vec<Bytes>, ApiError> {

@@ -6,18 +6,16 @@ use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::response::Response;
-use futures_util::future::BoxFuture;
+use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use tercet_client::{ApiError, Reason};
 use tercet_replica::{ReadError, Start, StreamRecord};
 
 use super::json::{self, Fields};
-use crate::command::errors::read_error;
-use crate::command::read::Page;
+use crate::command::{Page, read_error};
 use crate::net::problem::{problem, status_of};
 use crate::net::response::streamed;
-use crate::service::Context;
-use crate::service::cursor::Cursor;
+use crate::service::{Context, Cursor, Format, Mode, PAGE_RECORDS, SHARED_BYTES};
 
 /// The content type of the stream.
 pub(crate) const CONTENT_TYPE: &str = "text/event-stream";
@@ -27,6 +25,9 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(15);
 pub(crate) const COMMENT: &str = ":\n\n";
 /// How long the status of a new stream waits for a read barrier.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+const OF_VALUES: Format = Format { name: "value events", encode: |it| encode(&it, Fields::Values) };
+const OF_RECORDS: Format = Format { name: "record events", encode: |it| encode(&it, Fields::All) };
 
 /// Begins a stream at a cursor. Only an error that a reconnection
 /// would not cure is a status: a browser gives up on any other status than 200.
@@ -41,7 +42,8 @@ pub(crate) async fn follow(
     is_local: bool,
 ) -> Result<Response, ApiError> {
     let is_relative = matches!(cursor.start(), Start::Last(_) | Start::Since(_));
-    let mut follower = Follower { context, cursor, fields, is_local, is_relative, ended: None };
+    let cursor = cursor.with_pages(PAGE_RECORDS, SHARED_BYTES);
+    let mut follower = Follower { context, cursor, fields, is_local, is_relative, is_open: false };
     if let Err(error) = follower.context.node.check_reader()
         && error.reason == Reason::WrongCluster
     {
@@ -63,11 +65,11 @@ pub(crate) async fn follow(
         let mut follower = follower?;
         Some(match follower.next().await {
             Ok(events) => (events, Some(follower)),
-            Err(error) => (error_event(&error), None),
+            Err(error) => (error_event(&error).into(), None),
         })
     });
     // The comment lets a proxy pass the headers on.
-    let events = stream::iter([COMMENT.to_owned()]).chain(events);
+    let events = stream::iter([COMMENT.into()]).chain(events);
     Ok(streamed(CONTENT_TYPE, Body::from_stream(events.map(Ok::<_, Infallible>))))
 }
 
@@ -83,8 +85,7 @@ struct Follower {
     is_local: bool,
     /// Whether the client would begin elsewhere if it connected again, because it has no id yet.
     is_relative: bool,
-    /// Completes when the stream must end; `None` until the cursor is open.
-    ended: Option<BoxFuture<'static, ApiError>>,
+    is_open: bool,
 }
 
 impl Follower {
@@ -100,33 +101,35 @@ impl Follower {
     }
 
     async fn open(&mut self, deadline: Instant) -> Result<(), ApiError> {
-        self.cursor.open((!self.is_local).then_some(deadline)).await?;
-        let ended = self.context.freshness.end_of_stream(self.cursor.node(), self.is_local);
-        self.ended = Some(Box::pin(ended));
+        self.cursor.open(Mode::new(!self.is_local, deadline)).await?;
+        self.cursor.follow(&self.context, self.is_local);
+        self.is_open = true;
         Ok(())
     }
 
     /// Waits for the next records, and returns them as events.
-    async fn next(&mut self) -> Result<String, ApiError> {
-        if self.ended.is_none() {
-            self.open(self.context.intake.deadline(Instant::now(), None)).await?;
+    async fn next(&mut self) -> Result<Bytes, ApiError> {
+        if !self.is_open {
+            self.open(self.context.deadline(None)).await?;
         }
         if let (true, Start::Seq(seq)) =
             (std::mem::take(&mut self.is_relative), self.cursor.start())
         {
-            return Ok(format!("id: {}\n\n", seq - 1));
+            return Ok(format!("id: {}\n\n", seq - 1).into());
         }
-        tokio::select! {
-            biased;
-            error = self.ended.as_mut().expect("the cursor is open") => return Err(error),
-            () = self.cursor.wait() => {}
-            () = tokio::time::sleep(SILENCE_MAX) => return Ok(COMMENT.to_owned()),
-        }
-        let event = |record: &StreamRecord| {
-            format!("id: {}\ndata: {}\n\n", record.seq, json::record_to_json(record, self.fields))
+        let Ok(waited) = tokio::time::timeout(SILENCE_MAX, self.cursor.wait()).await else {
+            return Ok(COMMENT.into());
         };
-        let encode = |page: &Page| page.records.iter().map(event).collect::<String>();
-        let (_, events) = self.cursor.read_encoded(256, 256 << 10, encode).await?;
-        Ok(if events.is_empty() { COMMENT.to_owned() } else { events })
+        waited?;
+        let format = if self.fields == Fields::All { OF_RECORDS } else { OF_VALUES };
+        let events = self.cursor.read_shared(Mode::local(), format).await?.body;
+        Ok(if events.is_empty() { COMMENT.into() } else { events })
     }
+}
+
+fn encode(page: &Page, fields: Fields) -> Vec<u8> {
+    let event = |record: &StreamRecord| {
+        format!("id: {}\ndata: {}\n\n", record.seq, json::record_to_json(record, fields))
+    };
+    page.records.iter().map(event).collect::<String>().into_bytes()
 }

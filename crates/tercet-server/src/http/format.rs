@@ -8,10 +8,10 @@ use bytes::Bytes;
 use tercet_text::NotText;
 
 use super::{compat, json};
-use crate::command::errors::{invalid, quoted};
+use crate::command::{invalid, quoted};
+use crate::net::Problem;
 use crate::net::body::unsupported;
 use crate::net::headers::ContentType;
-use crate::net::problem::Problem;
 use crate::service::warnings::warn;
 
 /// The form in which a body has its records.

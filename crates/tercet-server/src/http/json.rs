@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use tercet_client::{ApiError, Reason};
 use tercet_replica::{Header, StreamRecord};
 
-use crate::command::read::Page;
+use crate::command::Page;
 
 /// The deepest document that an answer has in the field `json`. A page adds three levels, and jq and
 /// serde_json read 127.
@@ -234,7 +234,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::command::read::Range;
+    use crate::command::Range;
 
     fn record(seq: u64, value: Bytes) -> StreamRecord {
         StreamRecord { seq, time_ms: 9, value: Some(value), key: None, headers: Vec::new() }
@@ -319,7 +319,12 @@ mod tests {
         for depth in DEPTH_MAX..=127 {
             let document = r#"{"a":"#.repeat(depth) + "1" + &"}".repeat(depth);
             assert_eq!(check(document.as_bytes()), Ok(()));
-            let range = Range::of_default(1, 1, 1);
+            let range = Range {
+                source: Default::default(),
+                start: tercet_replica::Start::First,
+                limit: 1,
+                bytes_max: 1,
+            };
             let page = page_to_json(
                 &Page::of_stand_in(&range, 2, |_| document.clone().into()),
                 Fields::All,

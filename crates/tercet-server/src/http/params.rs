@@ -17,8 +17,8 @@ use tercet_replica::Name;
 use tercet_text::{interpret_time, parse_duration, parse_size, suspect_millis, suspect_size};
 
 use super::path::stream_in;
-use crate::command::errors::{invalid, quoted};
-use crate::net::problem::Problem;
+use crate::command::{invalid, quoted};
+use crate::net::Problem;
 use crate::service::warnings::warn;
 
 /// Extracts the parameters. `T` must deny unknown fields.

@@ -8,7 +8,7 @@ use tercet_client::ApiError;
 use tercet_replica::Name;
 
 use crate::command::steps::{name_of, stream_name};
-use crate::net::problem::Problem;
+use crate::net::Problem;
 
 /// The beginning of the paths that name a stream.
 pub(crate) const STREAMS: &str = "/v1/streams/";

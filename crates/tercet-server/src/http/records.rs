@@ -16,19 +16,15 @@ use super::events;
 use super::format::Format;
 use super::json::{self, Fields};
 use super::params::{self, NoBody, NoParams, OfStream, RecordParams};
-use crate::command::errors::{invalid, of_stream};
 use crate::command::forward::response_of;
-use crate::command::proposal::Proposal;
-use crate::command::read::{Page, Source};
 use crate::command::steps::millis;
+use crate::command::{Page, Progress, Proposal, Source, invalid, of_stream};
 use crate::net::body::whole_body;
-use crate::net::headers;
-use crate::net::problem::Problem;
-use crate::service::Context;
-use crate::service::cursor::Cursor;
+use crate::net::{Problem, headers};
 use crate::service::intake::key;
 use crate::service::operations::trim_of;
 use crate::service::warnings::warn;
+use crate::service::{Context, Cursor, Mode};
 
 /// How many records a read returns if the client gives no limit.
 const LIMIT_DEFAULT: u64 = 1000;
@@ -122,17 +118,16 @@ pub(crate) async fn submit(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<v1::SubmitResponse>, Problem> {
-    let Context { node, intake, .. } = &context;
     let (body, taken) = whole_body(&context, &headers, body, params.timeout).await?;
     let begun = Instant::now();
-    let format = Format::of(&headers, params.lines, intake.unpacks_json)?;
-    let values = format.records(body, intake.limits.request_records_max)?;
-    let mut proposal = proposal_of(&headers, intake.deadline(begun, params.timeout))?;
+    let format = Format::of(&headers, params.lines, context.intake.unpacks_json)?;
+    let values = format.records(body, context.intake.limits.request_records_max)?;
+    let mut proposal = proposal_of(&headers, context.deadline(params.timeout))?;
     proposal.wait_all = params.wait == Wait::All;
     let expect_next = headers::number(&headers, "Expect-Next")?;
     let Some((stream, StreamSubmitParams { record_key, stream_id })) = named else {
         (proposal.records, proposal.expect_next) = (values, expect_next);
-        return Ok(Json(response_of(&intake.submit_reserved(node, proposal, taken, begun).await?)));
+        return Ok(Json(response_of(&context.submit(proposal, taken, begun).await?)));
     };
     if values.is_empty() {
         return Err(of_stream(&stream, invalid("an append has one record at least")).into());
@@ -276,28 +271,23 @@ async fn page(
 ) -> Result<Response, ApiError> {
     let deadline = Instant::now() + params.wait.unwrap_or_default().min(WAIT_MAX);
     let is_local = params.consistency == Consistency::Local;
-    cursor.open((!is_local).then(|| context.intake.deadline(Instant::now(), None))).await?;
+    cursor.open(Mode::new(!is_local, context.deadline(None))).await?;
     if cursor.is_at_end() && Instant::now() < deadline {
-        tokio::select! {
-            () = cursor.wait() => {}
-            () = tokio::time::sleep_until(deadline.into()) => {}
-            error = context.freshness.end_of_stream(cursor.node(), is_local) => return Err(error),
-        }
+        cursor.watch(context, is_local);
+        tokio::time::timeout_at(deadline.into(), cursor.wait()).await.unwrap_or(Ok(()))?;
     }
-    let encode = |page: &Page| {
-        if let Some(fields) = fields {
-            return json::page_to_json(page, fields).into_bytes();
+    let encode = |page: Page| {
+        let mut body = fields.map_or(Vec::new(), |it| json::page_to_json(&page, it).into_bytes());
+        for record in page.records.iter().filter(|_| fields.is_none()) {
+            tercet_replica::escape_line(record.value.as_deref().unwrap_or_default(), &mut body);
+            body.push(b'\n');
         }
-        let mut text = Vec::new();
-        for record in &page.records {
-            tercet_replica::escape_line(record.value.as_deref().unwrap_or_default(), &mut text);
-            text.push(b'\n');
-        }
-        text
+        let bytes = body.len();
+        (body, bytes)
     };
-    let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
-    let (page, body) = cursor.read_encoded(limit, READ_BYTES, encode).await?;
-    cursor.check_start(&page)?;
+    let mut cursor = cursor.with_pages(params.limit.unwrap_or(LIMIT_DEFAULT), READ_BYTES);
+    let body = cursor.read_as(Mode::local(), encode).await?.body;
+    cursor.check_start()?;
     let kind = if fields.is_some() { "application/json" } else { "text/plain; charset=utf-8" };
     Ok(([(header::CONTENT_TYPE, kind)], body).into_response())
 }
@@ -370,7 +360,7 @@ pub(crate) async fn trim(
         }
     };
     let begun = Instant::now();
-    let deadline = context.intake.deadline(begun, params.timeout);
+    let deadline = context.deadline(params.timeout);
     let Some((stream, StreamTrimParams { stream_id })) = named else {
         return Ok(Json(Trimmed { first_seq: context.node.trim(trim_of(to), deadline).await? }));
     };
@@ -385,11 +375,7 @@ pub(crate) async fn trim(
     responses((status = 200, description = "A linearizable answer.", body = v1::TailResponse)),
 ))]
 pub(crate) async fn tail(context: Context, _: NoParams) -> Result<Json<v1::TailResponse>, Problem> {
-    context.node.read_barrier(context.intake.deadline(Instant::now(), None)).await?;
-    let progress = *context.node.progress().borrow();
-    Ok(Json(v1::TailResponse {
-        first_seq: progress.first_seq,
-        next_seq: progress.next_seq,
-        term: progress.term,
-    }))
+    context.node.read_barrier(context.deadline(None)).await?;
+    let Progress { first_seq, next_seq, term, .. } = *context.node.progress.borrow();
+    Ok(Json(v1::TailResponse { first_seq, next_seq, term }))
 }

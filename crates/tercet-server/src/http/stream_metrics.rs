@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use tercet_client::ApiError;
 use tercet_replica::{Name, StreamInfo};
 
-use crate::command::read::Query;
-use crate::service::handle::NodeHandle;
+use crate::command::Query;
+use crate::service::NodeHandle;
 
 /// The most streams that have series of their own, and the most consumers.
 const SERIES_MAX: usize = 1000;

@@ -13,10 +13,9 @@ use tercet_replica::Name;
 use super::params::{self, NoBody, Params};
 use super::path::{ConsumerName, StreamName};
 use super::records::{Consistency, proposal_of};
-use crate::command::errors::invalid;
+use crate::command::invalid;
 use crate::command::steps::Step;
-use crate::net::headers;
-use crate::net::problem::Problem;
+use crate::net::{Problem, headers};
 use crate::service::Context;
 
 #[derive(Deserialize)]
@@ -60,7 +59,7 @@ pub(crate) async fn list(
         limit: u32::try_from(params.limit.unwrap_or(0)).unwrap_or(u32::MAX),
         consistency: consistency.into(),
     };
-    Ok(Json(context.streams(request, context.intake.deadline(Instant::now(), None)).await?))
+    Ok(Json(context.streams(request, context.deadline(None)).await?))
 }
 
 #[derive(Deserialize)]
@@ -84,7 +83,7 @@ pub(crate) async fn describe(
     Params(params): Params<GetParams>,
     _: NoBody,
 ) -> Result<Json<v1::StreamInfo>, Problem> {
-    let deadline = context.intake.deadline(Instant::now(), None);
+    let deadline = context.deadline(None);
     Ok(Json(context.stream(name, params.consistency == Consistency::Linearizable, deadline).await?))
 }
 
@@ -144,7 +143,7 @@ async fn carry_out(
 ) -> Result<Json<Changed>, Problem> {
     headers::absent(headers, "Expect-Next")?;
     let begun = Instant::now();
-    let mut proposal = proposal_of(headers, context.intake.deadline(begun, timeout))?;
+    let mut proposal = proposal_of(headers, context.deadline(timeout))?;
     proposal.operations.push(step.into_operation()?);
     Ok(Json(Changed { stream_id: context.change(proposal, begun).await? }))
 }

@@ -11,8 +11,7 @@ use super::cluster::{MemberParams, wanted};
 use super::format::Format;
 use super::params;
 use super::records::{ReadParams, SubmitParams, TrimParams};
-use crate::net::headers;
-use crate::net::problem::Problem;
+use crate::net::{Problem, headers};
 
 fn with(lines: &[(&'static str, &[u8])]) -> HeaderMap {
     let header = |(name, value): &(&'static str, &[u8])| {

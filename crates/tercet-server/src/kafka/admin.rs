@@ -8,8 +8,7 @@ use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, StreamInfo, TrimTo
 
 use super::errors::refusal_of;
 use super::{Client, distinct, no_such_partition, partitions, settings, with_values};
-use crate::command::proposal::Proposal;
-use crate::command::read::Query;
+use crate::command::{Proposal, Query};
 use crate::security::Right;
 
 /// The most resources whose settings one request asks for.

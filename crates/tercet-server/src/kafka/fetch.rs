@@ -3,18 +3,21 @@
 //! A consumer that hears `OFFSET_OUT_OF_RANGE` jumps to the end, and skips records. So that answer, and each
 //! offset that it could jump to, comes after a read barrier: even a leader acknowledges before it applies.
 
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures_util::future::select_all;
 use tercet_kafka::data::{Fetch, Fetched, Found, Seek};
-use tercet_kafka::{Code, Refusal, Topics};
+use tercet_kafka::{Code, Refusal, Topics, encode_batch};
 use tercet_replica::{Name, Start};
 
 use super::errors::refusal_of;
 use super::{Client, no_such_partition, partitions, with_values};
 use crate::budget::{self, Reservation};
-use crate::command::read::{Bounds, Range, Source};
+use crate::command::{Bounds, Source};
 use crate::security::Right;
+use crate::service::{Cursor, Encoded, Format, Mode, Subscription};
 
 /// The longest wait for records.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -23,7 +26,16 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// The most bytes of records in a response, approximately.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The most records in a response. Empty ones take memory, too.
-const RECORDS_MAX: usize = 1 << 16;
+const RECORDS_MAX: u64 = 1 << 16;
+
+const BATCH: Format = Format {
+    name: "Kafka",
+    encode: |page| {
+        let mut batch = Vec::new();
+        encode_batch(&mut batch, &page.records);
+        batch
+    },
+};
 
 /// A partition of a request: its stream, its first offset, and the size of its records.
 type Wanted = Result<(Name, (i64, usize)), Refusal>;
@@ -32,25 +44,29 @@ type Located = Result<(Bounds, u64), Refusal>;
 
 /// The room that is left in a response.
 struct Room {
-    bytes: usize,
-    records: usize,
+    bytes: u64,
+    records: u64,
     taken: Vec<Reservation>,
     /// Whether the budget had no room for a partition. The later ones are then left out, too.
     lacks_memory: bool,
 }
 
 impl Client {
-    pub(super) async fn fetch(&self, request: Fetch) -> Topics<Result<Fetched, Refusal>> {
+    pub(super) async fn fetch(
+        &self,
+        request: Fetch,
+    ) -> Topics<Result<Fetched<Vec<Bytes>>, Refusal>> {
         let until = Instant::now() + request.wait.min(WAIT_MAX);
         let wanted = self.streams(Right::Read, request.from);
         let located = self.await_records(&wanted, until).await;
-        let bytes = request.bytes_max.clamp(1, RESPONSE_BYTES_MAX);
+        let bytes = request.bytes_max.clamp(1, RESPONSE_BYTES_MAX) as u64;
         let mut room = Room { bytes, records: RECORDS_MAX, taken: Vec::new(), lacks_memory: false };
-        let mut results = Vec::new();
-        for (wanted, located) in partitions(&wanted).zip(located) {
+        let (mut results, subscriptions) = (Vec::new(), self.subscribe(&wanted, &located));
+        for ((wanted, located), subscription) in partitions(&wanted).zip(located).zip(subscriptions)
+        {
             results.push(match (wanted, located) {
                 (Ok((name, (_, bytes_max))), Ok(located)) => {
-                    self.read(name, located, *bytes_max, &mut room).await
+                    self.read(name, located, subscription, *bytes_max, &mut room).await
                 }
                 (Err(refusal), _) => Err(refusal.clone()),
                 (_, Err(refusal)) => Err(refusal),
@@ -111,44 +127,57 @@ impl Client {
         Ok(partitions(wanted).map(locate).collect())
     }
 
+    /// Makes the client a follower of these partitions, until its next request for records.
+    fn subscribe(
+        &self,
+        wanted: &Topics<Wanted>,
+        located: &[Located],
+    ) -> Vec<Option<Arc<Subscription>>> {
+        let generation = self.node().present_generation();
+        let subscribe = |(wanted, located): (&Wanted, &Located)| {
+            let (name, id) = (wanted.as_ref().ok()?.0.clone(), located.as_ref().ok()?.0.stream_id);
+            self.context.fanout.subscribe(&Source { name, id: Some(id) }, generation)
+        };
+        let all: Vec<_> = partitions(wanted).zip(located).map(subscribe).collect();
+        self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&all);
+        all
+    }
+
     /// Reads a partition. While the response has room, that is one record at least.
     async fn read(
         &self,
         name: &Name,
-        (bounds, seq): (Bounds, u64),
+        (bounds, mut seq): (Bounds, u64),
+        subscription: Option<Arc<Subscription>>,
         bytes_max: usize,
         room: &mut Room,
-    ) -> Result<Fetched, Refusal> {
-        let (first_offset, end_offset) = (bounds.seqs.start - 1, bounds.seqs.end - 1);
-        let nothing = Fetched { first_offset, end_offset, records: Vec::new() };
-        if seq == bounds.seqs.end || room.bytes == 0 || room.records == 0 || room.lacks_memory {
-            return Ok(nothing);
-        }
-        let range = Range {
-            source: Source { name: name.clone(), id: Some(bounds.stream_id) },
-            start: Start::Seq(seq),
-            limit: room.records as u64,
-            bytes_max: bytes_max.clamp(1, room.bytes) as u64,
-        };
-        // Only the first page waits for memory: the others would hold it meanwhile.
-        let node = if room.taken.is_empty() { self.node() } else { &self.node().ahead() };
-        let page = match node.read_page(range, false, 0, Instant::now() + READ_TIMEOUT).await {
-            Ok(page) => page,
-            Err(error) if error == budget::no_room() => {
-                room.lacks_memory = true;
-                return Ok(nothing);
+    ) -> Result<Fetched<Vec<Bytes>>, Refusal> {
+        let (end, mut bytes) = (bounds.seqs.end, (bytes_max.max(1) as u64).min(room.bytes));
+        let (first_offset, end_offset) = (bounds.seqs.start - 1, end - 1);
+        let mut fetched = Fetched { first_offset, end_offset, records: Vec::new() };
+        let source = Source { name: name.clone(), id: Some(bounds.stream_id) };
+        let mut cursor = Cursor::new(self.node().clone(), source, Start::Seq(seq))
+            .with_subscription(subscription, bounds);
+        let mut mode = Mode { deadline: Instant::now() + READ_TIMEOUT, ..Mode::local() };
+        // Shared pages may be short. With only one of them in a response, a slow consumer would fall behind.
+        while seq < end && bytes > 0 && room.records > 0 && !room.lacks_memory {
+            // Only the first page waits for memory: the others would hold it meanwhile.
+            mode.is_ahead = !room.taken.is_empty();
+            cursor = cursor.with_pages(room.records, bytes);
+            match cursor.read_shared(mode, BATCH).await {
+                Ok(Encoded { body, page, size, is_shared }) => {
+                    room.records -= size.0;
+                    room.bytes = room.bytes.saturating_sub(size.1);
+                    room.taken.extend(page.taken);
+                    bytes = if is_shared { bytes.saturating_sub(size.1) } else { 0 };
+                    (seq, fetched.end_offset) = (page.resume_seq, end.max(page.next_seq) - 1);
+                    fetched.records.push(body);
+                }
+                Err(error) if error == budget::no_room() => room.lacks_memory = true,
+                Err(error) => return Err(refusal_of(error)),
             }
-            Err(error) => return Err(refusal_of(error)),
-        };
-        room.bytes =
-            room.bytes.saturating_sub(page.records.iter().map(|record| record.bytes()).sum());
-        room.records -= page.records.len();
-        room.taken.extend(page.taken);
-        Ok(Fetched {
-            first_offset: page.first_seq - 1,
-            end_offset: page.next_seq - 1,
-            records: page.records,
-        })
+        }
+        Ok(fetched)
     }
 
     pub(super) async fn list_offsets(&self, seeks: Topics<Seek>) -> Topics<Result<Found, Refusal>> {
@@ -170,9 +199,9 @@ impl Client {
             Seek::Since(time_ms) => (Start::Since(time_ms), 1),
             Seek::Unknown => return Err(Code::UnsupportedVersion.because("no such place is known")),
         };
-        let range =
-            Range { source: Source { name: name.clone(), id: None }, start, limit, bytes_max: 1 };
-        let page = self.node().read_local(range).await.map_err(refusal_of)?;
+        let cursor =
+            Cursor::new(self.node().clone(), Source { name: name.clone(), id: None }, start);
+        let page = cursor.with_pages(limit, 1).read(Mode::local()).await.map_err(refusal_of)?;
         Ok(match page.records.first() {
             Some(record) => Found { offset: Some(record.seq - 1), time_ms: Some(record.time_ms) },
             None => Found { offset: (limit == 0).then(|| page.resume_seq - 1), time_ms: None },

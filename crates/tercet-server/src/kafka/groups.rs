@@ -14,11 +14,10 @@ use tokio::sync::oneshot;
 
 use super::{Client, Port, distinct, topic_name};
 use crate::budget::{Budget, Reservation};
-use crate::command::read::Query;
+use crate::command::Query;
 use crate::command::steps::name_of;
 use crate::security::{Right, Scope};
-use crate::service::handle::NodeHandle;
-use crate::service::rights;
+use crate::service::{NodeHandle, rights};
 
 /// The memory for the members of all groups, in bytes. They keep it for long, so it is no part of the budget
 /// for requests.

@@ -12,10 +12,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 
 use super::{BARRIER_TIMEOUT, Port};
-use crate::command::read::Query;
-use crate::command::state::Progress;
-use crate::service::Context;
-use crate::service::handle::NodeHandle;
+use crate::command::{Progress, Query};
+use crate::service::{Context, NodeHandle};
 
 /// The interval at which the node's state is checked, and at which a port is tried again.
 const CHECK_EVERY: Duration = Duration::from_millis(250);

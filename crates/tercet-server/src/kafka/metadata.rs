@@ -14,9 +14,7 @@ use tercet_replica::{Action, Name, Operation, Retention, StreamInfo};
 
 use super::errors::refusal_of;
 use super::{Client, Reply, distinct, topic_name};
-use crate::command::proposal::Proposal;
-use crate::command::read::Query;
-use crate::command::{Command, Topology};
+use crate::command::{Command, Proposal, Query, Topology};
 use crate::security::{Right, Scope};
 
 /// The number of partitions of each topic.
@@ -131,7 +129,7 @@ impl Client {
             operations: vec![Operation::new(name, create)],
             ..Proposal::empty(deadline)
         };
-        match self.context.intake.submit(self.node(), proposal, Instant::now()).await {
+        match self.context.submit(proposal, self.node().budget.nothing(), Instant::now()).await {
             Ok(_) => Ok(1),
             // Another client was faster.
             Err(error) if error.reason == Reason::Exists => Err(Code::LeaderNotAvailable),

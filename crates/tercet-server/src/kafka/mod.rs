@@ -21,7 +21,7 @@ mod settings;
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
@@ -32,11 +32,10 @@ use tokio::sync::watch;
 use self::errors::refusal_of;
 use self::gaps::Gaps;
 use self::groups::Groups;
-use crate::command::read::Query;
+use crate::command::Query;
 use crate::command::steps::name_of;
 use crate::security::{Principal, Right};
-use crate::service::handle::NodeHandle;
-use crate::service::{Context, rights};
+use crate::service::{Context, NodeHandle, Subscription, rights};
 
 pub(crate) use self::listener::Listener;
 pub(crate) use self::serve::serve;
@@ -80,6 +79,8 @@ struct Client {
     from: IpAddr,
     /// A client that waits for a topic asks again and again, and is logged once.
     lacks_topic: Once,
+    /// The partitions of the last `Fetch`.
+    subscriptions: Mutex<Vec<Option<Arc<Subscription>>>>,
 }
 
 /// The result of a request.
@@ -123,7 +124,7 @@ impl Client {
                 Response::InitProducerId(Err(self.logged(Refusal::of_transactions())))
             }
             Request::InitProducerId { .. } => return self.register_producer().await,
-            Request::Fetch(request) => Response::Fetch(self.fetch(request).await),
+            Request::Fetch(request) => Response::FetchEncoded(self.fetch(request).await),
             Request::ListOffsets(seeks) => Response::ListOffsets(self.list_offsets(seeks).await),
             Request::JoinGroup(request) => self.join(&header.client_id, request).await,
             Request::SyncGroup(of, assignments) => self.sync(&of, assignments).await,
@@ -188,7 +189,7 @@ impl Client {
     }
 
     fn deadline(&self) -> Instant {
-        self.context.intake.deadline(Instant::now(), None)
+        self.context.deadline(None)
     }
 
     /// Logs a refusal that a person must act on. Most responses have no room for its message.

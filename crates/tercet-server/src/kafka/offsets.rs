@@ -14,8 +14,7 @@ use tercet_replica::{
 
 use super::errors::{group_code, refusal_of};
 use super::{Client, distinct, map_partitions, partitions};
-use crate::command::proposal::Proposal;
-use crate::command::read::Query;
+use crate::command::{Proposal, Query};
 use crate::security::Right;
 
 fn committed_in(stream: &StreamInfo, group: &Name) -> Option<Committed> {

@@ -17,9 +17,7 @@ use super::errors::{group_code, refusal_of};
 use super::gaps::Attempt;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
-use crate::command::Command;
-use crate::command::errors::stopping;
-use crate::command::proposal::{KafkaCommand, Memory, Proposal};
+use crate::command::{Command, KafkaCommand, Memory, Proposal, stopping};
 use crate::security::{Right, Scope};
 use crate::service::rights;
 
@@ -106,7 +104,7 @@ impl Pipeline {
             (attempt_of(&proposal, term), client.submit_fenced(proposal, &self.fence, &memory))
         };
         let answers: Vec<_> = proposals.into_iter().map(|proposal| proposal.map(submit)).collect();
-        let deadline = client.context.intake.deadline(begun, Some(timeout.max(TIMEOUT_MIN)));
+        let deadline = client.context.deadline(Some(timeout.max(TIMEOUT_MIN)));
         let (fence, unanswered, mut is_last) =
             (self.fence.clone(), Arc::clone(&self.unanswered), self.is_broken);
         let (topics, client) = (map_partitions(batches, |_, _, _| ()), Arc::clone(client));
@@ -138,11 +136,10 @@ impl Pipeline {
         taken: &mut Reservation,
         decoded: &mut usize,
     ) -> Result<Proposal, Refusal> {
-        let intake = &client.context.intake;
-        let limits = intake.limits;
+        let of_node = client.context.intake.limits;
         let limits = BatchLimits {
-            bytes_max: limits.request_bytes_max,
-            records_max: limits.request_records_max,
+            bytes_max: of_node.request_bytes_max,
+            records_max: of_node.request_records_max,
         };
         self.is_broken |= *decoded > DECODED_FACTOR * limits.bytes_max;
         if self.is_broken {
@@ -177,10 +174,7 @@ impl Pipeline {
         }
         let append = Action::Append { records: batch.records, expect_next: None };
         let operations = vec![Operation::new(stream.clone(), append)];
-        intake
-            .limits
-            .check_operations(&operations)
-            .map_err(|error| client.logged(refusal_of(error)))?;
+        of_node.check_operations(&operations).map_err(|error| client.logged(refusal_of(error)))?;
         let request =
             RequestId::Unlisted(batch.sequence.map_or(Unlisted::Unnamed, Unlisted::Batch));
         Ok(Proposal { operations, request: Some(request), ..Proposal::empty(client.deadline()) })

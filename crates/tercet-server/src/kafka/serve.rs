@@ -90,7 +90,14 @@ fn admit(port: &Arc<Port>, arrival: &Arrival) -> Result<Arc<Client>, ApiError> {
     let principal = Arc::new(principal);
     let context = port.context.for_principal(Arc::clone(&principal));
     let (port, from) = (Arc::clone(port), arrival.from);
-    Ok(Arc::new(Client { port, context, principal, from, lacks_topic: Once::new() }))
+    Ok(Arc::new(Client {
+        port,
+        context,
+        principal,
+        from,
+        lacks_topic: Once::new(),
+        subscriptions: Default::default(),
+    }))
 }
 
 /// Answers the requests that need no proof, and returns the first that does.

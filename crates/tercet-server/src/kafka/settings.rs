@@ -8,7 +8,7 @@ use tercet_kafka::{Code, Refusal};
 use tercet_raft::quorum;
 use tercet_replica::Retention;
 
-use crate::command::errors::quoted;
+use crate::command::quoted;
 use crate::command::steps::{check_size_limit, millis};
 use crate::config::Limits;
 

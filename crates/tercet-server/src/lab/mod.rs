@@ -10,6 +10,7 @@ mod outages;
 mod values;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tercet_raft::{Profile, Rules};
 use tercet_replica::gate::GateChange;
@@ -74,3 +75,6 @@ impl LabAccess {
 
 /// The name of the gRPC metadata, and of the HTTP header, that carries the token.
 pub(crate) const TOKEN: &str = "lab-token";
+
+/// How long the driver may take for a call of the lab. It may be blocked by a sync delay.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);

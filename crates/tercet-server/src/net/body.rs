@@ -11,11 +11,10 @@ use futures_util::StreamExt as _;
 use hyper::body::Body as _;
 use tercet_client::ApiError;
 
+use super::Problem;
 use super::headers::codings;
-use super::problem::Problem;
 use crate::budget::{Reservation, SMALL_BYTES, within};
-use crate::command::errors::{invalid, quoted};
-use crate::command::limits::memory_of_operations;
+use crate::command::{invalid, memory_of_operations, quoted};
 use crate::service::Context;
 use crate::service::intake::too_large;
 use crate::service::operations::ITEMS_MAX;

@@ -168,17 +168,11 @@ impl Connection {
             None => path.starts_with("/tercet.") && path.ends_with("Stream"),
         };
         let is_counted = OF_LIBRARY.iter().any(|prefix| path.starts_with(prefix));
-        let messages = takes_many.then(Messages::default);
-        let (connection, bytes, taken) = (Arc::clone(self), 0, None);
-        request.map(|body| RequestBody {
-            body,
-            connection,
-            is_counted,
-            bytes,
-            taken,
-            awaited: None,
-            messages,
-        })
+        if takes_many {
+            request.extensions_mut().insert(Arc::clone(self));
+        }
+        let (connection, taken, awaited) = (Arc::clone(self), None, None);
+        request.map(|body| RequestBody { body, connection, is_counted, takes_many, taken, awaited })
     }
 
     /// Wraps the body of an answer, so that its bytes are counted.
@@ -214,29 +208,25 @@ impl Drop for PeerWait {
 pub(crate) struct RequestBody {
     body: Incoming,
     connection: Arc<Connection>,
-    /// Whether `bytes` are counted in the budget here; see [`OF_LIBRARY`].
+    /// Whether its bytes are counted in the budget here; see [`OF_LIBRARY`].
     is_counted: bool,
-    /// How many bytes of the request have arrived, or in a stream those of an incomplete message.
-    bytes: usize,
+    /// Whether the body is a stream of messages. Its client may be idle between two, so the handler marks the
+    /// waits: it finds the connection among the extensions.
+    takes_many: bool,
     /// `None` before the first bytes: only then is it known whose they are.
     taken: Option<Reservation>,
     /// Set while this node waits for the client to send more.
     awaited: Option<PeerWait>,
-    /// Finds the ends of messages if the body is a stream of them.
-    messages: Option<Messages>,
 }
 
 impl RequestBody {
     fn count(&mut self, data: &[u8]) -> Result<(), ApiError> {
         self.connection.note_move();
-        self.bytes = match &mut self.messages {
-            None => self.bytes + data.len(),
-            Some(messages) => messages.unfinished_after(data),
-        };
         if !self.is_counted {
             return Ok(());
         }
-        self.taken.get_or_insert_with(|| self.connection.budget().nothing()).resize(self.bytes)
+        let taken = self.taken.get_or_insert_with(|| self.connection.budget().nothing());
+        taken.resize(taken.bytes() + data.len())
     }
 }
 
@@ -249,8 +239,7 @@ impl HttpBody for RequestBody {
         task: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(task)? else {
-            // A client may be idle between two messages.
-            if self.awaited.is_none() && (self.messages.is_none() || self.bytes > 0) {
+            if self.awaited.is_none() && !self.takes_many {
                 self.awaited = Some(PeerWait::new(&self.connection));
             }
             return Poll::Pending;
@@ -269,40 +258,6 @@ impl HttpBody for RequestBody {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-/// The position in a gRPC stream of messages. Each message has a header of a flag and its length.
-#[derive(Debug, Default)]
-struct Messages {
-    head: [u8; 5],
-    /// How many bytes of the current message have arrived, including its header.
-    there: usize,
-}
-
-impl Messages {
-    /// Takes the next bytes. Returns how many bytes of an incomplete message have arrived.
-    fn unfinished_after(&mut self, mut data: &[u8]) -> usize {
-        while !data.is_empty() {
-            let head_left = self.head.len().saturating_sub(self.there);
-            let left = if head_left > 0 { head_left } else { self.length() - self.there };
-            let (now, rest) = data.split_at(left.min(data.len()));
-            if head_left > 0 {
-                self.head[self.there..][..now.len()].copy_from_slice(now);
-            }
-            self.there += now.len();
-            if self.there >= self.head.len() && self.there == self.length() {
-                self.there = 0;
-            }
-            data = rest;
-        }
-        self.there
-    }
-
-    /// Returns the length of the current message with its header, which must be complete.
-    fn length(&self) -> usize {
-        let [_, length @ ..] = self.head;
-        self.head.len() + u32::from_be_bytes(length) as usize
     }
 }
 
@@ -379,22 +334,6 @@ impl HttpBody for ResponseBody {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_end_of_each_message_is_found() {
-        let message = |length: u8| [vec![0, 0, 0, 0, length], vec![7; length.into()]].concat();
-        let all = [message(3), message(0), message(200), message(1)].concat();
-        for size in 1..all.len() {
-            let mut messages = Messages::default();
-            let mut at = 0;
-            for piece in all.chunks(size) {
-                at += piece.len();
-                let ends = [0, 8, 13, 218, 224];
-                let last = ends.into_iter().rfind(|end| *end <= at).expect("0 is one");
-                assert_eq!(messages.unfinished_after(piece), at - last, "{at}, by {size}");
-            }
-        }
-    }
 
     #[test]
     fn a_stranger_that_reads_no_answers_is_closed_and_takes_nothing_from_clients() {

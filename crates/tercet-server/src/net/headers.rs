@@ -9,7 +9,7 @@ use mediatype::names::{_STAR, CHARSET, Q};
 use mediatype::{MediaType, MediaTypeList, ReadParams as _};
 use tercet_client::ApiError;
 
-use crate::command::errors::{invalid, quoted};
+use crate::command::{invalid, quoted};
 
 /// Returns the text of a header that a request has at most once.
 ///

@@ -24,6 +24,8 @@ use self::connection::Connection;
 use crate::security::{Principal, Proof};
 use crate::service::Context;
 
+pub(crate) use self::problem::Problem;
+
 impl Context {
     /// Returns the context for the client of a request. A handler that asks the node for something
     /// must use it.

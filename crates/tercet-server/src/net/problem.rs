@@ -1,9 +1,11 @@
 //! Errors as HTTP answers.
 
-use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-use tercet_client::{ApiError, Reason};
+use tercet_client::{ApiError, Reason, to_status};
+
+use super::headers::is_grpc;
 
 /// An error as an HTTP response.
 #[derive(Debug)]
@@ -62,6 +64,11 @@ impl Problem {
     /// Returns the problem with this status instead of the usual one for its reason.
     pub(crate) const fn with_status(error: ApiError, status: StatusCode) -> Self {
         Self { error, status }
+    }
+
+    /// Returns the answer in the protocol of a request: gRPC or HTTP.
+    pub(crate) fn for_request(self, headers: &HeaderMap) -> Response {
+        if is_grpc(headers) { to_status(&self.error).into_http() } else { self.into_response() }
     }
 }
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use tercet_client::{ApiError, Outcome, Reason};
 
-use super::problem::Problem;
+use super::Problem;
 use crate::service::warnings;
 
 /// Returns an answer that goes on for as long as its body does.

@@ -20,7 +20,7 @@ use tonic::{Request, Status};
 
 use super::response::streamed;
 use crate::history::{KEPT_FOR, Place, Report};
-use crate::service::handle::NodeHandle;
+use crate::service::NodeHandle;
 
 /// How long reports are collected before they are sent.
 const COLLECTED_FOR: Duration = Duration::from_millis(20);

@@ -20,14 +20,12 @@ use tercet_client::{ApiError, Outcome, Reason, to_status};
 use tercet_replica::ClientName;
 
 use super::routes;
-use crate::command::errors::invalid;
-use crate::command::read::Source;
+use crate::command::{Source, invalid};
 use crate::http::{events, path, web_ui};
-use crate::net::Arrival;
 use crate::net::headers::{is_grpc, token_of};
-use crate::net::problem::Problem;
+use crate::net::{Arrival, Problem};
 use crate::security::{Principal, Proof, Right, Scope};
-use crate::service::handle::NodeHandle;
+use crate::service::NodeHandle;
 use crate::service::rights::{allow, audit_refusal};
 
 /// The requirement of a request on a port with TLS.
@@ -315,7 +313,7 @@ mod tests {
     use tower::ServiceExt as _;
 
     use super::*;
-    use crate::command::state::Progress;
+    use crate::command::Progress;
     use crate::net::connection::Connection;
     use crate::security::{Guard, Trust};
     use crate::{Secret, ServerConfig};

@@ -38,7 +38,6 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use self::places::Places;
-use self::routes::Routes;
 use crate::budget::Budget;
 use crate::kafka;
 use crate::metrics::Metrics;
@@ -46,15 +45,13 @@ use crate::net::connection::{self, Connection};
 use crate::net::{Arrival, Socket};
 use crate::peer::transport::TLS_HANDSHAKE;
 use crate::security::Proof;
-use crate::service::handle::NodeHandle;
-use crate::service::{Context, rights};
+use crate::service::{Context, NodeHandle, rights};
 
 pub(crate) use self::origin::Origins;
 #[cfg(feature = "page")]
 pub use self::origin::page_service;
 pub(crate) use self::places::OPERATORS;
-#[cfg(feature = "fuzzing")]
-pub(crate) use self::routes::for_fuzzing;
+pub(crate) use self::routes::Routes;
 pub(crate) use self::threads::ApiThread;
 
 /// How long an HTTP/1 connection may be idle, up to the end of the next request's headers. It is longer
@@ -66,7 +63,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 /// The memory for all connections that have not proved a name yet, in bytes.
 const STRANGERS_BYTES: usize = 4 << 20;
 /// How many bytes a client may send on an HTTP/2 stream before the node has read them. A connection has
-/// twice as many; see [`WaitSlot`].
+/// twice as many; see `WaitSlot`.
 const WINDOW_BYTES: u32 = 512 << 10;
 /// The longest HTTP/2 frame that is accepted, in bytes.
 const FRAME_BYTES: u32 = 256 << 10;
@@ -137,8 +134,9 @@ pub(crate) async fn serve(
                 stop: graceful.watcher(),
             })),
         };
+        node.metrics.note_connections(1);
         let (counted, own) =
-            (CountedConnection::new(Arc::clone(node.metrics())), Arc::clone(&connection));
+            (CountedConnection(Arc::clone(&node.metrics)), Arc::clone(&connection));
         let mut accepting = accepting.subscribe();
         let mut serving = runtime.spawn(async move {
             let greeted = tokio::select! {
@@ -271,19 +269,10 @@ fn builder() -> auto::Builder<TokioExecutor> {
 }
 
 /// A client connection that is counted in the metrics.
-struct CountedConnection {
-    metrics: Arc<Metrics>,
-}
-
-impl CountedConnection {
-    fn new(metrics: Arc<Metrics>) -> Self {
-        metrics.note_connections(1);
-        Self { metrics }
-    }
-}
+struct CountedConnection(Arc<Metrics>);
 
 impl Drop for CountedConnection {
     fn drop(&mut self) {
-        self.metrics.note_connections(-1);
+        self.0.note_connections(-1);
     }
 }

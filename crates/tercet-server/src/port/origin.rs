@@ -12,13 +12,12 @@ use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use tercet_client::{ApiError, Reason, to_status};
 
+use crate::command::invalid;
 use crate::config::ServerConfig;
 use crate::http::path::STREAMS;
-use crate::net::headers::is_grpc;
-use crate::net::problem::Problem;
-use crate::service::handle::NodeHandle;
+use crate::net::Problem;
+use crate::service::NodeHandle;
 
 /// The web pages that may use a node, and the names of the node.
 #[derive(Debug, Default)]
@@ -188,11 +187,7 @@ async fn is_member(node: &NodeHandle, origin: &str) -> bool {
 
 /// Refuses a request, in the protocol of the request.
 fn refuse(headers: &HeaderMap, why: String) -> Response {
-    let error = ApiError::new(Reason::Invalid, why);
-    if is_grpc(headers) {
-        return to_status(&error).into_http();
-    }
-    Problem::with_status(error, StatusCode::FORBIDDEN).into_response()
+    Problem::with_status(invalid(why), StatusCode::FORBIDDEN).for_request(headers)
 }
 
 /// Returns the service of a program on this machine that shows the page without being a node: the
@@ -213,17 +208,14 @@ pub fn page_service(api: axum::Router) -> axum::Router {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
     use tokio::sync::{mpsc, watch};
 
     use super::*;
-    use crate::command::state::Progress;
+    use crate::command::Progress;
     use crate::config::Limits;
     use crate::for_fuzzing::answer;
-    use crate::service::intake::Intake;
 
     /// Starts the client port of a node whose peer has the client address `127.0.0.1:7102`. Returns
     /// its address.
@@ -247,7 +239,7 @@ mod tests {
             let served = crate::port::serve(
                 listener,
                 None,
-                crate::service::Context::new(node, Arc::new(Intake::new(Limits::default()))),
+                crate::service::Context::new(node, Limits::default(), false),
                 Origins::new(&config),
                 10,
                 &runtimes,

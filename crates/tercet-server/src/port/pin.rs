@@ -2,13 +2,11 @@
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue};
-use axum::response::{IntoResponse as _, Response};
-use tercet_client::{ApiError, CLUSTER_HEADER, GENERATION_HEADER, to_status};
+use axum::response::Response;
+use tercet_client::{ApiError, CLUSTER_HEADER, GENERATION_HEADER};
 
-use crate::net::Generation;
-use crate::net::headers::{self, is_grpc};
-use crate::net::problem::Problem;
-use crate::service::handle::NodeHandle;
+use crate::net::{Generation, Problem, headers};
+use crate::service::NodeHandle;
 
 /// Refuses a request for another cluster or generation, and names this node's in every answer.
 pub(super) async fn check<F: Future<Output = Response>>(
@@ -23,8 +21,7 @@ pub(super) async fn check<F: Future<Output = Response>>(
             }
             next(request).await
         }
-        Err(error) if is_grpc(request.headers()) => to_status(&error).into_http(),
-        Err(error) => Problem::from(error).into_response(),
+        Err(error) => Problem::from(error).for_request(request.headers()),
     };
     let condition = node.condition.borrow();
     if let Some(origin) = condition.origin {

@@ -8,23 +8,20 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use futures_util::FutureExt as _;
-use tercet_client::{ApiError, Reason, to_status};
+use tercet_client::{ApiError, Reason};
 use tower::Service as _;
 
 use super::origin::{self, Origins};
 use super::{access, pin};
-use crate::command::errors::invalid;
-use crate::grpc::{self};
+use crate::command::invalid;
 use crate::http::{self, web_ui};
+use crate::net::Problem;
 use crate::net::headers::is_grpc;
-use crate::net::problem::Problem;
-use crate::service::Context;
-use crate::service::handle::NodeHandle;
-use crate::service::intake::Intake;
-use crate::xmlrpc;
+use crate::service::{Context, NodeHandle};
+use crate::{grpc, xmlrpc};
 
 /// The handlers of the client port, behind their checks.
-pub(super) struct Routes {
+pub(crate) struct Routes {
     node: NodeHandle,
     origins: Arc<Origins>,
     router: axum::Router,
@@ -32,16 +29,10 @@ pub(super) struct Routes {
 
 impl Routes {
     /// Returns the routes for all clients, and those for connections beyond the limit: only what operators need.
-    pub(super) fn new(context: &Context, origins: Origins) -> std::io::Result<[Arc<Self>; 2]> {
-        let (health, origins) = (grpc::health(context), Arc::new(origins));
-        let all = (
-            http::router(context.clone(), post(xmlrpc::call)),
-            grpc::router(context, health.clone())?.fallback(file),
-        );
-        let few = (
-            http::router_for_operators(context.clone()),
-            grpc::router_for_operators(context, health).fallback(full),
-        );
+    pub(crate) fn new(context: &Context, origins: Origins) -> std::io::Result<[Arc<Self>; 2]> {
+        let ([all, few], origins) = (grpc::routers(context)?, Arc::new(origins));
+        let all = (http::router(context.clone(), post(xmlrpc::call)), all.fallback(file));
+        let few = (http::router_for_operators(context.clone()), few.fallback(full));
         Ok([all, few].map(|(http, grpc)| {
             let grpc = tower::util::MapResponse::new(grpc, grpc::explain_refusal);
             // Without its state, a router prepares a handler anew for each request.
@@ -52,7 +43,7 @@ impl Routes {
 
     /// Checks whether a foreign web page makes the request, then whether the client may, and then whether it
     /// means this cluster. As layers, the checks would be cloned and boxed for each request.
-    pub(super) async fn call(self: Arc<Self>, request: Request) -> Response {
+    pub(crate) async fn call(self: Arc<Self>, request: Request) -> Response {
         let Self { node, origins, router } = &*self;
         let handle = |request: Request| router.clone().call(request).map(|Ok(response)| response);
         let pinned = |request| pin::check(node, request, handle);
@@ -60,27 +51,12 @@ impl Routes {
     }
 }
 
-/// Returns the routes of the client port without a socket, for fuzzing.
-#[cfg(feature = "fuzzing")]
-pub(crate) fn for_fuzzing(
-    node: NodeHandle,
-    limits: crate::config::Limits,
-) -> Result<axum::Router, std::io::Error> {
-    let context = Context::new(node, Arc::new(Intake::new(limits)));
-    let [routes, _] = Routes::new(&context, Origins::default())?;
-    Ok(axum::Router::new().fallback(move |request| routes.call(request)))
-}
-
 /// Refuses a request on a connection beyond the limit that is not for operators.
 async fn full(headers: HeaderMap) -> Response {
     let why = "too many clients are connected (limits.connections): try again later";
     let mut error = ApiError::new(Reason::Overloaded, why);
     error.retry_after_ms = Some(1000);
-    if is_grpc(&headers) {
-        to_status(&error).into_http()
-    } else {
-        Problem::from(error).into_response()
-    }
+    Problem::from(error).for_request(&headers)
 }
 
 /// Answers a request for a file of the page.

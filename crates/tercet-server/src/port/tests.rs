@@ -26,14 +26,10 @@ use tonic_health::pb::health_client::HealthClient;
 use tower::{Service as _, ServiceExt as _};
 
 use super::ApiThread;
-use crate::command::Command;
-use crate::command::proposal::{Answered, Proposal};
-use crate::command::read::Page;
-use crate::command::state::Progress;
+use crate::command::{Answered, Command, Page, Progress, Proposal};
 use crate::config::Limits;
 use crate::history::{History, Reporter};
-use crate::service::handle::NodeHandle;
-use crate::service::intake::Intake;
+use crate::service::NodeHandle;
 
 const MIB: usize = 1 << 20;
 /// How long to wait for an answer that must come.
@@ -75,11 +71,10 @@ impl Port {
         });
         let (running, stopped) = oneshot::channel();
         let (stop, places) = (stopped.map(drop), limits.connections_max);
-        let intake = Arc::new(Intake::new(limits));
         let history = Arc::clone(&node.history);
         tokio::spawn(async move {
             let (context, origins) =
-                (crate::service::Context::new(node, intake), super::Origins::default());
+                (crate::service::Context::new(node, limits, false), super::Origins::default());
             super::serve(listener, None, context, origins, places, &runtimes, stop).await
         });
         Self { address, submits, history, running: Some(running), _progress: progress }

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use tercet_client::v1::change_member_request::Change;
 use tercet_client::{ApiError, Outcome, Reason, explain, v1};
 use tercet_raft::NodeId;
-use tercet_replica::{ADDRESS_BYTES_MAX, ClientName, MemberRequest};
+use tercet_replica::{ADDRESS_BYTES_MAX, ClientName, MemberRequest, RequestId};
 
-use super::handle::{LEAST_TIME, NodeHandle};
-use crate::command::Command;
-use crate::command::errors::invalid;
+use super::handle::LEAST_TIME;
+use super::{NodeHandle, submit};
+use crate::command::{Command, Proposal, invalid};
 use crate::config::is_peer_address;
 
 /// The pause between two looks at what the members have announced.
@@ -46,11 +46,10 @@ impl NodeHandle {
     /// # Errors
     /// `NO_LEADER`, `LEADERSHIP_LOST` or `DEADLINE` if no leader did it in time.
     pub async fn revoke(&self, name: ClientName, deadline: Instant) -> Result<(), ApiError> {
-        self.operate(
-            format!("revoke \"{name}\""),
-            crate::service::submit::revoke(self, name, deadline),
-        )
-        .await
+        let what = format!("revoke \"{name}\"");
+        let revoke =
+            Proposal { request: Some(RequestId::Revoke(name)), ..Proposal::empty(deadline) };
+        self.operate(what, submit::run(self, revoke, Instant::now(), &mut None)).await.map(drop)
     }
 
     /// Trims the log: removes the oldest records on all nodes. Returns the sequence number of the
@@ -62,7 +61,7 @@ impl NodeHandle {
     ///   requests of the last ten minutes: try again later.
     /// - `NO_LEADER`, `LEADERSHIP_LOST` or `DEADLINE` if no leader did it in time.
     pub async fn trim(&self, what: v1::Trim, deadline: Instant) -> Result<u64, ApiError> {
-        let trim = crate::service::submit::trim(self, what, false, deadline);
+        let trim = submit::trim(self, what, false, deadline);
         Ok(self.operate(format!("delete {}", which_records(what)), trim).await?.first_seq)
     }
 
@@ -83,7 +82,7 @@ impl NodeHandle {
             MemberRequest::Move { node, address } => format!("move {node} to {address}"),
             MemberRequest::Remove { node } => format!("remove {node}"),
         };
-        self.operate(what, crate::service::submit::change_member(self, request, deadline)).await
+        self.operate(what, submit::change_member(self, request, deadline)).await
     }
 
     /// Transfers leadership to `to`, or to the most up-to-date peer, and returns the new leader's
@@ -101,6 +100,18 @@ impl NodeHandle {
         let transfer = async { self.ask(deadline, command).await? };
         let target = to.map_or("another node".to_owned(), |to| format!("n{to}"));
         self.operate(format!("transfer leadership to {target}"), transfer).await
+    }
+
+    /// Lets the driver carry out an action of the lab.
+    #[cfg(feature = "lab")]
+    pub(crate) async fn interfere(&self, action: crate::lab::Action) -> Result<(), ApiError> {
+        if self.lab.is_none() {
+            return Err(invalid("this node runs without --lab"));
+        }
+        let (what, deadline) =
+            (format!("use the lab: {action:?}"), Instant::now() + crate::lab::TIMEOUT);
+        let done = self.ask(deadline, |reply| Command::Interfere { action, reply });
+        self.operate(what, async { done.await? }).await
     }
 
     /// Raises the version of the cluster to the newest one that this program speaks, if this node leads.

@@ -1,138 +1,384 @@
-//! The place of a reader in a stream. Its first page fixes the stream's id and the log's generation, so
-//! that no later page has other records under the same numbers.
+//! The one way in which records are read. A [`Cursor`] is the place of a reader in a stream, and each
+//! page moves it on:
+//!
+//! ```text
+//!   seq   1 2 3 4 5 6 7 8
+//!         └───┘ └───┘ └─┘ ▲ the end: a read stops here, and a follower waits
+//! ```
+//! The first page fixes the stream's id and the log's generation, so that no later page has other records
+//! under the same numbers. A follower takes its pages from the [fan-out](super::fanout) if it can.
 
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, Stream, stream};
 use tercet_client::{ApiError, Reason};
 use tercet_replica::Start;
 
-use super::handle::NodeHandle;
-use crate::command::read::{Page, Range, Source};
+use super::handle::LEAST_TIME;
+use super::{Context, NodeHandle, Subscription};
+use crate::budget::{self, Reservation};
+use crate::command::{
+    Bounds, Command, Found, Page, Range, ReadReply, Source, lost_state, of_stream,
+};
+
+/// The most records in a page, unless the reader sets another size.
+pub(crate) const PAGE_RECORDS: u64 = 10_000;
+/// The same for their bytes, approximately.
+const PAGE_BYTES: u64 = 512 << 10;
+
+/// What a read waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mode {
+    /// Whether a read barrier comes first.
+    pub(crate) is_linearizable: bool,
+    /// Whether the reader holds other pages. It must not wait for memory then, so the read fails with
+    /// [`budget::no_room`] unless much is free.
+    pub(crate) is_ahead: bool,
+    pub(crate) deadline: Instant,
+}
+
+impl Mode {
+    /// Reads what this node has applied, within 30 seconds.
+    pub(crate) fn local() -> Self {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        Self { is_linearizable: false, is_ahead: false, deadline }
+    }
+
+    /// Reads as a client has asked. The deadline counts only for a linearizable read.
+    pub(crate) fn new(is_linearizable: bool, deadline: Instant) -> Self {
+        if is_linearizable {
+            Self { is_linearizable, is_ahead: false, deadline }
+        } else {
+            Self::local()
+        }
+    }
+}
+
+/// The form of a page in a protocol. Followers whose formats have the same name share the bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Format {
+    pub(crate) name: &'static str,
+    pub(crate) encode: fn(Page) -> Vec<u8>,
+}
+
+/// A page in the form of a protocol.
+#[derive(Debug)]
+pub(crate) struct Encoded<T = Bytes> {
+    pub(crate) body: T,
+    /// The page without its records. Its reservation is that of `body`.
+    pub(crate) page: Page,
+    /// The number of the records, and their bytes.
+    pub(crate) size: (u64, u64),
+    /// Whether the fan-out has cut the page. More records may then have been there.
+    pub(crate) is_shared: bool,
+}
 
 /// A reader of a stream.
-#[derive(Debug)]
 pub(crate) struct Cursor {
     node: NodeHandle,
-    source: Source,
-    start: Start,
-    /// Whether the last page ended with the stream.
-    is_at_end: bool,
+    /// The next page.
+    range: Range,
+    /// How many more records the client wants.
+    left: u64,
+    /// The end of the stream, as it was seen last.
+    end: u64,
+    subscription: Option<Arc<Subscription>>,
+    bounds: Option<Bounds>,
+    /// If the reader follows the stream: completes when it must end.
+    ended: Option<BoxFuture<'static, ApiError>>,
 }
 
 impl Cursor {
     pub(crate) const fn new(node: NodeHandle, source: Source, start: Start) -> Self {
-        Self { node, source, start, is_at_end: false }
+        let range = Range { source, start, limit: PAGE_RECORDS, bytes_max: PAGE_BYTES };
+        let (left, end) = (u64::MAX, u64::MAX);
+        Self { node, range, left, end, subscription: None, bounds: None, ended: None }
     }
 
-    /// Returns the node, which is bound to a generation after the first page.
-    pub(crate) const fn node(&self) -> &NodeHandle {
-        &self.node
+    /// Sets the most records and bytes of each page.
+    pub(crate) const fn with_pages(mut self, records: u64, bytes: u64) -> Self {
+        (self.range.limit, self.range.bytes_max) = (records, bytes);
+        self
+    }
+
+    /// Limits the records of all pages together, and the bytes of each. 0 sets no limit.
+    pub(crate) fn with_limits(mut self, records: u64, page_bytes: u64) -> Self {
+        let limit = |given| if given == 0 { u64::MAX } else { given };
+        (self.left, self.range.bytes_max) = (limit(records), limit(page_bytes).min(PAGE_BYTES));
+        self
+    }
+
+    /// Shares pages as a follower does, for a reader that waits for records by itself.
+    pub(crate) fn with_subscription(
+        self,
+        subscription: Option<Arc<Subscription>>,
+        bounds: Bounds,
+    ) -> Self {
+        Self { subscription, bounds: Some(bounds), ..self }
     }
 
     pub(crate) const fn start(&self) -> Start {
-        self.start
+        self.range.start
     }
 
+    /// Returns whether the last page ended with the stream.
     pub(crate) const fn is_at_end(&self) -> bool {
-        self.is_at_end
+        matches!(self.range.start, Start::Seq(seq) if seq >= self.end)
     }
 
-    /// Reads the next page. With a deadline for a read barrier, the read is linearizable.
-    pub(crate) async fn read(
-        &mut self,
-        limit: u64,
-        bytes_max: u64,
-        barrier: Option<Instant>,
-    ) -> Result<Page, ApiError> {
-        let range = Range { source: self.source.clone(), start: self.start, limit, bytes_max };
-        let page = match barrier {
-            Some(deadline) => self.node.read_linearizable(range, deadline).await?,
-            None => self.node.read_local(range).await?,
-        };
-        self.advance(&page);
-        Ok(page)
-    }
-
-    /// Reads the next page without a barrier, and encodes it within the budget.
-    pub(crate) async fn read_encoded<T: AsRef<[u8]>>(
-        &mut self,
-        limit: u64,
-        bytes_max: u64,
-        encode: impl Fn(&Page) -> T,
-    ) -> Result<(Page, T), ApiError> {
-        let range = Range { source: self.source.clone(), start: self.start, limit, bytes_max };
-        let with_size = |page: &Page| {
-            let encoded = encode(page);
-            let bytes = encoded.as_ref().len();
-            (encoded, bytes)
-        };
-        self.node.read_encoded(range, with_size).await.inspect(|(page, _)| self.advance(page))
-    }
-
-    fn advance(&mut self, page: &Page) {
-        if self.node.generation.is_none() {
-            self.node = self.node.clone().in_this_generation();
+    /// Refuses a read that began beyond the end of its stream, with `FUTURE`.
+    pub(crate) fn check_start(&self) -> Result<(), ApiError> {
+        if !matches!(self.range.start, Start::Seq(seq) if seq > self.end) {
+            return Ok(());
         }
-        self.source.id = Some(page.stream_id);
-        self.is_at_end = page.resume_seq >= page.next_seq;
-        // A reader that has got nothing yet keeps its start, so that a trim cannot overtake it.
-        if self.is_at_end || !page.records.is_empty() {
-            self.start = Start::Seq(page.resume_seq);
-        }
+        let mut error =
+            ApiError::new(Reason::Future, format!("the next sequence number is {}", self.end));
+        error.next_seq = Some(self.end);
+        let name = &self.range.source.name;
+        Err(if name.is_default() { error } else { of_stream(name, error) })
     }
 
     /// Checks that the stream exists and has the start, without reading records.
-    pub(crate) async fn open(&mut self, barrier: Option<Instant>) -> Result<(), ApiError> {
-        self.read(0, 0, barrier).await.map(drop)
+    pub(crate) async fn open(&mut self, mode: Mode) -> Result<(), ApiError> {
+        let page = fetch(&self.node, &Range { limit: 0, ..self.range() }, mode, 0).await?;
+        self.advance(&page, 0);
+        Ok(())
     }
 
-    /// Completes when the next read is likely to find records, or to fail.
-    pub(crate) async fn wait(&self) {
-        if let (true, Some(id), Start::Seq(seq)) = (self.is_at_end, self.source.id, self.start) {
-            self.node.wait_for_record(&self.source.name, id, seq).await;
+    /// Reads the next page.
+    pub(crate) async fn read(&mut self, mode: Mode) -> Result<Page, ApiError> {
+        let page = fetch(&self.node, &self.range(), mode, 0).await?;
+        self.advance(&page, page.records.len() as u64);
+        Ok(page)
+    }
+
+    /// Reads the next page, and encodes it. `encode` also returns the size of its result. Text can be several
+    /// times as long as its records: if it finds no room, it is dropped, and made again when there is.
+    pub(crate) async fn read_as<T>(
+        &mut self,
+        mode: Mode,
+        encode: impl Fn(Page) -> (T, usize),
+    ) -> Result<Encoded<T>, ApiError> {
+        let mut bytes = 0;
+        loop {
+            let mut read = fetch(&self.node, &self.range(), mode, bytes).await?;
+            let mut page = Page { taken: read.taken.take(), ..read.empty() };
+            let (size, body) = ((read.records.len() as u64, read.bytes()), encode(read));
+            bytes = body.1;
+            if page.taken.as_mut().is_none_or(|taken| taken.resize(bytes).is_ok()) {
+                self.advance(&page, size.0);
+                return Ok(Encoded { body: body.0, page, size, is_shared: false });
+            }
         }
     }
 
-    /// Refuses a page that begins beyond the end of its stream, with `FUTURE`.
-    pub(crate) fn check_start(&self, page: &Page) -> Result<(), ApiError> {
-        if page.resume_seq <= page.next_seq {
-            return Ok(());
+    /// Reads the next page of a follower: that of all followers if it is near the end, or else its own.
+    pub(crate) async fn read_shared(
+        &mut self,
+        mode: Mode,
+        format: Format,
+    ) -> Result<Encoded, ApiError> {
+        let mut taken = self.node.budget.nothing();
+        while let (Some(subscription), Some(bounds)) = (&self.subscription, &self.bounds)
+            && let Some(mut shared) = subscription.page(&self.range(), bounds, format).await
+        {
+            // The bytes are shared, but a slow client can keep them for longer than the fan-out does.
+            let bytes = shared.body.len();
+            let resize =
+                if mode.is_ahead { Reservation::resize_ahead } else { Reservation::resize_in_turn };
+            if resize(&mut taken, bytes) {
+                self.node.check_reader()?;
+                self.advance(&shared.page, shared.size.0);
+                shared.page.taken = Some(taken);
+                return Ok(shared);
+            }
+            drop((shared, taken));
+            taken = reserve(&self.node, bytes, mode).await?;
         }
-        let (name, error) = (&self.source.name, future(page.next_seq));
-        Err(if name.is_default() { error } else { crate::command::errors::of_stream(name, error) })
+        drop(taken);
+        let encode = |page| {
+            let body = Bytes::from((format.encode)(page));
+            (body.clone(), body.len())
+        };
+        self.read_as(mode, encode).await
+    }
+
+    /// Lets the reader [wait](Self::wait), after its first page. A local one goes on while the node is behind.
+    pub(crate) fn watch(&mut self, context: &Context, is_local: bool) {
+        self.ended = Some(Box::pin(context.freshness.end_of_stream(&self.node, is_local)));
+    }
+
+    /// Does the same, and shares pages with the other followers.
+    pub(crate) fn follow(&mut self, context: &Context, is_local: bool) {
+        self.watch(context, is_local);
+        self.subscription = context.fanout.subscribe(&self.range.source, self.node.generation);
+    }
+
+    /// Completes when the next read of a follower is likely to find records, or to fail.
+    pub(crate) async fn wait(&mut self) -> Result<(), ApiError> {
+        let (is_at_end, Range { source, start, .. }) = (self.is_at_end(), &self.range);
+        let Some(ended) = &mut self.ended else { return Ok(()) };
+        let has_record = async {
+            if self.bounds.is_none() {
+                let found =
+                    self.node.bounds(vec![source.name.clone()], Mode::local().deadline).await;
+                let found = found.ok().and_then(|mut found| found.pop()?);
+                self.bounds = found.filter(|found| Some(found.stream_id) == source.id);
+            }
+            let (true, Start::Seq(seq)) = (is_at_end, start) else { return };
+            if let Some(bounds) = &mut self.bounds
+                && bounds.changes.wait_for(|seqs| seqs.end > *seq).await.is_ok()
+            {
+                return;
+            }
+            // The next read should fail. If it does not, the caller must not spin.
+            self.bounds = None;
+            tokio::time::sleep(LEAST_TIME).await;
+        };
+        tokio::select! {
+            biased;
+            error = ended => Err(error),
+            () = has_record => Ok(()),
+        }
+    }
+
+    /// Returns the first page, and the others in `format`. They end at the client's limit, or, unless it
+    /// `follows`, where the stream ended when the read began. `format` must not be larger than the records.
+    pub(crate) async fn into_pages(
+        mut self,
+        context: &Context,
+        mode: Mode,
+        follows: bool,
+        format: Format,
+    ) -> Result<(Page, impl Stream<Item = Result<Bytes, ApiError>> + use<>), ApiError> {
+        let first = self.read(mode).await?;
+        if follows {
+            self.follow(context, !mode.is_linearizable);
+        } else {
+            self.check_start()?;
+            self.left = self.left.min(first.next_seq - first.resume_seq);
+        }
+        // A page is made when the one before is in flight, so a client that does not read costs nothing.
+        let state = (self.read_ahead(), self);
+        let rest = stream::try_unfold(state, move |(ahead, mut cursor)| async move {
+            if let Some(ahead) = ahead {
+                let page = match ahead.await {
+                    Err(error) if error == budget::no_room() => cursor.read(Mode::local()).await,
+                    page => page.inspect(|page| cursor.advance(page, page.records.len() as u64)),
+                }?;
+                if page.records.is_empty() {
+                    return Err(lost_state());
+                }
+                let ahead = cursor.read_ahead();
+                return Ok(Some(((format.encode)(page).into(), (ahead, cursor))));
+            }
+            while cursor.left > 0 {
+                cursor.wait().await?;
+                let Encoded { body, size, .. } = cursor.read_shared(Mode::local(), format).await?;
+                if size.0 > 0 {
+                    return Ok(Some((body, (None, cursor))));
+                }
+            }
+            Ok(None)
+        });
+        Ok((first, rest))
+    }
+
+    /// Asks at once for the next page of a read that has an end, so that the disk works while a page is sent.
+    fn read_ahead(&self) -> Option<BoxFuture<'static, Result<Page, ApiError>>> {
+        let is_due = self.left > 0 && self.ended.is_none();
+        let (node, range) = is_due.then(|| (self.node.clone(), self.range()))?;
+        let mode = Mode { is_ahead: true, ..Mode::local() };
+        let mut page = async move { fetch(&node, &range, mode, 0).await }.boxed();
+        Some(page.as_mut().now_or_never().map_or(page, |page| std::future::ready(page).boxed()))
+    }
+
+    fn range(&self) -> Range {
+        Range { limit: self.range.limit.min(self.left), ..self.range.clone() }
+    }
+
+    fn advance(&mut self, page: &Page, count: u64) {
+        self.node.generation = self.node.generation.or_else(|| self.node.present_generation());
+        (self.range.source.id, self.end) = (Some(page.stream_id), page.next_seq);
+        self.left -= count;
+        // A reader that has got nothing yet keeps its start, so that a trim cannot overtake it.
+        if count > 0 || page.resume_seq >= page.next_seq {
+            self.range.start = Start::Seq(page.resume_seq);
+        }
     }
 }
 
-/// Returns the error for a read that begins after this sequence number.
-pub(crate) fn future(next_seq: u64) -> ApiError {
-    let mut error =
-        ApiError::new(Reason::Future, format!("the next sequence number is {next_seq}"));
-    error.next_seq = Some(next_seq);
-    error
+async fn reserve(node: &NodeHandle, bytes: usize, mode: Mode) -> Result<Reservation, ApiError> {
+    if mode.is_ahead {
+        return Err(budget::no_room());
+    }
+    let timeout = mode.deadline.saturating_duration_since(Instant::now() + LEAST_TIME);
+    Box::pin(budget::within(Some(timeout), node.budget.reserve(bytes))).await
 }
 
-/// How many bytes of values one message of a read holds, unless the client asks for fewer.
-const READ_BYTES: u64 = 512 << 10;
-
-/// The most records in one message of a read.
-const READ_RECORDS: u64 = 10_000;
-
-/// Returns the most records and bytes to read for one message. If `bytes_max` is 0, the message has the
-/// default size.
-pub(crate) fn page_size(limit: u64, bytes_max: u64) -> (u64, u64) {
-    (limit.min(READ_RECORDS), if bytes_max == 0 { READ_BYTES } else { bytes_max.min(READ_BYTES) })
+/// Asks the driver for a page, with a reservation of at least `bytes_min`. Without room, waits and asks again.
+async fn fetch(
+    node: &NodeHandle,
+    range: &Range,
+    mode: Mode,
+    bytes_min: usize,
+) -> Result<Page, ApiError> {
+    // Released clients read `default`, and retry only for the reasons that they know.
+    let as_released = |mut error: ApiError| {
+        if error.reason == Reason::Repairing && range.source.name.is_default() {
+            error.reason = Reason::Overloaded;
+        }
+        error
+    };
+    let mut needed = bytes_min;
+    loop {
+        let mut taken = if needed > 0 { Some(reserve(node, needed, mode).await?) } else { None };
+        let read = |reply| {
+            let taken = taken.take().unwrap_or_else(|| node.budget.nothing());
+            let reply = ReadReply { reply, taken, bytes_min, is_ahead: mode.is_ahead };
+            Command::Read { range: range.clone(), linearizable: mode.is_linearizable, reply }
+        };
+        needed = match node.ask_again(mode.deadline, read).await.map_err(as_released)? {
+            // The check comes last, because the node may have got another log in the meantime.
+            Found::Page(page) => return node.check_reader().map(|()| page),
+            Found::Needs(bytes) => bytes,
+        };
+    }
 }
 
-/// Returns the records of `default` to read for one message, from `from_seq` on.
-pub(crate) fn page_range(from_seq: u64, limit: u64, bytes_max: u64) -> Range {
-    let (limit, bytes_max) = page_size(limit, bytes_max);
-    Range::of_default(from_seq, limit, bytes_max)
-}
+#[cfg(test)]
+mod tests {
+    use tokio::sync::{mpsc, watch};
 
-/// Returns the error for a read that does not find the records that were there when it began.
-pub(crate) fn lost_state() -> ApiError {
-    ApiError::new(
-        Reason::Quarantined,
-        "this node has lost its state during the read: go on at another",
-    )
+    use super::*;
+    use crate::command::Progress;
+
+    const MIB: usize = 1 << 20;
+
+    #[tokio::test]
+    async fn a_read_waits_for_the_memory_of_its_entries_and_of_its_text() {
+        let (commands, mut inbox) = mpsc::unbounded_channel();
+        let node = NodeHandle::of_stand_in(commands, watch::channel(Progress::default()).1);
+        let mut others = node.budget.take_anyway(48 * MIB);
+        let mut cursor = Cursor::new(node, Source::default(), Start::First);
+        let range = cursor.range();
+        let page = || Ok(Page::of_stand_in(&range, 2, |_| vec![0; MIB].into()));
+        let mut read = Box::pin(cursor.read_as(Mode::local(), |_| ((), 30 * MIB)));
+        let mut next_attempt = || {
+            assert!(read.as_mut().now_or_never().is_none());
+            let Command::Read { reply, .. } = inbox.try_recv().ok()? else { panic!("no read") };
+            Some(reply)
+        };
+        assert!(next_attempt().unwrap().reserve(2 * MIB).is_none());
+        assert!(next_attempt().is_none());
+        others.resize_anyway(46 * MIB);
+        next_attempt().unwrap().reserve(2 * MIB).unwrap().send(page());
+        assert!(next_attempt().is_none(), "the text has no room");
+        drop(others);
+        next_attempt().unwrap().send(page());
+        assert_eq!(read.await.unwrap().page.taken.unwrap().bytes(), 30 * MIB);
+    }
 }

@@ -7,15 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Outcome, Reason, Sessions, v1};
-use tercet_replica::{ClientName, Name, Record, StreamInfo, Submitted};
+use tercet_replica::{ClientName, Name, Record, Start, StreamInfo, Submitted};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::budget::{self, Budget};
-use crate::command::Command;
-use crate::command::errors::stopping;
-use crate::command::proposal::Submit;
-use crate::command::read::{Bounds, Found, Page, Query, Range, ReadReply};
-use crate::command::state::{Condition, Progress};
+use super::{Cursor, Mode, submit};
+use crate::budget::Budget;
+use crate::command::{Bounds, Command, Condition, Progress, Query, Source, Submit, stopping};
 use crate::history::History;
 use crate::metrics::Metrics;
 use crate::security::Guard;
@@ -25,9 +22,6 @@ use crate::security::Guard;
 /// the previous attempt tells the caller more.
 pub(crate) const LEAST_TIME: Duration = Duration::from_millis(20);
 
-/// How long a read without a barrier may take, with its wait for memory.
-const LOCAL_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// A handle to a running node. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct NodeHandle {
@@ -35,8 +29,6 @@ pub struct NodeHandle {
     pub(super) shared: Arc<Shared>,
     /// The generation of the log that the client of this handle has read, if it says so.
     pub(crate) generation: Option<u64>,
-    /// See [`Self::ahead`].
-    is_ahead: bool,
     /// The client for which this handle makes requests.
     pub(crate) client: ClientName,
     pub(crate) budget: Budget,
@@ -76,7 +68,7 @@ impl NodeHandle {
     /// Returns the first handle to a node. Its client is anonymous.
     pub(crate) fn new(shared: Shared, budget: Budget) -> Self {
         let (shared, client) = (Arc::new(shared), ClientName::ANONYMOUS);
-        Self { shared, generation: None, is_ahead: false, client, budget }
+        Self { shared, generation: None, client, budget }
     }
 
     /// Returns a handle that makes requests in the name of a client, within that client's share of the
@@ -115,7 +107,7 @@ impl NodeHandle {
     /// Every [`ApiError`] says whether the records were certainly not appended or whether that is
     /// unknown.
     pub async fn submit(&self, submit: Submit) -> Result<Submitted, ApiError> {
-        crate::service::submit::run(self, submit.into(), Instant::now(), &mut None).await
+        submit::run(self, submit.into(), Instant::now(), &mut None).await
     }
 
     /// Opens a session of the log and returns its id.
@@ -123,13 +115,7 @@ impl NodeHandle {
     /// # Errors
     /// As [`Self::submit`]. No record was appended.
     pub async fn open_session(&self, deadline: Instant) -> Result<u128, ApiError> {
-        crate::service::submit::open_session(self, deadline).await
-    }
-
-    /// Returns a handle to the same node for reads whose caller holds other pages. They do not wait
-    /// for memory, and fail with [`budget::no_room`] unless much is free.
-    pub(crate) fn ahead(&self) -> Self {
-        Self { is_ahead: true, ..self.clone() }
+        submit::open_session(self, deadline).await
     }
 
     /// Waits until a read of this node's applied records is linearizable, at most until `deadline`.
@@ -145,7 +131,7 @@ impl NodeHandle {
 
     /// Repeats a command until a leader is known, at most until `deadline`. The command must be a
     /// read, which is safe to repeat.
-    async fn ask_again<T>(
+    pub(super) async fn ask_again<T>(
         &self,
         deadline: Instant,
         mut command: impl FnMut(oneshot::Sender<Result<T, ApiError>>) -> Command,
@@ -183,7 +169,8 @@ impl NodeHandle {
         limit: u64,
         bytes_max: u64,
     ) -> Result<Vec<Record>, ApiError> {
-        let page = self.read_local(Range::of_default(from_seq, limit, bytes_max)).await?;
+        let cursor = Cursor::new(self.clone(), Source::default(), Start::Seq(from_seq.max(1)));
+        let page = cursor.with_pages(limit, bytes_max).read(Mode::local()).await?;
         Ok(page.records.into_iter().map(Record::from).collect())
     }
 
@@ -207,93 +194,6 @@ impl NodeHandle {
     ) -> Result<Vec<Option<Bounds>>, ApiError> {
         let bounds = self.ask(deadline, |reply| Command::Bounds { streams, reply }).await??;
         self.check_reader().map(|()| bounds)
-    }
-
-    /// Completes when this node has the record `seq` of a stream, or no longer knows the stream. Other
-    /// streams do not wake the caller.
-    pub(crate) async fn wait_for_record(&self, name: &Name, stream_id: u64, seq: u64) {
-        let found = self.bounds(vec![name.clone()], Instant::now() + LOCAL_TIMEOUT).await;
-        let has_record = match found.ok().and_then(|mut found| found.pop()?) {
-            Some(mut it) if it.stream_id == stream_id => {
-                it.changes.wait_for(|seqs| seqs.end > seq).await.is_ok()
-            }
-            Some(_) | None => false,
-        };
-        if !has_record {
-            // The next read should fail. If it does not, the caller must not spin.
-            tokio::time::sleep(LEAST_TIME).await;
-        }
-    }
-
-    /// Reads applied records of this node, without a read barrier. Fails if that takes 30 seconds.
-    pub(crate) async fn read_local(&self, range: Range) -> Result<Page, ApiError> {
-        self.read_page(range, false, 0, Instant::now() + LOCAL_TIMEOUT).await
-    }
-
-    /// Reads as [`Self::read_local`] does, and encodes the page. Text can be several times as long as its
-    /// records. If it finds no room, both are dropped, and made again when there is. `encode` also returns
-    /// the size of the answer.
-    pub(crate) async fn read_encoded<T>(
-        &self,
-        range: Range,
-        encode: impl Fn(&Page) -> (T, usize),
-    ) -> Result<(Page, T), ApiError> {
-        let (deadline, mut bytes) = (Instant::now() + LOCAL_TIMEOUT, 0);
-        loop {
-            let mut page = self.read_page(range.clone(), false, bytes, deadline).await?;
-            let encoded;
-            (encoded, bytes) = encode(&page);
-            if page.taken.as_mut().is_none_or(|taken| taken.resize(bytes).is_ok()) {
-                return Ok((page, encoded));
-            }
-        }
-    }
-
-    /// Reads applied records after a read barrier, at most until `deadline`.
-    pub(crate) async fn read_linearizable(
-        &self,
-        range: Range,
-        deadline: Instant,
-    ) -> Result<Page, ApiError> {
-        self.read_page(range, true, 0, deadline).await
-    }
-
-    /// Reads a page, with a reservation of at least `bytes_min`. Only the driver knows how much memory that
-    /// takes. If there is no room, this waits for it and asks again.
-    pub(crate) async fn read_page(
-        &self,
-        range: Range,
-        linearizable: bool,
-        bytes_min: usize,
-        deadline: Instant,
-    ) -> Result<Page, ApiError> {
-        // Released clients read `default`, and retry only for the reasons that they know.
-        let as_released = |mut error: ApiError| {
-            if error.reason == Reason::Repairing && range.source.name.is_default() {
-                error.reason = Reason::Overloaded;
-            }
-            error
-        };
-        let mut needed = bytes_min;
-        loop {
-            let mut taken = None;
-            if needed > 0 {
-                let timeout = deadline.saturating_duration_since(Instant::now() + LEAST_TIME);
-                let room = self.budget.reserve(needed);
-                taken = Some(Box::pin(budget::within(Some(timeout), room)).await?);
-            }
-            let read = |reply| {
-                let taken = taken.take().unwrap_or_else(|| self.budget.nothing());
-                let reply = ReadReply { reply, taken, bytes_min, is_ahead: self.is_ahead };
-                Command::Read { range: range.clone(), linearizable, reply }
-            };
-            needed = match self.ask_again(deadline, read).await.map_err(as_released)? {
-                // The check comes last, because the node may have got another log in the meantime.
-                Found::Page(page) => return self.check_reader().map(|()| page),
-                Found::Needs(_) if self.is_ahead => return Err(budget::no_room()),
-                Found::Needs(bytes) => bytes,
-            };
-        }
     }
 
     /// Returns a receiver that holds the node's latest progress and reports changes.
@@ -340,36 +240,5 @@ impl NodeHandle {
             Err(_) => Err(ApiError::new(Reason::Deadline, "no answer before the deadline")
                 .with_outcome(Outcome::Unknown)),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures_util::FutureExt as _;
-
-    use super::*;
-
-    const MIB: usize = 1 << 20;
-
-    #[tokio::test]
-    async fn a_read_waits_for_the_memory_of_its_entries_and_of_its_text() {
-        let (commands, mut inbox) = mpsc::unbounded_channel();
-        let node = NodeHandle::of_stand_in(commands, watch::channel(Progress::default()).1);
-        let (range, mut others) = (Range::of_default(1, 1, 1), node.budget.take_anyway(48 * MIB));
-        let page = || Ok(Page::of_stand_in(&range, 2, |_| vec![0; MIB].into()));
-        let mut read = Box::pin(node.read_encoded(range.clone(), |_| ((), 30 * MIB)));
-        let mut next_attempt = || {
-            assert!(read.as_mut().now_or_never().is_none());
-            let Command::Read { reply, .. } = inbox.try_recv().ok()? else { panic!("no read") };
-            Some(reply)
-        };
-        assert!(next_attempt().unwrap().reserve(2 * MIB).is_none());
-        assert!(next_attempt().is_none());
-        others.resize_anyway(46 * MIB);
-        next_attempt().unwrap().reserve(2 * MIB).unwrap().send(page());
-        assert!(next_attempt().is_none(), "the text has no room");
-        drop(others);
-        next_attempt().unwrap().send(page());
-        assert_eq!(read.await.unwrap().0.taken.unwrap().bytes(), 30 * MIB);
     }
 }

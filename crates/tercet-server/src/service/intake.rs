@@ -1,7 +1,7 @@
 //! Admits a write. Its memory is reserved at each step, before it is taken:
 //!
 //! ```text
-//!  announced ─admit─► arrived ─prepare─► decoded ─submit_reserved─► committed, and released
+//!  announced ─admit─► arrived ─prepare─► decoded ─submit─► committed, and released
 //! ```
 
 use std::sync::Arc;
@@ -13,11 +13,9 @@ use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{KEY_BYTES_MAX, RequestId, Submitted};
 use tokio::sync::Semaphore;
 
-use super::Context;
-use super::handle::NodeHandle;
+use super::{Context, submit};
 use crate::budget::{self, Reservation, SMALL_BYTES};
-use crate::command::errors::invalid;
-use crate::command::proposal::Proposal;
+use crate::command::{Proposal, invalid};
 use crate::config::Limits;
 
 /// The most requests over HTTP/2 that wait to arrive. Each has up to a window of bytes in memory.
@@ -39,7 +37,36 @@ pub(crate) fn too_large(what: &str, bytes_max: usize) -> ApiError {
     ApiError::new(Reason::TooLarge, why)
 }
 
+impl Intake {
+    pub(super) const fn new(limits: Limits, unpacks_json: bool) -> Self {
+        Self { limits, unpacks_json, waiting_streams: Semaphore::const_new(WAITING_STREAMS_MAX) }
+    }
+}
+
 impl Context {
+    /// Returns the deadline of a request that arrives now. `asked` is the timeout that the client gave, if it
+    /// gave one. A request may take an hour at most.
+    pub(crate) fn deadline(&self, asked: Option<Duration>) -> Instant {
+        let timeout = asked.unwrap_or(self.intake.limits.deadline_default);
+        Instant::now() + timeout.min(Duration::from_secs(3600))
+    }
+
+    /// Checks a submit that arrived at `begun`, and carries it out. `taken` is the memory in which it was decoded.
+    pub(crate) async fn submit(
+        &self,
+        submit: Proposal,
+        mut taken: Reservation,
+        begun: Instant,
+    ) -> Result<Submitted, ApiError> {
+        if submit.records.is_empty() && submit.operations.is_empty() {
+            return Err(invalid("a submit has one record at least"));
+        }
+        taken.resize(self.intake.limits.memory_of(&submit)?)?;
+        let result = submit::run(&self.node, submit, begun, &mut Some(taken)).await;
+        self.node.metrics.observe_submit(begun.elapsed());
+        result
+    }
+
     /// Reserves memory for a body or a message that is about to arrive. A large one waits for its turn.
     ///
     /// # Errors
@@ -59,46 +86,6 @@ impl Context {
         let Ok(_slots) = slots.transpose() else { return budget.take(bytes) };
         // Boxed, because this case would make the future of every request larger.
         Box::pin(budget::within(timeout, budget.reserve(bytes))).await
-    }
-}
-
-impl Intake {
-    pub(crate) const fn new(limits: Limits) -> Self {
-        let waiting_streams = Semaphore::const_new(WAITING_STREAMS_MAX);
-        Self { limits, unpacks_json: false, waiting_streams }
-    }
-
-    /// Returns the deadline of a request that arrived at `begun`. `asked` is the timeout that the
-    /// client gave, if it gave one. A request may take an hour at most.
-    pub(crate) fn deadline(&self, begun: Instant, asked: Option<Duration>) -> Instant {
-        begun + asked.unwrap_or(self.limits.deadline_default).min(Duration::from_secs(3600))
-    }
-
-    /// Checks a submit that arrived at `begun`, and carries it out.
-    pub(crate) async fn submit(
-        &self,
-        node: &NodeHandle,
-        submit: Proposal,
-        begun: Instant,
-    ) -> Result<Submitted, ApiError> {
-        self.submit_reserved(node, submit, node.budget.nothing(), begun).await
-    }
-
-    /// Does the same with the memory in which the submit was decoded.
-    pub(crate) async fn submit_reserved(
-        &self,
-        node: &NodeHandle,
-        submit: Proposal,
-        mut taken: Reservation,
-        begun: Instant,
-    ) -> Result<Submitted, ApiError> {
-        if submit.records.is_empty() && submit.operations.is_empty() {
-            return Err(ApiError::new(Reason::Invalid, "a submit has one record at least"));
-        }
-        taken.resize(self.limits.memory_of(&submit)?)?;
-        let result = crate::service::submit::run(node, submit, begun, &mut Some(taken)).await;
-        node.metrics.observe_submit(begun.elapsed());
-        result
     }
 }
 

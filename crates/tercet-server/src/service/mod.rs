@@ -8,14 +8,12 @@
 //! It knows no socket, header or frame: only the `v1` schema and `ApiError`.
 
 pub(crate) mod admin;
-pub(crate) mod cursor;
-pub(crate) mod fanout;
-pub(crate) mod handle;
+mod cursor;
+mod fanout;
+mod handle;
 pub(crate) mod intake;
-#[cfg(feature = "lab")]
-pub(crate) mod lab;
 pub(crate) mod operations;
-pub(crate) mod readiness;
+mod readiness;
 pub(crate) mod rights;
 #[cfg(any(test, feature = "fuzzing"))]
 mod stand_in;
@@ -24,19 +22,23 @@ pub(crate) mod warnings;
 
 use std::sync::Arc;
 
-use self::fanout::TailBroadcaster;
-use self::handle::NodeHandle;
+use self::fanout::Fanout;
 use self::intake::{Intake, WaitSlot};
 use self::readiness::Freshness;
+use crate::config::Limits;
 use crate::security::Principal;
+
+pub(crate) use self::cursor::{Cursor, Encoded, Format, Mode, PAGE_RECORDS};
+pub(crate) use self::fanout::{SHARED_BYTES, Subscription};
+pub use self::handle::{NodeHandle, Shared};
 
 /// The state that all request handlers share.
 #[derive(Clone, Debug)]
 pub(crate) struct Context {
     pub(crate) node: NodeHandle,
     pub(crate) intake: Arc<Intake>,
-    pub(crate) feed: Arc<TailBroadcaster>,
-    pub(crate) freshness: Freshness,
+    pub(crate) fanout: Arc<Fanout>,
+    freshness: Freshness,
     /// The client of the request; `None` in the context that all requests share.
     principal: Option<Arc<Principal>>,
     /// Set if the request has come over HTTP/2.
@@ -44,10 +46,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(node: NodeHandle, intake: Arc<Intake>) -> Self {
-        let feed = TailBroadcaster::start(node.clone());
+    pub(crate) fn new(node: NodeHandle, limits: Limits, unpacks_json: bool) -> Self {
+        let intake = Arc::new(Intake::new(limits, unpacks_json));
+        let fanout = Fanout::new(node.clone());
         let freshness = Freshness::start(node.clone());
-        Self { freshness, node, intake, feed, principal: None, wait_slot: None }
+        Self { freshness, node, intake, fanout, principal: None, wait_slot: None }
     }
 
     pub(crate) fn for_principal(&self, principal: Arc<Principal>) -> Self {

@@ -1,4 +1,5 @@
-//! The requests about streams, in any protocol. The rights for each stream are checked here.
+//! Requests about streams, in any protocol. A request is a list of operations that happen together or not at
+//! all, such as "append to `orders`, and move the consumer `billing` to 7". Each is checked against the rights.
 
 use std::time::Instant;
 
@@ -9,11 +10,9 @@ use super::Context;
 use super::admin::which_records;
 use super::intake::is_linearizable;
 use crate::budget::Reservation;
-use crate::command::errors::{invalid, quoted};
 use crate::command::forward::response_of;
-use crate::command::proposal::Proposal;
-use crate::command::read::Query;
 use crate::command::steps::{Append, Step, millis, retention_message};
+use crate::command::{Proposal, Query, invalid, of_stream, quoted};
 use crate::security::{Prefix, Right};
 
 /// The most appends, positions or trims in a request.
@@ -93,21 +92,16 @@ impl Context {
                 proposal.records = records.drain(..).filter_map(|record| record.value).collect();
                 proposal.expect_next = *expect_next;
                 proposal.operations.clear();
-                self.intake.submit_reserved(&self.node, proposal, taken, begun).await
+                self.submit(proposal, taken, begun).await
             }
             Some(&mut Action::Trim(to)) if !proposal.wait_all => {
                 drop(taken);
                 let Proposal { deadline, never_forward, .. } = proposal;
-                Box::pin(crate::service::submit::trim(
-                    &self.node,
-                    trim_of(to),
-                    never_forward,
-                    deadline,
-                ))
-                .await
+                Box::pin(super::submit::trim(&self.node, trim_of(to), never_forward, deadline))
+                    .await
             }
             Some(_) | None => {
-                return self.intake.submit_reserved(&self.node, proposal, taken, begun).await;
+                return self.submit(proposal, taken, begun).await;
             }
         };
         match done {
@@ -115,7 +109,7 @@ impl Context {
             Err(error)
                 if matches!(error.reason, Reason::Conflict | Reason::Future | Reason::TooLarge) =>
             {
-                Err(crate::command::errors::of_stream(&Name::default_stream(), error))
+                Err(of_stream(&Name::default_stream(), error))
             }
             Err(error) => Err(error),
         }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use tercet_client::{ApiError, Outcome, Reason};
 use tokio::sync::watch;
 
-use super::handle::NodeHandle;
-use crate::command::errors::stopping;
+use super::NodeHandle;
+use crate::command::stopping;
 
 /// The pause between two checks whether this node keeps up with the leader.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -44,10 +44,14 @@ impl NodeHandle {
         self.check_revocations()
     }
 
+    /// Returns the generation of the node's log, if it has one.
+    pub(crate) fn present_generation(&self) -> Option<u64> {
+        Some(self.condition.borrow().generation).filter(|number| *number > 0)
+    }
+
     /// Returns a handle whose later reads fail unless they are of the present generation.
     pub(crate) fn in_this_generation(mut self) -> Self {
-        let present = Some(self.condition.borrow().generation).filter(|number| *number > 0);
-        self.generation = self.generation.or(present);
+        self.generation = self.generation.or_else(|| self.present_generation());
         self
     }
 

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use tercet_client::{ApiError, Reason};
 use tercet_replica::{ClientName, Name};
 
-use super::Context;
-use super::handle::NodeHandle;
+use super::{Context, NodeHandle};
 use crate::security::{Principal, Right, Scope};
 
 /// Checks that a client has a right. A refusal is an audit event.

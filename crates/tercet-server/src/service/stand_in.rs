@@ -7,10 +7,8 @@ use bytes::Bytes;
 use tercet_replica::{Start, StreamRecord};
 use tokio::sync::{mpsc, watch};
 
-use super::handle::{NodeHandle, Shared};
-use crate::command::Command;
-use crate::command::read::{Page, Range};
-use crate::command::state::{Condition, Progress};
+use super::{NodeHandle, Shared};
+use crate::command::{Command, Condition, Page, Progress, Range};
 use crate::config::Limits;
 use crate::history::History;
 use crate::metrics::Metrics;

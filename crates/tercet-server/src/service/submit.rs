@@ -9,14 +9,13 @@ use std::time::{Duration, Instant};
 
 use tercet_client::v1::Trim;
 use tercet_client::{ApiError, Outcome, Reason, random_u64};
-use tercet_replica::{ClientName, MemberRequest, Numbered, RequestId, Submitted, session_id};
+use tercet_replica::{MemberRequest, Numbered, RequestId, Submitted, session_id};
 use tokio::sync::watch;
 
-use super::handle::{LEAST_TIME, NodeHandle};
+use super::NodeHandle;
+use super::handle::LEAST_TIME;
 use crate::budget::Reservation;
-use crate::command::Command;
-use crate::command::proposal::{Answered, Proposal};
-use crate::command::state::Progress;
+use crate::command::{Answered, Command, Progress, Proposal};
 use crate::metrics::Stage;
 
 /// How long to wait before the next attempt if the node's progress does not change.
@@ -91,16 +90,6 @@ async fn run_named(
 /// Returns a request that changes the log, but appends no records.
 fn without_records(request: RequestId, deadline: Instant) -> Proposal {
     Proposal { request: Some(request), ..Proposal::empty(deadline) }
-}
-
-/// Revokes the name of a client.
-pub(crate) async fn revoke(
-    node: &NodeHandle,
-    name: ClientName,
-    deadline: Instant,
-) -> Result<(), ApiError> {
-    let submit = without_records(RequestId::Revoke(name), deadline);
-    repeat(node, &submit, Instant::now(), &mut false).await.map(drop)
 }
 
 /// Opens a session of the log and returns its id.
@@ -266,7 +255,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     use super::*;
-    use crate::command::proposal::Submit;
+    use crate::command::Submit;
 
     /// Returns a node whose driver answers at once that no leader is known.
     fn without_a_leader() -> (NodeHandle, watch::Sender<Progress>) {

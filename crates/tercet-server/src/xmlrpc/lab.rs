@@ -69,9 +69,7 @@ pub(crate) fn check_token(context: &Context, headers: &HeaderMap, name: &str) ->
 
 /// Lets the driver carry out an action of the lab, and returns the sentence `done`.
 async fn interfere(context: &Context, action: Action, done: &str) -> Result<Value, Fault> {
-    crate::service::lab::interfere(&context.node, action)
-        .await
-        .map_err(|error| fault_of(&error))?;
+    context.node.interfere(action).await.map_err(|error| fault_of(&error))?;
     Ok(text(done))
 }
 

@@ -21,16 +21,15 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use dxr::{Fault, FaultResponse, MethodCall, MethodResponse, Value};
 use tercet_client::{ApiError, Outcome, Reason, v1};
-use tercet_replica::{Record, StreamRecord};
+use tercet_replica::{Record, Start, StreamRecord};
 
-use crate::command::proposal::Submit;
-use crate::command::read::{Page, Range, Source};
+use crate::command::{Page, Proposal, Source};
+use crate::net::Problem;
 use crate::net::body::{unsupported, whole_body};
 use crate::net::headers::{self, ContentType};
-use crate::net::problem::Problem;
 use crate::security::{Principal, Right, Scope};
 use crate::service::rights::allow;
-use crate::service::{Context, intake};
+use crate::service::{Context, Cursor, Mode, intake};
 
 /// The result of `SubmitValue`. Clients compare it letter by letter.
 const SUCCESS: &str = "Success: Value logged and distributed.";
@@ -248,15 +247,10 @@ async fn submit_value(context: Context, params: Vec<Value>) -> Result<Value, Fau
     let record = record_of(value)?;
     let request = key.map(|key| intake::key(&key)).transpose();
     let begun = Instant::now();
-    let submit = Submit {
-        records: vec![record],
-        request: request.map_err(|error| fault_of(&error))?,
-        expect_next: None,
-        wait_all: false,
-        never_forward: false,
-        deadline: context.intake.deadline(begun, None),
-    };
-    match context.intake.submit(&context.node, submit.into(), begun).await {
+    let request = request.map_err(|error| fault_of(&error))?;
+    let submit =
+        Proposal { records: vec![record], request, ..Proposal::empty(context.deadline(None)) };
+    match context.submit(submit, context.node.budget.nothing(), begun).await {
         Ok(_) => Ok(Value::String(SUCCESS.to_owned())),
         Err(error) => Err(fault_of(&error)),
     }
@@ -285,27 +279,29 @@ async fn get_status(context: Context, params: Vec<Value>) -> Result<Value, Fault
 async fn get_log(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
     let numbers: Option<Vec<u64>> = params.iter().map(positive).collect();
     let (from, limit) = match numbers.as_deref() {
-        Some([]) => (context.node.progress.borrow().first_seq, LOG_LIMIT.0),
-        Some([from]) => (*from, LOG_LIMIT.0),
-        Some([from, limit]) => (*from, (*limit).min(LOG_LIMIT.1)),
+        Some([]) => (Start::First, LOG_LIMIT.0),
+        Some([from]) => (Start::Seq(*from), LOG_LIMIT.0),
+        Some([from, limit]) => (Start::Seq(*from), (*limit).min(LOG_LIMIT.1)),
         Some(_) | None => {
             return Err(bad_params(
                 "GetLog takes the first sequence number and a limit, from 1 on",
             ));
         }
     };
-    let node = &context.node;
-    let deadline = context.intake.deadline(Instant::now(), None);
-    node.read_barrier(deadline).await.map_err(|error| fault_of(&error))?;
-    let next_seq = node.progress().borrow().next_seq;
-    if from > next_seq {
-        let why = format!("the next sequence number is {next_seq}");
-        return Err(fault_of(&ApiError::new(Reason::Future, why)));
-    }
-    let range = Range::of_default(from, limit, LOG_BYTES);
-    let measure = |page: &Page| ((), page.records.iter().map(xml_bytes).sum());
-    let (page, ()) = node.read_encoded(range, measure).await.map_err(|error| fault_of(&error))?;
-    let records = page.records.into_iter().map(Record::from);
+    let mode = Mode::new(true, context.deadline(None));
+    let mut cursor =
+        Cursor::new(context.node, Source::default(), from).with_pages(limit, LOG_BYTES);
+    cursor
+        .open(mode)
+        .await
+        .and_then(|()| cursor.check_start())
+        .map_err(|error| fault_of(&error))?;
+    let measure = |Page { records, .. }| {
+        let bytes = records.iter().map(xml_bytes).sum();
+        (records, bytes)
+    };
+    let read = cursor.read_as(Mode::local(), measure).await.map_err(|error| fault_of(&error))?;
+    let records = read.body.into_iter().map(Record::from);
     Ok(Value::Array(records.map(|record| record_to_value(&record)).collect()))
 }
 
