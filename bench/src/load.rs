@@ -115,7 +115,7 @@ impl Spent {
 }
 
 /// Returns the processor time of a process, and that of its children that have ended.
-fn processor_time(path: &str) -> anyhow::Result<(Duration, Duration)> {
+pub(crate) fn processor_time(path: &str) -> anyhow::Result<(Duration, Duration)> {
     let stat = std::fs::read_to_string(path).context(path.to_owned())?;
     // The name of the program, in parentheses, can contain any character.
     let (_, fields) = stat.rsplit_once(')').context("a name")?;

@@ -12,6 +12,7 @@ mod catch_up;
 mod costs;
 mod crowds;
 mod failover;
+mod fanout;
 mod grow;
 mod kafka;
 mod load;
@@ -50,6 +51,9 @@ struct Args {
     /// For `memory`: only the crowds whose names contain this
     #[arg(long, default_value = "")]
     crowd: String,
+    /// For `fanout`: the batches of 100 records that are written per second
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    rate: u32,
     #[command(flatten)]
     settings: Settings,
 }
@@ -76,6 +80,8 @@ enum Figure {
     MillionRequests,
     /// Throughput of submits while 0, 10 and 100 readers follow the log
     Tails,
+    /// Processor time of a node with 100 followers of a named stream, next to that with one
+    Fanout,
     /// Throughput of reading a whole log that is in no cache, next to that of the disk
     ColdRead,
     /// Speed at which a node that was down catches up under a steady load, next to that of the disk
@@ -151,7 +157,7 @@ impl std::fmt::Display for Figure {
 }
 
 fn main() -> anyhow::Result<()> {
-    let Args { figures, json, crowd, settings } = Args::parse();
+    let Args { figures, json, crowd, rate, settings } = Args::parse();
     output::choose(json);
     let program = settings.program()?;
     for figure in figures {
@@ -166,6 +172,7 @@ fn main() -> anyhow::Result<()> {
             Figure::Million => million(&program, Filling::batches(256))?,
             Figure::MillionRequests => million(&program, Filling { workers: 256, batch: 1 })?,
             Figure::Tails => tails::tails(&program, &settings)?,
+            Figure::Fanout => fanout::fanout(&program, &settings, rate)?,
             Figure::ColdRead => reads::cold(&program, &settings)?,
             Figure::CatchUp => catch_up::catch_up(&program, &settings)?,
             Figure::FollowerReads => reads::at_nodes(&program, &settings)?,
