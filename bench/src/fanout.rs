@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, BufMut as _, Bytes};
-use tercet_client::v1::read_records_request::Start;
-use tercet_client::v1::streams_client::StreamsClient;
-use tercet_client::{Client, v1};
+use tercet_client::{Client, Start, v1};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -100,16 +98,10 @@ fn measure(
 }
 
 async fn over_grpc(address: String, last: u64) -> anyhow::Result<()> {
-    let request = v1::ReadRecordsRequest {
-        stream: STREAM.to_owned(),
-        start: Some(Start::FromSeq(1)),
-        follow: true,
-        ..Default::default()
-    };
-    let mut client = StreamsClient::connect(format!("http://{address}")).await?;
-    let (mut pages, mut count) = (client.read_records(request).await?.into_inner(), 0);
+    let mut reader = Client::new([address])?.stream(STREAM).follow(Start::First).await?;
+    let mut count = 0;
     while count < last {
-        count += pages.message().await?.context("the call has ended")?.records.len() as u64;
+        count += reader.next_page().await?.context("the read has ended")?.len() as u64;
     }
     Ok(())
 }
