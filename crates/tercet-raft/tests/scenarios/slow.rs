@@ -95,6 +95,7 @@ fn a_leader_stays_if_the_followers_stall_in_the_next_write() {
     net.propose(1);
     net.run_ms(5_000);
     assert_eq!(net.count(1, |event| event.kind() == "transfer_begun"), 0);
+    assert_eq!(role(&net, 1), (RoleKind::Leader, 1));
 }
 
 /// The followers have stalled, too, and come back a moment before the leader.
@@ -111,6 +112,7 @@ fn a_leader_stays_if_the_followers_were_slow_during_its_stall() {
     net.settle();
     net.run_ms(1_000);
     assert_eq!(net.count(1, |event| event.kind() == "transfer_begun"), 0);
+    assert_eq!(role(&net, 1), (RoleKind::Leader, 1));
     net.run_ms(4_000);
     assert_ne!(net.count(1, |event| event.kind() == "transfer_begun"), 0);
 }

@@ -80,7 +80,7 @@ fn a_node_waits_for_its_address() -> anyhow::Result<()> {
         let dir = tempfile::tempdir()?;
         std::fs::write(dir.path().join("late.sh"), script)?;
         let line = format!("unshare --net sh late.sh '{TERCET}' serve {flags}");
-        expect(dir.path(), &[], &[(&line, "n1 serves clients at")])?;
+        expect(dir.path(), &[], &[(&line, "[..]waiting until[..]\nn1 serves clients at [..]\n")])?;
     }
     Ok(())
 }

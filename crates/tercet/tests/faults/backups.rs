@@ -8,8 +8,13 @@ use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
 use tercet_testkit::{Cluster, Load, LoadOptions};
 
-use crate::foreign::{expect, expect_of};
+use crate::foreign::{appended, expect, expect_of, repeated};
 use crate::{PATIENCE, TERCET, on_disk, on_three, on_three_with};
+
+/// Returns the output of a restore of these records. The time and the ids vary.
+pub(crate) fn restored(records: &str) -> String {
+    format!("restored {records} into [..]\nIt begins generation [..]\n1. [..]\n2. [..]\n3. [..]\n")
+}
 
 /// Gives up all directories and addresses, and restores these nodes with these flags.
 pub(crate) fn restore(cluster: &mut Cluster, nodes: &[usize], flags: &str) -> anyhow::Result<()> {
@@ -20,7 +25,7 @@ pub(crate) fn restore(cluster: &mut Cluster, nodes: &[usize], flags: &str) -> an
     }
     for id in nodes {
         let line = format!("tercet restore b --data {} {flags}", cluster.data(*id).display());
-        expect(cluster.dir(), &[], &[(&line, "It begins generation")])?;
+        expect(cluster.dir(), &[], &[(&line, &format!("[...]{}", restored("[..]")))])?;
     }
     cluster.start_all()?;
     cluster.await_healed()
@@ -30,41 +35,56 @@ pub(crate) fn restore(cluster: &mut Cluster, nodes: &[usize], flags: &str) -> an
 fn a_restore_keeps_numbers_keys_and_revocations() {
     on_three("a_restore_keeps_numbers_keys_and_revocations", 1, |cluster, _| {
         let before = [
-            ("tercet submit 1; tercet submit a b c; tercet submit --key order paid", "ok: 5 ("),
-            ("tercet backup b", "backed up records 1 to 5"),
-            ("tercet token revoke leaked; tercet trim --before 5; tercet submit 6", "ok: 6 ("),
+            ("tercet submit 1", &*appended(1)),
+            ("tercet submit a b c", &appended("2 to 4")),
+            ("tercet submit --key order paid", &appended(5)),
+            ("tercet backup b", "backed up records 1 to 5 ([..] in 1 file)\n"),
+            ("tercet token revoke leaked", "\"leaked\" is revoked; [..]\n"),
+            ("tercet trim --before 5", "the log begins with record 5\n"),
+            ("tercet submit 6", &appended(6)),
             (
                 "cksum b/*1.backup > sum; tercet backup b; cksum b/*1.backup | cmp - sum",
-                "record 6 (",
+                "backed up record 6 ([..] in 1 file)\n",
             ),
-            ("tercet backup b", "no new records"),
-            ("tercet verify b", "records 1 to 6 in 2 files"),
-            ("tercet backup n1; echo $?", "into which the backup goes\n2\n"),
-            ("tercet restore b --data n1; echo $?", "move the directory away\n1\n"),
-            ("tercet inspect b", "trims default before 5\nThe backup has the entries 1 to "),
-            ("tercet inspect b --entries", "appends records 2 to 4 of default"),
-            ("tercet restore b --data x --until 2001-02-03", "taken as 2001-02-03T00:00:00.000Z"),
-            ("tercet restore b --data x --until 3; ls -d x", "take 1 or 4\nls: "),
+            ("tercet backup b", "no new records: the next one will be 7\n"),
+            ("tercet verify b", "b: [..]: records 1 to 6 in 2 files, [..]\nok: [..]\n"),
+            ("tercet backup n1", "error: [..]into which the backup goes\n[exit 2]"),
+            ("tercet restore b --data n1", "error: [..]move the directory away\n[exit 1]"),
+            (
+                "tercet inspect b",
+                "[..] trims default before 5\nThe backup has the entries 1 to [..]\n",
+            ),
+            ("tercet inspect b --entries", "[...] appends records 2 to 4 of default\n[...]"),
+            (
+                "tercet restore b --data x --until 2001-02-03",
+                "[..] taken as 2001-02-03T00:00:00.000Z[..]\nerror: [..]\n[exit 2]",
+            ),
+            ("tercet restore b --data x --until 3", "error: [..]take 1 or 4\n[exit 2]"),
+            ("test ! -e x", ""),
         ];
         expect_of(cluster, &before)?;
         restore(cluster, &[1, 2, 3], "")?;
         ensure!((1..=3).all(|id| !cluster.data(id).join("lost").exists()), "all keep their logs");
-        let revoked = ("tercet --json status", r#""revoked":["leaked"]"#);
+        let revoked = ("tercet --json status", "[..]\"revoked\":[\"leaked\"][..]\n");
         let after = [
-            ("tercet --json read", "{\"seq\":5,\"value\":\"paid\"}\n{\"seq\":6,"),
-            ("tercet read --from 4", "begins with 5"),
-            ("tercet submit --key order paid", "appended by an earlier request"),
-            ("tercet submit 7", "ok: 7 ("),
-            ("tercet status", "generation 2"),
-            ("tercet backup b; echo $?", "give this one a new directory\n1\n"),
+            ("tercet --json read", "{\"seq\":5,\"value\":\"paid\"}\n{\"seq\":6,\"value\":\"6\"}\n"),
+            (
+                "tercet read --from 4",
+                "error: record 4 was trimmed: the log begins with 5\n[exit 1]",
+            ),
+            ("tercet submit --key order paid", &repeated(5)),
+            ("tercet submit 7", &appended(7)),
+            ("tercet status", "[...]\ngeneration 2: [...]"),
+            ("tercet backup b", "error: [..]give this one a new directory\n[exit 1]"),
             revoked,
         ];
         expect_of(cluster, &after)?;
         // One directory is enough. The trim is undone, and the revocation after record 5 is not.
         restore(cluster, &[2], "--until 5 --generation 3")?;
         let undone = [
-            ("tercet read; tercet submit x", "1\na\nb\nc\npaid\nok: 6 ("),
-            ("tercet status", "generation 3"),
+            ("tercet read", "1\na\nb\nc\npaid\n"),
+            ("tercet submit x", &appended(6)),
+            ("tercet status", "[...]\ngeneration 3: [...]"),
             revoked,
         ];
         expect_of(cluster, &undone)?;
@@ -90,12 +110,12 @@ fn a_backup_needs_the_right_to_operate() {
             format!("export TERCET_URL=$({token}); tercet {command}")
         };
         let cases = [
-            (&*with("append", "submit 1"), "ok: 1 ("),
-            (&*with("read", "backup b"), "FORBIDDEN"),
-            (&*with("read", "upgrade"), "FORBIDDEN"),
-            (&*with("operate", "backup b"), "backed up record 1"),
-            ("tercet backup c --config n1.toml", "backed up record 1"),
-            ("tercet upgrade --config n1.toml", "version 3 already"),
+            (&*with("append", "submit 1"), &*appended(1)),
+            (&*with("read", "backup b"), "error: [..](FORBIDDEN)\n[exit 1]"),
+            (&*with("read", "upgrade"), "error: [..](FORBIDDEN, not appended)\n[exit 1]"),
+            (&*with("operate", "backup b"), "backed up record 1 ([..] in 1 file)\n"),
+            ("tercet backup c --config n1.toml", "backed up record 1 ([..] in 1 file)\n"),
+            ("tercet upgrade --config n1.toml", "the cluster has version 3 already\n"),
         ];
         expect_of(cluster, &cases)?;
 
@@ -103,13 +123,16 @@ fn a_backup_needs_the_right_to_operate() {
         let issue = |name| {
             format!("tercet token --config n1.toml --name {name} --may operate > url; cat url")
         };
-        expect_of(cluster, &[(&issue("old"), "tercet://")])?;
+        expect_of(cluster, &[(&issue("old"), "tercet://[..]\n")])?;
         let mut follower = Follower::start_with(cluster, &[("TERCET_URL_FILE", "url")])?;
         follower.await_copies(cluster)?;
         let revoke = |name| format!("tercet token revoke {name} --config n1.toml");
-        expect_of(cluster, &[(&issue("new"), "tercet://"), (&revoke("old"), "is revoked")])?;
+        expect_of(
+            cluster,
+            &[(&issue("new"), "tercet://[..]\n"), (&revoke("old"), "[..] is revoked; [..]\n")],
+        )?;
         follower.await_copies(cluster)?;
-        expect_of(cluster, &[(&revoke("new"), "is revoked")])?;
+        expect_of(cluster, &[(&revoke("new"), "[..] is revoked; [..]\n")])?;
         ensure!(follower.0.wait()?.code() == Some(1));
         Ok(())
     });
@@ -121,36 +144,49 @@ fn a_gap_is_reported_and_different_restores_are_not_mixed() {
     on_three("a_gap_is_reported_and_different_restores_are_not_mixed", 1, |cluster, _| {
         expect_of(
             cluster,
-            &[("tercet submit 1; tercet backup b; tercet submit 2; tercet submit 3", "ok: 3 (")],
+            &[
+                ("tercet submit 1", &appended(1)),
+                ("tercet backup b", "backed up record 1 ([..] in 1 file)\n"),
+                ("tercet submit 2", &appended(2)),
+                ("tercet submit 3", &appended(3)),
+            ],
         )?;
-        expect_of(cluster, &[("tercet trim --before 3", "begins with record 3")])?;
+        expect_of(cluster, &[("tercet trim --before 3", "the log begins with record 3\n")])?;
         cluster.await_statuses("all have trimmed", |all| {
             all.iter().flatten().all(|it| it.first_seq == 3)
         })?;
         let cases = [
             (
-                "tercet backup b 2> said; echo $?; cat said",
-                "\n5\nwarning: the backup has a gap: a trim deleted record 2 ",
+                "tercet backup b 2> said",
+                "backed up records 2 to 3, without record 2 ([..])\n[exit 5]",
             ),
-            ("tercet verify b; echo $?", "it lacks record 2"),
-            ("tercet restore b --data x --until 2", "lacks record 2"),
+            ("cat said", "warning: the backup has a gap: a trim deleted record 2 [..]\n"),
+            ("tercet verify b", "b: [..]\nb: it lacks record 2, [..]\nok: [..]\n"),
+            (
+                "tercet restore b --data x --until 2",
+                "error: --until: the backup lacks record 2, [..]\n[exit 2]",
+            ),
             (
                 "set -- $(tercet inspect b --entries | grep 'record 1 '); \
                  tercet restore b --data x --until-entry $(($1 + 1))",
-                "the last entry before the gap is ",
+                "The backup has [..]\nerror: [..]the last entry before the gap is [..]\n[exit 2]",
             ),
             (
                 "tercet restore b --data y --until $(tercet --json verify b | sed 's/.*first_time\":\"//; s/\".*//')",
-                "ends at a gap",
+                &format!("warning: the log ends at a gap[..]\n{}", restored("record 1")),
             ),
         ];
         expect_of(cluster, &cases)?;
         cluster.stop_all()?;
         (1..=3).try_for_each(|id| cluster.wipe(id))?;
         let cases = [
-            ("tercet restore b --data n1 --until 1", "restored record 1 "),
-            ("tercet restore b --data n2; tercet restore b --data n3", "restored record 3 "),
-            ("tercet verify n2 n3", "ok: "),
+            ("tercet restore b --data n1 --until 1", &*restored("record 1")),
+            (
+                "tercet restore b --data n2; tercet restore b --data n3",
+                &format!("warning: the backup lacks record 2, [..]\n{}", restored("record 3"))
+                    .repeat(2),
+            ),
+            ("tercet verify n2 n3", "n2: [..]\nn3: [..]\nok: [..]\n"),
         ];
         expect(cluster.dir(), &[], &cases)?;
         cluster.start_all()?;
@@ -163,7 +199,7 @@ fn a_gap_is_reported_and_different_restores_are_not_mixed() {
         cluster.wipe(1)?;
         cluster.start(1)?;
         cluster.await_healed()?;
-        expect_of(cluster, &[("tercet --json read", "{\"seq\":3,\"value\":\"3\"}")])
+        expect_of(cluster, &[("tercet --json read", "{\"seq\":3,\"value\":\"3\"}\n")])
     });
 }
 
@@ -172,15 +208,34 @@ fn a_gap_is_reported_and_different_restores_are_not_mixed() {
 fn a_deletion_is_found_and_undone_by_its_entry() {
     on_three("a_deletion_is_found_and_undone_by_its_entry", 1, |cluster, _| {
         let cases = [
-            ("tercet submit --stream orders a b; tercet stream create empty", "empty"),
-            ("tercet stream delete orders; tercet submit later; tercet backup b", "backed up"),
-            ("tercet inspect b --entries", "creates orders, appends records 1 to 2 of orders"),
-            ("set -- $(tercet inspect b); echo $(($1 - 1)) > entry; echo $3 $4", "deletes orders"),
+            ("tercet submit --stream orders a b", &*appended("1 to 2")),
+            ("tercet stream create empty", "the stream empty exists (retention: no limit)\n"),
+            ("tercet stream delete orders", "the stream orders is deleted\n"),
+            ("tercet submit later", &appended(1)),
+            (
+                "tercet backup b",
+                "backed up record 1 of default, and 2 records of named streams ([..])\n",
+            ),
+            (
+                "tercet inspect b --entries",
+                "[...] creates orders, appends records 1 to 2 of orders\n[...]",
+            ),
+            (
+                "set -- $(tercet inspect b); echo $(($1 - 1)) > entry; echo $3 $4",
+                "The backup has [..]\ndeletes orders\n",
+            ),
         ];
         expect_of(cluster, &cases)?;
         restore(cluster, &[1, 2, 3], "--until-entry $(cat entry)")?;
-        let read = "echo :$(tercet read; tercet read --stream orders):";
-        expect_of(cluster, &[(read, ":a b:"), ("tercet streams", "empty")])
+        let streams = "stream [..]\ndefault [..]\nempty [..]\norders [..]\n";
+        expect_of(
+            cluster,
+            &[
+                ("tercet read", ""),
+                ("tercet read --stream orders", "a\nb\n"),
+                ("tercet streams", streams),
+            ],
+        )
     });
 }
 
@@ -190,8 +245,14 @@ fn only_a_stored_backup_counts_as_a_success() {
     on_three("only_a_stored_backup_counts_as_a_success", 1, |cluster, _| {
         for (case, count) in [
             // The node sends all, but no file can be written.
-            (("tercet submit 1; trap '' XFSZ; ulimit -f 0; tercet backup b", "too large"), 3),
-            (("tercet backup b", "backed up record 1"), 2),
+            (
+                (
+                    "tercet submit 1; trap '' XFSZ; ulimit -f 0; tercet backup b",
+                    "ok: 1 ([..])\nerror: [..]too large[..]\n[exit 1]",
+                ),
+                3,
+            ),
+            (("tercet backup b", "backed up record 1 ([..] in 1 file)\n"), 2),
         ] {
             expect_of(cluster, &[case])?;
             let all = (1..=3)
@@ -301,7 +362,8 @@ fn kill_under_a_backup() {
         cluster.stop_all()?;
         kill_process(Pid::from_child(&follower.0), Signal::TERM)?;
         ensure!(follower.0.wait()?.code() == Some(3));
-        expect_of(cluster, &[("tercet backup b; echo $?", "\n0\n")])?;
+        // The backup that was cut short may have had all records.
+        expect_of(cluster, &[("tercet backup b", "[...]")])?;
         restore(cluster, &[1, 2, 3], "")?;
         cluster.check_history(&history)
     });

@@ -15,8 +15,9 @@ use tercet_client::{ApiError, Client, Position, ReadOptions, Reason, Start, v1};
 use tercet_testkit::Cluster;
 use tercet_text::show_time;
 
+use crate::backups::restored;
 use crate::disks::SmallDisk;
-use crate::foreign::{expect, expect_of};
+use crate::foreign::{appended, expect, expect_of};
 use crate::{metric, not_run, on_three_with};
 
 const SMALL: [&str; 2] = ["--segment=1MiB", "--disk-reserve=2MiB"];
@@ -223,14 +224,14 @@ fn faults_during_cleaning() {
             cluster.dir(),
             &[],
             &[
-                ("tercet verify n1 n2 n3", "ok: "),
-                ("tercet verify n1", "2 named streams with "),
-                ("tercet inspect n1", "stream       quiet (id 2): records 1 to "),
-                ("tercet inspect n1 --entries", " relocate "),
+                ("tercet verify n1 n2 n3", "[...]\nok: [..] the directories agree\n"),
+                ("tercet verify n1", "n1: [..] 2 named streams with [...]\nok: [..]\n"),
+                ("tercet inspect n1", "[...]\nstream       quiet (id 2): records 1 to [...]"),
+                ("tercet inspect n1 --entries", "[...] relocate [...]"),
                 // The first line is of a record that only a copy holds.
                 (
                     "sed -i.old 1s/1/2/ n1/values.log; tercet verify n1",
-                    "values.log:1: this line does not match",
+                    "[...]\nerror: n1/values.log:1: this line does not match[..]\n[exit 1]",
                 ),
             ],
         )
@@ -368,17 +369,20 @@ fn a_node_that_cannot_catch_up_says_what_it_lacks() {
             says("the disk is full") && says("is receiving its streams")
         })?;
         let read = format!("curl -s http://{}/v1/streams/kept/records", cluster.address(3));
-        expect(cluster.dir(), &[], &[(&read, "REPAIRING")])?;
+        expect(cluster.dir(), &[], &[(&read, r#"{[..]"reason":"REPAIRING"[..]}"#)])?;
         cluster.stop_all()?;
         let incomplete = "incomplete: the node was catching up, and lacks records of 1 stream";
         expect(
             cluster.dir(),
             &[],
             &[
-                ("tercet verify n3", incomplete),
-                ("tercet inspect n3", "records 1 to 100; this node's first gap is at record "),
-                ("tercet --json inspect n3", "\"stream\":\"kept\""),
-                ("tercet verify n1 n2 | grep -c incomplete", "0\n"),
+                ("tercet verify n3", &format!("n3: [..], {incomplete}\nok: [..]\n")),
+                (
+                    "tercet inspect n3",
+                    "[...]records 1 to 100; this node's first gap is at record [...]",
+                ),
+                ("tercet --json inspect n3", "{[..]\"stream\":\"kept\"[..]}\n"),
+                ("tercet verify n1 n2 >said; ! grep incomplete said", ""),
             ],
         )
     });
@@ -432,7 +436,7 @@ fn restore_all(cluster: &mut Cluster, flags: &str, said: &str) -> anyhow::Result
 fn a_cleaned_log_is_backed_up_and_recovered() {
     on_three_with("a_cleaned_log_is_backed_up_and_recovered", 1, &SMALL, |cluster, _| {
         begin(cluster)?;
-        let first = "backed up record 1 of default, and 2 records of named streams";
+        let first = "backed up record 1 of default, and 2 records of named streams ([..])\n";
         expect_of(cluster, &[("tercet backup backup", first)])?;
         let writer = Writer::start(cluster);
         writer.await_records(cluster, 10)?;
@@ -449,50 +453,60 @@ fn a_cleaned_log_is_backed_up_and_recovered() {
             let info = cluster.run(cluster.client().stream("busy").info());
             info.is_ok_and(|info| info.bytes <= BUSY_BYTES)
         })?;
+        let cleaned = "error: --until: the backup cannot restore a moment after [..]\n[exit 2]";
         expect_of(
             cluster,
             &[
+                ("tercet backup backup >/dev/null", "warning: the backup has a gap[...][exit 5]"),
+                ("tercet backup backup >/dev/null", ""),
                 (
-                    "tercet backup backup >/dev/null 2>said; echo $? $(cat said)",
-                    "5 warning: the backup has a gap",
-                ),
-                ("tercet backup backup >/dev/null; echo $?", "0\n"),
-                (
-                    "tercet restore backup --data early --until 1 2>&1 | grep -c 'stream busy'",
-                    "0\n",
+                    "tercet restore backup --data early --until 1 >said 2>&1; ! grep 'stream busy' said",
+                    "",
                 ),
                 (
                     "tercet restore backup --data all --keep-trimmed",
-                    "cannot bring back records 1 to ",
+                    "[...]cannot bring back records 1 to [...]",
                 ),
-                ("tercet verify backup", "cannot restore a moment after "),
                 (
-                    &format!("tercet restore backup --data no --until {between}"),
-                    "cannot restore a moment after ",
+                    "tercet verify backup",
+                    "backup: [..]\nbackup: it lacks records 2 to [..] of stream busy, [..]\n\
+                     backup: --until cannot restore a moment after [..]\nok: [..]\n",
                 ),
+                (&format!("tercet restore backup --data no --until {between}"), cleaned),
                 (
                     "tercet restore backup --data before --until $(tercet verify backup | \
-                     grep -om1 'after 20[^ ]*Z' | cut -c7-) 2>&1 | grep -c lacks",
-                    "0\n",
+                     grep -om1 'after 20[^ ]*Z' | cut -c7-) >said 2>&1; ! grep lacks said",
+                    "",
                 ),
-                ("tercet restore backup --data no --until 99999", "for named streams, give a time"),
+                (
+                    "tercet restore backup --data no --until 99999",
+                    "error: [..]for named streams, give a time[..]\n[exit 2]",
+                ),
                 (
                     "cp -r backup cut; rm cut/0000000002.backup; \
                      $(tercet verify cut 2>&1 | grep -o 'tercet restore[^`]*') cut --data whole",
-                    "2 named streams with 2 records",
+                    &format!(
+                        "warning: cut/0000000002.backup: the file is missing[..]\n{}",
+                        restored("record 1 of default and 2 named streams with 2 records")
+                    ),
                 ),
-                ("tercet restore backup --data no --until 5", "cannot restore a moment after "),
+                ("tercet restore backup --data no --until 5", cleaned),
                 (
                     "for time in $(tercet verify backup | grep moment | grep -o '20[^ ]*Z'); do \
                      tercet restore backup --data $time --until $time >/dev/null 2>&1; printf $?; done; echo .",
-                    "00.",
+                    "00.\n",
                 ),
-                ("tercet verify backup", "it lacks records 2 to "),
-                ("tercet verify backup | grep -c 'lacks\\|of stream busy'", "1\n"),
             ],
         )?;
         let before = cluster.run(cluster.client().streams())?;
-        restore_all(cluster, "", "of default and 2 named streams with ")?;
+        restore_all(
+            cluster,
+            "",
+            &format!(
+                "warning: the backup lacks [..]\n{}",
+                restored("records 1 to [..] of default and 2 named streams with [..]")
+            ),
+        )?;
         let client = cluster.run(async { Client::new(cluster.addresses()) })?;
         ensure!(
             cluster.run(client.streams())? == before,
@@ -506,7 +520,10 @@ fn a_cleaned_log_is_backed_up_and_recovered() {
         expect(
             cluster.dir(),
             &[],
-            &[("tercet recover --from n1 --accept-loss --yes", "named streams and positions")],
+            &[(
+                "tercet recover --from n1 --accept-loss --yes",
+                "[...]named streams and positions[...]",
+            )],
         )?;
         cluster.start_all()?;
         cluster.use_access(None)?;
@@ -522,28 +539,53 @@ fn mistakes_with_streams_are_undone() {
         expect_of(
             cluster,
             &[
-                ("tercet submit a; tercet submit b; tercet backup backup", "records 1 to 2"),
-                ("tercet trim --before 2; tercet backup backup", "begins with record 2"),
-                (
-                    "tercet submit --stream orders 1 2 3; tercet submit --stream gone x; tercet submit c",
-                    "ok: 3 (",
-                ),
-                ("tercet trim --keep 1", "begins with record 3"),
+                ("tercet submit a", &appended(1)),
+                ("tercet submit b", &appended(2)),
+                ("tercet backup backup", "backed up records 1 to 2 ([..])\n"),
+                ("tercet trim --before 2", "the log begins with record 2\n"),
+                ("tercet backup backup", "no new records: the next one will be 3\n"),
+                ("tercet submit --stream orders 1 2 3", &appended("1 to 3")),
+                ("tercet submit --stream gone x", &appended(1)),
+                ("tercet submit c", &appended(3)),
+                ("tercet trim --keep 1", "the log begins with record 3\n"),
                 (
                     "tercet stream set orders --retention-records 9; tercet trim --stream orders --keep 1",
-                    "record 3",
+                    "the limits of orders are set (retention: 9 records)\norders begins with record 3\n",
                 ),
-                ("tercet stream delete gone; tercet backup backup", "4 records of named streams"),
+                ("tercet stream delete gone", "the stream gone is deleted\n"),
+                (
+                    "tercet backup backup",
+                    "backed up record 3 of default, and 4 records of named streams ([..])\n",
+                ),
             ],
         )?;
-        let read = "(tercet read; tercet read --stream orders; tercet read --stream gone) 2>/dev/null | tr -d '\\n'; echo .";
-        for (flags, said, records) in [
-            ("", "record 3 of default and 1 named stream with 1 record", "c3."),
-            ("--until 3 --generation 3", "2 named streams with 4 records", "bc123x."),
-            ("--keep-trimmed --generation 4", "no stream has a limit any more", "abc123."),
+        let deleted = "error: [..](NOT_FOUND)\n[exit 1]";
+        let unlimited = "warning: no stream has a limit any more[..]\n".to_owned();
+        for (flags, said, [default, orders, gone]) in [
+            (
+                "",
+                restored("record 3 of default and 1 named stream with 1 record"),
+                ["c\n", "3\n", deleted],
+            ),
+            (
+                "--until 3 --generation 3",
+                restored("records 2 to 3 of default and 2 named streams with 4 records"),
+                ["b\nc\n", "1\n2\n3\n", "x\n"],
+            ),
+            (
+                "--keep-trimmed --generation 4",
+                unlimited
+                    + &restored("records 1 to 3 of default and 1 named stream with 3 records"),
+                ["a\nb\nc\n", "1\n2\n3\n", deleted],
+            ),
         ] {
-            restore_all(cluster, flags, said)?;
-            expect_of(cluster, &[(&format!("echo :$( {read})"), &format!(":{records}"))])?;
+            restore_all(cluster, flags, &said)?;
+            let reads = [
+                ("tercet read", default),
+                ("tercet read --stream orders", orders),
+                ("tercet read --stream gone", gone),
+            ];
+            expect_of(cluster, &reads)?;
         }
         Ok(())
     });

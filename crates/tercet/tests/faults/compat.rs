@@ -1,6 +1,6 @@
 //! The flags, requests and files of the release 71271f5, on real nodes.
 
-use crate::foreign::expect_of;
+use crate::foreign::{appended, expect_of};
 use crate::{has, not_run, on_three_with};
 
 #[test]
@@ -22,12 +22,25 @@ fn programs_of_the_first_release_work() {
         expect_of(
             cluster,
             &[
-                (r#"echo '{"records":["a",1]}' | post application/json"#, r#""last_seq":2"#),
-                (r#"printf 'b\r\nc\n' | curl -sS --data-binary @- "$R?lines""#, r#""last_seq":4"#),
-                ("post application/octet-stream -H 'Idempotency-Key: k'", r#""last_seq":5"#),
-                ("tercet submit d; tercet read", "a\n1\nb\nc\n\nd\n"),
-                (known, "tercet_requests_known"),
-                (events, r#""kind":"became_leader""#),
+                (
+                    r#"echo '{"records":["a",1]}' | post application/json"#,
+                    r#"{"first_seq":1,"last_seq":2,[..]}"#,
+                ),
+                (
+                    r#"printf 'b\r\nc\n' | curl -sS --data-binary @- "$R?lines""#,
+                    r#"{"first_seq":3,"last_seq":4,[..]}"#,
+                ),
+                (
+                    "post application/octet-stream -H 'Idempotency-Key: k'",
+                    r#"{"first_seq":5,"last_seq":5,[..]}"#,
+                ),
+                ("tercet submit d", &appended(6)),
+                ("tercet read", "a\n1\nb\nc\n\nd\n"),
+                (known, "tercet_requests_known [..]\n"),
+                (
+                    events,
+                    "n1 leads\nn2 leads\nn1 leads\ndata: {[..]\"kind\":\"became_leader\"[..]}\nn2 leads\n",
+                ),
                 (trace, "my.lab, seed 7\n   2  crash n1\n"),
             ],
         )

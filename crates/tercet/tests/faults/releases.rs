@@ -7,11 +7,21 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use tercet_testkit::Cluster;
 
-use crate::foreign::{expect, expect_of};
+use crate::backups::restored;
+use crate::foreign::{appended, expect, expect_of, repeated};
 use crate::kafka_frames::produce_numbered;
 use crate::{on_three, on_three_with};
 
 const UUID: &str = "3f2b8c1e-5d4a-4e6f-9b1c-2f6e8a0d4b77";
+const REVOKED: (&str, &str) = ("tercet --json status", "[..]\"revoked\":[\"leaked\"][..]\n");
+const TRIMMED: (&str, &str) =
+    ("tercet read --from 1", "error: record 1 was trimmed: the log begins with 2\n[exit 1]");
+
+/// Checks the directories of three nodes that do not run. `each` is the summary of one.
+fn verify(cluster: &Cluster, each: &str) -> anyhow::Result<()> {
+    let said = format!("n1: {each}\nn2: {each}\nn3: {each}\nok: [..] the directories agree\n");
+    expect(cluster.dir(), &[], &[("tercet verify n1 n2 n3", &said)])
+}
 
 fn unpack(from: &Path, to: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(to)?;
@@ -41,7 +51,6 @@ pub(crate) fn install(cluster: &Cluster, release: &str) -> anyhow::Result<()> {
 fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.start_all()?;
     cluster.await_healed()?;
-    let again = "appended by an earlier request";
     expect_of(
         cluster,
         &[
@@ -49,13 +58,19 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
                 "tercet read --from 2 --escaped",
                 "a\nb\nc\npaid\ntwo\\nlines\\xff\nshipped\nmüller\n",
             ),
-            ("tercet submit --key order-4711 paid", again),
-            ("tercet submit --key order-4711 other", "KEY_REUSED"),
-            (&format!("tercet submit --key {UUID} shipped"), again),
-            ("tercet submit next", "ok: 9 ("),
-            ("tercet submit --stream orders early", "tercet upgrade"),
-            ("tercet streams", "default"),
-            ("tercet status", "cluster version 1, which `tercet upgrade` raises to 3"),
+            ("tercet submit --key order-4711 paid", &repeated(5)),
+            (
+                "tercet submit --key order-4711 other",
+                "error: [..](KEY_REUSED, not appended)\n[exit 1]",
+            ),
+            (&format!("tercet submit --key {UUID} shipped"), &repeated(7)),
+            ("tercet submit next", &appended(9)),
+            (
+                "tercet submit --stream orders early",
+                "error: [..]tercet upgrade (UPGRADE_NEEDED, not appended)\n[exit 1]",
+            ),
+            ("tercet streams", "stream [..]\ndefault [..]\n"),
+            ("tercet status", "[...]cluster version 1, which `tercet upgrade` raises to 3\n[...]"),
         ],
     )?;
     cluster.kill(2)?;
@@ -63,18 +78,19 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
     expect(
         cluster.dir(),
         &cluster.addresses(),
-        &[("tercet upgrade; echo $?", "Nothing was changed (UPGRADE_BLOCKED)\n1\n")],
+        &[("tercet upgrade", "error: [..]Nothing was changed (UPGRADE_BLOCKED)\n[exit 1]")],
     )?;
     cluster.start_all()?;
     cluster.await_healed()?;
-    for (id, said) in [(2, "version 3: older programs are refused"), (3, "version 3 already")] {
-        expect(cluster.dir(), &[cluster.address(id)], &[("tercet upgrade", said)])?;
+    for (id, said) in [(2, ": older programs are refused from now on"), (3, " already")] {
+        let said = format!("the cluster has version 3{said}\n");
+        expect(cluster.dir(), &[cluster.address(id)], &[("tercet upgrade", &said)])?;
     }
     expect_of(
         cluster,
         &[
-            ("tercet submit --stream orders placed", "ok: 1 ("),
-            ("tercet submit --key order-4711 paid", again),
+            ("tercet submit --stream orders placed", &appended(1)),
+            ("tercet submit --key order-4711 paid", &repeated(5)),
             ("tercet read --stream default --last 2", "müller\nnext\n"),
         ],
     )?;
@@ -83,10 +99,13 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
         // The released programs refuse this format, and leave the directory alone.
         ensure!(fs::read(cluster.data(id).join("identity"))?[5] == 5);
     }
-    expect(cluster.dir(), &[], &[("tercet verify n1 n2 n3", "ok: ")])?;
+    verify(cluster, "[..] values, 1 named stream with 1 record")?;
     expect_of(
         cluster,
-        &[("tercet tail -n 2", "müller\nnext\n"), ("tercet status", "cluster version 3")],
+        &[
+            ("tercet tail -n 2", "müller\nnext\n"),
+            ("tercet status", "[...]cluster version 3\n[...]"),
+        ],
     )
 }
 
@@ -94,11 +113,11 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
 fn directories_of_71271f5_are_migrated() {
     on_three_with("directories_of_71271f5_are_migrated", 1, &["--segment=1MiB"], |cluster, _| {
         install(cluster, "71271f5")?;
-        let cases = [
-            ("tercet verify n1 n2 n3; echo $?", "8 values; in the format of release 71271f5"),
-            ("tercet verify n1 n2 n3; echo $?", "agree\n0\n"),
-            ("tercet recover --from n1 --accept-loss --yes", "start its node once"),
-        ];
+        verify(cluster, "[..] 8 values; in the format of release 71271f5[..]")?;
+        let cases = [(
+            "tercet recover --from n1 --accept-loss --yes",
+            "error: [..]start its node once[..]\n[exit 1]",
+        )];
         expect(cluster.dir(), &[], &cases)?;
         check_goes_on(cluster)?;
         expect_of(cluster, &[("tercet read --limit 2", "1\na\n")])
@@ -110,35 +129,40 @@ fn directories_of_7b2ceea_open() {
     on_three("directories_of_7b2ceea_open", 1, |cluster, _| {
         install(cluster, "7b2ceea")?;
         check_goes_on(cluster)?;
-        let cases = [
-            ("tercet read --from 1", "begins with 2"),
-            ("tercet --json status", r#""revoked":["leaked"]"#),
-        ];
-        expect_of(cluster, &cases)
+        expect_of(cluster, &[TRIMMED, REVOKED])
     });
 }
 
 /// Checks all that the cluster of 0.2.0 held, and that it goes on.
 fn check_streams_go_on(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Result<()> {
-    let again = "appended by an earlier request";
     expect_of(
         cluster,
         &[
             ("tercet read --escaped", "a\nb\nc\npaid\ntwo\\nlines\\xff\nshipped\nmüller\n"),
-            ("tercet read --from 1", "begins with 2"),
-            ("tercet submit --key order-4711 paid", again),
-            ("tercet submit --stream orders --key third o3", again),
-            ("tercet --json status", r#""revoked":["leaked"]"#),
-            ("tercet read --stream orders --from 1", "TRIMMED"),
+            TRIMMED,
+            ("tercet submit --key order-4711 paid", &repeated(5)),
+            ("tercet submit --stream orders --key third o3", &repeated(3)),
+            REVOKED,
+            ("tercet read --stream orders --from 1", "error: [..](TRIMMED)\n[exit 1]"),
             (
                 "tercet --json read --stream orders",
-                r#""key":"4711","headers":[{"name":"type","value":"paid"}],"value":"o2""#,
+                concat!(
+                    r#"{"seq":2,"time_ms":1798489665149,"key":"4711","#,
+                    r#""headers":[{"name":"type","value":"paid"}],"value":"o2"}"#,
+                    "\n",
+                    r#"{"seq":3,"time_ms":1798489665176,"key":null,"headers":[],"value":"o3"}"#,
+                    "\n"
+                ),
             ),
-            ("tercet streams orders", "1 GiB, 1000 records  billing (lag 1)"),
-            ("echo : $(tercet read --stream orders --consumer billing) .", ": o3 ."),
-            ("tercet streams gone", "NOT_FOUND"),
-            ("tercet submit next", "ok: 9 ("),
-            ("tercet submit --stream orders o4", "ok: 4 ("),
+            (
+                "tercet streams orders",
+                "stream [..]\norders [..] 1 GiB, 1000 records  billing (lag 1)\n\n\
+                 consumer [..]\nbilling [..]\n",
+            ),
+            ("tercet read --stream orders --consumer billing", "o3\n"),
+            ("tercet streams gone", "error: [..](NOT_FOUND)\n[exit 1]"),
+            ("tercet submit next", &appended(9)),
+            ("tercet submit --stream orders o4", &appended(4)),
         ],
     )?;
     // The first batch is a repetition.
@@ -148,7 +172,7 @@ fn check_streams_go_on(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Resul
     }
     cluster.stop_all()?;
     ensure!((1..=3).all(|id| !cluster.data(id).join("lost").exists()), "all keep their logs");
-    expect(cluster.dir(), &[], &[("tercet verify n1 n2 n3; echo $?", "agree\n0\n")])
+    verify(cluster, "[..] 8 values, 2 named streams with 6 records")
 }
 
 #[test]
@@ -158,7 +182,19 @@ fn directories_of_0_2_0_open() {
         install(cluster, "75e7340")?;
         unpack(&folder_of("75e7340").join("backup"), &cluster.dir().join("b"))?;
         check_streams_go_on(cluster, &kafka)?;
-        expect_of(cluster, &[("tercet backup b && tercet verify b; echo $?", "\n0\n")])
+        expect_of(
+            cluster,
+            &[
+                (
+                    "tercet backup b",
+                    "backed up record 9 of default, and 2 records of named streams ([..])\n",
+                ),
+                (
+                    "tercet verify b",
+                    "b: [..]: records 1 to 9 of default and 2 named streams with 6 records [..]\nok: [..]\n",
+                ),
+            ],
+        )
     });
 }
 
@@ -168,8 +204,9 @@ fn a_backup_of_0_2_0_is_restored() {
         let kafka = cluster.enable_kafka()?;
         unpack(&folder_of("75e7340").join("backup"), &cluster.dir().join("b"))?;
         for id in 1..=3 {
-            let restore = format!("tercet restore b --data n{id}; echo $?");
-            expect(cluster.dir(), &[], &[(&restore, "\n0\n")])?;
+            let restore = format!("tercet restore b --data n{id}");
+            let said = restored("records 2 to 8 of default and 2 named streams with 4 records");
+            expect(cluster.dir(), &[], &[(&restore, &said)])?;
         }
         cluster.start_all()?;
         cluster.await_healed()?;
@@ -189,13 +226,14 @@ fn a_migration_that_is_refused_changes_nothing() {
         let serve = |id: usize, more: &str| {
             let sums = format!("cksum n{id}/identity n{id}/values.log n{id}/wal/*");
             let arguments = cluster.serve_arguments(id).join(" ");
-            format!(
-                "{sums} > sums; tercet {arguments} {more}; echo $?; {sums} | cmp - sums && echo same"
-            )
+            format!("{sums} > sums; tercet {arguments} {more} || echo $?; {sums} | cmp - sums")
         };
         let cases = [
-            (&*serve(1, "--disk-reserve=1000TB"), "Make space, and start the node again\n11\nsame"),
-            (&*serve(2, ""), "the node rejoins\n11\nsame"),
+            (
+                &*serve(1, "--disk-reserve=1000TB"),
+                "[...]Make space, and start the node again\n11\n",
+            ),
+            (&*serve(2, ""), "[...]the node rejoins\n11\n"),
         ];
         expect(cluster.dir(), &[], &cases)?;
         // The advice works.
@@ -214,20 +252,34 @@ fn only_golden_text_of_this_release_is_binding() -> anyhow::Result<()> {
     fs::write(dir.path().join("a.lab"), old.replace('\n', "\r\n"))?;
     // Eight scripts without golden text would run in parallel.
     let many = format!("tercet lab run {}", "election ".repeat(7));
-    let differs = "found:    line 2 behind the --- is now";
+    let differs = "[...]found:    line 2 behind the --- is now[...][exit 1]";
+    let passed = |name: &str| format!("ok    {name}.lab (4 checks)\n[..] all passed ([..])\n");
+    let warned = |name: &str| {
+        format!("warning: {name}.lab: the golden text is of another [..]\n{}", passed(name))
+    };
     expect(
         dir.path(),
         &[],
         &[
-            ("tercet lab run 7b2ceea.lab 75e7340.lab", "all passed"),
-            ("tercet lab run 7b2ceea.lab", "warning: 7b2ceea.lab: the golden text is of another"),
-            ("sed 's/-> ok/-> refused/' a.lab >b.lab; tercet lab run b.lab", "FAILED b.lab:3"),
-            ("tercet lab run a.lab --update; echo start; tercet lab run a.lab", "start\nok "),
+            (
+                "tercet lab run 7b2ceea.lab 75e7340.lab",
+                &format!("[...]ok    7b2ceea.lab (4 checks)\n{}", passed("75e7340")),
+            ),
+            ("tercet lab run 7b2ceea.lab", &warned("7b2ceea")),
+            (
+                "sed 's/-> ok/-> refused/' a.lab >b.lab; tercet lab run b.lab",
+                "[...]FAILED b.lab:3 [...][exit 1]",
+            ),
+            ("tercet lab run a.lab --update", &passed("a")),
+            ("tercet lab run a.lab", &passed("a")),
             ("sed s/candidate/leader/ a.lab >b.lab; tercet lab run b.lab", differs),
             ("sed 's/by /by\u{a0}/' b.lab >c.lab; tercet lab run c.lab", differs),
             (&format!("{many} b.lab"), differs),
-            ("sed '$d' a.lab >c.lab; tercet lab run c.lab", "found:    there are more events"),
-            ("sed 's/by tercet /&1/' b.lab >c.lab; tercet lab run c.lab", "all passed"),
+            (
+                "sed '$d' a.lab >c.lab; tercet lab run c.lab",
+                "[...]found:    there are more events[...][exit 1]",
+            ),
+            ("sed 's/by tercet /&1/' b.lab >c.lab; tercet lab run c.lab", &warned("c")),
         ],
     )
 }

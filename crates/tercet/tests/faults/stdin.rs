@@ -44,20 +44,34 @@ fn lines_are_submitted_while_the_pipe_stays_open() {
 #[test]
 fn a_backup_from_windows_has_the_same_values() {
     on_three("a_backup_from_windows_has_the_same_values", 1, |cluster, _| {
-        let restore =
-            |bytes: &str| format!("printf '{bytes}' | tercet submit --escaped -; tercet tail -n 2");
+        let restore = |bytes: &str| format!("printf '{bytes}' | tercet submit --escaped -");
+        let wide = "error: [..]UTF-16: save it as UTF-8\n0 lines were acknowledged[..]\n[exit 2]";
         let raw = |bytes: &str| format!("printf '{bytes}' | tercet submit -");
         expect_of(
             cluster,
             &[
-                (&restore(r"paid\r\nsent\r\n"), "1 to 2\npaid\nsent\n"),
-                (&restore(r"\357\273\277paid\nsent\n"), "3 to 4\npaid\nsent\n"),
-                (&restore(r"\377\376p\0\r\0\n\0s\0\r\0\n\0"), "UTF-16: save it as UTF-8\n0 lines"),
-                (&restore(r"a\nm\374ller\n"), "line 2 is not UTF-8"),
-                (&raw(r"\377\376p\0\r\0\n\0"), "UTF-16"),
-                (&raw(r"\357\273\277paid\r\n"), "warning: line 1 ends with a carriage return"),
+                (&restore(r"paid\r\nsent\r\n"), "ok: 2 values, 1 to 2\n"),
+                (
+                    &restore(r"\357\273\277paid\nsent\n"),
+                    "warning: line 1 began with a byte order mark[..]\nok: 2 values, 3 to 4\n",
+                ),
+                (&restore(r"\377\376p\0\r\0\n\0s\0\r\0\n\0"), wide),
+                (
+                    &restore(r"a\nm\374ller\n"),
+                    "error: [..]line 2 is not UTF-8[..]\n1 line was acknowledged (record 5)[..]\n[exit 2]",
+                ),
+                ("tercet read", "paid\nsent\npaid\nsent\na\n"),
+                (&raw(r"\377\376p\0\r\0\n\0"), wide),
+                (
+                    &raw(r"\357\273\277paid\r\n"),
+                    "warning: line 1 ends with a carriage return[..]\n\
+                     warning: line 1 begins with a byte order mark[..]\nok: 1 value[..] 6 to 6\n",
+                ),
                 // A value that begins with the mark keeps it.
-                ("tercet read --escaped --from 6 | tercet submit --escaped -", "7 to 7"),
+                (
+                    "tercet read --escaped --from 6 | tercet submit --escaped -",
+                    "ok: 1 value[..] 7 to 7\n",
+                ),
                 ("tercet read --escaped --from 7", "\\xef\\xbb\\xbfpaid\\r\n"),
             ],
         )
@@ -73,12 +87,12 @@ fn a_line_beyond_the_limit_is_named() {
             &[
                 (
                     "{ seq 3; head -c 1048577 /dev/zero; echo; seq 2; } >a; tercet submit - <a",
-                    "line 4: a value of 1048577 bytes",
+                    "error: line 4: a value of 1048577 bytes[..]\n3 lines were acknowledged[..]\n[exit 1]",
                 ),
-                ("tercet read; echo end", "1\n2\n3\nend"),
+                ("tercet read", "1\n2\n3\n"),
                 (
                     "ulimit -v 1000000; { echo a; cat /dev/zero; } | tercet submit -",
-                    "line 2 is longer than 16 MiB",
+                    "error: [..]line 2 is longer than 16 MiB[..]\n1 line was acknowledged[..]\n[exit 2]",
                 ),
             ],
         )

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::ensure;
 use tercet_testkit::Cluster;
 
-use crate::foreign::{expect, expect_of};
+use crate::foreign::{appended, expect, expect_of, repeated};
 use crate::operator::{Running, at, says, soon};
 use crate::secrets::{init, told};
 use crate::{TERCET, on_three, on_three_with};
@@ -14,48 +14,62 @@ use crate::{TERCET, on_three, on_three_with};
 #[test]
 fn streams_on_the_command_line() {
     on_three("streams_on_the_command_line", 1, |cluster, _| {
-        let whole = r#","key":"k","headers":[{"name":"a","value":"1"},{"name":"a","value":"x=y"}],"value":"c"}"#;
+        let headers = r#"[{"name":"a","value":"1"},{"name":"a","value":"x=y"}]"#;
+        let whole =
+            format!(r#"{{"seq":3,"time_ms":[..],"key":"k","headers":{headers},"value":"c"}}"#);
         expect_of(
             cluster,
             &[
-                ("tercet submit plain", "ok: 1 ("),
-                ("tercet submit --stream s a b", "ok: 1 to 2 ("),
+                ("tercet submit plain", &appended(1)),
+                ("tercet submit --stream s a b", &appended("1 to 2")),
                 (
                     "tercet submit --stream s c --record-key k --header a=1 --header a=x=y",
-                    "ok: 3 (",
+                    &appended(3),
                 ),
-                ("seq 4 20 | tercet submit --stream s -", "ok: 17 values, 4 to 20"),
-                ("tercet read; echo end", "plain\nend"),
-                ("tercet read --stream default; echo end", "plain\nend"),
+                ("seq 4 20 | tercet submit --stream s -", "ok: 17 values, 4 to 20\n"),
+                ("tercet read", "plain\n"),
+                ("tercet read --stream default", "plain\n"),
                 ("tercet read --json --last 1", "{\"seq\":1,\"value\":\"plain\"}\n"),
-                ("tercet read --stream s --from 3 --limit 1 --json", whole),
+                ("tercet read --stream s --from 3 --limit 1 --json", &(whole + "\n")),
                 (
                     "tercet read --stream s --limit 1 --json",
-                    r#""key":null,"headers":[],"value":"a"}"#,
+                    "{\"seq\":1,\"time_ms\":[..],\"key\":null,\"headers\":[],\"value\":\"a\"}\n",
                 ),
-                ("echo $(tercet read --stream s --limit 2) .", "a b ."),
-                ("echo : $(tercet read --stream s --limit 0) .", ": ."),
-                ("echo : $(tercet read --stream s --last 2 --local) .", ": 19 20 ."),
-                ("echo : $(tercet tail --stream s -n 3) .", ": 18 19 20 ."),
-                ("echo : $(tercet read --stream s --since 1h --limit 1) .", ": a ."),
-                ("echo : $(tercet read --stream s --since 2200-01-01T00:00Z) .", ": ."),
+                ("tercet read --stream s --limit 2", "a\nb\n"),
+                ("tercet read --stream s --limit 0", ""),
+                ("tercet read --stream s --last 2 --local", "19\n20\n"),
+                ("tercet tail --stream s -n 3", "18\n19\n20\n"),
+                ("tercet read --stream s --since 1h --limit 1", "a\n"),
+                ("tercet read --stream s --since 2200-01-01T00:00Z", ""),
                 (
-                    "tercet read --stream s --since 2000-01-02",
-                    "taken as 2000-01-02T00:00:00.000Z (UTC)",
+                    "tercet read --stream s --since 2000-01-02 --limit 1",
+                    "--since \"2000-01-02\" is taken as 2000-01-02T00:00:00.000Z (UTC)[..]\na\n",
                 ),
-                ("tercet read --stream s --since yesterday --limit 1", "\na\n"),
-                ("tercet submit --stream s x --expect 5; echo $?", "(CONFLICT, not appended)\n1"),
-                ("tercet submit --stream s x --expect 21 --key once", "ok: 21 ("),
-                ("tercet submit --stream s x --expect 21 --key once", "by an earlier request"),
-                ("tercet submit --stream t x --key once", "KEY_REUSED"),
+                (
+                    "tercet read --stream s --since yesterday --limit 1",
+                    "--since \"yesterday\" is taken as [..]\na\n",
+                ),
+                (
+                    "tercet submit --stream s x --expect 5",
+                    "error: [..](CONFLICT, not appended)\n[exit 1]",
+                ),
+                ("tercet submit --stream s x --expect 21 --key once", &appended(21)),
+                ("tercet submit --stream s x --expect 21 --key once", &repeated(21)),
+                (
+                    "tercet submit --stream t x --key once",
+                    "error: [..](KEY_REUSED, not appended)\n[exit 1]",
+                ),
                 ("tercet trim --stream s --before 2", "s begins with record 2\n"),
-                ("tercet read --stream s --from 1; echo $?", "(TRIMMED)\n1"),
-                ("tercet read --stream s --from 99; echo $?", "(FUTURE)\n1"),
-                ("tercet tail -f --stream t; echo $?", "(NOT_FOUND)\n1"),
-                ("tercet submit --stream 'a b' x; echo $?", "(INVALID, not appended)\n1"),
-                ("tercet submit --stream '' x; echo $?", "\n2\n"),
-                ("tercet streams | tr -s ' '", "\ns 20 2 22 "),
-                ("tercet streams --json --prefix s", r#"{"streams":[{"name":"s","#),
+                ("tercet read --stream s --from 1", "error: [..](TRIMMED)\n[exit 1]"),
+                ("tercet read --stream s --from 99", "error: [..](FUTURE)\n[exit 1]"),
+                ("tercet tail -f --stream t", "error: [..](NOT_FOUND)\n[exit 1]"),
+                ("tercet submit --stream 'a b' x", "error: [..](INVALID, not appended)\n[exit 1]"),
+                (
+                    "tercet submit --stream '' x",
+                    "error: a value is required for '--stream [...][exit 2]",
+                ),
+                ("tercet streams | tr -s ' '", "stream [..]\ndefault 1 1 2 [..]\ns 20 2 22 [..]\n"),
+                ("tercet streams --json --prefix s", "{\"streams\":[{\"name\":\"s\",[..]}]}\n"),
             ],
         )
     });
@@ -65,34 +79,51 @@ fn streams_on_the_command_line() {
 fn streams_are_created_configured_and_deleted() {
     on_three("streams_are_created_configured_and_deleted", 1, |cluster, _| {
         let create = "tercet stream create s --retention-age 7d --retention-size 1MiB";
+        let tiny = "warning: [..]\nerror: [..]10 bytes would delete all records[..]\n[exit 1]";
         expect_of(
             cluster,
             &[
-                (create, "the stream s exists (retention: 7days, 1 MiB)"),
-                (create, "the stream s exists"),
-                ("tercet stream create s; echo $?", "(EXISTS, not appended)\n1"),
-                ("tercet stream set s; echo $?", "\n2\n"),
-                ("tercet stream set s --retention-size 0", "none stands for no limit"),
+                (create, "the stream s exists (retention: 7days, 1 MiB)\n"),
+                (create, "the stream s exists (retention: 7days, 1 MiB)\n"),
+                ("tercet stream create s", "error: [..](EXISTS, not appended)\n[exit 1]"),
+                ("tercet stream set s", "error: the following required arguments[...][exit 2]"),
+                (
+                    "tercet stream set s --retention-size 0",
+                    "error: [..]none stands for no limit\n[...][exit 2]",
+                ),
                 (
                     "tercet stream set s --retention-age none --retention-records 5",
-                    "are set (retention: 1 MiB, 5 records)",
+                    "the limits of s are set (retention: 1 MiB, 5 records)\n",
                 ),
-                ("tercet stream set s --retention-size 10", "10 bytes would delete all records"),
-                ("tercet stream create u --retention-size 10", "10 bytes would delete all records"),
+                ("tercet stream set s --retention-size 10", tiny),
+                ("tercet stream create u --retention-size 10", tiny),
                 (
                     "tercet stream create u --retention-size 500",
-                    "warning: the size 500 has no unit",
+                    "warning: the size 500 has no unit[..]\nthe stream u exists (retention: 500 B)\n",
                 ),
-                ("tercet stream set u --retention-size 1,5GB", "(retention: 1.5 GB)"),
-                ("tercet stream set u --retention-size None", "(retention: no limit)"),
-                ("tercet streams s", "  1 MiB, 5 records  "),
-                ("tercet stream set t --retention-age 1h", "NOT_FOUND"),
-                ("tercet stream set default --retention-age 1h; echo $?", "not appended)\n1"),
-                ("tercet stream delete default; echo $?", "not appended)\n1"),
-                ("tercet submit --stream s a && tercet read --stream s --consumer c", "\na\n"),
-                ("tercet stream delete s", "the stream s is deleted"),
-                ("tercet streams s; echo $?", "(NOT_FOUND)\n1"),
-                ("tercet submit --stream s b", "ok: 1 ("),
+                (
+                    "tercet stream set u --retention-size 1,5GB",
+                    "the limits of u are set (retention: 1.5 GB)\n",
+                ),
+                (
+                    "tercet stream set u --retention-size None",
+                    "the limits of u are set (retention: no limit)\n",
+                ),
+                ("tercet streams s | tr -s ' '", "stream [..]\ns 0 1 1 0 B 1 MiB, 5 records -\n"),
+                (
+                    "tercet stream set t --retention-age 1h",
+                    "error: [..](NOT_FOUND, not appended)\n[exit 1]",
+                ),
+                (
+                    "tercet stream set default --retention-age 1h",
+                    "error: [..](INVALID, not appended)\n[exit 1]",
+                ),
+                ("tercet stream delete default", "error: [..](INVALID, not appended)\n[exit 1]"),
+                ("tercet submit --stream s a", &appended(1)),
+                ("tercet read --stream s --consumer c", "a\n"),
+                ("tercet stream delete s", "the stream s is deleted\n"),
+                ("tercet streams s", "error: [..](NOT_FOUND)\n[exit 1]"),
+                ("tercet submit --stream s b", &appended(1)),
                 ("tercet read --stream s --consumer c", "b\n"),
             ],
         )
@@ -102,27 +133,38 @@ fn streams_are_created_configured_and_deleted() {
 #[test]
 fn a_consumer_goes_on_where_it_ended() {
     on_three("a_consumer_goes_on_where_it_ended", 1, |cluster, _| {
-        let read =
-            |options: &str| format!("echo : $(tercet read --stream s --consumer c {options}) .");
+        let read = |options: &str| format!("tercet read --stream s --consumer c {options}");
         expect_of(
             cluster,
             &[
-                ("seq 9 | tercet submit --stream s -", "1 to 9"),
-                ("echo : $(tercet read --stream s --consumer 'a b') .", ": ."),
-                (&read("--limit 2"), ": 1 2 ."),
-                (&read("--limit 3"), ": 3 4 5 ."),
-                ("tercet streams", "c (lag 4)"),
-                ("tercet trim --stream s --before 8", "record 8"),
-                ("tercet streams s", "6 (trimmed)"),
-                (&read(""), "`tercet consumer set c first --stream s` lets it go on"),
-                ("tercet consumer set c first --stream s", "c goes on with record 8 of s"),
-                ("echo : $(tercet tail --stream s --consumer c) .", ": 8 9 ."),
-                (&read(""), ": ."),
-                ("tercet consumer set c 11 --stream s; echo $?", "not appended)\n1"),
-                ("tercet consumer delete c --stream s", "c has no position in s"),
-                (&read(""), ": 8 9 ."),
-                ("tercet submit a b; tercet consumer set c end", "record 3 of default"),
-                ("tercet submit c >/dev/null; echo : $(tercet read --consumer c) .", ": c ."),
+                ("seq 9 | tercet submit --stream s -", "ok: 9 values, 1 to 9\n"),
+                (
+                    "tercet read --stream s --consumer 'a b'",
+                    "error: invalid value 'a b' [...][exit 2]",
+                ),
+                (&read("--limit 2"), "1\n2\n"),
+                (&read("--limit 3"), "3\n4\n5\n"),
+                ("tercet streams", "stream [..]\ndefault [..]\ns [..] c (lag 4)\n"),
+                ("tercet trim --stream s --before 8", "s begins with record 8\n"),
+                ("tercet streams s", "[...]\nc [..] 6 (trimmed)  4\n"),
+                (
+                    &read(""),
+                    "error: [..](TRIMMED)\n\
+                     [..]`tercet consumer set c first --stream s` lets it go on[..]\n[exit 1]",
+                ),
+                ("tercet consumer set c first --stream s", "c goes on with record 8 of s\n"),
+                ("tercet tail --stream s --consumer c", "8\n9\n"),
+                (&read(""), ""),
+                (
+                    "tercet consumer set c 11 --stream s",
+                    "error: [..](FUTURE, not appended)\n[exit 1]",
+                ),
+                ("tercet consumer delete c --stream s", "c has no position in s\n"),
+                (&read(""), "8\n9\n"),
+                ("tercet submit a b", &appended("1 to 2")),
+                ("tercet consumer set c end", "c goes on with record 3 of default\n"),
+                ("tercet submit c", &appended(3)),
+                ("tercet read --consumer c", "c\n"),
             ],
         )?;
 
@@ -209,16 +251,25 @@ fn each_command_needs_only_its_own_right() {
             cluster.dir(),
             &cluster.addresses(),
             &[
-                (&with("read", "read --stream s --consumer c --limit 1; echo $?")?, "a\n0\n"),
-                (&with("read", "streams")?, "c (lag 1)"),
-                (&with("read", "submit --stream s c")?, "(FORBIDDEN, not appended)"),
-                (&with("read", "stream delete s")?, "(FORBIDDEN, not appended)"),
-                (&with("append", "submit --stream s c")?, "ok: 3 ("),
-                (&with("append", "status; echo $?")?, "(FORBIDDEN)\n1"),
-                (&with("append", "explain; echo $?")?, "(FORBIDDEN)\n1"),
-                (&with("append", "transfer; echo $?")?, "(FORBIDDEN, not appended)\n1"),
-                (&with("operate", "stream set s --retention-age 1h")?, "are set"),
-                (&with("operate", "trim --stream s --keep 1")?, "begins with record 3"),
+                (&with("read", "read --stream s --consumer c --limit 1")?, "a\n"),
+                (&with("read", "streams")?, "stream [..]\ndefault [..]\ns [..] c (lag 1)\n"),
+                (
+                    &with("read", "submit --stream s c")?,
+                    "error: [..](FORBIDDEN, not appended)\n[exit 1]",
+                ),
+                (
+                    &with("read", "stream delete s")?,
+                    "error: [..](FORBIDDEN, not appended)\n[exit 1]",
+                ),
+                (&with("append", "submit --stream s c")?, &appended(3)),
+                (&with("append", "status")?, "error: [..](FORBIDDEN)\n[exit 1]"),
+                (&with("append", "explain")?, "error: [..](FORBIDDEN)\n[exit 1]"),
+                (&with("append", "transfer")?, "error: [..](FORBIDDEN, not appended)\n[exit 1]"),
+                (
+                    &with("operate", "stream set s --retention-age 1h")?,
+                    "the limits of s are set (retention: 1h)\n",
+                ),
+                (&with("operate", "trim --stream s --keep 1")?, "s begins with record 3\n"),
             ],
         )
     });
