@@ -3,16 +3,24 @@
 //! The first answer fixes the stream's id and turns the start into a sequence number. When a call
 //! breaks, the reader sends both to the next node. So it skips nothing, repeats nothing, and never goes
 //! on in a stream that was created again.
+//!
+//! ```text
+//! to n1: the last 3 of orders        from n1: id 7, records 8 and 9; then n1 fails
+//! to n2: orders with id 7, from 10   from n2: record 10
+//! ```
+//!
+//! The call is `Streams.ReadRecords`, or `Log.Read` if only the values of `default` are wanted. Nodes
+//! of every release serve the latter, and its messages take half the time to decode.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Extensions, Request, Response, Status, Streaming};
 
-use super::{StreamHandle, consistency, explain_no_streams};
+use super::{DEFAULT_STREAM, StreamHandle, consistency, explain_no_streams};
 use crate::client::Node;
-use crate::connection::streams_client;
+use crate::connection::{log_client, streams_client};
 use crate::error::{ApiError, Outcome, Reason};
 use crate::retry::{PAUSE, Repeatable, jittered};
 use crate::status::from_status;
@@ -23,6 +31,8 @@ use crate::v1::read_records_request::Start as WireStart;
 const BREAKS_MAX: u32 = 30;
 /// How long a follower's call must last to count as a success without a record.
 const STABLE: Duration = Duration::from_secs(1);
+/// The id of `default`, which cannot be deleted.
+const DEFAULT_ID: u64 = 0;
 
 /// The place where a read begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -51,6 +61,10 @@ pub struct ReadOptions {
     pub follow: bool,
     /// Whether a node answers from its own state, which may be behind.
     pub local: bool,
+    /// Whether only sequence numbers and values are needed. Records may then lack their time, key and
+    /// headers, and a missing value may be empty. In return, `default` is read faster, and also from
+    /// nodes without streams, unless the start is a time.
+    pub values_only: bool,
 }
 
 /// The records of a stream, in order and without gaps. If its node fails or is repairing the stream,
@@ -76,7 +90,32 @@ pub struct Reader {
 struct Call {
     address: String,
     begun: Instant,
-    pages: Streaming<v1::ReadRecordsResponse>,
+    pages: Pages,
+}
+
+#[derive(Debug)]
+enum Pages {
+    Records(Streaming<v1::ReadRecordsResponse>),
+    Values(Streaming<v1::ReadResponse>),
+}
+
+impl Pages {
+    async fn next(&mut self) -> Result<Vec<v1::StreamRecord>, Status> {
+        let records = match self {
+            Self::Records(pages) => pages.message().await?.map(|page| page.records),
+            Self::Values(pages) => pages.message().await?.map(records_of),
+        };
+        records.ok_or_else(ended_early)
+    }
+}
+
+fn records_of(page: v1::ReadResponse) -> Vec<v1::StreamRecord> {
+    let record = |v1::Record { seq, value }| v1::StreamRecord {
+        seq,
+        value: Some(value),
+        ..Default::default()
+    };
+    page.records.into_iter().map(record).collect()
 }
 
 impl StreamHandle {
@@ -116,7 +155,7 @@ impl StreamHandle {
             call: Some(call),
             breaks: 0,
         };
-        reader.take(page)?;
+        reader.take(page.records)?;
         Ok(reader)
     }
 
@@ -144,6 +183,11 @@ impl StreamHandle {
             consistency: consistency(options.local),
             stream_id: self.id(),
         };
+        let is_default =
+            self.name() == DEFAULT_STREAM && self.id().is_none_or(|id| id == DEFAULT_ID);
+        if options.values_only && is_default && !matches!(start, Start::SinceMs(_)) {
+            return Box::pin(self.client().call(request, attempt_values));
+        }
         Box::pin(self.client().call(request, attempt))
     }
 }
@@ -157,8 +201,34 @@ async fn attempt(
     let (headers, mut pages, extensions) =
         begun.map_err(|status| explain_no_streams(status, &node))?.into_parts();
     let first = pages.message().await?.ok_or_else(ended_early)?;
-    let call = Call { address: node.address, begun: Instant::now(), pages };
+    let call = Call { address: node.address, begun: Instant::now(), pages: Pages::Records(pages) };
     Ok(Response::from_parts(headers, (call, first), extensions))
+}
+
+/// Asks one node through the service `Log`. The first page has no records, only the bounds from
+/// `Log.Tail`: `Log.Read` cannot count from the end, and sends a follower nothing before a record.
+async fn attempt_values(
+    node: Node,
+    request: Request<v1::ReadRecordsRequest>,
+) -> Result<Response<(Call, v1::ReadRecordsResponse)>, Status> {
+    let (metadata, _, v1::ReadRecordsRequest { start, limit, follow, consistency, .. }) =
+        request.into_parts();
+    let mut log = log_client(&node.channel);
+    let tail =
+        Request::from_parts(metadata.clone(), Extensions::new(), v1::TailRequest { consistency });
+    let v1::TailResponse { first_seq, next_seq, .. } = log.tail(tail).await?.into_inner();
+    let from_seq = match start {
+        Some(WireStart::FromSeq(seq @ 1..)) => seq,
+        Some(WireStart::Last(count)) => next_seq.saturating_sub(count).max(first_seq),
+        _ => first_seq,
+    };
+    let read = v1::ReadRequest { from_seq, limit, max_bytes: 0, follow, consistency };
+    let begun = log.read(Request::from_parts(metadata, Extensions::new(), read)).await?;
+    let (resume_seq, stream_id) = (from_seq, DEFAULT_ID);
+    let first =
+        v1::ReadRecordsResponse { records: Vec::new(), resume_seq, stream_id, first_seq, next_seq };
+    let call = |pages| Call { address: node.address, begun: Instant::now(), pages };
+    Ok(begun.map(|pages| (call(Pages::Values(pages)), first)))
 }
 
 fn ended_early() -> Status {
@@ -209,8 +279,8 @@ impl Reader {
                 self.resume().await?;
                 continue;
             };
-            match call.pages.message().await.and_then(|page| page.ok_or_else(ended_early)) {
-                Ok(page) => self.take(page)?,
+            match call.pages.next().await {
+                Ok(records) => self.take(records)?,
                 Err(status) => self.note_break(&status)?,
             }
         }
@@ -225,7 +295,7 @@ impl Reader {
         let options = ReadOptions { limit, ..self.options };
         let (call, page) = self.stream.begin(Start::Seq(self.resume_seq), options).await?;
         self.call = Some(call);
-        self.take(page)
+        self.take(page.records)
     }
 
     /// Gives up the call. Returns its error if another call would not help.
@@ -245,18 +315,18 @@ impl Reader {
         Ok(())
     }
 
-    fn take(&mut self, mut page: v1::ReadRecordsResponse) -> Result<(), ApiError> {
-        page.records.retain(|record| record.seq < self.end_seq);
-        if !page.records.iter().zip(self.resume_seq..).all(|(record, seq)| record.seq == seq) {
+    fn take(&mut self, mut records: Vec<v1::StreamRecord>) -> Result<(), ApiError> {
+        records.retain(|record| record.seq < self.end_seq);
+        if !records.iter().zip(self.resume_seq..).all(|(record, seq)| record.seq == seq) {
             self.call = None;
             let why = format!("the node's records do not go on with {}", self.resume_seq);
             return Err(ApiError::new(Reason::Internal, why).with_outcome(Outcome::NotAppended));
         }
-        if !page.records.is_empty() {
+        if !records.is_empty() {
             self.breaks = 0;
         }
-        self.resume_seq += page.records.len() as u64;
-        self.arrived = page.records.into();
+        self.resume_seq += records.len() as u64;
+        self.arrived = records.into();
         if self.resume_seq >= self.end_seq {
             self.call = None;
         }

@@ -17,6 +17,7 @@ mod members;
 mod node;
 mod page;
 mod play;
+mod read;
 mod recover;
 mod serve;
 mod sheet;
@@ -24,7 +25,6 @@ mod sim;
 mod simulator;
 mod status;
 mod stored_streams;
-mod stream_records;
 mod streams;
 mod submit_lines;
 mod token;
@@ -36,13 +36,12 @@ use clap::CommandFactory as _;
 use crate::args::{Args, Command, ConfigCommand, LabCommand};
 use crate::{dev, output};
 
-pub(crate) use client::{
-    START_A_CLUSTER, check_reachable, committed, open, read_pages, submit_sentence, value_to_json,
-};
+pub(crate) use client::{START_A_CLUSTER, check_reachable, open, submit_sentence};
 pub(crate) use members::text_of as members_text;
 pub(crate) use node::{ELECTION, HEARTBEAT, node_command};
 pub(crate) use page::{PageLine, PageLink, PageStory, serve_nodes};
 pub(crate) use play::{Audience, play, wait_for_key};
+pub(crate) use read::value_to_json;
 pub(crate) use status::{await_applied, explain_of, leader_of, status_of};
 pub(crate) use trace::{Trace, view_json};
 
@@ -71,8 +70,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Serve(serve) => serve::run(&serve, args.log.as_deref(), args.log_json, json),
         Command::Node(node) => node::run(&node, args.log.as_deref(), args.log_json, json),
         Command::Submit(submit) => block_on(client::submit(submit, json)),
-        Command::Read(read) => block_on(client::read(read, json)),
-        Command::Tail(tail) => block_on(client::tail(tail, json)),
+        Command::Read(read) => block_on(read::read(read, json)),
+        Command::Tail(tail) => block_on(read::tail(tail, json)),
         Command::Streams(args) => block_on(streams::show(args, json)),
         Command::Stream(change) => block_on(streams::change(change, json)),
         Command::Consumer(change) => block_on(streams::change_consumer(change, json)),

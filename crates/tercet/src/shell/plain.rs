@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use tercet_client::{SubmitOptions, v1};
+use tercet_client::{DEFAULT_STREAM, ReadOptions, Start, SubmitOptions, v1};
 use tercet_cluster::{ForeignNodes, Processes, StartOptions, member_request};
 use tercet_lab::ast::{Change, NodeRef, NodeRefs, Outcome, Step, StepKind, Wipe};
 use tercet_lab::interrupt;
@@ -23,8 +23,8 @@ use super::voice::Voice;
 use super::words::{Kind, needs_the_lab};
 use super::{SUBMIT_CANCELLED, World, ended};
 use crate::commands::{
-    START_A_CLUSTER, await_applied, check_reachable, committed, explain_of, leader_of, read_pages,
-    status_of, submit_sentence, value_to_json,
+    START_A_CLUSTER, await_applied, check_reachable, explain_of, leader_of, status_of,
+    submit_sentence, value_to_json,
 };
 use crate::dev::give_way_to_signal;
 use crate::output::{self, Failure, api_failure};
@@ -125,10 +125,15 @@ impl Plain {
 
     fn read(&self, local: bool) -> anyhow::Result<()> {
         self.check_reachable()?;
-        let mut seqs = self.client.wait(committed(&self.client.api, 0, u64::MAX, local))??;
-        let left_out = (seqs.end - seqs.start).saturating_sub(SHOWN);
+        let (stream, mut options) =
+            (self.client.api.stream(DEFAULT_STREAM), ReadOptions::default());
+        (options.local, options.values_only) = (local, true);
+        let mut reader = self.client.call(|_| stream.read_with(Start::First, options))?;
+        let left_out = reader.end().saturating_sub(reader.position() + SHOWN);
         if left_out > 0 && std::io::stdout().is_terminal() {
-            seqs.start += left_out;
+            options.limit = Some(SHOWN);
+            let start = Start::Seq(reader.end() - SHOWN);
+            reader = self.client.call(|_| stream.read_with(start, options))?;
             let nodes: Vec<&str> = self.client.api.addresses().collect();
             output::note(&format!(
                 "the first {left_out} values are left out; all: tercet read --node {}",
@@ -136,16 +141,16 @@ impl Plain {
             ));
         }
         let mut values = Vec::new();
-        let mut show = |record: &v1::Record| -> anyhow::Result<()> {
-            if self.voice.is_json() {
-                values.push(value_to_json(&record.value));
-                return Ok(());
+        while let Some(page) = self.client.call(|_| reader.next_page())? {
+            for record in page {
+                if self.voice.is_json() {
+                    values.push(value_to_json(record.value()));
+                } else {
+                    let shown = output::shown(record.value());
+                    self.voice.say(String::from_utf8_lossy(&shown).into_owned())?;
+                }
             }
-            let shown = output::shown(&record.value);
-            self.voice.say(String::from_utf8_lossy(&shown).into_owned())
-        };
-        let mut show_page = |records: &[v1::Record]| records.iter().try_for_each(&mut show);
-        self.client.wait(read_pages(&self.client.api, seqs, local, &mut show_page))??;
+        }
         if self.voice.is_json() { self.voice.data(json!({ "values": values })) } else { Ok(()) }
     }
 
