@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_replica::StreamRecord;
+use tercet_streams::StreamRecord;
 
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, Topics, Writer};

@@ -9,7 +9,7 @@
 //! The numbers in a record are zigzag varints. Bytes have such a length before them, which is -1 for null.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use tercet_replica::{Header, NewRecord, Sequence, StreamRecord};
+use tercet_streams::{Header, NewRecord, Sequence, StreamRecord};
 
 use crate::code::{Code, Refusal};
 use crate::decompress::{Failure, decompress};

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use tercet_kafka::{Batch, BatchLimits, Code, RawBatch, encode_batch};
-use tercet_replica::{Header, NewRecord, Sequence, StreamRecord};
+use tercet_streams::{Header, NewRecord, Sequence, StreamRecord};
 
 use crate::seeded;
 

@@ -18,7 +18,7 @@ use tercet_kafka::{
     Api, Code, DecodeError, ELEMENTS_MAX, Header, Refusal, Request, Response, Topics, decode,
     encode_batch,
 };
-use tercet_replica::StreamRecord;
+use tercet_streams::StreamRecord;
 
 use crate::seeded;
 

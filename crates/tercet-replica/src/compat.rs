@@ -5,11 +5,11 @@
 
 use std::sync::{Arc, LazyLock};
 
+use tercet_streams::format::{is_valid, plain};
+use tercet_streams::{ClientName, RecordsError};
 use tercet_wal::{Entry, EntryHeader};
 
-use crate::client::ClientName;
 use crate::content::KIND_RECORDS;
-use crate::record::{RecordsError, check_records, records_head};
 use crate::request::RequestId;
 
 /// The client of all migrated requests.
@@ -47,25 +47,18 @@ pub fn request_id_of_key(key: &str) -> u128 {
 /// # Errors
 /// Returns [`RecordsError`] if the body does not match the header.
 pub fn migrated_entry(old: &Entry) -> Result<Entry, RecordsError> {
-    let EntryHeader { index, kind, time_ms, .. } = old.header;
+    let EntryHeader { kind, time_ms, .. } = old.header;
     if kind != KIND_RECORDS {
         return Ok(old.clone());
     }
-    let error = RecordsError { index, body_bytes: old.body().len() };
+    let error = RecordsError::of(old);
     let (id, lengths_and_values) = old.body().split_first_chunk().ok_or(error)?;
     // The time in the header was the time of day. It never fell, so it serves as log time, too.
-    let mut head = Vec::new();
-    records_head(
-        time_ms,
-        &CLIENT,
-        &RequestId::Key(key_of(u128::from_le_bytes(*id))),
-        &[],
-        &mut head,
-    );
+    let label = RequestId::Key(key_of(u128::from_le_bytes(*id))).to_bytes();
+    let head = plain::prefix(time_ms, &CLIENT, &label, std::iter::empty());
     if head.len() + lengths_and_values.len() > tercet_wal::ENTRY_BODY_BYTES_MAX {
         return Err(error);
     }
     let entry = Entry::new(&old.header, &[&head, lengths_and_values]);
-    check_records(&entry).map_err(|_| error)?;
-    Ok(entry)
+    is_valid(&entry).then_some(entry).ok_or(error)
 }

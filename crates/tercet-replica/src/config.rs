@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tercet_raft::{NodeId, Profile, Rules};
+use tercet_streams::Retention;
 use tercet_wal::WalOptions;
 
 /// The configuration of a replica. It is fixed while the replica runs, except for what the lab
@@ -64,18 +65,6 @@ pub struct ReplicaConfig {
     pub wal: WalOptions,
     /// The newest version of a cluster that this node speaks. Tests lower it to play an older program.
     pub version_max: u32,
-}
-
-/// The limits of a log. A leader trims what exceeds one of them. Without limits, all is kept.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Retention {
-    /// How long records are kept, in the log's own time, which is paused while no node
-    /// runs.
-    pub age: Option<Duration>,
-    /// The maximum length of the segment files together, in bytes.
-    pub bytes: Option<u64>,
-    /// The number of the latest records that are kept.
-    pub records: Option<u64>,
 }
 
 impl ReplicaConfig {

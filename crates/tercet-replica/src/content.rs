@@ -4,15 +4,15 @@ use bytes::Bytes;
 use tercet_raft::{
     EntryKind, EntryMeta, Envelope, FetchOutcome, Incarnation, Message, NodeId, SlotState,
 };
-use tercet_wal::{Entry, EntryHeader, KIND_APPEND, KIND_RELOCATE};
+use tercet_streams::format::{self, KIND_CATALOG};
+use tercet_streams::{RecordsError, Unsupported};
+use tercet_wal::{Entry, EntryHeader, KIND_RELOCATE};
 
-use crate::client::revoked_by;
-use crate::error::Unsupported;
 use crate::log_clock::LogClock;
 use crate::log_head::{LogHead, head_message};
-use crate::record::{Records, RecordsError, check_records, records_of};
+use crate::record::{Records, records_of};
 use crate::request::RequestId;
-use crate::streams::entry::{self as streams, Body, KIND_CATALOG};
+use crate::revocations::revoked_by;
 
 /// The kind of a no-op, the first entry of a leader.
 pub(crate) const KIND_NOOP: u8 = 1;
@@ -91,11 +91,6 @@ impl MemberChange {
             SlotState::Voter => "votes",
         }
     }
-}
-
-/// Returns whether this program knows a kind of entries.
-pub(crate) const fn is_known(kind: u8) -> bool {
-    matches!(kind, KIND_NOOP..=KIND_RELOCATE)
 }
 
 /// Checks that this program knows what an entry means.
@@ -226,13 +221,6 @@ pub(crate) fn metas_match(envelope: &Envelope, entries: &[Entry]) -> bool {
     }
 }
 
-/// Returns whether an entry has new records for any stream.
-pub(crate) fn has_new_records(entry: &Entry) -> bool {
-    let is_append = entry.header.kind == KIND_APPEND;
-    entry.header.record_count > 0
-        || is_append && Body::of(entry).is_some_and(|body| !body.batches.is_empty())
-}
-
 pub(crate) fn can_be_applied(entry: &Entry) -> bool {
     if entry.header.time_ms > LogClock::MS_MAX {
         return false;
@@ -243,11 +231,8 @@ pub(crate) fn can_be_applied(entry: &Entry) -> bool {
     if entry.header.kind == KIND_REVOKE {
         return revoked_by(entry).is_some();
     }
-    if matches!(entry.header.kind, KIND_CATALOG..=KIND_RELOCATE) {
-        return streams::is_valid(entry);
-    }
     let has_records = entry.header.record_count > 0 || kind_of(entry) == EntryKind::Payload;
-    !has_records || check_records(entry).is_ok()
+    !has_records || format::is_valid(entry)
 }
 
 #[cfg(test)]

@@ -14,15 +14,11 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _};
+use tercet_streams::format::{Receipt, digest_of};
 use tercet_wal::{Disk, DiskFile, Entry, EntryHeader};
 
-use crate::client::ClientName;
-use crate::compat;
-use crate::content::KIND_RECORDS;
-use crate::io::Submit;
-use crate::record::request_of;
-use crate::request::{Numbered, RequestId, session_id};
-use crate::streams::entry::{Body, Receipt};
+use crate::request::{Numbered, Request, RequestId, session_id};
+use crate::{ClientName, compat};
 
 /// The time for which requests are remembered, in milliseconds of log time.
 pub(crate) const KEPT_MS: u64 = 10 * 60 * 1000;
@@ -56,27 +52,11 @@ pub(crate) struct RequestRecord {
 }
 
 impl RequestRecord {
-    pub(crate) const fn new(digest: u32, header: &EntryHeader) -> Self {
-        let EntryHeader { index, first_seq, record_count, time_ms, .. } = *header;
-        Self { index, first_seq, record_count, digest, time_ms, more: None }
-    }
-
-    /// Returns the record of an entry of the kind Append, which has so many records for all streams.
-    pub(crate) fn with_results(
-        digest: u32,
-        header: &EntryHeader,
-        record_count: u32,
-        mut results: impl ExactSizeIterator<Item = u64>,
-    ) -> Self {
-        let first_seq = results.next().unwrap_or(0);
-        let more = (results.len() > 0).then(|| results.collect());
-        Self { first_seq, record_count, more, ..Self::new(digest, header) }
-    }
-
-    /// Returns whether a request with this digest repeats this one, or only asks for its result.
-    pub(crate) fn is_of(&self, submit: &Submit, digest: u32) -> bool {
-        submit.is_empty()
-            || self.digest == digest && self.record_count as usize == submit.record_count()
+    /// Returns whether a request repeats this one, or only asks for its result.
+    pub(crate) fn is_of(&self, request: &Request) -> bool {
+        request.operations().is_empty()
+            || self.record_count as usize == request.record_count()
+                && self.digest == digest_of(request.operations())
     }
 
     fn more_bytes(&self) -> usize {
@@ -95,18 +75,14 @@ pub(crate) struct LoggedRequest {
 impl LoggedRequest {
     /// Returns the request that an entry holds, or `None` if it holds none.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
-        if let Some(body) = Body::of(entry) {
-            let (Receipt { client, request: id, digest, .. }, results) = body.receipt()?;
-            let count =
-                body.batches().fold(0_u32, |sum, batch| sum.saturating_add(batch.span.count));
-            let record = RequestRecord::with_results(digest, &entry.header, count, results.iter());
-            return Some(Self { client, id, record });
-        }
-        if entry.header.kind != KIND_RECORDS {
-            return None;
-        }
-        let (client, id, digest) = request_of(entry).ok()?;
-        Some(Self { client, id, record: RequestRecord::new(digest, &entry.header) })
+        let (receipt, EntryHeader { index, first_seq, time_ms, .. }) =
+            (Receipt::of(entry)?, entry.header);
+        let mut results = receipt.results();
+        let first_seq = results.next().unwrap_or(first_seq);
+        let more = (results.len() > 0).then(|| results.collect());
+        let Receipt { client, label, digest, record_count, .. } = receipt;
+        let record = RequestRecord { index, first_seq, record_count, digest, time_ms, more };
+        Some(Self { client, id: RequestId::from_bytes(label)?, record })
     }
 }
 

@@ -1,5 +1,7 @@
 //! The errors that keep a directory from being opened, and those that stop a replica.
 
+pub(crate) use tercet_streams::Unsupported;
+use tercet_streams::{Failure, InconsistentEntry};
 use tercet_wal::WalError;
 
 use crate::identity::IdentityError;
@@ -27,32 +29,23 @@ pub enum Fatal {
     /// The node needs a newer program. The driver stops the node.
     #[error(transparent)]
     Unsupported(Unsupported),
+    /// An entry contradicts those before it. The driver stops the node.
+    #[error(
+        "{0}. This is a bug: please report it, and keep the directory. If the other nodes run, move the \
+         directory away, and the node rejoins. If all stop here, restore a backup up to the entry before \
+         (tercet restore --until-entry)"
+    )]
+    Inconsistent(InconsistentEntry),
 }
 
-/// Something that only a newer program understands. To skip it could undo a revocation or lose records,
-/// so the node stops, and keeps its log.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
-pub enum Unsupported {
-    /// The version of the cluster.
-    #[error(
-        "the cluster has version {found}, which this program does not speak: start a newer program. \
-         The directory is intact"
-    )]
-    Version {
-        /// That version.
-        found: u32,
-    },
-    /// An entry.
-    #[error(
-        "this program does not understand entry {index} (kind {kind}), and applies nothing from there \
-         on: start a newer program. The directory is intact"
-    )]
-    Entry {
-        /// The index of the entry.
-        index: u64,
-        /// The kind in its header.
-        kind: u8,
-    },
+impl From<Failure> for Fatal {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Wal(error) => fatal(error),
+            Failure::Unsupported(what) => Self::Unsupported(what),
+            Failure::Inconsistent(entry) => Self::Inconsistent(entry),
+        }
+    }
 }
 
 /// Returns the sentence for a node that was removed.

@@ -7,17 +7,12 @@ use tercet_raft::{
     Envelope, Event, FetchOutcome, Incarnation, Message, NodeId, NodeSet, Rules, SlotState, Status,
     TransferError,
 };
-use tercet_wal::{Entry, WalError};
+use tercet_streams::{StreamError, StreamRecord};
+use tercet_wal::Entry;
 
-use crate::client::ClientName;
-use crate::fence::Fence;
 use crate::forming::FormMessage;
 use crate::health::SlowDisk;
 use crate::identity::Identity;
-use crate::record::RecordsError;
-use crate::request::RequestId;
-use crate::streams::IS_BUILT;
-use crate::streams::operation::{Operation, StreamError, StreamRecord};
 use crate::version::Versions;
 
 /// A message between two replicas.
@@ -61,77 +56,6 @@ impl PeerMessage {
     }
 }
 
-/// A request of a client to append records.
-#[derive(Clone, Debug)]
-pub struct Submit {
-    /// The number that [`Effect::Submitted`] repeats, chosen by the driver. 0 is for requests that
-    /// the replica makes itself.
-    pub tag: u64,
-    /// The values for `default`, in order. The list is empty if the request has operations, opens a
-    /// session, or asks for the result of an earlier request with the same name.
-    pub records: Vec<Bytes>,
-    /// The steps of a request for streams, in the place of `records` and `expect_next`. All of them are
-    /// carried out, in order, or none.
-    pub operations: Vec<Operation>,
-    /// The client that asks.
-    pub client: ClientName,
-    /// The name by which the log recognises a repeated request.
-    pub request: RequestId,
-    /// If set, the records are appended only if the first one gets this sequence number.
-    pub expect_next: Option<u64>,
-    /// Whether the answer waits until every member has the records durably.
-    pub wait_all: bool,
-    /// If set, the request is refused unless the fence admits it. Any refusal closes the fence.
-    pub fence: Option<Fence>,
-}
-
-impl Submit {
-    /// Returns a request that the replica makes itself. Drivers count their tags from 1.
-    pub(crate) const fn own_trim(before: u64) -> Self {
-        Self {
-            tag: 0,
-            records: Vec::new(),
-            operations: Vec::new(),
-            client: ClientName::ANONYMOUS,
-            request: RequestId::Trim { before },
-            expect_next: None,
-            wait_all: false,
-            fence: None,
-        }
-    }
-
-    /// Returns the answer to this request, which appends nothing, and closes the fence after a refusal.
-    pub(crate) fn answer(&self, result: Result<Submitted, SubmitError>) -> Effect {
-        if result.is_err() {
-            self.close_fence();
-        }
-        Effect::Submitted { tag: self.tag, result }
-    }
-
-    pub(crate) fn close_fence(&self) {
-        self.fence.iter().filter(|_| IS_BUILT).for_each(Fence::close);
-    }
-
-    /// Returns whether only a log with a catalog can take the request.
-    pub(crate) const fn needs_catalog(&self) -> bool {
-        IS_BUILT && !self.operations.is_empty() || self.is_unlisted()
-    }
-
-    pub(crate) const fn is_unlisted(&self) -> bool {
-        IS_BUILT && matches!(self.request, RequestId::Unlisted(_))
-    }
-
-    /// Returns whether the request has neither records nor operations.
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.operations.is_empty()
-    }
-
-    /// Returns the number of records for all streams.
-    pub(crate) fn record_count(&self) -> usize {
-        self.records.len() + self.operations.iter().map(|step| step.records().len()).sum::<usize>()
-    }
-}
-
 /// The result of a submit whose records are committed, that is, durable on a majority.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Submitted {
@@ -150,7 +74,7 @@ pub struct Submitted {
     pub key_held_ms: Option<u64>,
     /// The members that are known to have the records durably.
     pub durable_on: NodeSet,
-    /// One number for each of [`Submit::operations`]. `first_seq` and `last_seq` mean nothing then.
+    /// One number for each operation. `first_seq` and `last_seq` mean nothing unless there is one append.
     pub results: Vec<u64>,
 }
 
@@ -201,7 +125,7 @@ pub enum SubmitError {
     },
     /// The leader has not read or indexed all that the decision needs. Nothing was appended. Retry soon.
     CatchingUp,
-    /// An earlier request with the same fence was refused, or came in another term. Nothing was appended.
+    /// The request would not keep its [`Order`](crate::Order). Nothing was appended.
     Fenced,
 }
 
@@ -266,40 +190,6 @@ impl From<StreamRecord> for Record {
     }
 }
 
-/// The reason why records cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    /// The log cannot be read on this node. Another node may have the records.
-    #[error(transparent)]
-    Wal(WalError),
-    /// An entry is corrupt on this node, which is fetching it from the others. Retry later.
-    #[error(
-        "entry {index} is damaged on this node, which looks for a copy: if that lasts, see tercet explain"
-    )]
-    Damaged {
-        /// The index of the entry.
-        index: u64,
-    },
-    /// The record was trimmed.
-    #[error("the log was trimmed, and begins with record {first_seq}")]
-    Trimmed {
-        /// The sequence number of the first record that is left.
-        first_seq: u64,
-    },
-    /// The stream is missing, is another one, or has trimmed the record.
-    #[error(transparent)]
-    Stream(#[from] StreamError),
-    /// This node lacks copies of old records or a part of its index, and is getting them. Retry later.
-    #[error("this node is catching up or indexing its streams: try again, or ask another node")]
-    Repairing,
-    /// The body of an entry does not match its header.
-    #[error(transparent)]
-    Records(#[from] RecordsError),
-    /// Only a newer program understands an entry.
-    #[error(transparent)]
-    Unsupported(#[from] crate::Unsupported),
-}
-
 /// An action or a report for the driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
@@ -321,7 +211,7 @@ pub enum Effect {
     },
     /// Answer a submit.
     Submitted {
-        /// The number in [`Submit::tag`].
+        /// The number that came with the request.
         tag: u64,
         /// The answer.
         result: Result<Submitted, SubmitError>,
@@ -491,20 +381,4 @@ pub struct Alarms {
     pub quarantined: bool,
     /// The number of files that are kept because they hold records which the log lacked.
     pub unknown_values: usize,
-}
-
-impl From<WalError> for ReadError {
-    fn from(error: WalError) -> Self {
-        match error {
-            WalError::Faulty { index, .. } => Self::Damaged { index },
-            error @ (WalError::Io { .. }
-            | WalError::Corrupt { .. }
-            | WalError::Missing { .. }
-            | WalError::Newer { .. }
-            | WalError::Unrepairable { .. }
-            | WalError::Poisoned
-            | WalError::Full
-            | WalError::Lost { .. }) => Self::Wal(error),
-        }
-    }
 }

@@ -1,16 +1,16 @@
-//! One node's replica: Raft, its write-ahead log, its identity, the values file and the table of
+//! One node's replica: Raft, its write-ahead log, the streams, its identity, the values file and the table of
 //! known requests as one synchronous struct, generic over the disk.
 //!
 //! The server runs exactly this code behind sockets, and the simulator runs exactly this code over
 //! a virtual network and disk. Every decision between a message's arrival and its answer is made
-//! here or in `tercet-raft`. The driver of a [`Replica`] carries messages, supplies the time,
+//! here, in `tercet-raft` or in `tercet-streams`. The driver of a [`Replica`] carries messages, supplies the time,
 //! and does what waits for the disk: writes of the log ([`begin_flush`](Replica::begin_flush)) and
 //! background jobs ([`begin_job`](Replica::begin_job)).
 //!
 //! ```text
-//!  submit ──►┌───────────────────────── Replica ──────────────────────────┐
-//!  receive ─►│ Raft: decides    Wal: remembers    values.log: people read │──► Effect
-//!  timeout ─►│ DedupTable: requests    Identity: who am I, may I vote?    │    (poll_effect)
+//!  request ─►┌───────────────────────── Replica ──────────────────────────┐
+//!  receive ─►│ Raft: orders    Wal: remembers    Streams: give it meaning │──► Effect
+//!  timeout ─►│ DedupTable: requests    Identity    values.log for people  │    (poll_effect)
 //!            └────────────────────────────────────────────────────────────┘
 //!                                  flush = one write, one sync
 //! ```
@@ -20,13 +20,11 @@
 //!
 //! The cargo feature `lab`, which is on by default, adds the modules `faults`, `gate` and `prepare`.
 
-mod client;
 mod compat;
 mod config;
 mod content;
 mod dedup;
 mod error;
-mod fence;
 mod forming;
 mod generations;
 mod health;
@@ -40,24 +38,22 @@ mod message_kind;
 mod migrate;
 mod record;
 mod recover;
+mod replay;
 mod replica;
 pub mod report;
 mod request;
 mod restore;
+mod revocations;
 mod roster;
 #[cfg(test)]
 mod search;
-mod streams;
-mod text;
 mod values;
 mod version;
 
-pub use client::{ClientName, Revoked};
 pub use compat::{migrated_entry, request_id_of_key};
-pub use config::{ReplicaConfig, Retention};
+pub use config::ReplicaConfig;
 pub use content::{LoggedContent, LoggedEntry, MemberChange, check_known, meta_of};
-pub use error::{Fatal, OpenError, Unsupported, WAS_REMOVED};
-pub use fence::Fence;
+pub use error::{Fatal, OpenError, WAS_REMOVED};
 pub use forming::{Consent, FormMessage, Standing, UnconfirmedGenesis};
 pub use health::SlowDisk;
 pub use identity::{
@@ -65,36 +61,36 @@ pub use identity::{
 };
 pub use io::{
     Alarms, Effect, LabInput, Level, Member, MemberError, MemoryUse, Notice, NoticeKind,
-    PeerMessage, ReadError, Record, ReplicaStatus, Submit, SubmitError, Submitted,
+    PeerMessage, Record, ReplicaStatus, SubmitError, Submitted,
 };
 #[cfg(feature = "lab")]
 pub use lab::{faults, gate, prepare};
-pub use log_head::head_message;
+pub use log_head::{first_seq_after, head_message};
 pub use message_kind::MessageKind;
 pub use migrate::MigrationError;
-pub use record::{Records, RecordsError, records_body, records_of, time_of_day_ms};
+pub use record::{Records, records_body, records_of};
 pub use recover::{RecoverError, Survey, recover, recover_without, survey};
+pub use replay::Replay;
 pub use replica::{
-    CleaningStatus, CommittedEntries, CompletedJob, CompletedRead, FoundRecords, Introduction,
-    PendingJob, PendingRead, PendingRecords, Reading, RecordPage, Replica, Route, Routes, Start,
-    UNKNOWN_VALUES_ADVICE,
+    CommittedEntries, CompletedJob, CompletedRead, Introduction, PendingJob, PendingRead, Replica,
+    Route, Routes, UNKNOWN_VALUES_ADVICE,
 };
 pub use request::{
-    ADDRESS_BYTES_MAX, KEY_BYTES_MAX, MemberRequest, Numbered, RequestId, Unlisted, session_id,
+    ADDRESS_BYTES_MAX, Command, Fence, KEY_BYTES_MAX, MemberRequest, Numbered, Order, Request,
+    RequestId, RequestName, Submit, Unlisted, session_id,
 };
 pub use restore::{
     LogEnd, RESTORED_FILE, RestoreError, RestoreState, Restored, Restoring, revoked_in,
 };
+pub use revocations::Revoked;
 pub use roster::Roster;
-pub use streams::batch::Headers;
-pub use streams::operation::{
-    Action, DEFAULT_STREAM, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord,
-    OPERATIONS_MAX, Operation, PARTITIONS_MAX, Position, StreamError, StreamInfo, StreamRecord,
-    StreamRefusal, TrimTo,
+pub use tercet_streams::format::{plain, time_of_day_ms};
+pub use tercet_streams::{
+    Action, CleaningStatus, ClientName, DEFAULT_STREAM, EntryEffects, FoundRecords, Header,
+    Headers, InconsistentEntry, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, OPERATIONS_MAX,
+    Operation, PARTITIONS_MAX, PendingRecords, Position, ReadError, Reading, RecordPage,
+    RecordsError, Retention, Sequence, Start, StreamError, StreamInfo, StreamLoss, StreamRecord,
+    StreamRefusal, TrimTo, Unsupported, batches_of, copied_values,
 };
-pub use streams::producers::Sequence;
-pub use streams::replay::effects::EntryEffects;
-pub use streams::replay::{Replay, batches_of, copied_values, first_seq_after};
-pub use streams::salvage::StreamLoss;
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
 pub use version::{Upgrade, UpgradeError, VERSION_MAX, VERSION_MIN, VERSION_STREAMS, Versions};

@@ -18,17 +18,12 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _};
 use tercet_raft::{Incarnation, Index, LogPos, Message, NodeId, Slot, Table};
+use tercet_streams::{Catalog, ClientName, StreamLoss};
 use tercet_wal::{Disk, Entry, Wal, WalError};
 
-use crate::client::ClientName;
 use crate::content::{KIND_TRIM, slot_state, slot_state_number};
 use crate::dedup::Checkpoint;
 use crate::log_clock::LogClock;
-use crate::streams::IS_BUILT;
-use crate::streams::catalog::{Catalog, DEFAULT_ID};
-
-/// The maximum size of a head in bytes. A peer receives it in one message.
-pub(crate) const HEAD_BYTES_MAX: usize = 15 << 20;
 
 /// The part of the trimmed entries that is still needed.
 #[derive(Debug)]
@@ -57,8 +52,8 @@ impl LogHead {
 
     /// Returns the first record of `default` that is left, in its own entry or as a copy.
     pub(crate) fn first_seq(&self) -> u64 {
-        let default = self.catalog.as_ref().and_then(|catalog| catalog.get(DEFAULT_ID));
-        default.map_or(self.next_seq, |stream| stream.extent.cut.first_seq.min(self.next_seq))
+        let first = self.catalog.as_ref().map(|catalog| catalog.default_seqs().start);
+        first.map_or(self.next_seq, |first| first.min(self.next_seq))
     }
 
     /// Returns the body of a head with a catalog in the place of the one that it has, if any.
@@ -72,9 +67,7 @@ impl LogHead {
 
     /// Takes the catalog from the beginning of a body. The outer `None` means that it is not valid.
     fn take_catalog(rest: &mut &[u8]) -> Option<Option<Catalog>> {
-        let Some(after) = rest.strip_prefix(&[0; 8]).filter(|_| IS_BUILT) else {
-            return Some(None);
-        };
+        let Some(after) = rest.strip_prefix(&[0; 8]) else { return Some(None) };
         *rest = after;
         Catalog::decode(rest).map(Some)
     }
@@ -164,6 +157,24 @@ pub(crate) fn trimmed_head<D: Disk>(wal: &Wal<D>) -> Result<Option<LogHead>, Wal
         offset: 0,
         what: "the head of the log is not one".to_owned(),
     })
+}
+
+/// Returns a new head for a log that lacks the entry at its head's catalog index, and the streams that lose
+/// records. Returns `None` for any other log.
+pub(crate) fn salvage<D: Disk>(wal: &Wal<D>) -> Result<Option<(Entry, Vec<StreamLoss>)>, WalError> {
+    let Some(LogHead { catalog: Some(catalog), next_seq, .. }) = trimmed_head(wal)? else {
+        return Ok(None);
+    };
+    Ok(tercet_streams::salvage(wal, catalog, next_seq)?.map(|(catalog, losses)| {
+        let old =
+            wal.head().and_then(|it| Entry::parse(it.content.clone()).ok()).expect("it was read");
+        (Entry::new(&old.header, &[&LogHead::with_catalog(old.body(), &catalog)]), losses)
+    }))
+}
+
+/// Returns the first record of `default` that is left after the trim in this entry.
+pub fn first_seq_after(head: &Entry) -> Option<u64> {
+    LogHead::of(head).map(|head| head.first_seq())
 }
 
 /// Returns the message that tells a peer where this node's log begins, with the entry that trimmed

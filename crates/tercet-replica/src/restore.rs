@@ -13,21 +13,19 @@ use std::num::NonZeroU32;
 
 use bytes::{Buf as _, BufMut as _};
 use tercet_raft::{Incarnation, LogPos, NodeId};
+use tercet_streams::format::{self, KIND_CATALOG};
 use tercet_wal::{
     Batch, Disk, DiskFile as _, Entry, EntryHeader, HardState, Head, KIND_APPEND, KIND_RELOCATE,
     Wal, WalError, WalOptions,
 };
 
-use crate::client::{ClientName, revoked_by};
-use crate::config::Retention;
+use crate::Retention;
 use crate::content::{KIND_NOOP, KIND_REVOKE, KIND_TRIM, can_be_applied, check_known};
 use crate::identity::Identity;
 use crate::log_head::LogHead;
-use crate::request::RequestId;
-use crate::streams::catalog::DEFAULT_ID;
-use crate::streams::entry::{Beginning, Body, Change, KIND_CATALOG, Receipt};
-use crate::streams::replay::Replay;
+use crate::revocations::revoked_by;
 use crate::version::VERSION_MAX;
+use crate::{ClientName, Replay};
 
 /// The file that marks a restored directory.
 pub const RESTORED_FILE: &str = "restored";
@@ -221,8 +219,8 @@ impl<D: Disk> Restoring<D> {
 
     /// Returns the sequence numbers of the records of `default`.
     pub fn records(&self) -> std::ops::Range<u64> {
-        let default = self.replay.catalog().and_then(|catalog| catalog.get(DEFAULT_ID));
-        default.map_or(self.first_seq, |stream| stream.extent.cut.first_seq)..self.end.next_seq
+        self.replay.catalog().map_or(self.first_seq, |it| it.default_seqs().start)
+            ..self.end.next_seq
     }
 
     /// Returns the streams of the log.
@@ -239,6 +237,7 @@ impl<D: Disk> Restoring<D> {
         self.end.append(&entry).map_err(RestoreError::Entry)?;
         self.note(&entry);
         self.replay.take(&entry);
+        self.replay.inconsistent().map_or(Ok(()), |it| Err(RestoreError::Entry(it.to_string())))?;
         let trims = LogHead::of(&entry).filter(|head| head.to().index.0 >= self.wal.first_index());
         let content = trims.as_ref().map(|_| entry.frame.clone());
         self.wal.stage(Batch { hard_state, entries: vec![entry], ..Batch::default() });
@@ -264,15 +263,8 @@ impl<D: Disk> Restoring<D> {
             KIND_TRIM => (KIND_NOOP, Some(Vec::new())),
             _ if is_seen => (entry.header.kind, None),
             KIND_RELOCATE => (KIND_NOOP, Some(Vec::new())),
-            KIND_CATALOG => {
-                let beginning =
-                    Beginning::of(&entry).map(|old| Beginning { first_seq: self.first_seq, ..old });
-                (KIND_CATALOG, beginning.map(Beginning::encode))
-            }
-            kind => (
-                kind,
-                Body::of(&entry).filter(|_| can_be_applied(&entry)).and_then(Body::without_trims),
-            ),
+            KIND_CATALOG => (KIND_CATALOG, format::begins_at(&entry, self.first_seq)),
+            kind => (kind, format::without_trims(&entry)),
         };
         let header = EntryHeader { kind, ..entry.header };
         self.append(body.map_or(entry, |body| Entry::new(&header, &[&body])))
@@ -283,15 +275,10 @@ impl<D: Disk> Restoring<D> {
     /// # Errors
     /// As [`Self::append`].
     pub fn remove_limits(&mut self) -> Result<usize, RestoreError> {
-        let (mut changes, streams) = (Vec::new(), self.replay.streams());
+        let streams = self.replay.streams();
         let limited = || streams.iter().filter(|stream| stream.retention != Retention::default());
-        limited().for_each(|stream| {
-            Change::Configure(Retention::default()).encode(stream.id, &mut changes);
-        });
-        if !changes.is_empty() {
-            let (client, request) = (ClientName::ANONYMOUS, RequestId::Trim { before: 0 });
-            let receipt = Receipt { time_of_day_ms: 0, client, request, digest: 0 };
-            self.append_own(KIND_APPEND, &[&receipt.encode(&[], changes.len()), &changes])?;
+        if limited().next().is_some() {
+            self.append_own(KIND_APPEND, &[&format::without_limits(limited().map(|it| it.id))])?;
         }
         Ok(limited().count())
     }

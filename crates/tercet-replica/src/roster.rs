@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use tercet_raft::Table;
 use tercet_wal::Entry;
 
-use crate::client::{ClientName, revoked_by};
+use crate::ClientName;
 use crate::content::kind_of;
 use crate::identity::Identity;
 use crate::io::Member;
 use crate::log_head::LogHead;
 use crate::replica::PeerAddresses;
+use crate::revocations::revoked_by;
 
 /// The state that the entries without records give to a cluster, whether they are committed or not.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -16,10 +16,11 @@
 
 use std::io;
 
+use tercet_streams::RecordsError;
+use tercet_streams::format::values_of;
 use tercet_wal::{Disk, DiskFile, Entry};
 
 use crate::log_head::LogHead;
-use crate::record::{RecordsError, values_of};
 
 pub(crate) const FILE: &str = "values.log";
 const PREFIX: &[u8] = b"write ";

@@ -440,8 +440,8 @@ mod tests {
     use tercet_replica::{KEY_BYTES_MAX, RequestId};
 
     use super::*;
-    use crate::command::Submit;
     use crate::command::forward::encode_submit;
+    use crate::command::{Submission, Submit};
     use crate::peer::frame::{self, Kind};
 
     /// A node must be able to forward every request that it accepts.
@@ -462,13 +462,10 @@ mod tests {
                 never_forward: false,
                 deadline: Instant::now(),
             };
-            let client = "c".repeat(64).parse().unwrap();
-            frame::encode(
-                Kind::Forward,
-                &encode_submit(u64::MAX, &client, &submit.into()),
-                &[],
-                &mut Vec::new(),
-            );
+            let mut request = Submission::from(submit).request;
+            request.client = "c".repeat(64).parse().unwrap();
+            let wire = encode_submit(u64::MAX, &request, Instant::now());
+            frame::encode(Kind::Forward, &wire, &[], &mut Vec::new());
             config.limits.request_bytes_max += 1;
             assert!(config.check()[0].why.contains("does not fit"));
         }

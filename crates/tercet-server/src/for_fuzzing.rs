@@ -17,12 +17,12 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tercet_client::{ApiError, Reason, v1};
 use tercet_raft::{Incarnation, NodeId};
-use tercet_replica::{ClientName, Name, PeerMessage, Position, StreamInfo, Submitted};
+use tercet_replica::{Name, Operation, PeerMessage, Position, StreamInfo, Submitted, plain};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tower::ServiceExt as _;
 
-use crate::command::{Command, Page, Progress, Proposal, Query, forward};
+use crate::command::{Command, Page, Progress, Query, forward};
 use crate::config::Limits;
 use crate::lab::LabAccess;
 use crate::peer::frame::{self, Kind};
@@ -162,8 +162,8 @@ impl ClientPort {
 pub(crate) fn answer(command: Command) {
     // The caller may have gone away, so errors of `send` are ignored.
     match command {
-        Command::Submit { submit, reply, .. } | Command::Forward { submit, reply, .. } => {
-            let result = match submit.expect_next {
+        Command::Submit { request, reply, .. } | Command::Forward { request, reply, .. } => {
+            let result = match plain::as_append(request.operations()).and_then(|(_, it)| it) {
                 Some(seq) if seq != NEXT_SEQ => {
                     let mut error = ApiError::new(Reason::Conflict, "another number is next");
                     error.next_seq = Some(NEXT_SEQ);
@@ -171,12 +171,12 @@ pub(crate) fn answer(command: Command) {
                 }
                 Some(_) | None => Ok(Submitted {
                     first_seq: NEXT_SEQ,
-                    last_seq: (NEXT_SEQ + submit.records.len() as u64).saturating_sub(1),
+                    last_seq: (NEXT_SEQ + request.record_count() as u64).saturating_sub(1),
                     term: 2,
                     index: 9,
-                    duplicate: submit.records.len().is_multiple_of(2),
+                    duplicate: request.record_count().is_multiple_of(2),
                     key_held_ms: Some(600_000),
-                    results: vec![NEXT_SEQ; submit.operations.len()],
+                    results: vec![NEXT_SEQ; request.operations().len()],
                     durable_on: [1, 2].into_iter().filter_map(NodeId::new).collect(),
                 }),
             };
@@ -232,7 +232,7 @@ pub(crate) fn answer(command: Command) {
         Command::Interfere { reply, .. } => drop(reply.send(Ok(()))),
         Command::Entries { reply, .. } => drop(reply.send(Err(crate::command::stopping()))),
         Command::Upgrade { reply } => drop(reply.send(Err(crate::command::stopping()))),
-        Command::Suspect { .. } | Command::Topology { .. } | Command::Kafka(_) => {}
+        Command::Suspect { .. } | Command::Topology { .. } => {}
         Command::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
     }
 }
@@ -327,26 +327,21 @@ pub fn decode_peer(bytes: &[u8]) -> Result<Vec<PeerMessage>, String> {
 
 /// Returns a frame with operations that node 2 forwards.
 pub fn peer_operations() -> Vec<u8> {
-    let submit = Proposal {
-        operations: crate::command::steps::of_each_kind(),
-        request: Some(7.into()),
-        ..Proposal::empty(std::time::Instant::now())
-    };
-    frame_of(Kind::Forward, &forward::encode_submit(1, &ClientName::ANONYMOUS, &submit))
+    let request =
+        tercet_replica::Request::with_label(7.into(), crate::command::steps::of_each_kind());
+    frame_of(Kind::Forward, &forward::encode_submit(1, &request, std::time::Instant::now()))
 }
 
 /// Returns a frame with a submit that node 2 forwards, and one with an answer.
 pub fn peer_forwards() -> [Vec<u8>; 2] {
-    let submit = Proposal {
-        records: vec![Bytes::from_static(b"44"), Bytes::new()],
-        request: Some(7.into()),
-        expect_next: Some(3),
+    let append = Operation::of_values(vec![Bytes::from_static(b"44"), Bytes::new()], Some(3));
+    let request = tercet_replica::Request {
         wait_all: true,
-        ..Proposal::empty(std::time::Instant::now() + std::time::Duration::from_secs(1))
+        ..tercet_replica::Request::with_label(7.into(), vec![append])
     };
     let error = ApiError::new(Reason::Conflict, "no").with_leader(Some("h3:8".to_owned()));
     [
-        frame_of(Kind::Forward, &forward::encode_submit(1, &ClientName::ANONYMOUS, &submit)),
+        frame_of(Kind::Forward, &forward::encode_submit(1, &request, std::time::Instant::now())),
         frame_of(Kind::ForwardReply, &forward::encode_reply(1, &Err(error))),
     ]
 }

@@ -329,7 +329,11 @@ async fn own(
                 losses.retain(|at| at.elapsed() < LOSSES_IN);
                 losses.push(Instant::now());
             }
-            Err(error @ (DriverError::Open { .. } | DriverError::Disk { .. })) => {
+            Err(
+                error @ (DriverError::Open { .. }
+                | DriverError::Disk { .. }
+                | DriverError::Inconsistent { .. }),
+            ) => {
                 return Err(ServeError::Data(error.to_string()));
             }
             Err(error @ DriverError::Failed { .. }) => {

@@ -768,7 +768,9 @@ impl World {
         match fatal {
             Fatal::StateLost(why) => self.node_mut(id).lost = Some(why.clone()),
             Fatal::Fenced(_) => {}
-            Fatal::Disk(_) | Fatal::Removed(_) | Fatal::Unsupported(_) => return,
+            Fatal::Disk(_) | Fatal::Removed(_) | Fatal::Unsupported(_) | Fatal::Inconsistent(_) => {
+                return;
+            }
         }
         if let Err(error) = self.start(id) {
             self.note(id, What::Stopped(Fatal::Disk(error)));

@@ -260,6 +260,8 @@ fn messages(input: &[u8]) {
                 Err(Fatal::StateLost(_) | Fatal::Removed(_) | Fatal::Fenced(_)) => return,
                 // It has asked for a newer program.
                 Err(Fatal::Unsupported(_)) => return,
+                // The peer has sent an entry that no leader makes.
+                Err(Fatal::Inconsistent(_)) => return,
                 Err(Fatal::Disk(why)) => panic!("the disk is well, but: {why}"),
             }
         }

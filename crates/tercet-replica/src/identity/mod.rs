@@ -20,9 +20,9 @@ use std::num::NonZeroU32;
 
 use bytes::{Buf as _, BufMut as _};
 use tercet_raft::{Incarnation, LogPos, NodeId, NodeSet};
+use tercet_streams::format::{get_text, put_text};
 use tercet_wal::{Disk, DiskFile};
 
-use crate::text::{get_text, put_text};
 use crate::version::{VERSION_MAX, VERSION_MIN};
 
 /// The offset of the second copy, and the space for each copy, in bytes.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tercet_raft::{Incarnation, NodeId};
 use tercet_wal::{Batch, Disk, DiskFile, Entry, EntryHeader, HardState, Wal, WalError, WalOptions};
 
-use crate::client::ClientName;
+use crate::ClientName;
 use crate::content::{KIND_NOOP, KIND_RECORDS};
 use crate::identity::{Generation, Identity, IdentityError, IdentityState};
 use crate::record::records_body;

@@ -75,5 +75,5 @@ fn prepare<D: Disk>(disk: &mut D, source: Source) -> io::Result<()> {
     }
     // These may describe entries after the cut, whose terms and indexes are used again.
     Checkpoint::remove(disk)?;
-    crate::streams::index::remove_files(disk)
+    tercet_streams::remove_files(disk)
 }

@@ -8,6 +8,8 @@
 mod cut;
 
 use tercet_raft::{Incarnation, LogPos, NodeSet, SlotState};
+use tercet_streams::StreamLoss;
+use tercet_streams::format::KIND_CATALOG;
 use tercet_wal::{Disk, DryRun, Entry, HardState, Wal, WalError, WalOptions};
 
 use self::cut::Source;
@@ -17,9 +19,8 @@ use crate::identity::{
     Generation, Identity, IdentityError, IdentityState, Migration, Recovery, RecoveryPlan,
 };
 use crate::io::Member;
-use crate::log_head::trimmed_head;
+use crate::log_head::{salvage, trimmed_head};
 use crate::roster::Roster;
-use crate::streams::salvage::{StreamLoss, salvage};
 use crate::values::LogStart;
 use crate::values::{FILE, ValuesFile};
 
@@ -134,7 +135,7 @@ fn survey_log<D: Disk>(
     let head = trimmed_head(&wal).map_err(RecoverError::Log)?;
     let first_seq = head.as_ref().map_or(1, |head| head.next_seq);
     let has_streams = head.as_ref().is_some_and(|head| head.catalog.is_some())
-        || recovered.marks.iter().any(|(_, kind)| *kind == crate::streams::entry::KIND_CATALOG);
+        || recovered.marks.iter().any(|(_, kind)| *kind == KIND_CATALOG);
     let mut values = match disk.open(FILE)? {
         Some(_) => Some(ValuesFile::open(
             disk,
@@ -184,7 +185,7 @@ fn survey_log<D: Disk>(
         is_from_lost: source == Source::Lost,
         losses: salvage(&wal)
             .map_err(RecoverError::Log)?
-            .map(|found| found.losses)
+            .map(|(_, losses)| losses)
             .unwrap_or_default(),
     })
 }

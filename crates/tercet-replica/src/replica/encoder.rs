@@ -1,14 +1,12 @@
 //! Makes the bytes of a leader's new entries. They are made once: the same bytes go to all disks and
 //! connections.
 
-use crate::streams::draft::Drafted;
 use bytes::BytesMut;
 use tercet_raft::{EntryKind, EntryMeta};
-use tercet_wal::{ENTRY_HEADER_BYTES, Entry, EntryHeader, KIND_APPEND};
+use tercet_streams::NewEntry;
+use tercet_wal::{Entry, EntryHeader};
 
-use crate::content::{KIND_MEMBER, KIND_NOOP, KIND_READMIT, KIND_RECORDS, member_body};
-use crate::io::Submit;
-use crate::record::{records_bytes, records_head};
+use crate::content::{KIND_MEMBER, KIND_NOOP, KIND_READMIT, member_body};
 
 /// The minimum size of an allocation for new entries, in bytes.
 const ARENA_BYTES: usize = 64 << 10;
@@ -24,8 +22,8 @@ pub(super) struct Encoder {
     pub(super) time_of_day_ms: u64,
     /// One allocation serves many entries.
     arena: BytesMut,
-    /// A buffer for the part of an entry's body that precedes the values.
-    prefix: Vec<u8>,
+    /// A buffer for the label of a request.
+    pub(super) label: Vec<u8>,
 }
 
 impl Encoder {
@@ -33,29 +31,14 @@ impl Encoder {
         Self { next_seq, ..Self::default() }
     }
 
-    /// Encodes an entry with the records of a submit.
-    pub(super) fn records(&mut self, meta: EntryMeta, index: u64, submit: &Submit) -> Entry {
-        let Submit { client, request, records, .. } = submit;
-        let record_count = u32::try_from(records.len()).expect("far below 4 billion");
-        let header = self.header(meta, index, KIND_RECORDS, record_count);
-        self.reserve(records_bytes(submit));
-        records_head(self.time_of_day_ms, client, request, records, &mut self.prefix);
-        let body = std::iter::once(&self.prefix[..]).chain(records.iter().map(|value| &value[..]));
-        Entry::new_in(&mut self.arena, &header, body)
-    }
-
-    /// Encodes an entry of the kind Append.
-    pub(super) fn drafted(&mut self, meta: EntryMeta, index: u64, drafted: &Drafted) -> Entry {
-        let header = self.header(meta, index, KIND_APPEND, drafted.record_count);
-        self.reserve(drafted.pieces.iter().map(Vec::len).sum());
-        Entry::new_in(&mut self.arena, &header, drafted.pieces.iter().map(Vec::as_slice))
-    }
-
-    fn reserve(&mut self, body_bytes: usize) {
-        let bytes = ENTRY_HEADER_BYTES + body_bytes;
+    /// Encodes an entry that was proposed.
+    pub(super) fn proposed(&mut self, meta: EntryMeta, index: u64, entry: &NewEntry) -> Entry {
+        let (header, bytes) =
+            (self.header(meta, index, entry.kind, entry.record_count), entry.bytes());
         if self.arena.capacity() < bytes {
             self.arena.reserve(bytes.max(ARENA_BYTES));
         }
+        Entry::new_in(&mut self.arena, &header, entry.pieces())
     }
 
     /// Encodes an entry that the core created by itself.

@@ -5,18 +5,23 @@ use std::time::Duration;
 use tercet_raft::{Input, Profile, Time};
 use tercet_wal::{CompletedWrite, Disk, PendingWrite, Room, Written};
 
-use super::{Incoming, Log, Phase, Replica};
+use super::{Log, Replica};
 use crate::error::{Fatal, fatal};
 use crate::health::{SLOW_FOR, SlowDisk};
 use crate::io::Effect;
+
+impl<D: Disk> Log<D> {
+    fn needs_flush(&self) -> bool {
+        let can_write = self.wal.is_staged() && !self.space.blocks_writes();
+        can_write || self.wal.is_trimming() || self.repairs.has_copies()
+    }
+}
 
 impl<D: Disk> Replica<D> {
     /// Returns whether a flush is needed. The previous one must end before [`Self::begin_flush`] is
     /// called.
     pub fn needs_flush(&self) -> bool {
-        let can_write = |log: &Log<D>| log.wal.is_staged() && !log.space.blocks_writes();
-        self.log()
-            .is_some_and(|log| can_write(log) || log.wal.is_trimming() || log.repairs.has_copies())
+        self.log().is_some_and(Log::needs_flush)
     }
 
     /// Returns the number of entries that the next flush writes.
@@ -52,12 +57,12 @@ impl<D: Disk> Replica<D> {
     /// # Panics
     /// Panics if the previous flush has not ended.
     pub fn begin_flush(&mut self, now: Time) -> Result<Option<PendingWrite<D::File>>, Fatal> {
+        let Some((log, mut host)) = self.running(now) else { return Ok(None) };
         // Repairs have their own sync.
-        self.write_repairs(now)?;
-        let is_needed = self.needs_flush();
-        let (Phase::Running(log), true) = (&mut self.phase, is_needed) else {
+        log.write_repairs(&mut host)?;
+        if !log.needs_flush() {
             return Ok(None);
-        };
+        }
         let pending = log.wal.begin_write().map_err(fatal)?;
         // A frame that is written again has its writes already.
         if pending.as_ref().is_some_and(PendingWrite::is_frame) && log.unsynced.is_none() {
@@ -75,18 +80,16 @@ impl<D: Disk> Replica<D> {
         now: Time,
         completed: CompletedWrite<D::File>,
     ) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            return Ok(());
-        };
+        let Some((log, mut host)) = self.running(now) else { return Ok(()) };
         match log.wal.end_write(completed).map_err(fatal)? {
             Written::Frame => {
-                log.note_write(true, &mut self.effects);
+                log.note_write(true, host.effects);
                 let write = log.unsynced.take().expect("a flush that ends was begun");
-                self.step(now, Input::Durable { write }, Incoming::default())
+                log.step(&mut host, Input::Durable { write })
             }
-            Written::Trim => self.end_trim(now),
+            Written::Trim => log.end_trim(&mut host),
             Written::NoSpace => {
-                log.note_write(false, &mut self.effects);
+                log.note_write(false, host.effects);
                 Ok(())
             }
             Written::NoSpaceToTrim => {
@@ -95,8 +98,8 @@ impl<D: Disk> Replica<D> {
             }
             Written::Files => {
                 // A burst of new segments could use up the reserve between two regular checks.
-                if log.wal.room(&self.disk) == Room::Full {
-                    log.check_free_space(&self.disk, &mut self.effects);
+                if log.wal.room(host.disk) == Room::Full {
+                    log.check_free_space(host.disk, host.effects);
                 }
                 Ok(())
             }
@@ -113,26 +116,24 @@ impl<D: Disk> Replica<D> {
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
     pub fn note_sync(&mut self, now: Time, took: Duration) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            return Ok(());
-        };
+        let Some((log, mut host)) = self.running(now) else { return Ok(()) };
         match log.health.note(now, took) {
             None => {}
             Some(None) => {
-                self.effects.push_back(Effect::info("the disk is as fast as usual again"));
+                host.effects.push_back(Effect::info("the disk is as fast as usual again"));
             }
             Some(Some(SlowDisk { usual, latest })) => {
-                self.effects.push_back(Effect::warning(format!(
+                host.effects.push_back(Effect::warning(format!(
                     "the disk has become slow: a sync takes {latest:.1?}, usually {usual:.1?}"
                 )));
             }
         }
-        let hands_over = self.config.slow_disk_hand_over
-            && self.config.profile == Profile::Modern
+        let hands_over = host.config.slow_disk_hand_over
+            && host.config.profile == Profile::Modern
             && log.raft.outrun_for() >= SLOW_FOR
             && log.health.should_hand_over(now);
         if hands_over {
-            self.step(now, Input::TransferLeadership { to: None }, Incoming::default())?;
+            log.step(&mut host, Input::TransferLeadership { to: None })?;
         }
         Ok(())
     }

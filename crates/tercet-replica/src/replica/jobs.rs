@@ -2,14 +2,14 @@
 //! at a time, and the driver runs it on any thread. So a slow disk delays the job, and nothing else.
 
 use tercet_raft::{Index, LogPos, Time};
+use tercet_streams::{FoundRecords, PendingRecords, Reading};
 use tercet_wal::{Disk, DiskFile, LoadedScrub, PendingScrub, WalError};
 
-use super::streams::StreamsJob;
+use super::maintenance::elapsed;
 use super::values::{ValuesFailure, ValuesJob};
-use super::{FoundRecords, Log, PendingRecords, Phase, Reading, Replica};
+use super::{Log, Phase, Replica};
 use crate::dedup::Checkpoint;
 use crate::error::{Fatal, fatal};
-use crate::streams::IS_BUILT;
 
 /// A job from [`Replica::begin_job`]. Run it on any thread, and pass the result to
 /// [`Replica::end_job`].
@@ -23,7 +23,7 @@ enum Job<F> {
     Checkpoint(Vec<u8>),
     /// A read of copies of records for `values.log`.
     Copies(PendingRecords<F>),
-    Streams(Box<StreamsJob<F>>),
+    Streams(Box<tercet_streams::Job<F>>),
     Scrub(PendingScrub<F>),
 }
 
@@ -37,7 +37,7 @@ enum Done<F> {
     Values(Box<ValuesJob<F>>),
     Checkpoint,
     Copies(Box<Reading>),
-    Streams(Box<StreamsJob<F>>),
+    Streams(Box<tercet_streams::Job<F>>),
     Scrub(LoadedScrub),
 }
 
@@ -54,7 +54,6 @@ impl<F: DiskFile> PendingJob<F> {
                 let _ = Checkpoint::store(disk, &encoded);
                 Done::Checkpoint
             }
-            Job::Copies(_) | Job::Streams(_) if !IS_BUILT => Done::Checkpoint,
             Job::Copies(pending) => Done::Copies(Box::new(pending.read())),
             Job::Streams(mut job) => {
                 job.run(disk);
@@ -72,7 +71,7 @@ impl<D: Disk> Log<D> {
         }
         let mut copies = Vec::new();
         let begun = self.copies.take();
-        if let Some(missing) = self.values.missing().filter(|_| IS_BUILT) {
+        if let Some(missing) = self.values.missing().filter(|_| self.streams.has_catalog()) {
             let begun = begun.filter(|reading| reading.is_for_values(&missing));
             match self.find_records(
                 begun.map_or_else(|| Reading::for_values(&missing), |reading| *reading),
@@ -98,19 +97,21 @@ impl<D: Disk> Replica<D> {
             return None;
         }
         let index = Index(log.applied);
-        let job = if log.requests.needs_checkpoint(index.0, self.config.wal.segment_bytes)
+        let job = if log.derived.requests.needs_checkpoint(index.0, self.config.wal.segment_bytes)
             && !log.space.is_full()
             && let Some(term) = log.raft.term_at(index)
         {
-            Job::Checkpoint(log.requests.checkpoint(LogPos { term, index }))
+            Job::Checkpoint(log.derived.requests.checkpoint(LogPos { term, index }))
         } else if let Some(part) =
             log.repairs.begin_scrub(&log.wal, self.config.scrub_bytes_per_second, now)
         {
             Job::Scrub(part)
         } else {
             let values = |log: &mut Log<D>| writes_values.then(|| log.begin_values_job()).flatten();
-            let streams =
-                |log: &mut Log<D>| log.begin_streams_job(now).map(Box::new).map(Job::Streams);
+            let streams = |log: &mut Log<D>| {
+                let job = log.streams.begin_job(&log.wal, elapsed(now), log.lead());
+                job.map(Box::new).map(Job::Streams)
+            };
             match log.was_streams_job {
                 true => values(log).or_else(|| streams(log))?,
                 false => streams(log).or_else(|| values(log))?,
@@ -126,7 +127,7 @@ impl<D: Disk> Replica<D> {
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
     pub fn end_job(&mut self, now: Time, completed: CompletedJob<D::File>) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else { unreachable!("it has begun a job") };
+        let (log, mut host) = self.running(now).expect("it has begun a job");
         log.has_job = false;
         match completed.0 {
             Done::Checkpoint => Ok(()),
@@ -134,19 +135,17 @@ impl<D: Disk> Replica<D> {
                 log.copies = Some(reading);
                 Ok(())
             }
-            Done::Streams(job) => self.end_streams_job(now, *job),
-            Done::Scrub(part) => self.end_scrub(now, part),
-            Done::Values(job) => {
-                match log.values.end_job(*job, &mut self.disk, &mut self.effects) {
-                    Ok(()) | Err(ValuesFailure::File(_)) => Ok(()),
-                    Err(ValuesFailure::Log(WalError::Faulty { index, .. })) => {
-                        self.begin_repair(now, index)
-                    }
-                    Err(ValuesFailure::Log(error)) => Err(fatal(error)),
-                    Err(ValuesFailure::Unsupported(what)) => Err(Fatal::Unsupported(what)),
-                    Err(ValuesFailure::Records(error)) => Err(Fatal::StateLost(error.to_string())),
+            Done::Streams(job) => log.end_streams_job(&mut host, *job),
+            Done::Scrub(part) => log.end_scrub(&mut host, part),
+            Done::Values(job) => match log.values.end_job(*job, host.disk, host.effects) {
+                Ok(()) | Err(ValuesFailure::File(_)) => Ok(()),
+                Err(ValuesFailure::Log(WalError::Faulty { index, .. })) => {
+                    log.begin_repair(&mut host, index)
                 }
-            }
+                Err(ValuesFailure::Log(error)) => Err(fatal(error)),
+                Err(ValuesFailure::Unsupported(what)) => Err(Fatal::Unsupported(what)),
+                Err(ValuesFailure::Records(error)) => Err(Fatal::StateLost(error.to_string())),
+            },
         }
     }
 

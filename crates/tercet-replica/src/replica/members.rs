@@ -14,14 +14,13 @@ use tercet_raft::{
 };
 use tercet_wal::{Disk, Entry};
 
-use super::submit::SubmitDecision;
-use super::waiters::PendingSubmit;
-use super::{Log, Phase, ProposedSubmit, Replica};
+use super::submit::Decision;
+use super::{Log, Phase, Replica};
 use crate::content::{KIND_MEMBER, kind_of, member_body};
 use crate::dedup::RequestRecord;
 use crate::forming::{Consent, FormMessage, ROUND, Standing};
-use crate::io::{Effect, Member, MemberError, PeerMessage, Submit, SubmitError};
-use crate::request::{ADDRESS_BYTES_MAX, MemberRequest, RequestId};
+use crate::io::{Effect, Member, MemberError, PeerMessage};
+use crate::request::{ADDRESS_BYTES_MAX, MemberRequest};
 
 /// The maximum number of voters.
 const VOTERS_MAX: usize = 7;
@@ -145,7 +144,7 @@ impl<D: Disk> Replica<D> {
     pub(super) fn ask_if_removed(&mut self, now: Time) {
         let Phase::Running(log) = &mut self.phase else { return };
         if log.raft.is_in_touch() {
-            log.addresses.has_slot = Some(true);
+            log.derived.addresses.has_slot = Some(true);
         }
         let has_no_vote = match log.raft.role() {
             RoleKind::Follower => {
@@ -155,8 +154,8 @@ impl<D: Disk> Replica<D> {
             RoleKind::PreCandidate | RoleKind::Candidate | RoleKind::Leader => false,
         };
         let is_silent = has_no_vote && !log.raft.is_in_touch() && !self.config.rules.trust_wiped;
-        if is_silent && log.addresses.asked_at.is_none_or(|at| now.since(at) >= ROUND) {
-            log.addresses.asked_at = Some(now);
+        if is_silent && log.derived.addresses.asked_at.is_none_or(|at| now.since(at) >= ROUND) {
+            log.derived.addresses.asked_at = Some(now);
             for peer in self.peers() {
                 self.say(peer, FormMessage::Ask { round: 0, begins: None });
             }
@@ -167,7 +166,7 @@ impl<D: Disk> Replica<D> {
 impl<D: Disk> Log<D> {
     /// Returns the members, each with its address.
     pub(super) fn members(&self) -> Vec<Member> {
-        self.addresses.members(self.raft.table())
+        self.derived.addresses.members(self.raft.table())
     }
 
     /// Returns whether a quarantined node lives elsewhere than the member in its slot. If a machine
@@ -177,7 +176,7 @@ impl<D: Disk> Log<D> {
         matches!(envelope.message, Message::Rejoin | Message::LearnerReply { .. })
             && !self.raft.table().is_filled_by(from, envelope.from_incarnation)
             && self.raft.role() == RoleKind::Leader
-            && self.addresses.of(from).is_some_and(|address| address != home)
+            && self.derived.addresses.of(from).is_some_and(|address| address != home)
     }
 
     /// Warns that a node asks for the slot of a member that lives elsewhere.
@@ -187,7 +186,7 @@ impl<D: Disk> Log<D> {
         (from, home): (NodeId, &str),
         effects: &mut VecDeque<Effect>,
     ) {
-        let before = self.addresses.strangers.insert(from, (home.to_owned(), now));
+        let before = self.derived.addresses.strangers.insert(from, (home.to_owned(), now));
         if before.is_none_or(|(before, _)| before != home) {
             effects.extend(self.stranger(from, home).map(Effect::warning));
         }
@@ -195,13 +194,13 @@ impl<D: Disk> Log<D> {
 
     /// Describes the machines that have lately asked for the slot of a member that lives elsewhere.
     pub(super) fn strangers(&self) -> Vec<String> {
-        let strangers = self.addresses.strangers.iter();
+        let strangers = self.derived.addresses.strangers.iter();
         strangers.filter_map(|(node, (home, _))| self.stranger(*node, home)).collect()
     }
 
     /// Describes such a machine, unless the slot has its address by now.
     fn stranger(&self, node: NodeId, home: &str) -> Option<String> {
-        let address = self.addresses.of(node).filter(|address| address != home)?;
+        let address = self.derived.addresses.of(node).filter(|address| address != home)?;
         let verb = if self.raft.table().disk(node).is_some() { "replace" } else { "move" };
         Some(format!(
             "{home} asks for the place of {node}, which lives at {address}: if it is the machine of \
@@ -216,21 +215,21 @@ impl<D: Disk> Log<D> {
             && *cluster_id == self.cluster_id
             && !slots.is_empty()
         {
-            self.addresses.has_slot = Some(slots.contains(self.raft.node()));
+            self.derived.addresses.has_slot = Some(slots.contains(self.raft.node()));
         }
     }
 
     /// Returns whether this node is no member. A leader sends only to members.
     pub(super) fn is_outsider(&self) -> bool {
         let has_slot = self.raft.table().slots.contains_key(&self.raft.node());
-        !self.raft.is_in_touch() && !self.addresses.has_slot.unwrap_or(has_slot)
+        !self.raft.is_in_touch() && !self.derived.addresses.has_slot.unwrap_or(has_slot)
     }
 
     /// Returns a sentence for people about a committed change of the members.
     pub(super) fn describe(&self, kind: EntryKind) -> Option<String> {
         let EntryKind::Member { node, state, fresh } = kind else { return None };
         // The addresses of simulated nodes have no port, and only repeat the name.
-        let address = self.addresses.of(node).filter(|address| address.contains(':'));
+        let address = self.derived.addresses.of(node).filter(|address| address.contains(':'));
         let at = address.map_or(String::new(), |address| format!(" at {address}"));
         Some(match state {
             SlotState::Gone => format!("{node} is no member any more"),
@@ -251,7 +250,8 @@ impl<D: Disk> Log<D> {
         home: &str,
     ) -> Option<Effect> {
         let is_slot = self.raft.table().slots.contains_key(&node);
-        let is_removed = !is_slot || self.addresses.of(node).is_some_and(|address| address != home);
+        let is_removed =
+            !is_slot || self.derived.addresses.of(node).is_some_and(|address| address != home);
         let message = FormMessage::Out { incarnation: disk, is_removed };
         let message = PeerMessage::Form { incarnation: own, message };
         (is_removed || self.raft.role() == RoleKind::Leader).then(|| Effect::SendOut {
@@ -263,45 +263,13 @@ impl<D: Disk> Log<D> {
 
     /// Decides how a leader handles a request to change a member. A request that asks for what is so
     /// already succeeds.
-    pub(super) fn consider_member(
-        &self,
-        submit: &Submit,
-        request: &MemberRequest,
-    ) -> SubmitDecision {
-        match self.change_for(request) {
-            Err(why) => SubmitDecision::Answer(Err(SubmitError::Member(why))),
-            Ok(Some((state, fresh))) => {
-                SubmitDecision::Change { node: request.node(), state, fresh }
-            }
-            Ok(None) => {
-                // The entry that made it so may still be uncommitted.
-                let index = self.raft.last_change();
-                let pending = self.pending_change(submit.tag, index);
-                if index <= self.raft.commit() {
-                    SubmitDecision::Answer(Ok(
-                        pending.submitted(&self.raft, self.encoder.log_time_ms)
-                    ))
-                } else {
-                    SubmitDecision::Attach(pending)
-                }
-            }
-        }
-    }
-
-    fn pending_change(&self, tag: u64, index: Index) -> PendingSubmit {
-        PendingSubmit {
-            tag,
-            term: self.raft.term_at(index).map_or(0, |term| term.0),
-            record: RequestRecord {
-                index: index.0,
-                first_seq: self.encoder.next_seq,
-                ..RequestRecord::default()
-            },
-            duplicate: true,
-            wait_all: false,
-            has_key: false,
-            has_operations: false,
-        }
+    pub(super) fn consider_member(&self, request: &MemberRequest) -> Result<Decision, MemberError> {
+        // The entry that made it so may still be uncommitted.
+        let (index, first_seq) = (self.raft.last_change().0, self.encoder.next_seq);
+        Ok(match self.change_for(request)? {
+            Some((state, fresh)) => Decision::Change { node: request.node(), state, fresh },
+            None => Decision::Known(RequestRecord { index, first_seq, ..RequestRecord::default() }),
+        })
     }
 
     /// Returns the new state of the slot, and whether its disk is to be out. Returns `None` if the
@@ -313,11 +281,12 @@ impl<D: Disk> Log<D> {
         let table = self.raft.table();
         let node = request.node();
         let slot = table.slots.get(&node);
-        let is_at = |address: &str| self.addresses.of(node).as_deref() == Some(address);
+        let is_at = |address: &str| self.derived.addresses.of(node).as_deref() == Some(address);
         let check_address = |address: &str| {
             let others = table.slots.keys().filter(|other| **other != node);
-            let taken_by =
-                others.copied().find(|other| self.addresses.of(*other).as_deref() == Some(address));
+            let taken_by = others
+                .copied()
+                .find(|other| self.derived.addresses.of(*other).as_deref() == Some(address));
             taken_by.map_or(Ok(()), |by| Err(MemberError::AddressTaken { by }))
         };
         match (request, slot) {
@@ -400,25 +369,15 @@ impl<D: Disk> Log<D> {
 
     /// Encodes the entry of an accepted request to change a member.
     pub(super) fn make_member(
-        &mut self,
+        &self,
         meta: EntryMeta,
         index: u64,
-        proposing: &ProposedSubmit,
+        request: &MemberRequest,
     ) -> Entry {
-        let RequestId::Member(request) = &proposing.submit.request else {
-            unreachable!("the core was asked to change a member")
-        };
         let mut body = member_body(meta.kind, request.address());
         let others = self.raft.table().slots.keys().copied().filter(|node| *node != request.node());
-        self.addresses.encode_unlogged(others, &mut body);
-        let entry = self.encoder.without_records(meta, index, KIND_MEMBER, &[&body]);
-        let pending = PendingSubmit {
-            term: meta.term.0,
-            duplicate: false,
-            ..self.pending_change(proposing.submit.tag, Index(index))
-        };
-        self.waiters.push(pending);
-        entry
+        self.derived.addresses.encode_unlogged(others, &mut body);
+        self.encoder.without_records(meta, index, KIND_MEMBER, &[&body])
     }
 }
 

@@ -8,61 +8,59 @@
 //! disk.
 
 mod claims;
+mod derived;
 mod encoder;
 mod flush;
 mod form;
 mod jobs;
+mod maintenance;
 mod members;
 mod open;
+mod order;
 mod outputs;
-mod read;
-mod reading;
+mod queries;
 mod refusals;
+mod remembered;
 mod repair;
-mod requests;
-mod retention;
 mod routes;
 mod send;
 mod space;
-mod streams;
 mod submit;
 mod trim;
 mod upgrade;
 mod values;
 mod waiters;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use tercet_raft::{
     BarrierId, DropReason, Event, Index, Input, LogPos, Message, NodeId, NodeSet, Raft, RoleKind,
     Time, TransferError, WriteId,
 };
+use tercet_streams::{ReadError, Reading, Streams};
 use tercet_wal::{Disk, Entry, Wal, WalError};
 
 pub use self::claims::Introduction;
+use self::derived::Derived;
 use self::encoder::Encoder;
 pub use self::jobs::{CompletedJob, PendingJob};
+use self::maintenance::Timers;
 pub(crate) use self::members::PeerAddresses;
 pub(crate) use self::open::LOST_DIR;
-pub use self::read::{CommittedEntries, FoundRecords, PendingRecords};
-pub use self::reading::{Reading, RecordPage, Start};
+use self::order::Orders;
+pub use self::queries::CommittedEntries;
 use self::refusals::{FIRST_BARRIER, Refusals};
 use self::repair::Repairs;
-use self::requests::Requests;
-use self::retention::RetentionTimer;
 use self::routes::Routing;
 pub use self::routes::{Route, Routes};
 use self::send::PeerReads;
 pub use self::send::{CompletedRead, PendingRead};
 use self::space::Space;
-pub use self::streams::CleaningStatus;
-use self::streams::Streams;
-use self::submit::Prepared;
+use self::submit::Proposed;
 pub use self::values::UNKNOWN_VALUES_ADVICE;
 use self::values::ValuesWriter;
 use self::waiters::Waiters;
-use crate::client::{Revocations, Revoked};
 use crate::config::ReplicaConfig;
 use crate::content::{LoggedContent, LoggedEntry, check_known, logged_entry, metas_match};
 use crate::error::{Fatal, fatal};
@@ -70,10 +68,9 @@ use crate::forming::{FormMessage, Forming};
 use crate::generations::OtherGenerations;
 use crate::health::DiskHealth;
 use crate::identity::Identity;
-use crate::io::{
-    Alarms, Effect, LabInput, Member, MemoryUse, PeerMessage, ReadError, ReplicaStatus, Submit,
-};
+use crate::io::{Alarms, Effect, LabInput, Member, MemoryUse, PeerMessage, ReplicaStatus};
 use crate::log_clock::LogClock;
+use crate::revocations::Revoked;
 use crate::version::{PeerVersions, Versions};
 
 /// The time between two checks whether files were deleted, replaced or shortened.
@@ -83,24 +80,15 @@ const FILES_INTERVAL: Duration = Duration::from_millis(50);
 /// that its generation ends.
 const LEADERLESS_TIMEOUTS: u32 = 10;
 
-/// A submit that was proposed to the core, and is not in the log yet.
-#[derive(Debug)]
-struct ProposedSubmit {
-    submit: Submit,
-    digest: u32,
-    /// The entry, unless it has plain records or changes a member.
-    prepared: Option<Box<Prepared>>,
-}
-
 /// The data that belongs to the current input of the core.
 #[derive(Debug, Default)]
 struct Incoming {
     /// The entries that came with the message, in order.
     entries: Vec<Entry>,
     /// The proposed submits, in the order of their proposals.
-    proposals: VecDeque<ProposedSubmit>,
+    proposals: VecDeque<Proposed>,
     /// The accepted submits with the indexes of their entries, in order.
-    accepted: VecDeque<(u64, ProposedSubmit)>,
+    accepted: VecDeque<(u64, Proposed)>,
 }
 
 /// The log that this node shares with its cluster: the core, the entries on disk, the requests and
@@ -108,37 +96,29 @@ struct Incoming {
 #[derive(Debug)]
 struct Log<D: Disk> {
     cluster_id: u128,
-    incarnation: u128,
     /// The knowledge of this node about other generations.
     others: OtherGenerations,
     /// The versions that this node names in each message.
     versions: Versions,
     peer_versions: PeerVersions,
     raft: Raft,
-    addresses: PeerAddresses,
     wal: Wal<D>,
     values: ValuesWriter<D>,
     /// A read for `values.log` that a job has brought forward.
     copies: Option<Box<Reading>>,
-    requests: Requests,
-    revocations: Revocations,
+    streams: Streams<D::File>,
+    derived: Derived,
+    orders: Orders,
     log_clock: LogClock,
     encoder: Encoder,
     waiters: Waiters,
     refusals: Refusals,
     peer_reads: PeerReads<D::File>,
     repairs: Repairs,
-    /// The catalog and the index, from the entry on that begins them.
-    streams: Option<Box<Streams<D::File>>>,
-    /// The sequence number of the first record whose own entry is not trimmed.
-    first_seq: u64,
-    /// The indexes of the entries that trim the log, as far as this node has not acted on them.
-    trims: BTreeSet<u64>,
     /// A head from the leader, with its position, on which this node has not acted.
     offered_head: Option<(LogPos, Entry)>,
     /// The last applied index. Readers see the records up to this entry.
     applied: u64,
-    applied_next_seq: u64,
     /// The last write of the core that is staged.
     staged: Option<WriteId>,
     /// The last write of the core that is written, but not synced yet.
@@ -149,8 +129,19 @@ struct Log<D: Disk> {
     was_streams_job: bool,
     space: Space,
     health: DiskHealth,
-    retention: RetentionTimer,
+    timers: Timers,
     check_files_at: Time,
+}
+
+/// What a [`Log`] borrows from its node for one call.
+struct Host<'a, D> {
+    now: Time,
+    config: &'a ReplicaConfig,
+    disk: &'a mut D,
+    identity: &'a mut Identity,
+    identity_count: &'a mut u64,
+    effects: &'a mut VecDeque<Effect>,
+    connected: NodeSet,
 }
 
 /// One node's replica. The documentation of the crate describes its parts and its driver.
@@ -193,14 +184,14 @@ impl<D: Disk> Replica<D> {
 
     /// Returns the names that the log has revoked, or `None` until the cluster is formed.
     pub fn revoked(&self) -> Option<&Revoked> {
-        self.log().map(|log| &log.revocations.names)
+        self.log().map(|log| &log.derived.revocations.names)
     }
 
     /// Returns whether no revocation is missing from this node's log that it once had, or that came
     /// before the node joined.
     pub fn knows_revocations(&self) -> bool {
         self.log().is_some_and(|log| {
-            log.raft.role() != RoleKind::Quarantined && log.revocations.unread.is_empty()
+            log.raft.role() != RoleKind::Quarantined && log.derived.revocations.unread.is_empty()
         })
     }
 
@@ -230,20 +221,6 @@ impl<D: Disk> Replica<D> {
         match &self.phase {
             Phase::Forming(_) => None,
             Phase::Running(log) => Some(&log.raft),
-        }
-    }
-
-    /// Returns the sequence number of the first record that is not trimmed.
-    pub fn first_seq(&self) -> u64 {
-        // The head of a leader counts as applied only when it is durable.
-        self.log().map_or(1, |log| log.first_of_default().min(log.applied_next_seq))
-    }
-
-    /// Returns the sequence number that follows the last applied record.
-    pub fn next_seq(&self) -> u64 {
-        match &self.phase {
-            Phase::Forming(_) => 1,
-            Phase::Running(log) => log.applied_next_seq,
         }
     }
 
@@ -277,12 +254,12 @@ impl<D: Disk> Replica<D> {
                 strangers: log.strangers(),
                 is_outsider: log.is_outsider(),
                 is_unwritable: log.space.is_unwritable(),
-                next_seq: log.applied_next_seq,
+                next_seq: self.next_seq(),
                 disk_full: log.space.is_full(),
 
                 refuses_records: log.refuses_records() && log.successor_with_space().is_none(),
                 values_index: log.values.written(),
-                remembered_requests: log.requests.table().len(),
+                remembered_requests: log.derived.requests.table().len(),
                 slow_disk: log.health.slow(),
                 values_error: log.values.error().map(str::to_owned),
                 unknown_values: log.values.kept().to_vec(),
@@ -318,7 +295,7 @@ impl<D: Disk> Replica<D> {
             tail_bytes_max: self.config.wal.tail_bytes,
             inflight_bytes: log.raft.inflight_bytes(),
             inflight_bytes_max: self.config.inflight_bytes_max * peers,
-            request_bytes: log.requests.table().bytes(),
+            request_bytes: log.derived.requests.table().bytes(),
             request_bytes_max: self.config.request_bytes_max,
         }
     }
@@ -334,24 +311,14 @@ impl<D: Disk> Replica<D> {
                 let steps = forming.on_timeout(now);
                 self.go_on_forming(steps, now)
             }
-            Phase::Running(log) => {
+            Phase::Running(_) => {
+                let (log, mut host) = self.running(now).expect("it runs");
                 if now >= log.check_files_at {
-                    log.check_files_at = now.after(FILES_INTERVAL);
-                    log.others.forget(now);
-                    log.addresses.forget_strangers(now);
-                    log.check_files(&mut self.disk, &mut self.effects)?;
-                    // A trim that is being written must not be requested again.
-                    if !log.wal.is_trimming() {
-                        log.begin_trim()?;
-                    }
-                    self.lead_full_disks(now)?;
-                    self.enforce_retention(now)?;
-                    self.tick_streams(now)?;
-                    self.repair_suspect(now)?;
+                    log.check(&mut host)?;
                     self.ask_if_removed(now);
                 }
-                if self.log().is_some_and(|r| r.raft.poll_timeout().is_some_and(|at| at <= now)) {
-                    self.step(now, Input::Timeout, Incoming::default())?;
+                if self.raft().and_then(Raft::poll_timeout).is_some_and(|at| at <= now) {
+                    self.step(now, Input::Timeout)?;
                 }
                 Ok(())
             }
@@ -453,8 +420,9 @@ impl<D: Disk> Replica<D> {
                 if let (Message::Head { .. }, [entry]) = (&envelope.message, &entries[..]) {
                     log.note_offered_head(entry);
                 }
+                let (log, mut host) = self.running(now).expect("it runs");
                 let incoming = Incoming { entries, ..Incoming::default() };
-                self.step(now, Input::Receive(envelope), incoming)
+                log.step_with(&mut host, Input::Receive(envelope), incoming)
             }
         }
     }
@@ -476,7 +444,7 @@ impl<D: Disk> Replica<D> {
                 log.peer_reads.cancel(peer);
                 log.peer_versions.forget(peer);
                 log.space.note_peer(peer, false);
-                self.step(now, Input::LinkLost { peer }, Incoming::default())
+                self.step(now, Input::LinkLost { peer })
             }
         }
     }
@@ -495,7 +463,7 @@ impl<D: Disk> Replica<D> {
             Phase::Running(_) => {
                 assert!(tag < FIRST_BARRIER, "a driver counts its tags from 1");
                 let input = Input::ReadBarrier { id: BarrierId(tag) };
-                self.step(now, input, Incoming::default())
+                self.step(now, input)
             }
         }
     }
@@ -517,9 +485,7 @@ impl<D: Disk> Replica<D> {
                 self.effects.push_back(Effect::TransferEnded { result });
                 Ok(())
             }
-            Phase::Running(_) => {
-                self.step(now, Input::TransferLeadership { to }, Incoming::default())
-            }
+            Phase::Running(_) => self.step(now, Input::TransferLeadership { to }),
         }
     }
 
@@ -542,10 +508,7 @@ impl<D: Disk> Replica<D> {
                 Input::SetRules { rules }
             }
         };
-        match self.phase {
-            Phase::Forming(_) => Ok(()),
-            Phase::Running(_) => self.step(now, input, Incoming::default()),
-        }
+        self.step(now, input)
     }
 
     /// Sets the free space below which the disk counts as full, in bytes, for the lab. It takes
@@ -588,6 +551,39 @@ impl<D: Disk> Replica<D> {
         Ok(logged)
     }
 
+    /// Steps the core, if the cluster is formed.
+    fn step(&mut self, now: Time, input: Input) -> Result<(), Fatal> {
+        self.running(now).map_or(Ok(()), |(log, mut host)| log.step(&mut host, input))
+    }
+
+    /// Returns the log and what it borrows from this node, or `None` until the cluster is formed.
+    fn running(&mut self, now: Time) -> Option<(&mut Log<D>, Host<'_, D>)> {
+        let Self {
+            phase: Phase::Running(log),
+            config,
+            disk,
+            identity,
+            identity_count,
+            effects,
+            ..
+        } = self
+        else {
+            return None;
+        };
+        Some((
+            log,
+            Host {
+                now,
+                config,
+                disk,
+                identity,
+                identity_count,
+                effects,
+                connected: self.connected,
+            },
+        ))
+    }
+
     fn log(&self) -> Option<&Log<D>> {
         match &self.phase {
             Phase::Forming(_) => None,
@@ -597,11 +593,22 @@ impl<D: Disk> Replica<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Checks whether another program has changed the node's files, and whether the disk is full.
-    fn check_files(&mut self, disk: &mut D, effects: &mut VecDeque<Effect>) -> Result<(), Fatal> {
-        self.wal.check_files(disk).map_err(fatal)?;
-        self.check_free_space(disk, effects);
-        self.values.check(disk, effects);
-        Ok(())
+    /// Does what is due every [`FILES_INTERVAL`]. It begins with the checks whether another program has changed
+    /// the node's files, and whether the disk is full.
+    fn check(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+        self.check_files_at = host.now.after(FILES_INTERVAL);
+        self.others.forget(host.now);
+        self.orders.forget_idle(host.now);
+        self.derived.addresses.forget_strangers(host.now);
+        self.wal.check_files(host.disk).map_err(fatal)?;
+        self.check_free_space(host.disk, host.effects);
+        self.values.check(host.disk, host.effects);
+        // A trim that is being written must not be requested again.
+        if !self.wal.is_trimming() {
+            self.begin_trim()?;
+        }
+        self.lead_full_disks(host)?;
+        self.maintain(host)?;
+        self.repair_suspect(host)
     }
 }

@@ -3,25 +3,28 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use tercet_raft::{Config, Incarnation, Index, LogPos, NodeId, NodeSet, Profile, Raft, Time};
+use tercet_streams::Streams;
+use tercet_streams::format::is_known;
 use tercet_wal::{Batch, Disk, DiskFile, Entry, Recovered, TornEntries, Wal, WalError};
 
 use super::claims::read_mark;
+use super::derived::Derived;
 use super::encoder::Encoder;
+use super::maintenance::Timers;
 use super::members::{FoundChanges, PeerAddresses};
+use super::order::Orders;
 use super::refusals::Refusals;
+use super::remembered::Requests;
 use super::repair::{Repairs, entries};
-use super::requests::Requests;
-use super::retention::RetentionTimer;
 use super::routes::Routing;
 use super::send::PeerReads;
 use super::space::Space;
 use super::values::ValuesWriter;
 use super::waiters::Waiters;
 use super::{FILES_INTERVAL, Log, Phase, Replica};
-use crate::client::Revocations;
 use crate::config::ReplicaConfig;
 use crate::content::{
-    KIND_MEMBER, KIND_NOOP, KIND_READMIT, KIND_REVOKE, KIND_TRIM, check_known, is_known, kind_of,
+    KIND_MEMBER, KIND_NOOP, KIND_READMIT, KIND_REVOKE, KIND_TRIM, check_known, kind_of,
 };
 use crate::dedup::{Checkpoint, KEPT_MS, LoggedRequest};
 use crate::error::{OpenError, Unsupported, io};
@@ -31,9 +34,10 @@ use crate::health::DiskHealth;
 use crate::identity::{Generation, Identity, IdentityError, IdentityState, Migration, Recovery};
 use crate::io::{Effect, Level, NoticeKind, PeerMessage};
 use crate::log_clock::LogClock;
-use crate::log_head::{LogHead, trimmed_head};
+use crate::log_head::{LogHead, salvage, trimmed_head};
 use crate::migrate;
 use crate::restore::{RESTORED_FILE, RestoreState};
+use crate::revocations::Revocations;
 use crate::values::{FILE, LogStart};
 use crate::version::PeerVersions;
 
@@ -125,8 +129,8 @@ impl<D: Disk> Replica<D> {
             // has to choose another survivor.
             let (mut wal, _) = Wal::open(&mut disk, config.wal.clone())?;
             // With the old catalog, the new generation would skip its own first entries.
-            if let Some(salvaged) = crate::streams::salvage::salvage(&wal)? {
-                wal.replace_head(&mut disk, salvaged.head.frame)?;
+            if let Some((head, _)) = salvage(&wal)? {
+                wal.replace_head(&mut disk, head.frame)?;
             }
         }
         if is_member && lost.is_none() {
@@ -300,39 +304,39 @@ impl<D: Disk> Replica<D> {
         let is_trim = |(index, kind): &(u64, u8)| (*kind == KIND_TRIM).then_some(*index);
         let mut log = Log {
             cluster_id: self.identity.cluster_id.expect("Raft runs in a cluster that is known"),
-            incarnation: self.identity.incarnation.0,
-            streams: None,
+            streams: Streams::new(self.identity.incarnation.0, base.index.0, first_seq),
             copies: None,
             was_streams_job: false,
             others: OtherGenerations::default(),
             versions: self.versions(),
             peer_versions: PeerVersions::default(),
             raft: Raft::new(self.raft_config(), tercet_raft::Recovered::default(), now),
-            addresses: PeerAddresses::new(
-                self.config.addresses.clone(),
-                self.identity.generation.floor().index.0,
-            ),
+            derived: Derived {
+                requests: Requests::new(self.config.request_bytes_max),
+                revocations: Revocations::default(),
+                addresses: PeerAddresses::new(
+                    self.config.addresses.clone(),
+                    self.identity.generation.floor().index.0,
+                ),
+                trims: recovered.marks.iter().filter_map(is_trim).collect(),
+            },
             wal,
             values: ValuesWriter::open(&mut self.disk, start, recovered.last_index)?,
-            requests: Requests::new(self.config.request_bytes_max),
-            revocations: Revocations::default(),
+            orders: Orders::default(),
             log_clock: LogClock::new(now),
             encoder: Encoder::new(first_seq),
             waiters: Waiters::default(),
             refusals: Refusals::default(),
             peer_reads: PeerReads::new(),
             repairs: Repairs::new(now),
-            first_seq,
-            trims: recovered.marks.iter().filter_map(is_trim).collect(),
             applied: base.index.0,
-            applied_next_seq: first_seq,
             staged: None,
             unsynced: None,
             offered_head: None,
             has_job: false,
             space: Space::new(self.config.profile == Profile::Modern),
             health: DiskHealth::default(),
-            retention: RetentionTimer::new(now),
+            timers: Timers::default(),
             check_files_at: now.after(FILES_INTERVAL),
         };
         // If the checkpoint cannot be read, the log is read instead.
@@ -382,7 +386,8 @@ impl<D: Disk> Replica<D> {
                 entries(log.raft.faulty_count())
             )));
         }
-        log.open_streams(&mut self.disk, catalog, &marks);
+        let holds = |term, index| log.raft.term_at(Index(index)).is_some_and(|own| own.0 == term);
+        log.streams.open((&mut self.disk, &log.wal), catalog, &marks, holds);
         log.check_free_space(&self.disk, &mut self.effects);
         self.phase = Phase::Running(Box::new(log));
         Ok(())
@@ -446,14 +451,14 @@ impl<D: Disk> Log<D> {
         }
         if let Some(head) = head {
             self.log_clock.note(head.time_ms, now);
-            self.addresses.trim(head.to().index.0, &head.addresses);
-            self.revocations.trim(head.to().index.0, head.revoked);
+            self.derived.addresses.trim(head.to().index.0, &head.addresses);
+            self.derived.revocations.trim(head.to().index.0, head.revoked);
             trimmed = Some(head.requests.table);
         }
         for (index, _) in marks.iter().copied().filter(|(_, kind)| *kind == KIND_REVOKE) {
-            self.revocations.unread.insert(index);
+            self.derived.revocations.unread.insert(index);
             for entry in self.read_around(index, index)? {
-                self.revocations.note(&entry);
+                self.derived.revocations.note(&entry);
             }
         }
         let (table, unknown_from) = match checkpoint {
@@ -465,7 +470,7 @@ impl<D: Disk> Log<D> {
                 (trimmed.filter(|_| from == self.wal.first_index()).unwrap_or_default(), from)
             }
         };
-        self.requests.restore(table, unknown_from);
+        self.derived.requests.restore(table, unknown_from);
         // Always read the last entry. It determines the next sequence number and the log time.
         let from = unknown_from.min(last);
         let is_earlier = |(index, kind): &(u64, u8)| changes_members(*kind) && *index < from;
@@ -486,10 +491,11 @@ impl<D: Disk> Log<D> {
                 next = entry.header.index + 1;
                 self.note_change(Some(&entry), (next - 1, entry.header.kind), &mut changes);
                 self.note_appended(&entry, now);
+                self.derived.requests.note_appended(&entry);
                 if entry.header.index >= unknown_from
                     && let Some(request) = LoggedRequest::of(&entry)
                 {
-                    self.requests.insert(request);
+                    self.derived.requests.insert(request);
                 }
             }
         }
@@ -507,7 +513,7 @@ impl<D: Disk> Log<D> {
             _ if !changes_members(kind) => {}
             Some(entry) => {
                 changes.kinds.insert(Index(index), kind_of(entry));
-                self.addresses.note(entry);
+                self.derived.addresses.note(entry);
             }
             None => {
                 changes.unread.insert(Index(index));
@@ -635,7 +641,7 @@ fn settle<D: Disk>(disk: &mut D, identity: &mut Identity, count: u64) -> Result<
 /// more records than the log. They replace the files of an earlier loss.
 fn set_aside<D: Disk>(disk: &mut D) -> std::io::Result<()> {
     Checkpoint::remove(disk)?;
-    crate::streams::index::remove_files(disk)?;
+    tercet_streams::remove_files(disk)?;
     let values = disk.open(FILE)?.map_or(Ok(0), |file| file.len())?;
     if values > 0 {
         disk.rename(FILE, &format!("{LOST_DIR}/{FILE}"))?;

@@ -1,69 +1,64 @@
 //! Carrying out the outputs of the core: staging writes and applying entries.
 
-use std::collections::VecDeque;
-
-use tercet_raft::{
-    EntryKind, Index, Input, Invariant, NodeId, Output, Refusal, Time, Write, require,
-};
+use tercet_raft::{Index, Input, Invariant, NodeId, Output, Refusal, Write, require};
 use tercet_wal::{Batch, Disk, Entry, HardState};
 
 use super::refusals::FIRST_BARRIER;
-use super::{Incoming, Log, Phase, Replica};
-use crate::content::KIND_TRIM;
-use crate::dedup::LoggedRequest;
+use super::{Host, Incoming, Log};
 use crate::error::Fatal;
 use crate::identity::IdentityState;
 use crate::io::{Effect, MemberError, SubmitError};
 
-impl<D: Disk> Replica<D> {
+impl<D: Disk> Log<D> {
     /// Steps the core and carries out its outputs.
-    pub(super) fn step(
+    pub(super) fn step(&mut self, host: &mut Host<'_, D>, input: Input) -> Result<(), Fatal> {
+        self.step_with(host, input, Incoming::default())
+    }
+
+    /// Does the same for an input that comes with entries or proposals.
+    pub(super) fn step_with(
         &mut self,
-        now: Time,
+        host: &mut Host<'_, D>,
         input: Input,
         incoming: Incoming,
     ) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            unreachable!("the core is stepped only when the cluster is formed");
-        };
-        log.raft.step(now, input);
-        self.carry_out(now, incoming)
+        self.raft.step(host.now, input);
+        self.carry_out(host, incoming)
     }
 
     /// Carries out the outputs of the core.
-    pub(super) fn carry_out(&mut self, now: Time, mut incoming: Incoming) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            unreachable!("the core is stepped only when the cluster is formed");
-        };
-        while let Some(output) = log.raft.poll_output() {
+    pub(super) fn carry_out(
+        &mut self,
+        host: &mut Host<'_, D>,
+        mut incoming: Incoming,
+    ) -> Result<(), Fatal> {
+        let now = host.now;
+        while let Some(output) = self.raft.poll_output() {
             match output {
                 Output::Write(write) => {
-                    log.stage(now, &write, &mut incoming, &mut self.effects)?;
+                    self.stage(host, &write, &mut incoming)?;
                 }
                 Output::Send(mut envelope) => {
                     let to = envelope.to;
-
-                    if let Some(entries) = log.entries_with(&mut envelope.message) {
-                        let message = log.raft_message(envelope, entries);
-                        self.effects.push_back(Effect::Send { to, message });
+                    if let Some(entries) = self.entries_with(&mut envelope.message) {
+                        let message = self.raft_message(envelope, entries);
+                        host.effects.push_back(Effect::Send { to, message });
                     }
                 }
                 Output::SendEntries { envelope, last, bytes_max } => {
-                    let connected = self.connected.contains(envelope.to);
-                    let effects = &mut self.effects;
-                    log.send(now, envelope, last, bytes_max, connected, effects)?;
+                    self.send(host, envelope, last, bytes_max)?;
                 }
                 Output::SendFetched { envelope, pos } => {
-                    log.send_fetched(now, envelope, pos, &mut self.effects)?;
+                    self.send_fetched(now, envelope, pos, host.effects)?;
                 }
                 Output::Repair { pos } => {
                     let found = incoming.entries.iter().find(|entry| {
                         (entry.header.term, entry.header.index) == (pos.term.0, pos.index.0)
                     });
-                    log.repairs.add_copies(found.cloned());
+                    self.repairs.add_copies(found.cloned());
                 }
                 Output::Commit { last } => {
-                    log.apply(last.0, &mut self.effects)?;
+                    self.apply(host, last.0)?;
                 }
                 Output::Accepted { pos } => {
                     let proposing = incoming.proposals.pop_front();
@@ -73,12 +68,7 @@ impl<D: Disk> Replica<D> {
                 Output::Refused { reason } => {
                     let proposing = incoming.proposals.pop_front();
                     let proposing = proposing.expect("proposals are answered in order");
-                    if let Some(savepoint) =
-                        proposing.prepared.and_then(|prepared| prepared.savepoint)
-                    {
-                        log.roll_back_tip(savepoint);
-                    }
-                    let result = Err(match reason {
+                    let why = match reason {
                         Refusal::NotLeader { .. } => SubmitError::NotLeader,
                         Refusal::Transferring => SubmitError::Transferring,
                         Refusal::Overloaded => SubmitError::Overloaded,
@@ -87,28 +77,28 @@ impl<D: Disk> Replica<D> {
                         Refusal::NoQuorumAfter { missing } => {
                             SubmitError::Member(MemberError::NoQuorumAfter { missing })
                         }
-                    });
-                    self.effects.push_back(proposing.submit.answer(result));
+                    };
+                    self.refuse(host, proposing, why);
                 }
                 Output::BarrierReady { id, .. } if id.0 >= FIRST_BARRIER => {
-                    log.refusals.end_barrier(id, true);
+                    self.refusals.end_barrier(id, true);
                 }
                 Output::BarrierFailed { id } if id.0 >= FIRST_BARRIER => {
-                    log.refusals.end_barrier(id, false);
+                    self.refusals.end_barrier(id, false);
                 }
                 Output::BarrierReady { id, index } => {
-                    if index.0 <= log.applied {
+                    if index.0 <= self.applied {
                         let done = Effect::BarrierDone { tag: id.0, confirmed: true };
-                        self.effects.push_back(done);
+                        host.effects.push_back(done);
                     } else {
-                        log.waiters.push_barrier(index.0, id.0);
+                        self.waiters.push_barrier(index.0, id.0);
                     }
                 }
                 Output::BarrierFailed { id } => {
-                    self.effects.push_back(Effect::BarrierDone { tag: id.0, confirmed: false });
+                    host.effects.push_back(Effect::BarrierDone { tag: id.0, confirmed: false });
                 }
                 Output::TransferEnded { result } => {
-                    self.effects.push_back(Effect::TransferEnded { result });
+                    host.effects.push_back(Effect::TransferEnded { result });
                 }
                 Output::Forgotten { acknowledged, has } => {
                     return Err(Fatal::StateLost(format!(
@@ -117,92 +107,68 @@ impl<D: Disk> Replica<D> {
                     )));
                 }
                 Output::Admit { .. } => {
-                    self.identity.state = IdentityState::Voter;
-                    self.identity_count += 1;
-                    self.identity
-                        .store(&mut self.disk, self.identity_count)
+                    host.identity.state = IdentityState::Voter;
+                    *host.identity_count += 1;
+                    host.identity
+                        .store(host.disk, *host.identity_count)
                         .map_err(|error| Fatal::Disk(error.to_string()))?;
                     let text = "readmitted: this disk fills the node's slot now";
-                    self.effects.push_back(Effect::info(text));
-                    log.raft.step(now, Input::Admitted);
+                    host.effects.push_back(Effect::info(text));
+                    self.raft.step(now, Input::Admitted);
                 }
-                Output::Event(event) => self.effects.push_back(Effect::Event(event)),
+                Output::Event(event) => host.effects.push_back(Effect::Event(event)),
             }
         }
         assert!(incoming.accepted.is_empty(), "every accepted proposal was written");
-        log.waiters.answer_submits(&log.raft, log.encoder.log_time_ms, &mut self.effects);
-        log.refusals.answer(now, &log.raft, &mut self.effects);
+        self.waiters.answer_submits(&self.raft, self.encoder.log_time_ms, host.effects);
+        self.refusals.answer(now, &self.raft, host.effects);
         Ok(())
     }
-}
 
-impl<D: Disk> Log<D> {
     /// Records that an entry is the new end of the log.
-    pub(super) fn note_appended(&mut self, entry: &Entry, now: Time) {
+    pub(super) fn note_appended(&mut self, entry: &Entry, now: tercet_raft::Time) {
         self.encoder.next_seq = entry.header.next_seq();
-        self.requests.note_appended(entry);
         self.log_clock.note(entry.header.time_ms, now);
     }
 
     /// Stages a write of the core, with the bytes of its entries.
-    pub(super) fn stage(
+    fn stage(
         &mut self,
-        now: Time,
+        host: &mut Host<'_, D>,
         write: &Write,
         incoming: &mut Incoming,
-        effects: &mut VecDeque<Effect>,
     ) -> Result<(), Fatal> {
-        self.encoder.log_time_ms = self.log_clock.read(now);
+        self.encoder.log_time_ms = self.log_clock.read(host.now);
         let new_head = write.new_base.map(|to| {
             let entry = incoming.entries.first().expect("a head comes with its entry");
-            self.begin_after(now, to, entry, effects)
+            self.begin_after(host, to, entry)
         });
         if let Some(from) = write.truncate_from {
-            self.truncate(from.0, effects)?;
+            self.truncate(host, from.0)?;
         }
         let mut entries = Vec::with_capacity(write.entries.len());
-        let mut requests = Vec::with_capacity(write.entries.len());
         for (meta, index) in write.entries.iter().zip(write.first.0..) {
-            let received =
-                incoming.entries.first().map(|first| first.header.index).and_then(|first| {
-                    let at = usize::try_from(index.checked_sub(first)?).ok()?;
-                    incoming.entries.get(at).cloned()
-                });
-            let is_accepted = incoming.accepted.front().is_some_and(|(at, _)| *at == index);
-            let entry = match received {
-                Some(entry) => {
-                    requests.extend(LoggedRequest::of(&entry));
-                    entry
-                }
-                None if is_accepted && matches!(meta.kind, EntryKind::Member { .. }) => {
-                    let (_, proposing) = incoming.accepted.pop_front().expect("looked at above");
-                    self.make_member(*meta, index, &proposing)
-                }
-                None if is_accepted => {
-                    let (_, proposing) = incoming.accepted.pop_front().expect("looked at above");
-                    let (entry, request) = self.make_records(*meta, index, proposing);
-                    requests.extend(request);
-                    entry
-                }
-                None => self.encoder.own(*meta, index),
+            let received = incoming.entries.first().and_then(|first| {
+                incoming.entries.get(usize::try_from(index.checked_sub(first.header.index)?).ok()?)
+            });
+            let accepted = incoming.accepted.pop_front_if(|(at, _)| *at == index).map(|(_, it)| it);
+            let entry = match (received, &accepted) {
+                (Some(entry), _) => entry.clone(),
+                (None, Some(proposed)) => self.encode(*meta, index, &proposed.content),
+                (None, None) => self.encoder.own(*meta, index),
             };
             assert_eq!(
                 (entry.header.index, entry.header.term),
                 (index, meta.term.0),
                 "the core and the bytes speak of the same entry"
             );
-            self.note_appended(&entry, now);
-            self.addresses.note(&entry);
-            self.revocations.note(&entry);
-            self.note_streams_entry(&entry);
-            self.advance_tip(&entry);
-            if entry.header.kind == KIND_TRIM {
-                self.trims.insert(index);
+            self.note_appended(&entry, host.now);
+            self.streams.note_appended(&entry);
+            let request = self.derived.note(&entry);
+            if let Some(caller) = accepted.and_then(|proposed| proposed.caller) {
+                self.await_commit(caller, &entry, request);
             }
             entries.push(entry);
-        }
-        for request in requests {
-            self.requests.insert(request);
         }
         let hard_state = write
             .hard_state
@@ -219,40 +185,33 @@ impl<D: Disk> Log<D> {
 
     /// Prepares the truncation of the log from `from` on: forgets the requests and submits of these
     /// entries.
-    pub(super) fn truncate(
-        &mut self,
-        from: u64,
-        effects: &mut VecDeque<Effect>,
-    ) -> Result<(), Fatal> {
+    fn truncate(&mut self, host: &mut Host<'_, D>, from: u64) -> Result<(), Fatal> {
         require(from > self.applied, Invariant::StateMachineSafety, || {
             format!("entry {from} is to be truncated, and {} is applied", self.applied)
         });
-        self.requests.truncate(from);
-        self.revocations.truncate(from);
+        self.derived.truncate(from);
+        self.streams.truncate(from);
         self.repairs.truncate(from);
-        self.truncate_streams(from);
         self.values.note_truncated(from);
-        self.trims.split_off(&from);
-        self.addresses.truncate(from);
         // A leader never truncates its own log, but a node that has just stopped leading may.
-        self.waiters.truncate(from, effects);
+        self.waiters.truncate(from, host.effects);
         self.encoder.next_seq = self.next_seq_after(from - 1)?;
         Ok(())
     }
 
     /// Makes the records up to `last` visible to readers. They are committed, and durable on this
     /// node.
-    pub(super) fn apply(&mut self, last: u64, effects: &mut VecDeque<Effect>) -> Result<(), Fatal> {
+    fn apply(&mut self, host: &mut Host<'_, D>, last: u64) -> Result<(), Fatal> {
         if last <= self.applied {
             return Ok(());
         }
         for kind in self.raft.changes(Index(self.applied), Index(last)) {
-            effects.extend(self.describe(kind).map(Effect::info));
+            host.effects.extend(self.describe(kind).map(Effect::info));
         }
-        self.applied_next_seq = self.next_seq_after(last)?;
+        let next_seq = self.next_seq_after(last)?;
         self.applied = last;
-        self.apply_to_catalog()?;
-        self.waiters.answer_barriers(last, effects);
+        self.streams.apply(&self.wal, last, next_seq)?;
+        self.waiters.answer_barriers(last, host.effects);
         Ok(())
     }
 }

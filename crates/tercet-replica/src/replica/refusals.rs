@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tercet_raft::{BarrierId, LogPos, Raft, RoleKind, Time};
 
-use crate::io::{Effect, Submit, SubmitError, Submitted};
-use crate::request::RequestId;
+use crate::io::{Effect, SubmitError, Submitted};
+use crate::{Command, Request};
 
 /// The first id of the barriers for refusals. The tags of a driver stay below it.
 pub(super) const FIRST_BARRIER: u64 = 1 << 63;
@@ -24,10 +24,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) type Answer = Result<Submitted, SubmitError>;
 
 /// Returns whether an answer is final, and could be another one at a leader with a later log.
-pub(super) const fn is_read(submit: &Submit, answer: &Answer) -> bool {
+pub(super) const fn is_read(request: &Request, answer: &Answer) -> bool {
     let Err(why) = answer else {
         // "The member is already as you ask" can be stale. A committed request stays committed.
-        return matches!(submit.request, RequestId::Member(_));
+        return matches!(request.command, Command::Member(_));
     };
     match why {
         SubmitError::Conflict { .. }
@@ -36,7 +36,7 @@ pub(super) const fn is_read(submit: &Submit, answer: &Answer) -> bool {
         | SubmitError::KeyExpired
         | SubmitError::Member(_)
         | SubmitError::UpgradeNeeded => true,
-        // A revocation counts before its commit (`client.rs`). After the others, a client retries.
+        // A revocation counts before its commit (`revocations.rs`). After the others, a client retries.
         SubmitError::Revoked
         | SubmitError::NotLeader
         | SubmitError::Transferring

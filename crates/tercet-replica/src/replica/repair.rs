@@ -9,7 +9,7 @@ use tercet_wal::{
     Disk, Entry, EntryHeader, LoadedScrub, PendingScrub, StoredEntries, Wal, WalError,
 };
 
-use super::{FILES_INTERVAL, Incoming, Log, Phase, Replica};
+use super::{FILES_INTERVAL, Host, Log};
 use crate::content::{KIND_RECORDS, kind_of, meta_of};
 use crate::error::{Fatal, fatal};
 use crate::io::Effect;
@@ -89,81 +89,73 @@ fn scrub_rate(per_second: u64, log_bytes: u64) -> u64 {
     per_second.max(log_bytes / SCRUB_PASS_MAX.as_secs())
 }
 
-impl<D: Disk> Replica<D> {
+impl<D: Disk> Log<D> {
     /// Starts the repair of the entry that a read found corrupt.
-    pub(super) fn repair_suspect(&mut self, now: Time) -> Result<(), Fatal> {
-        let suspect = self.log().and_then(|log| log.repairs.suspect.take());
-        suspect.map_or(Ok(()), |index| self.begin_repair(now, index))
+    pub(super) fn repair_suspect(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+        let suspect = self.repairs.suspect.take();
+        suspect.map_or(Ok(()), |index| self.begin_repair(host, index))
     }
 
     /// Verifies a part of the log that the scrubber has loaded, and schedules the next one.
-    pub(super) fn end_scrub(&mut self, now: Time, part: LoadedScrub) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else { return Ok(()) };
-        let (next, corrupt) = log.wal.end_scrub(part).map_err(fatal)?;
-        let per_second = scrub_rate(self.config.scrub_bytes_per_second, log.wal.bytes());
+    pub(super) fn end_scrub(
+        &mut self,
+        host: &mut Host<'_, D>,
+        part: LoadedScrub,
+    ) -> Result<(), Fatal> {
+        let now = host.now;
+        let (next, corrupt) = self.wal.end_scrub(part).map_err(fatal)?;
+        let per_second = scrub_rate(host.config.scrub_bytes_per_second, self.wal.bytes());
         // The pause is counted from when the part was due, because a job begins only at a tick.
-        let due = Some(log.repairs.scrub_at)
+        let due = Some(self.repairs.scrub_at)
             .filter(|due| now.since(*due) <= FILES_INTERVAL)
             .unwrap_or(now);
         let pause = Duration::from_micros(part.bytes * 1_000_000 / per_second);
-        log.repairs.scrub_next = next;
-        log.repairs.scrub_at = if next == 1 { now.after(SCRUB_PASS_MIN) } else { due.after(pause) };
-        corrupt.into_iter().try_for_each(|index| self.begin_repair(now, index))
+        self.repairs.scrub_next = next;
+        self.repairs.scrub_at =
+            if next == 1 { now.after(SCRUB_PASS_MIN) } else { due.after(pause) };
+        corrupt.into_iter().try_for_each(|index| self.begin_repair(host, index))
     }
 
     /// Records that an entry is corrupt, and starts its repair.
-    pub(super) fn begin_repair(&mut self, now: Time, index: u64) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            return Ok(());
-        };
-        if index < log.wal.first_index() {
+    pub(super) fn begin_repair(&mut self, host: &mut Host<'_, D>, index: u64) -> Result<(), Fatal> {
+        if index < self.wal.first_index() {
             return Ok(());
         }
-        log.wal.note_faulty(index).map_err(fatal)?;
-        if !log.raft.is_faulty(Index(index)) {
+        self.wal.note_faulty(index).map_err(fatal)?;
+        if !self.raft.is_faulty(Index(index)) {
             let text = format!("entry {index} is damaged on this disk: a whole copy is looked for");
-            self.effects.push_back(Effect::warning(text));
+            host.effects.push_back(Effect::warning(text));
         }
         // The node has copies of its latest entries in memory, so it can repair them without a
         // peer.
-        if let Ok(StoredEntries::InMemory(copy)) = log.wal.find(index, index, 0) {
-            log.repairs.add_copies(copy);
+        if let Ok(StoredEntries::InMemory(copy)) = self.wal.find(index, index, 0) {
+            self.repairs.add_copies(copy);
         }
-        self.step(now, Input::Faulty { index: Index(index) }, Incoming::default())
+        self.step(host, Input::Faulty { index: Index(index) })
     }
 
     /// Writes the intact copies of corrupt entries to their places in the log, and informs the
     /// core.
-    pub(super) fn write_repairs(&mut self, now: Time) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            return Ok(());
-        };
-        if !log.repairs.has_copies() {
+    pub(super) fn write_repairs(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+        if !self.repairs.has_copies() {
             return Ok(());
         }
-        let arrived = std::mem::take(&mut log.repairs.copies);
-        let repaired = log.wal.repair(&arrived).map_err(fatal)?;
+        let arrived = std::mem::take(&mut self.repairs.copies);
+        let repaired = self.wal.repair(&arrived).map_err(fatal)?;
         for entry in arrived.iter().filter(|entry| repaired.contains(&entry.header.index)) {
             let EntryHeader { index, time_ms, .. } = entry.header;
-            let Phase::Running(log) = &mut self.phase else {
-                return Ok(());
-            };
-            log.log_clock.note(time_ms, now);
-            log.addresses.note(entry);
-            log.revocations.note(entry);
-            log.requests.note_repaired(entry);
+            self.log_clock.note(time_ms, host.now);
+            self.derived.repair(entry);
             let input = Input::Repaired { index: Index(index), kind: kind_of(entry) };
-            self.step(now, input, Incoming::default())?;
+            self.step(host, input)?;
         }
         let text = format!("repaired {} of the log", entries(repaired.len()));
         if !repaired.is_empty() {
-            self.effects.push_back(Effect::info(text));
+            host.effects.push_back(Effect::info(text));
         }
         Ok(())
     }
-}
 
-impl<D: Disk> Log<D> {
     /// Records in the log and in the core that an entry is corrupt.
     pub(super) fn note_corrupt(&mut self, now: Time, index: u64) -> Result<(), Fatal> {
         self.wal.note_faulty(index).map_err(fatal)?;
@@ -189,7 +181,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn note_corrupt_at_start(&mut self, header: &EntryHeader, remember: bool) {
         self.encoder.next_seq = header.first_seq + u64::from(header.record_count);
         if matches!(header.kind, KIND_RECORDS | tercet_wal::KIND_APPEND) && remember {
-            self.requests.note_corrupt(header.index);
+            self.derived.requests.note_corrupt(header.index);
         }
     }
 

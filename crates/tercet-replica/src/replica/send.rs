@@ -7,7 +7,7 @@ use tercet_raft::{Envelope, Index, Input, Message, NodeId, RoleKind, Time};
 use tercet_wal::{Disk, DiskFile, Entry, EntryRange, StoredEntries, WalError};
 
 use super::space::may_have_records;
-use super::{Incoming, Log, Phase, Replica};
+use super::{Host, Incoming, Log, Phase, Replica};
 use crate::content::meta_of;
 use crate::error::{Fatal, fatal};
 use crate::io::{Effect, PeerMessage};
@@ -87,11 +87,9 @@ impl<D: Disk> Replica<D> {
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
     pub fn end_read(&mut self, now: Time, was_read: CompletedRead) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            return Ok(());
-        };
-        log.send_read(now, was_read, &mut self.effects)?;
-        self.carry_out(now, Incoming::default())
+        let Some((log, mut host)) = self.running(now) else { return Ok(()) };
+        log.send_read(now, was_read, host.effects)?;
+        log.carry_out(&mut host, Incoming::default())
     }
 }
 
@@ -114,23 +112,20 @@ impl<D: Disk> Log<D> {
     /// Sends the entries that the core requested, or as many as fit into `bytes_max`, and informs
     /// the core. Entries that are not in memory are sent after a read from the disk
     /// ([`Self::send_read`]).
-    #[allow(clippy::too_many_arguments, reason = "the parts of one output and of the replica")]
     pub(super) fn send(
         &mut self,
-        now: Time,
+        host: &mut Host<'_, D>,
         envelope: Envelope,
         last: Index,
         bytes_max: u64,
-        connected: bool,
-        effects: &mut VecDeque<Effect>,
     ) -> Result<(), Fatal> {
-        let to = envelope.to;
+        let (now, to) = (host.now, envelope.to);
         let Message::Append { prev, .. } = &envelope.message else {
             unreachable!("entries travel in an Append");
         };
         let first = prev.index.next();
         let has_records = || self.wal.header(first.0).is_ok_and(|header| may_have_records(&header));
-        if !connected || self.spares(to) && has_records() {
+        if !host.connected.contains(to) || self.spares(to) && has_records() {
             // Nothing was sent. The core retries at the next heartbeat.
             self.raft.step(now, Input::Sent { to, last: prev.index, bytes: 0 });
             return Ok(());
@@ -143,7 +138,7 @@ impl<D: Disk> Log<D> {
             Ok(StoredEntries::InMemory(entries)) => Ok(entries),
             Err(error) => Err(error),
         };
-        self.send_found(now, envelope, found, effects)
+        self.send_found(now, envelope, found, host.effects)
     }
 
     /// Sends entries after their read from the disk, if they are still needed.

@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tercet_raft::{Index, Input, NodeId, NodeSet, RoleKind, Time};
+use tercet_streams::format::has_new_records;
 use tercet_wal::{Disk, Entry, EntryHeader, KIND_APPEND, KIND_RELOCATE, Room};
 
-use super::{Incoming, Log, Phase, Replica};
-use crate::content::has_new_records;
+use super::{Host, Log, Replica};
 use crate::error::Fatal;
 use crate::io::Effect;
 
@@ -85,8 +85,10 @@ impl Space {
 impl<D: Disk> Log<D> {
     /// Checks the free space. A write that found none may be repeated.
     pub(super) fn check_free_space(&mut self, disk: &D, effects: &mut VecDeque<Effect>) {
+        let request_bytes = self.derived.requests.table().bytes();
         let is_low = self.wal.room(disk) == Room::Full
-            || self.streams().is_some() && self.spare_bytes() < self.cleaning_reserve();
+            || self.streams.has_catalog()
+                && self.wal.spare_bytes() < self.streams.reserve_bytes(&self.wal, request_bytes);
         let refused = self.space.refused.map(|_| Retry::Now);
         self.set_space(is_low, refused, effects);
         if !self.space.is_full() {
@@ -163,6 +165,29 @@ impl<D: Disk> Log<D> {
         let fit = peers.filter(|(peer, stored)| voters.contains(*peer) && *stored > Index::ZERO);
         fit.max_by_key(|(_, stored)| *stored).map(|(peer, _)| peer)
     }
+
+    /// Does what a leader does about full disks from time to time.
+    pub(super) fn lead_full_disks(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+        if self.raft.role() != RoleKind::Leader {
+            self.space.peers.values_mut().for_each(|offered| *offered = Index::ZERO);
+            return Ok(());
+        }
+        let base = self.raft.base().index;
+        let mut inputs = Vec::new();
+        for (peer, offered) in &mut self.space.peers {
+            if std::mem::replace(offered, base) != base {
+                inputs.push(Input::OfferHead { to: *peer });
+            }
+        }
+        if let Some(to) = self.successor_with_space().filter(|_| self.space.transfer_at <= host.now)
+        {
+            self.space.transfer_at = host.now.after(TRANSFER_INTERVAL);
+            host.effects
+                .push_back(Effect::info(format!("{to} is to lead, because its disk has space")));
+            inputs.push(Input::TransferLeadership { to: Some(to) });
+        }
+        inputs.into_iter().try_for_each(|input| self.step(host, input))
+    }
 }
 
 impl<D: Disk> Replica<D> {
@@ -179,28 +204,5 @@ impl<D: Disk> Replica<D> {
     /// Returns the length of the log's segment files together, in bytes.
     pub fn log_bytes(&self) -> u64 {
         self.log().map_or(0, |log| log.wal.bytes())
-    }
-
-    /// Does what a leader does about full disks from time to time.
-    pub(super) fn lead_full_disks(&mut self, now: Time) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else { return Ok(()) };
-        if log.raft.role() != RoleKind::Leader {
-            log.space.peers.values_mut().for_each(|offered| *offered = Index::ZERO);
-            return Ok(());
-        }
-        let base = log.raft.base().index;
-        let mut inputs = Vec::new();
-        for (peer, offered) in &mut log.space.peers {
-            if std::mem::replace(offered, base) != base {
-                inputs.push(Input::OfferHead { to: *peer });
-            }
-        }
-        if let Some(to) = log.successor_with_space().filter(|_| log.space.transfer_at <= now) {
-            log.space.transfer_at = now.after(TRANSFER_INTERVAL);
-            self.effects
-                .push_back(Effect::info(format!("{to} is to lead, because its disk has space")));
-            inputs.push(Input::TransferLeadership { to: Some(to) });
-        }
-        inputs.into_iter().try_for_each(|input| self.step(now, input, Incoming::default()))
     }
 }

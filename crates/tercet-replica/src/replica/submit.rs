@@ -1,98 +1,103 @@
-//! The handling of a submit, from the check whether the log holds it to its entry. `waiters.rs`
-//! answers it, or `refusals.rs` if it gets no entry.
+//! A request's way from the driver to its entry.
+//!
+//! ```text
+//!  may this node, and this client?  ─no─►  an answer at once
+//!  is the name in the log?          ─yes►  the answer of the earlier attempt, when that is committed
+//!  the streams decide               ─no─►  a refusal, when it is proved (`refusals.rs`)
+//!  Raft takes the proposal          ────►  an entry; its answer waits for the commit (`waiters.rs`)
+//! ```
+//! The requests of one call go to Raft in one step, so that they share a write and a message.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use tercet_raft::{EntryMeta, Index, Input, NodeId, RoleKind, SlotState, Time};
-use tercet_wal::{Disk, ENTRY_HEADER_BYTES, Entry, KIND_APPEND};
+use tercet_raft::{EntryKind, EntryMeta, Index, Input, NodeId, RoleKind, SlotState, Time};
+use tercet_streams::format::{KIND_CATALOG, plain};
+use tercet_streams::{NewEntry, Producer, Proposal, Refusal, Write};
+use tercet_wal::{Disk, Entry, KIND_RECORDS};
 
 use super::refusals::{Answer, is_read};
-use super::waiters::PendingSubmit;
-use super::{Incoming, Log, Phase, ProposedSubmit, Replica};
+use super::waiters::{Caller, PendingSubmit};
+use super::{Host, Incoming, Log, Replica};
 use crate::content::KIND_REVOKE;
-use crate::dedup::{LoggedRequest, LookupResult, RequestRecord};
+use crate::dedup::{LookupResult, RequestRecord};
 use crate::error::Fatal;
-use crate::io::{Effect, Submit, SubmitError};
+use crate::io::{Effect, SubmitError};
 use crate::log_head::LogHead;
-use crate::record::{digest_of, records_bytes};
-use crate::request::RequestId;
-use crate::streams::IS_BUILT;
-use crate::streams::draft::{self, Drafted};
-use crate::streams::operation::{Action, Operation};
+use crate::version::VERSION_STREAMS;
+use crate::{
+    Action, ClientName, Command, MemberRequest, Operation, Request, RequestId, RequestName,
+    StreamError, StreamRefusal, Submit,
+};
 
-/// The decision how to handle a submit.
-pub(super) enum SubmitDecision {
-    /// Answer it without an entry.
-    Answer(Answer),
-    /// Wait for the entry of an earlier attempt.
-    Attach(PendingSubmit),
-    /// Propose its records to the core.
-    Propose,
-    /// Propose this entry.
-    ProposePrepared(Box<Prepared>),
-    /// Propose this entry, which begins the catalog, and then decide again.
-    BeginCatalog(Box<Prepared>),
+/// What a leader does with a request that it does not refuse.
+pub(super) enum Decision {
+    /// The entry with this record answers it.
+    Known(RequestRecord),
+    /// Propose this entry. After one that begins the catalog, decide again.
+    Propose(NewEntry),
     /// Ask the core to change a member.
     Change { node: NodeId, state: SlotState, fresh: bool },
 }
 
-impl SubmitDecision {
-    pub(super) fn prepared(prepared: Prepared) -> Self {
-        Self::ProposePrepared(Box::new(prepared))
-    }
-
-    const fn refuse(why: SubmitError) -> Self {
-        Self::Answer(Err(why))
-    }
-}
-
-/// An entry whose body is made before it is proposed.
+/// Something that was proposed to the core, and is not in the log yet.
 #[derive(Debug)]
-pub(super) struct Prepared {
-    pub(super) kind: u8,
-    pub(super) drafted: Drafted,
-    /// The state to which the tip goes back if the core refuses the entry.
-    pub(super) savepoint: Option<usize>,
+pub(super) struct Proposed {
+    pub(super) content: Content,
+    /// It is `None` if the leader has proposed this by itself.
+    pub(super) caller: Option<Caller>,
 }
 
-impl Prepared {
-    /// Returns an entry without records that changes no stream.
-    pub(super) fn of(kind: u8, body: Vec<u8>) -> Self {
-        let drafted = Drafted { pieces: [body, Vec::new(), Vec::new()], ..Drafted::default() };
-        Self { kind, drafted, savepoint: None }
-    }
+#[derive(Debug)]
+pub(super) enum Content {
+    Entry(NewEntry),
+    Member(MemberRequest),
 }
 
-/// The submits that go to the core in one step.
+/// The requests that go to the core in one step.
 #[derive(Default)]
-struct Proposals {
+struct Group {
     incoming: Incoming,
     sizes: Vec<u64>,
-    requests: BTreeSet<RequestId>,
-    /// The number of plain records.
-    record_count: u64,
-    /// The answers that depend on the log and on these proposals, with the tags of their submits.
+    labels: BTreeSet<RequestId>,
+    /// The answers that depend on the log and on these proposals, with the tags of their requests.
     reads: Vec<(u64, Answer)>,
 }
 
-impl Proposals {
-    fn push(&mut self, submit: Submit, digest: u32, prepared: Option<Box<Prepared>>) {
-        let body = match &prepared {
-            Some(prepared) => prepared.drafted.pieces.iter().map(Vec::len).sum(),
-            None => records_bytes(&submit),
-        };
-        self.sizes.push((ENTRY_HEADER_BYTES + body) as u64);
-        if !submit.is_unlisted() {
-            self.requests.insert(submit.request.clone());
-        }
-        self.record_count += submit.records.len() as u64;
-        self.incoming.proposals.push_back(ProposedSubmit { submit, digest, prepared });
+impl Group {
+    fn push(&mut self, entry: NewEntry, caller: Option<Caller>) {
+        self.sizes.push(entry.bytes() as u64);
+        self.incoming.proposals.push_back(Proposed { content: Content::Entry(entry), caller });
     }
 }
 
 impl<D: Disk> Replica<D> {
-    /// Handles requests of clients to append records. `time_of_day_ms` is a label for the records,
-    /// in milliseconds since 1970. Each request is answered by one [`Effect::Submitted`](crate::Effect::Submitted).
+    /// Handles requests of clients, each with a tag of the driver's choice. One [`Effect::Submitted`] with that
+    /// tag answers it. `time_of_day_ms` is a label for the records, in milliseconds since 1970.
+    ///
+    /// # Errors
+    /// Returns [`Fatal`] if the replica must stop.
+    pub fn request(
+        &mut self,
+        now: Time,
+        time_of_day_ms: u64,
+        requests: Vec<(u64, Request)>,
+    ) -> Result<(), Fatal> {
+        let Some((log, mut host)) = self.running(now) else {
+            let refuse = |(tag, _)| Effect::Submitted { tag, result: Err(SubmitError::NotLeader) };
+            self.effects.extend(requests.into_iter().map(refuse));
+            return Ok(());
+        };
+        (log.encoder.time_of_day_ms, log.encoder.log_time_ms) =
+            (time_of_day_ms, log.log_clock.read(now));
+        let mut group = Group::default();
+        for (tag, request) in requests {
+            log.handle(&mut host, Caller::of(tag, &request), &request, &mut group)?;
+        }
+        log.propose(&mut host, &mut group)
+    }
+
+    /// Does the same as [`Self::request`], for the types of release 0.2.0.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
@@ -102,249 +107,301 @@ impl<D: Disk> Replica<D> {
         time_of_day_ms: u64,
         submits: Vec<Submit>,
     ) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else {
-            for submit in submits {
-                self.effects.push_back(submit.answer(Err(SubmitError::NotLeader)));
-            }
-            return Ok(());
-        };
-        log.encoder.time_of_day_ms = time_of_day_ms;
-        log.encoder.log_time_ms = log.log_clock.read(now);
-        let mut batch = Proposals::default();
-        for submit in submits {
-            // If a request is in the batch twice, the first one must be in the log before the second one
-            // is looked up. The first request for streams and a trim of one look into the log, too.
-            let is_trim = |step: &Operation| matches!(step.action, Action::Trim(_));
-            let needs_log = batch.requests.contains(&submit.request)
-                || submit.needs_catalog() && !self.uses_streams()
-                || submit.operations.iter().any(is_trim)
-                || matches!(submit.request, RequestId::Trim { .. });
-            if needs_log {
-                self.propose(now, &mut batch)?;
-            }
-            self.decide(now, submit, &mut batch)?;
-        }
-        self.propose(now, &mut batch)
+        self.request(
+            now,
+            time_of_day_ms,
+            submits.into_iter().map(|it| (it.tag, it.into())).collect(),
+        )
     }
+}
 
-    fn decide(&mut self, now: Time, submit: Submit, batch: &mut Proposals) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else { unreachable!("still running") };
-        let digest = match &submit.operations[..] {
-            // Nobody compares it.
-            _ if submit.is_unlisted() => 0,
-            [_, ..] if IS_BUILT => draft::digest_of(&submit.operations),
-            _ => digest_of(&submit.records),
-        };
+/// Returns the part of a request that the streams decide on.
+fn write_of<'a>(request: &'a Request, label: &'a [u8], none: &'a Arc<[Operation]>) -> Write<'a> {
+    let producer = match (&request.command, &request.name) {
+        (Command::Register { producer }, _) => Some(Producer::Register(*producer)),
+        (_, RequestName::Producer(sequence)) => Some(Producer::Batch(*sequence)),
+        _ => None,
+    };
+    Write {
+        client: &request.client,
+        label,
+        is_remembered: matches!(request.name, RequestName::Key(_) | RequestName::Session(_)),
+        producer,
+        operations: if let Command::Operations(it) = &request.command { it } else { none },
+    }
+}
+
+impl<D: Disk> Log<D> {
+    fn handle(
+        &mut self,
+        host: &mut Host<'_, D>,
+        caller: Caller,
+        request: &Request,
+        group: &mut Group,
+    ) -> Result<(), Fatal> {
+        let (label, mut encoded, none) =
+            (request.label(), std::mem::take(&mut self.encoder.label), Arc::default());
+        encoded.clear();
+        label.encode(&mut encoded);
+        let write = write_of(request, &encoded, &none);
+        let is_for_streams = write.producer.is_some() || !write.operations.is_empty();
+        // A repetition, a trim and the beginning of the catalog look into the log, so all before must be there.
+        if group.labels.contains(&label)
+            || write.operations.iter().any(|step| matches!(step.action, Action::Trim(_)))
+            || is_for_streams && self.streams.begins_catalog(&write)
+        {
+            self.propose(host, group)?;
+        }
+        let mut decision =
+            self.admit(host.now, request).and_then(|()| self.consider(request, &label, &write));
+        if let Ok(Decision::Propose(entry @ NewEntry { kind: KIND_CATALOG, .. })) = decision {
+            decision = match self.propose_own(host, entry)? {
+                true => self.consider(request, &label, &write),
+                false => Err(SubmitError::CatchingUp),
+            };
+        }
         // With frozen timers, the lab's script decides which messages arrive.
-        let confirm = !self.config.election_timer_frozen;
-        match log.consider(&submit, digest, log.encoder.next_seq + batch.record_count) {
-            SubmitDecision::Answer(result)
-                if confirm && submit.tag != 0 && is_read(&submit, &result) =>
-            {
-                // No later request of the connection may overtake this one while its answer waits.
-                submit.close_fence();
-                batch.reads.push((submit.tag, result));
+        let confirm = !host.config.election_timer_frozen;
+        let answer = match decision {
+            Err(why) => Some(Err(why)),
+            Ok(Decision::Known(record)) => self.await_known(caller, record).map(Ok),
+            Ok(Decision::Propose(entry)) => {
+                group.push(entry, Some(caller));
+                group.labels.extend(Some(label).filter(|it| !matches!(it, RequestId::Unlisted(_))));
+                None
             }
-            SubmitDecision::Answer(result) => self.effects.push_back(submit.answer(result)),
-            SubmitDecision::Attach(pending) => log.waiters.attach(pending),
-            SubmitDecision::Propose => batch.push(submit, digest, None),
-            SubmitDecision::ProposePrepared(prepared) => batch.push(submit, digest, Some(prepared)),
-            SubmitDecision::BeginCatalog(prepared) => {
-                if self.propose_own(now, *prepared)? {
-                    return self.decide(now, submit, batch);
-                }
-                self.effects.push_back(submit.answer(Err(SubmitError::CatchingUp)));
-            }
-            SubmitDecision::Change { node, state, fresh } => {
+            Ok(Decision::Change { node, state, fresh }) => {
+                let Command::Member(change) = &request.command else { unreachable!("{request:?}") };
                 // The core answers in the order of the inputs.
-                self.propose(now, batch)?;
-                let input = Input::ChangeMember { node, state, fresh, confirm };
-                let proposals = [ProposedSubmit { submit, digest, prepared: None }].into();
-                self.step(now, input, Incoming { proposals, ..Incoming::default() })?;
+                self.propose(host, group)?;
+                let proposals =
+                    [Proposed { content: Content::Member(change.clone()), caller: Some(caller) }];
+                let incoming = Incoming { proposals: proposals.into(), ..Incoming::default() };
+                self.step_with(
+                    host,
+                    Input::ChangeMember { node, state, fresh, confirm },
+                    incoming,
+                )?;
+                None
+            }
+        };
+        self.encoder.label = encoded;
+        if let Some(result) = answer {
+            if result.is_err() {
+                self.orders.refuse(request.order, host.now);
+            }
+            match confirm && is_read(request, &result) {
+                true => group.reads.push((caller.tag, result)),
+                false => host.effects.push_back(Effect::Submitted { tag: caller.tag, result }),
             }
         }
         Ok(())
     }
 
-    fn propose(&mut self, now: Time, batch: &mut Proposals) -> Result<(), Fatal> {
-        let Proposals { sizes, incoming, reads, .. } = std::mem::take(batch);
-        let end = self.raft().map_or(0, |raft| raft.last().index.0) + sizes.len() as u64;
-        if !sizes.is_empty() {
-            self.step(now, Input::Propose { sizes }, incoming)?;
-            if let Phase::Running(log) = &mut self.phase {
-                log.release_tip();
+    /// Checks that this node may append, and that the client may ask now.
+    fn admit(&mut self, now: Time, request: &Request) -> Result<(), SubmitError> {
+        let revocations = &self.derived.revocations;
+        Err(match self.raft.role() {
+            RoleKind::Quarantined => SubmitError::Quarantined,
+            RoleKind::Follower | RoleKind::PreCandidate | RoleKind::Candidate => {
+                SubmitError::NotLeader
+            }
+            _ if !self.orders.admit(request.order, self.raft.term().0, now) => SubmitError::Fenced,
+            // The node that took the request may be behind, and not know of a revocation.
+            _ if revocations.names.contains_key(&request.client) => SubmitError::Revoked,
+            _ if !revocations.unread.is_empty() => SubmitError::Repairing,
+            RoleKind::Leader => return Ok(()),
+        })
+    }
+
+    /// Decides on a request. A leader appends only those that its log does not hold.
+    fn consider(
+        &mut self,
+        request: &Request,
+        label: &RequestId,
+        write: &Write<'_>,
+    ) -> Result<Decision, SubmitError> {
+        match &request.command {
+            Command::Member(change) => {
+                return self.consider_member(change).map_err(SubmitError::Member);
+            }
+            Command::Revoke(name) => {
+                return Ok(Decision::Propose(NewEntry::new(KIND_REVOKE, name.to_string().into())));
+            }
+            // It needs neither the table of requests nor space, so it works when they fail.
+            _ if write.plain_trim().is_some() => return self.decide(write),
+            Command::Operations(_)
+            | Command::Recall
+            | Command::OpenSession { .. }
+            | Command::Register { .. } => {}
+        }
+        let requests = &self.derived.requests;
+        let lookup = requests.find(&request.client, label, self.encoder.log_time_ms);
+        let known =
+            if let LookupResult::Known(record) = &lookup { Some(record.clone()) } else { None };
+        if let Some(record) = known.or_else(|| requests.find_by_other_spelling(request)) {
+            return record
+                .is_of(request)
+                .then_some(Decision::Known(record))
+                .ok_or(SubmitError::KeyReused);
+        }
+        // Deletions and positions may use the reserve, and so may the sessions that they need.
+        let uses_reserve = request.record_count() == 0
+            && self.streams.has_catalog()
+            && !self.space.is_unwritable();
+        Err(match (lookup, &request.command) {
+            _ if !requests.is_complete() => SubmitError::Repairing,
+            (LookupResult::Forgotten, _) | (_, Command::Recall) => SubmitError::KeyExpired,
+            (LookupResult::Full, _) => SubmitError::TooManyRequests,
+            _ if self.refuses_records() && !uses_reserve => match self.successor_with_space() {
+                Some(_) => SubmitError::Transferring,
+                None => SubmitError::DiskFull,
+            },
+            (_, Command::OpenSession { .. }) => {
+                return Ok(Decision::Propose(self.session_entry(write.client, write.label)));
+            }
+            _ => return self.decide(write),
+        })
+    }
+
+    /// Lets the streams decide on a new request.
+    fn decide(&mut self, write: &Write<'_>) -> Result<Decision, SubmitError> {
+        if self.streams.begins_catalog(write) {
+            let bytes =
+                self.streams.reserve_bytes(&self.wal, self.derived.requests.table().bytes());
+            if self.versions.cluster < VERSION_STREAMS {
+                return Err(SubmitError::UpgradeNeeded);
+            }
+            // A trim without a catalog would remove records that the catalog names.
+            if !self.derived.trims.is_empty() {
+                return Err(SubmitError::CatchingUp);
+            }
+            if self.wal.spare_bytes() < bytes {
+                return Err(SubmitError::NoReserve { bytes });
             }
         }
-        if reads.is_empty() { Ok(()) } else { self.confirm(now, end, reads) }
+        let lead = self.lead().expect("only a leader decides");
+        match self.streams.decide(&self.wal, &lead, write) {
+            Ok(Proposal::Entry(entry)) => Ok(Decision::Propose(entry)),
+            Ok(Proposal::Trim { last, .. }) if last < self.wal.first_index() => {
+                let first_seq = self.streams.first_in_log();
+                Ok(Decision::Known(RequestRecord {
+                    index: last,
+                    first_seq,
+                    ..RequestRecord::default()
+                }))
+            }
+            Ok(Proposal::Trim { last, .. }) => self.trim_entry(last).map(Decision::Propose),
+            Err(Refusal::NotReady) => Err(SubmitError::CatchingUp),
+            // The service `Log` knows no streams, and has one answer for both.
+            Err(Refusal::Stream(StreamError {
+                why: StreamRefusal::Conflict { next_seq } | StreamRefusal::Future { next_seq },
+                ..
+            })) if write.is_plain() => Err(SubmitError::Conflict { next_seq }),
+            Err(Refusal::Stream(error)) => Err(SubmitError::Stream(error)),
+        }
+    }
+
+    fn session_entry(&self, client: &ClientName, label: &[u8]) -> NewEntry {
+        let body = plain::prefix(self.encoder.time_of_day_ms, client, label, std::iter::empty());
+        NewEntry::new(KIND_RECORDS, body)
+    }
+
+    /// Returns the answer of an entry that is in the log, or lets the caller wait for it.
+    fn await_known(&mut self, caller: Caller, record: RequestRecord) -> Option<crate::Submitted> {
+        let term = self.raft.term_at(Index(record.index)).map_or(0, |term| term.0);
+        let is_done = record.index <= self.raft.commit().0 && !caller.wait_all;
+        let pending = PendingSubmit { caller, term, record, duplicate: true };
+        if is_done {
+            return Some(pending.submitted(&self.raft, self.encoder.log_time_ms));
+        }
+        self.waiters.attach(pending);
+        None
+    }
+
+    fn propose(&mut self, host: &mut Host<'_, D>, group: &mut Group) -> Result<(), Fatal> {
+        let Group { sizes, incoming, reads, .. } = std::mem::take(group);
+        let end = self.raft.last().index.0 + sizes.len() as u64;
+        if !sizes.is_empty() {
+            self.step_with(host, Input::Propose { sizes }, incoming)?;
+            self.streams.release();
+        }
+        if reads.is_empty() { Ok(()) } else { self.confirm(host, end, reads) }
     }
 
     /// Begins the proof of answers that were decided for a log which ends at the index `end`.
-    fn confirm(&mut self, now: Time, end: u64, reads: Vec<(u64, Answer)>) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else { unreachable!("still running") };
-        let (last, term) = (log.raft.last(), log.raft.term());
+    fn confirm(
+        &mut self,
+        host: &mut Host<'_, D>,
+        end: u64,
+        reads: Vec<(u64, Answer)>,
+    ) -> Result<(), Fatal> {
+        let (last, term) = (self.raft.last(), self.raft.term());
         if last.index.0 < end {
             // The core has refused a proposal on which they may depend.
             let retry = |(tag, _)| Effect::Submitted { tag, result: Err(SubmitError::CatchingUp) };
-            self.effects.extend(reads.into_iter().map(retry));
+            host.effects.extend(reads.into_iter().map(retry));
             return Ok(());
         }
-        let id = log.refusals.hold(now, &log.raft, reads);
+        let id = self.refusals.hold(host.now, &self.raft, reads);
         if last.term < term {
             // A barrier needs an entry of this term, and a leader of the paper's Raft has none at first.
-            let (mut batch, request) =
-                (Proposals::default(), RequestId::OpenSession { nonce: term.0 });
-            batch.push(Submit { request, ..Submit::own_trim(0) }, digest_of(&[]), None);
-            self.propose(now, &mut batch)?;
+            let label = RequestId::OpenSession { nonce: term.0 }.to_bytes();
+            self.propose_own(host, self.session_entry(&ClientName::ANONYMOUS, &label))?;
         }
-        self.step(now, Input::ReadBarrier { id }, Incoming::default())
+        self.step(host, Input::ReadBarrier { id })
     }
 
     /// Proposes an entry for which no client waits. Returns whether it was appended.
-    pub(super) fn propose_own(&mut self, now: Time, prepared: Prepared) -> Result<bool, Fatal> {
-        let last_index = |replica: &Self| replica.log().map(|log| log.wal.last_index());
-        let (mut batch, before) = (Proposals::default(), last_index(self));
-        batch.push(Submit::own_trim(0), 0, Some(Box::new(prepared)));
-        self.propose(now, &mut batch)?;
-        Ok(last_index(self) > before)
-    }
-}
-
-impl<D: Disk> Log<D> {
-    /// Decides how to handle a submit. Only a leader appends, and only requests that its log does
-    /// not hold. `next_seq` is the sequence number that the first record would get.
-    fn consider(&mut self, submit: &Submit, digest: u32, next_seq: u64) -> SubmitDecision {
-        match self.raft.role() {
-            RoleKind::Leader => {}
-            RoleKind::Quarantined => return SubmitDecision::Answer(Err(SubmitError::Quarantined)),
-            RoleKind::Follower | RoleKind::PreCandidate | RoleKind::Candidate => {
-                return SubmitDecision::Answer(Err(SubmitError::NotLeader));
-            }
-        }
-        let term = self.raft.term().0;
-        if IS_BUILT && submit.fence.as_ref().is_some_and(|fence| !fence.admits(term)) {
-            return SubmitDecision::refuse(SubmitError::Fenced);
-        }
-        // The node that took the request may be behind, and not know of a revocation.
-        if self.revocations.names.contains_key(&submit.client) {
-            return SubmitDecision::Answer(Err(SubmitError::Revoked));
-        }
-        if !self.revocations.unread.is_empty() {
-            return SubmitDecision::Answer(Err(SubmitError::Repairing));
-        }
-        if let RequestId::Revoke(name) = &submit.request {
-            return SubmitDecision::prepared(Prepared::of(KIND_REVOKE, name.to_string().into()));
-        }
-        if let RequestId::Trim { before } = submit.request {
-            return match self.streams() {
-                Some(_) => self.consider_draft(submit, digest),
-                None => self.consider_trim(before),
-            };
-        }
-        if let RequestId::Member(request) = &submit.request {
-            return self.consider_member(submit, request);
-        }
-        let lookup = self.requests.find(submit, self.encoder.log_time_ms);
-        if let LookupResult::Known(record) = lookup {
-            return self.consider_again(submit, digest, record);
-        }
-        if let Some(record) = self.requests.find_by_other_spelling(submit, digest) {
-            return self.consider_again(submit, digest, record);
-        }
-        if !self.requests.is_complete() {
-            return SubmitDecision::Answer(Err(SubmitError::Repairing));
-        }
-        let opens_session = matches!(submit.request, RequestId::OpenSession { .. });
-        if submit.is_empty() && !opens_session && !submit.needs_catalog() {
-            return SubmitDecision::Answer(Err(SubmitError::KeyExpired));
-        }
-        match lookup {
-            LookupResult::Forgotten => return SubmitDecision::Answer(Err(SubmitError::KeyExpired)),
-            LookupResult::Full => return SubmitDecision::Answer(Err(SubmitError::TooManyRequests)),
-            LookupResult::New | LookupResult::Known(_) => {}
-        }
-        // Deletions and positions may use the reserve, and so may the sessions that they need.
-        let uses_reserve =
-            submit.record_count() == 0 && self.streams().is_some() && !self.space.is_unwritable();
-        if self.refuses_records() && !uses_reserve {
-            let hands_over = self.successor_with_space().is_some();
-            let why = if hands_over { SubmitError::Transferring } else { SubmitError::DiskFull };
-            return SubmitDecision::Answer(Err(why));
-        }
-        if IS_BUILT && !opens_session && (self.streams.is_some() || submit.needs_catalog()) {
-            return self.consider_draft(submit, digest);
-        }
-        if submit.expect_next.is_some_and(|expected| expected != next_seq) {
-            return SubmitDecision::Answer(Err(SubmitError::Conflict { next_seq }));
-        }
-        SubmitDecision::Propose
-    }
-
-    /// Decides on a new request by the catalog, which the first request for streams begins.
-    fn consider_draft(&mut self, submit: &Submit, digest: u32) -> SubmitDecision {
-        let decision = match self.streams() {
-            Some(_) => self.draft(submit, digest).map(SubmitDecision::prepared),
-            None => self.draft_beginning(submit).map(Box::new).map(SubmitDecision::BeginCatalog),
-        };
-        decision.unwrap_or_else(SubmitDecision::refuse)
-    }
-
-    /// Decides how to handle a submit whose name is in the log.
-    fn consider_again(
-        &self,
-        submit: &Submit,
-        digest: u32,
-        record: RequestRecord,
-    ) -> SubmitDecision {
-        if !record.is_of(submit, digest) {
-            return SubmitDecision::Answer(Err(SubmitError::KeyReused));
-        }
-        let term = self.raft.term_at(Index(record.index)).map_or(0, |term| term.0);
-        let is_committed = record.index <= self.raft.commit().0;
-        let pending = PendingSubmit { duplicate: true, ..PendingSubmit::new(submit, term, record) };
-        if is_committed && !submit.wait_all {
-            return SubmitDecision::Answer(Ok(
-                pending.submitted(&self.raft, self.encoder.log_time_ms)
-            ));
-        }
-        SubmitDecision::Attach(pending)
-    }
-
-    /// Encodes the entry of an accepted submit. The submit then waits for its commit.
-    pub(super) fn make_records(
+    pub(super) fn propose_own(
         &mut self,
-        meta: EntryMeta,
-        index: u64,
-        proposing: ProposedSubmit,
-    ) -> (Entry, Option<LoggedRequest>) {
-        let ProposedSubmit { submit, digest, prepared } = proposing;
-        let (entry, record) = match prepared.as_deref() {
-            None => {
-                let entry = self.encoder.records(meta, index, &submit);
-                let record = RequestRecord::new(digest, &entry.header);
-                (entry, record)
-            }
-            Some(Prepared { kind: KIND_APPEND, drafted, .. }) => {
-                let entry = self.encoder.drafted(meta, index, drafted);
-                let count = u32::try_from(submit.record_count()).expect("far below 4 billion");
-                let results = drafted.results.iter().copied();
-                let record = RequestRecord::with_results(digest, &entry.header, count, results);
-                (entry, record)
-            }
-            Some(Prepared { kind, drafted, .. }) => {
-                let entry = self.encoder.without_records(meta, index, *kind, &[&drafted.pieces[0]]);
-                // The answer names the first record that is left in the log.
-                let is_asked = submit.tag != 0;
-                let head = is_asked.then(|| LogHead::of(&entry)).flatten();
-                let first_seq = head.map_or(self.first_seq, |head| head.next_seq);
-                let record = RequestRecord { first_seq, ..RequestRecord::new(0, &entry.header) };
-                self.waiters.push(PendingSubmit {
-                    wait_all: false,
-                    ..PendingSubmit::new(&submit, meta.term.0, record)
-                });
-                return (entry, None);
-            }
-        };
-        self.waiters.push(PendingSubmit::new(&submit, meta.term.0, record.clone()));
-        (entry, Some(LoggedRequest { client: submit.client, id: submit.request, record }))
+        host: &mut Host<'_, D>,
+        entry: NewEntry,
+    ) -> Result<bool, Fatal> {
+        let (mut group, before) = (Group::default(), self.wal.last_index());
+        group.push(entry, None);
+        self.propose(host, &mut group)?;
+        Ok(self.wal.last_index() > before)
+    }
+
+    /// Takes back a proposal that the core has refused, and tells its caller.
+    pub(super) fn refuse(&mut self, host: &mut Host<'_, D>, proposed: Proposed, why: SubmitError) {
+        if let Content::Entry(entry) = &proposed.content {
+            self.streams.take_back(&self.wal, entry);
+        }
+        if let Some(Caller { tag, order, .. }) = proposed.caller {
+            self.orders.refuse(order, host.now);
+            host.effects.push_back(Effect::Submitted { tag, result: Err(why) });
+        }
+    }
+
+    /// Encodes the entry of a proposal that the core has accepted.
+    pub(super) fn encode(&mut self, meta: EntryMeta, index: u64, content: &Content) -> Entry {
+        assert_eq!(matches!(content, Content::Entry(_)), meta.kind == EntryKind::Payload);
+        match content {
+            Content::Entry(entry) => self.encoder.proposed(meta, index, entry),
+            Content::Member(change) => self.make_member(meta, index, change),
+        }
+    }
+
+    /// Lets a caller wait for the commit of its new entry, which has this request, if any.
+    pub(super) fn await_commit(
+        &mut self,
+        caller: Caller,
+        entry: &Entry,
+        request: Option<RequestRecord>,
+    ) {
+        let caller = Caller { wait_all: caller.wait_all && request.is_some(), ..caller };
+        let record = request.unwrap_or_else(|| {
+            // The answer to a trim names the first record that is left in the log.
+            let first_seq = LogHead::of(entry).map_or(entry.header.first_seq, |head| head.next_seq);
+            RequestRecord { index: entry.header.index, first_seq, ..RequestRecord::default() }
+        });
+        self.waiters.push(PendingSubmit {
+            caller,
+            term: entry.header.term,
+            record,
+            duplicate: false,
+        });
     }
 }

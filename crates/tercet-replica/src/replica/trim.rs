@@ -1,98 +1,58 @@
-//! Trimming the log: a leader appends an entry with the head, and each node acts on the entry when
-//! it has applied it.
+//! Trimming the log. A leader appends an entry with the *head*, which stands for all entries that go
+//! (`log_head.rs`). Each node acts on that entry when it has applied it:
+//!
+//! ```text
+//!  entry 900 is "trim up to 500"  ─►  begin_trim: the log stores the head, and deletes segments
+//!                                 ─►  end_trim: the tables, the streams and the core forget 1 to 500
+//! ```
+//! A follower whose log ends before 500 gets the head in a message instead, and begins anew after it.
 
-use std::collections::VecDeque;
-
-use tercet_raft::{Index, Input, LogPos, Message, Time};
+use tercet_raft::{Index, Input, LogPos, Message};
+use tercet_streams::NewEntry;
+use tercet_streams::format::HEAD_BYTES_MAX;
 use tercet_wal::{Disk, Entry, Head, WalError};
 
-use super::submit::{Prepared, SubmitDecision};
-use super::{Incoming, Log, Phase, Replica};
+use super::{Host, Log};
 use crate::content::KIND_TRIM;
 use crate::error::{Fatal, fatal};
-use crate::io::{Effect, SubmitError, Submitted};
-use crate::log_head::{HEAD_BYTES_MAX, LogHead, head_message, trimmed_head};
+use crate::io::{Effect, SubmitError};
+use crate::log_head::{LogHead, head_message, trimmed_head};
 use crate::values::LogStart;
 
 impl<D: Disk> Log<D> {
-    /// Decides how a leader handles a request to trim the log before a record.
-    pub(super) fn consider_trim(&self, before: u64) -> SubmitDecision {
-        let refuse = |why| SubmitDecision::Answer(Err(why));
-        if !self.knows_head() {
-            return refuse(SubmitError::Repairing);
-        }
-        let (next_seq, last) = (self.applied_next_seq, self.applied);
-        if before > self.encoder.next_seq {
-            return refuse(SubmitError::Conflict { next_seq: self.encoder.next_seq });
-        }
-        if before > next_seq {
-            // The record may be acknowledged already: a leader does that before it applies.
-            return refuse(SubmitError::CatchingUp);
-        }
-        let first_left = match before {
-            _ if before <= self.first_seq => Ok(self.wal.first_index()),
-            _ if before == next_seq => Ok(last + 1),
-            _ => self.wal.index_of_record(before),
-        };
-        let Ok(to) = first_left.map(|index| index - 1) else {
-            return refuse(SubmitError::Repairing);
-        };
-        if to < self.wal.first_index() {
-            return SubmitDecision::Answer(Ok(Submitted {
-                first_seq: self.first_seq,
-                last_seq: self.first_seq - 1,
-                term: self.raft.term().0,
-                index: to,
-                duplicate: true,
-                key_held_ms: None,
-                durable_on: self.raft.durable_on(Index(to)),
-                results: Vec::new(),
-            }));
-        }
-        self.head_body(to)
-            .map_or_else(refuse, |body| SubmitDecision::prepared(Prepared::of(KIND_TRIM, body)))
-    }
-
     /// Returns whether this node knows all requests, members and revocations, which a head must name.
-    fn knows_head(&self) -> bool {
-        self.raft.knows_members()
-            && self.revocations.unread.is_empty()
-            && self.requests.is_complete()
+    pub(super) fn knows_head(&self) -> bool {
+        self.raft.knows_members() && self.derived.is_complete()
     }
 
     /// Returns whether a trim is in progress. One whose entry is corrupt may never end.
     pub(super) fn awaits_trim(&self) -> bool {
-        self.trims.last().is_some_and(|at| !self.wal.is_faulty(*at))
+        self.derived.trims.last().is_some_and(|at| !self.wal.is_faulty(*at))
     }
 
-    /// Returns the body of the entry that trims the log up to an applied entry.
-    pub(super) fn head_body(&self, to: u64) -> Result<Vec<u8>, SubmitError> {
-        let header =
+    /// Returns the entry that trims the log up to an applied entry.
+    pub(super) fn trim_entry(&self, to: u64) -> Result<NewEntry, SubmitError> {
+        let last =
             self.wal.header(to).ok().filter(|_| self.knows_head()).ok_or(SubmitError::Repairing)?;
-        let table = self.raft.table_at(Index(to));
-        let body = LogHead::encode(
-            header.next_seq(),
-            header.time_ms,
-            &table,
-            &self.addresses.logged_at(to),
-            &self.revocations.up_to(to),
-            &self.requests.table().encode(to, header.term),
-        );
-        let body =
-            self.catalog().map(|catalog| LogHead::with_catalog(&body, catalog)).unwrap_or(body);
-        if body.len() > HEAD_BYTES_MAX { Err(SubmitError::TooManyRequests) } else { Ok(body) }
+        let mut body = self.derived.head(&last, &self.raft.table_at(Index(to)));
+        if !self.streams.catalog().is_plain() {
+            body = LogHead::with_catalog(&body, self.streams.catalog());
+        }
+        (body.len() <= HEAD_BYTES_MAX)
+            .then(|| NewEntry::new(KIND_TRIM, body))
+            .ok_or(SubmitError::TooManyRequests)
     }
 
     /// Returns the index of the last applied entry that trims the log, if this node has not acted on it.
     fn next_trim(&self) -> Option<u64> {
-        self.trims.range(..=self.applied).next_back().copied()
+        self.derived.trims.range(..=self.applied).next_back().copied()
     }
 
     /// Returns the sequence number after the last record up to an entry. The entry may be the last
     /// one that was trimmed.
     pub(super) fn next_seq_after(&mut self, index: u64) -> Result<u64, Fatal> {
         if index < self.wal.first_index() {
-            return Ok(self.first_seq);
+            return Ok(self.streams.first_in_log());
         }
         Ok(self.header_of(index)?.next_seq())
     }
@@ -101,28 +61,21 @@ impl<D: Disk> Log<D> {
     /// stores it.
     pub(super) fn begin_after(
         &mut self,
-        now: Time,
+        host: &mut Host<'_, D>,
         to: LogPos,
         entry: &Entry,
-        effects: &mut VecDeque<Effect>,
     ) -> Head {
-        let head = LogHead::of(entry).expect("checked when it arrived");
+        let mut head = LogHead::of(entry).expect("checked when it arrived");
         let first_seq = head.first_seq();
         self.values.note_replaced(LogStart::of(Some(&head)));
-        self.truncate_streams(0);
-        self.trim_streams(to, head.catalog);
-        self.first_seq = head.next_seq;
+        self.streams.truncate(0);
+        self.streams.trim(&self.wal, to.index.0, head.next_seq, head.catalog.take());
         self.encoder.next_seq = head.next_seq;
-        self.log_clock.note(head.time_ms, now);
-        self.addresses.truncate(0);
-        self.addresses.trim(to.index.0, &head.addresses);
-        self.revocations.truncate(0);
-        self.revocations.trim(to.index.0, head.revoked);
-        self.requests.begin_after(head.requests);
+        self.log_clock.note(head.time_ms, host.now);
+        self.derived.replace(head);
         self.repairs.drop_copies();
-        self.trims.clear();
-        self.waiters.truncate(0, effects);
-        effects.push_back(Effect::info(format!(
+        self.waiters.truncate(0, host.effects);
+        host.effects.push_back(Effect::info(format!(
             "the other nodes have trimmed what this log lacks: it begins anew with record {first_seq}",
         )));
         Head { index: to.index.0, term: to.term.0, content: entry.frame.clone() }
@@ -172,7 +125,7 @@ impl<D: Disk> Log<D> {
                 self.request_trim(to, entry);
                 break;
             }
-            self.trims.remove(&at);
+            self.derived.trims.remove(&at);
         }
         Ok(())
     }
@@ -180,32 +133,24 @@ impl<D: Disk> Log<D> {
     fn request_trim(&mut self, to: LogPos, entry: Entry) {
         self.wal.request_trim(Head { index: to.index.0, term: to.term.0, content: entry.frame });
     }
-}
 
-impl<D: Disk> Replica<D> {
     /// Forgets what the log has trimmed, now that its head is durable.
-    pub(super) fn end_trim(&mut self, now: Time) -> Result<(), Fatal> {
-        let Phase::Running(log) = &mut self.phase else { return Ok(()) };
-        let head = trimmed_head(&log.wal).map_err(fatal)?.expect("it was stored");
-        let to = head.to().index;
-        if to <= log.raft.base().index {
+    pub(super) fn end_trim(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+        let mut head = trimmed_head(&self.wal).map_err(fatal)?.expect("it was stored");
+        let (to, table) = (head.to().index, head.table.clone());
+        if to <= self.raft.base().index {
             // A head of the leader has replaced the whole log meanwhile.
             return Ok(());
         }
-        let (start, is_cleaning) = (LogStart::of(Some(&head)), head.catalog.is_some());
-        log.trim_streams(head.to(), head.catalog);
-        log.first_seq = head.next_seq;
-        log.requests.trim(head.requests);
-        log.revocations.trim(to.0, head.revoked);
-        log.values.note_trimmed(start, log.space.is_full());
-        log.trims = log.trims.split_off(&(to.0 + 1));
-        log.addresses.trim(to.0, &head.addresses);
-        log.begin_trim()?;
         // Cleaning goes on all the time, and changes nothing that a reader sees.
-        if !is_cleaning {
+        if head.catalog.is_none() {
             let text = format!("the log was trimmed, and begins with record {}", head.next_seq);
-            self.effects.push_back(Effect::info(text));
+            host.effects.push_back(Effect::info(text));
         }
-        self.step(now, Input::Trimmed { to, table: head.table }, Incoming::default())
+        self.values.note_trimmed(LogStart::of(Some(&head)), self.space.is_full());
+        self.streams.trim(&self.wal, to.0, head.next_seq, head.catalog.take());
+        self.derived.trim(head);
+        self.begin_trim()?;
+        self.step(host, Input::Trimmed { to, table })
     }
 }

@@ -9,9 +9,8 @@ use super::{LOST_DIR, Replica};
 use crate::content::check_known;
 use crate::error::{OpenError, Unsupported, io};
 use crate::io::{Effect, Level, NoticeKind};
-use crate::record::RecordsError;
-use crate::streams::operation::StreamRecord;
 use crate::values::{AppendError, FILE, LogStart, ValuesFile};
+use crate::{RecordsError, StreamRecord};
 
 /// The maximum number of kept files with records that the log lacks.
 const UNKNOWN_VALUES_MAX: usize = 3;

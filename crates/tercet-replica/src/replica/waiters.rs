@@ -6,35 +6,41 @@ use std::collections::{BTreeMap, VecDeque};
 use tercet_raft::{Index, Raft, RoleKind};
 
 use crate::dedup::{KEPT_MS, RequestRecord};
-use crate::io::{Effect, Submit, SubmitError, Submitted};
-use crate::request::RequestId;
+use crate::io::{Effect, SubmitError, Submitted};
+use crate::{Order, Request, RequestName};
 
-/// A submit whose records are in the log, and which has not been answered yet.
-#[derive(Clone, Debug)]
-pub(super) struct PendingSubmit {
+/// What the answer to a request needs of it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Caller {
     pub(super) tag: u64,
-    pub(super) term: u64,
-    pub(super) record: RequestRecord,
-    pub(super) duplicate: bool,
+    pub(super) order: Order,
     pub(super) wait_all: bool,
     pub(super) has_key: bool,
     pub(super) has_operations: bool,
 }
 
-impl PendingSubmit {
-    /// Returns a submit that waits for this entry of this term.
-    pub(super) const fn new(submit: &Submit, term: u64, record: RequestRecord) -> Self {
+impl Caller {
+    pub(super) fn of(tag: u64, request: &Request) -> Self {
         Self {
-            tag: submit.tag,
-            term,
-            record,
-            duplicate: false,
-            wait_all: submit.wait_all,
-            has_key: matches!(submit.request, RequestId::Key(_)),
-            has_operations: !submit.operations.is_empty(),
+            tag,
+            order: request.order,
+            wait_all: request.wait_all,
+            has_key: matches!(request.name, RequestName::Key(_)),
+            has_operations: !request.operations().is_empty(),
         }
     }
+}
 
+/// A submit whose records are in the log, and which has not been answered yet.
+#[derive(Clone, Debug)]
+pub(super) struct PendingSubmit {
+    pub(super) caller: Caller,
+    pub(super) term: u64,
+    pub(super) record: RequestRecord,
+    pub(super) duplicate: bool,
+}
+
+impl PendingSubmit {
     /// Returns the answer to this submit. Its records must be committed.
     pub(super) fn submitted(&self, raft: &Raft, log_time_ms: u64) -> Submitted {
         let RequestRecord { index, first_seq, record_count, time_ms, ref more, .. } = self.record;
@@ -47,15 +53,16 @@ impl PendingSubmit {
             index,
             duplicate: self.duplicate,
             key_held_ms: self
+                .caller
                 .has_key
                 .then(|| time_ms.saturating_add(KEPT_MS).saturating_sub(log_time_ms)),
             durable_on: raft.durable_on(Index(index)),
-            results: if self.has_operations { results.collect() } else { Vec::new() },
+            results: if self.caller.has_operations { results.collect() } else { Vec::new() },
         }
     }
 
     fn leadership_lost(self) -> Effect {
-        Effect::Submitted { tag: self.tag, result: Err(SubmitError::LeadershipLost) }
+        Effect::Submitted { tag: self.caller.tag, result: Err(SubmitError::LeadershipLost) }
     }
 }
 
@@ -92,7 +99,7 @@ impl Waiters {
         effects: &mut VecDeque<Effect>,
     ) {
         let success = |pending: PendingSubmit| Effect::Submitted {
-            tag: pending.tag,
+            tag: pending.caller.tag,
             result: Ok(pending.submitted(raft, log_time_ms)),
         };
         let commit = raft.commit().0;
@@ -101,7 +108,7 @@ impl Waiters {
             // A repeated request may be older than the log.
             let holds = raft.term_at(Index(index)).map_or(0, |term| term.0) == pending.term;
             assert!(holds, "entry {index} of a leader is the one that was submitted");
-            if pending.wait_all {
+            if pending.caller.wait_all {
                 self.for_all.entry(index).or_default().push(pending);
             } else {
                 effects.push_back(success(pending));

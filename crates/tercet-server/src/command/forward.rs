@@ -1,7 +1,7 @@
 //! The encoding of submits that a node forwards to the leader, and of the answers. A submit is
 //! forwarded at most once.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -9,9 +9,8 @@ use tercet_client::v1::SubmitResponse;
 use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{ApiError, from_detail, to_detail};
 use tercet_raft::NodeId;
-use tercet_replica::{ClientName, OPERATIONS_MAX, RequestId, Submitted};
+use tercet_replica::{ClientName, OPERATIONS_MAX, Operation, Request, RequestId, Submitted, plain};
 
-use super::Proposal;
 use super::steps::Step;
 
 /// A forwarded submit on the wire.
@@ -64,32 +63,41 @@ pub(crate) struct ForwardReply {
     pub(crate) result: Result<Submitted, ApiError>,
 }
 
-pub(crate) fn encode_submit(id: u64, client: &ClientName, submit: &Proposal) -> WireSubmit {
-    let left = submit.deadline.saturating_duration_since(Instant::now());
+impl WireSubmit {
+    /// Returns whether only a cluster with streams understands this.
+    pub(crate) fn needs_streams(&self) -> bool {
+        !self.operations.is_empty()
+            || matches!(RequestId::from_bytes(&self.request), Some(RequestId::Unlisted(_)))
+    }
+}
+
+/// Plain values and trims of `default` go in the form that leaders of all releases understand.
+pub(crate) fn encode_submit(id: u64, request: &Request, deadline: Instant) -> WireSubmit {
+    let (label, plain) = (request.label(), plain::as_append(request.operations()));
+    let is_plain = plain.is_some() || matches!(label, RequestId::Trim { .. });
+    let operations = if is_plain { &[] } else { request.operations() };
+    let (records, expect_next) = plain.unwrap_or_default();
+    let left = deadline.saturating_duration_since(Instant::now());
     WireSubmit {
         id,
-        client: client.to_string(),
-        records: submit.records.clone(),
-        operations: submit
-            .operations
-            .iter()
-            .map(|operation| WireOperation { step: Some(operation.into()) })
-            .collect(),
-        request: submit.request.as_ref().expect("a node names what it forwards").to_bytes(),
-        expect_next: submit.expect_next,
-        wait_all: submit.wait_all,
+        client: request.client.to_string(),
+        records: records.iter().filter_map(|record| record.value.clone()).collect(),
+        operations: operations.iter().map(|it| WireOperation { step: Some(it.into()) }).collect(),
+        request: label.to_bytes(),
+        expect_next,
+        wait_all: request.wait_all,
         deadline_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
     }
 }
 
-pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, ClientName, Proposal), String> {
+pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, Request), String> {
     let wire = WireSubmit::decode(message).map_err(|error| error.to_string())?;
-    let request = RequestId::from_bytes(&wire.request).ok_or("its name cannot be read")?;
+    let label = RequestId::from_bytes(&wire.request).ok_or("its name cannot be read")?;
     let client = match &*wire.client {
         "" => ClientName::ANONYMOUS,
         name => ClientName::new(name).ok_or("the name of its client is not valid")?,
     };
-    let needs_records = matches!(request, RequestId::Numbered(_) | RequestId::Key(_));
+    let needs_records = matches!(label, RequestId::Numbered(_) | RequestId::Key(_));
     if wire.operations.is_empty() {
         if wire.records.is_empty() && needs_records && !wire.wait_all {
             return Err("it has no records".to_owned());
@@ -102,16 +110,11 @@ pub(crate) fn decode_submit(message: Bytes) -> Result<(u64, ClientName, Proposal
     let operation = |WireOperation { step }| {
         step.ok_or("an operation is unknown")?.into_forwarded().map_err(|error| error.message)
     };
-    let submit = Proposal {
-        operations: wire.operations.into_iter().map(operation).collect::<Result<_, String>>()?,
-        records: wire.records,
-        request: Some(request),
-        expect_next: wire.expect_next,
-        wait_all: wire.wait_all,
-        never_forward: true,
-        deadline: Instant::now() + Duration::from_millis(wire.deadline_ms.min(3_600_000)),
-    };
-    Ok((wire.id, client, submit))
+    let values = (!wire.records.is_empty())
+        .then(|| Ok(Operation::of_values(wire.records, wire.expect_next)));
+    let operations = wire.operations.into_iter().map(operation).chain(values);
+    let request = Request::with_label(label, operations.collect::<Result<_, String>>()?);
+    Ok((wire.id, Request { client, wait_all: wire.wait_all, ..request }))
 }
 
 pub(crate) fn encode_reply(id: u64, result: &Result<Submitted, ApiError>) -> WireReply {
@@ -188,35 +191,32 @@ mod tests {
     }
 
     #[test]
-    fn operations_come_back_and_have_no_records_for_an_older_program() {
-        let submit = Proposal {
-            operations: crate::command::steps::of_each_kind(),
-            request: Some(RequestId::from(77)),
-            ..Proposal::empty(Instant::now())
-        };
-        let mut wire = encode_submit(8, &ClientName::ANONYMOUS, &submit);
-        let (_, _, back) = decode_submit(wire.encode_to_vec().into()).unwrap();
-        assert_eq!(back.operations, submit.operations);
-        wire.operations.clear();
-        assert_eq!(decode_submit(wire.encode_to_vec().into()).unwrap_err(), "it has no records");
+    fn a_request_comes_back_and_only_a_plain_one_suits_an_older_program() {
+        let (key, values) = (RequestId::from(77), vec![Bytes::from_static(b"a"), Bytes::new()]);
+        for (label, operations, needs_streams) in [
+            (key.clone(), crate::command::steps::of_each_kind(), true),
+            (key.clone(), vec![Operation::of_values(values, Some(3))], false),
+            (key, Vec::new(), false),
+            (RequestId::Trim { before: 9 }, Vec::new(), false),
+            (RequestId::Unlisted(tercet_replica::Unlisted::Register(4)), Vec::new(), true),
+        ] {
+            let client = "billing".parse().unwrap();
+            let request =
+                Request { client, wait_all: true, ..Request::with_label(label, operations) };
+            let wire = encode_submit(8, &request, Instant::now());
+            assert_eq!(wire.needs_streams(), needs_streams);
+            let (id, back) = decode_submit(wire.encode_to_vec().into()).unwrap();
+            assert_eq!((id, back.client, back.wait_all), (8, request.client, true));
+            assert_eq!((back.name, back.command), (request.name, request.command));
+        }
     }
 
     #[test]
-    fn a_submit_comes_back_and_is_never_forwarded_again() {
-        let submit = Proposal {
-            operations: Vec::new(),
-            records: vec![Bytes::from_static(b"a"), Bytes::new()],
-            request: Some(RequestId::from(77)),
-            expect_next: Some(3),
-            wait_all: true,
-            never_forward: false,
-            deadline: Instant::now() + Duration::from_secs(5),
-        };
-        let message =
-            Bytes::from(encode_submit(8, &"billing".parse().unwrap(), &submit).encode_to_vec());
-        let (id, client, back) = decode_submit(message).unwrap();
-        assert_eq!((id, client.as_str()), (8, "billing"));
-        assert_eq!((back.records, back.request), (submit.records, submit.request));
-        assert_eq!((back.expect_next, back.wait_all, back.never_forward), (Some(3), true, true));
+    fn an_older_program_finds_no_records_in_operations() {
+        let request =
+            Request::with_label(RequestId::from(77), crate::command::steps::of_each_kind());
+        let mut wire = encode_submit(8, &request, Instant::now());
+        wire.operations.clear();
+        assert_eq!(decode_submit(wire.encode_to_vec().into()).unwrap_err(), "it has no records");
     }
 }

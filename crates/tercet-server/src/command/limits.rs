@@ -1,11 +1,10 @@
-//! Checks a [`Proposal`] against the configured limits, and says how much memory it takes. The service
+//! Checks a [`Request`] against the configured limits, and says how much memory it takes. The service
 //! checks the requests of clients with it, and the driver those that peers forward.
 
-use bytes::Bytes;
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{NewRecord, Operation};
+use tercet_replica::{NewRecord, Operation, Request, plain};
 
-use super::{Proposal, of_stream};
+use super::of_stream;
 use crate::budget::{Budget, Reservation};
 use crate::config::Limits;
 
@@ -18,10 +17,8 @@ const FRAMING_BYTES: (usize, usize, usize) = (1024, 32, 8);
 /// The most bytes of operations with their framing. They then fit into a frame, whatever the limits are.
 const FRAMED_BYTES_MAX: usize = 15 << 20;
 
-/// The memory of a value of a submit, without its bytes. A request is kept for retries while the driver has
-/// a copy.
-const VALUE_BYTES: usize = 2 * size_of::<Bytes>();
-
+/// The memory of a value of a submit, without its bytes.
+const VALUE_BYTES: usize = size_of::<NewRecord>();
 /// The same for a record of an operation, with its framing. A header takes less, while it is decoded.
 const PART_BYTES: usize = 256;
 
@@ -37,9 +34,9 @@ pub(crate) const fn memory_of_operations(bytes: usize, operations: usize, parts:
 
 impl Limits {
     /// Checks records against the limits. Returns the sum of their lengths in bytes.
-    fn check_values(&self, records: &[Bytes]) -> Result<usize, ApiError> {
+    fn check_values(&self, records: &[NewRecord]) -> Result<usize, ApiError> {
         let mut total = (0, 0);
-        self.add(&mut total, "value", records.iter().map(Bytes::len))?;
+        self.add(&mut total, "value", records.iter().map(NewRecord::bytes))?;
         Ok(total.1)
     }
 
@@ -104,24 +101,23 @@ impl Limits {
     ///
     /// # Errors
     /// `TOO_LARGE` if a limit is exceeded, `OVERLOADED` if the budget has no room.
-    pub(crate) fn take(&self, budget: &Budget, submit: &Proposal) -> Result<Reservation, ApiError> {
-        let bytes =
-            self.check_values(&submit.records)? + self.check_operations(&submit.operations)?;
-        budget.take(bytes + REQUEST_BYTES)
+    pub(crate) fn take(&self, budget: &Budget, request: &Request) -> Result<Reservation, ApiError> {
+        let bytes = match plain::as_append(request.operations()) {
+            Some((records, _)) => self.check_values(records),
+            None => self.check_operations(request.operations()),
+        };
+        budget.take(bytes? + REQUEST_BYTES)
     }
 
-    /// Checks a submit against the limits, and returns its memory.
-    pub(crate) fn memory_of(
-        &self,
-        Proposal { records, operations, .. }: &Proposal,
-    ) -> Result<usize, ApiError> {
-        if operations.is_empty() {
+    /// Checks a request against the limits, and returns its memory.
+    pub(crate) fn memory_of(&self, request: &Request) -> Result<usize, ApiError> {
+        let operations = request.operations();
+        if let Some((records, _)) = plain::as_append(operations) {
             return Ok(memory_of_values(self.check_values(records)?, records.len()));
         }
         let bytes = self.check_operations(operations)?;
-        let records: usize = operations.iter().map(|operation| operation.records().len()).sum();
         // The framing is in `bytes` already.
-        Ok(REQUEST_BYTES + bytes + records * (PART_BYTES - FRAMING_BYTES.1))
+        Ok(REQUEST_BYTES + bytes + request.record_count() * (PART_BYTES - FRAMING_BYTES.1))
     }
 }
 
@@ -129,8 +125,9 @@ impl Limits {
 mod tests {
     use std::time::Instant;
 
+    use bytes::Bytes;
     use tercet_client::Outcome;
-    use tercet_replica::{Action, ClientName, Header, RequestId};
+    use tercet_replica::{Action, Header, RequestId};
 
     use super::*;
 
@@ -182,12 +179,11 @@ mod tests {
             append(&name, vec![small; 10_000]),
             Operation::new(name.parse().unwrap(), position),
         ] {
-            let (operations, request) = (vec![operation], Some(RequestId::from(1)));
-            let submit = Proposal { operations, request, ..Proposal::empty(Instant::now()) };
-            let wire = crate::command::forward::encode_submit(1, &ClientName::ANONYMOUS, &submit);
+            let request = Request::with_label(RequestId::from(1), vec![operation]);
+            let wire = crate::command::forward::encode_submit(1, &request, Instant::now());
             assert!(
                 prost::Message::encoded_len(&wire)
-                    <= limits.check_operations(&submit.operations).unwrap()
+                    <= limits.check_operations(request.operations()).unwrap()
             );
         }
     }
@@ -200,8 +196,9 @@ mod tests {
             request_records_max: 3,
             ..Limits::default()
         };
-        let values =
-            |sizes: &[usize]| sizes.iter().map(|n| Bytes::from(vec![b'x'; *n])).collect::<Vec<_>>();
+        let values = |sizes: &[usize]| {
+            sizes.iter().map(|n| Bytes::from(vec![b'x'; *n]).into()).collect::<Vec<_>>()
+        };
         assert_eq!(limits.check_values(&values(&[10])).unwrap(), 10);
         assert_eq!(limits.check_values(&values(&[0, 5, 10])).unwrap(), 15);
         for (sizes, reason) in [

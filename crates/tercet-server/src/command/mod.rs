@@ -9,42 +9,43 @@
 mod errors;
 pub(crate) mod forward;
 mod limits;
-mod proposal;
 mod read;
 mod state;
 pub(crate) mod steps;
+mod submission;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, v1};
 use tercet_raft::{NodeId, NodeSet};
-use tercet_replica::{ClientName, Name, Upgrade};
+use tercet_replica::{ClientName, Name, Request, Upgrade};
 use tokio::sync::oneshot;
 
 pub(crate) use self::errors::{
     invalid, lost_state, of_stream, quoted, read_error, stopping, stream_error,
 };
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
-pub use self::proposal::Submit;
-pub(crate) use self::proposal::{Answered, KafkaCommand, Memory, Proposal};
 pub(crate) use self::read::{
     Bounds, DescribeReply, EntriesPage, Found, Page, Query, Range, ReadReply, Source,
 };
 pub(crate) use self::state::Condition;
 pub use self::state::Progress;
+pub use self::submission::Submit;
+pub(crate) use self::submission::{Answered, Memory, Submission};
 
 /// A request to the driver. The answer comes on `reply`.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// Append records, if this node leads. `handed_over` is when the command was sent.
+    /// Carry out a request, if this node leads. `handed_over` is when the command was sent.
     Submit {
-        client: ClientName,
-        submit: Proposal,
+        request: Request,
+        memory: Option<Arc<Memory>>,
         handed_over: Instant,
         reply: oneshot::Sender<Answered>,
     },
-    /// Forward a submit to this peer, which is believed to lead.
-    Forward { to: u8, client: ClientName, submit: Proposal, reply: oneshot::Sender<Answered> },
+    /// Forward a request to this peer, which is believed to lead.
+    Forward { to: u8, request: Request, deadline: Instant, reply: oneshot::Sender<Answered> },
     /// Answer as soon as a read of the applied records is linearizable.
     Barrier { reply: oneshot::Sender<Result<(), ApiError>> },
     /// Read committed records, after a read barrier if the read is to be linearizable.
@@ -59,8 +60,6 @@ pub(crate) enum Command {
     FirstSince { age: Duration, reply: oneshot::Sender<Result<u64, ApiError>> },
     /// Find applied entries from this index on.
     Entries { from: u64, reply: oneshot::Sender<Result<EntriesPage, ApiError>> },
-    /// Do something for a client of Kafka.
-    Kafka(KafkaCommand),
     /// Repair an entry that a read has found corrupt. There is no answer.
     Suspect { index: u64 },
     /// Raise the version of the cluster, if this node leads.

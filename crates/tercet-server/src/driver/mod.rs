@@ -39,8 +39,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tercet_client::ApiError;
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
-    ClientName, CompletedJob, CompletedRead, Effect, Fatal, Fence, Identity, Migration, Notice,
-    OpenError, PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig, Submitted,
+    CompletedJob, CompletedRead, Effect, Fatal, Identity, Migration, Notice, OpenError, PendingJob,
+    PendingRead, PendingRecords, Reading, Replica, ReplicaConfig, Request,
 };
 use tercet_wal::{FileDisk, WalOptions};
 use tokio::net::TcpListener;
@@ -55,9 +55,7 @@ use self::syncer::Syncer;
 use self::transfers::TransferWaiter;
 use self::worker::Worker;
 use crate::budget::{Budget, Reservation};
-use crate::command::{
-    Answered, Command, Condition, KafkaCommand, Memory, Progress, Proposal, ReadReply, read_error,
-};
+use crate::command::{Answered, Command, Condition, Memory, Progress, ReadReply, read_error};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::history::Reporter;
 use crate::lab;
@@ -128,17 +126,17 @@ pub(crate) enum DriverError {
         "{data}: {what}: nothing was acknowledged after it. Correct the cause, then start the node again"
     )]
     Failed { data: String, what: String },
+    #[error("{data}: {what}")]
+    Inconsistent { data: String, what: Fatal },
 }
 
 /// The receiver of the answer to a submit.
 #[derive(Debug)]
 enum ReplyTo {
     /// A client of this node.
-    Here(oneshot::Sender<Answered>),
+    Here { reply: oneshot::Sender<Answered>, _memory: Option<Arc<Memory>> },
     /// A peer that forwarded the submit. `id` is the peer's number for it.
     Peer { node: NodeId, id: u64, _taken: Reservation },
-    /// A client of Kafka.
-    Kafka { reply: oneshot::Sender<Result<Submitted, ApiError>>, _memory: Arc<Memory> },
 }
 
 struct Driver<'a> {
@@ -178,7 +176,7 @@ struct Driver<'a> {
     /// The submits that were forwarded to peers and are not answered yet, by id.
     forwarded: BTreeMap<u64, Forwarded>,
     /// The submits that arrived in this turn. They are appended together at its end.
-    submits: Vec<tercet_replica::Submit>,
+    submits: Vec<(u64, Request)>,
     stopwatch: Stopwatch,
     /// When `values.log` is written next; `None` if there is nothing to write.
     values_due: Option<Instant>,
@@ -294,6 +292,9 @@ pub(crate) async fn run(
         Err(Fatal::Fenced(_)) => Ok(Ended::Fenced),
         Err(Fatal::Unsupported(what)) => {
             Err(DriverError::Open { data: data(), source: what.into() })
+        }
+        Err(Fatal::Inconsistent(entry)) => {
+            Err(DriverError::Inconsistent { data: data(), what: Fatal::Inconsistent(entry) })
         }
         Err(Fatal::Disk(what)) => Err(DriverError::Failed { data: data(), what }),
     }
@@ -493,7 +494,7 @@ impl Driver<'_> {
             self.stopwatch.taken(&self.desk.metrics);
             let now = self.now();
             let wall_ms = self.wall_ms();
-            self.replica.submit(now, wall_ms, submits)?;
+            self.replica.request(now, wall_ms, submits)?;
         }
         let now = self.now();
         if now >= self.replica.poll_timeout() {
@@ -512,35 +513,20 @@ impl Driver<'_> {
         self.next_tag
     }
 
-    fn enqueue(
-        &mut self,
-        client: ClientName,
-        submit: Proposal,
-        fence: Option<Fence>,
-        reply: ReplyTo,
-    ) {
+    fn enqueue(&mut self, request: Request, reply: ReplyTo) {
         let tag = self.tag();
-        self.replies.insert(tag, (reply, submit.record_count()));
-        self.submits.push(tercet_replica::Submit {
-            tag,
-            records: submit.records,
-            operations: submit.operations,
-            client,
-            request: submit.request.expect("a submit has a name when it reaches the driver"),
-            expect_next: submit.expect_next,
-            wait_all: submit.wait_all,
-            fence,
-        });
+        self.replies.insert(tag, (reply, request.record_count()));
+        self.submits.push((tag, request));
     }
 
     fn on_command(&mut self, command: Command) -> Result<(), Fatal> {
         match command {
-            Command::Submit { client, submit, handed_over, reply } => {
+            Command::Submit { request, memory, handed_over, reply } => {
                 self.stopwatch.queued.get_or_insert((self.next_tag + 1, handed_over));
-                self.enqueue(client, submit, None, ReplyTo::Here(reply));
+                self.enqueue(request, ReplyTo::Here { reply, _memory: memory });
             }
-            Command::Forward { to, client, submit, reply } => {
-                self.forward(to, &client, &submit, reply);
+            Command::Forward { to, request, deadline, reply } => {
+                self.forward(to, &request, deadline, reply);
             }
             Command::Audit { client, text } => self.desk.reporter.audit(self.term(), &client, text),
             Command::Barrier { reply } => self.read_barrier(BarrierWaiter::Barrier(reply))?,
@@ -564,10 +550,6 @@ impl Driver<'_> {
                 let _ = reply.send(self.replica.first_since(self.now(), age).map_err(read_error));
             }
             Command::Entries { from, reply } => drop(reply.send(self.entries(from))),
-            Command::Kafka(KafkaCommand::Submit { client, submit, fence, memory, reply }) => {
-                let reply = ReplyTo::Kafka { reply, _memory: memory };
-                self.enqueue(client, submit, Some(fence), reply);
-            }
             Command::Suspect { index } => self.replica.suspect(index),
             Command::Upgrade { reply } => drop(reply.send(self.upgrade()?)),
             Command::Status { reply } => drop(reply.send(self.status())),
@@ -611,12 +593,11 @@ impl Driver<'_> {
                     let result = result.map_err(|error| self.submit_error(error));
                     self.desk.metrics.count_submit(&result, records);
                     match reply {
-                        ReplyTo::Here(reply) => {
+                        ReplyTo::Here { reply, .. } => {
                             let at = self.stopwatch.answered(tag, &self.desk.metrics);
                             let _ = reply.send(Answered { result, at });
                         }
                         ReplyTo::Peer { node, id, .. } => self.answer_forwarded(node, id, &result),
-                        ReplyTo::Kafka { reply, .. } => drop(reply.send(result)),
                     }
                 }
                 Effect::BarrierDone { tag, confirmed } => {

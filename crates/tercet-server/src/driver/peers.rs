@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason};
 use tercet_raft::{NodeId, Profile};
-use tercet_replica::{ClientName, Fatal, RequestId, Submitted};
+use tercet_replica::{Fatal, Request, Submitted};
 use tokio::sync::oneshot;
 
 use super::errors::upgrade_needed;
 use super::view::profile_name;
 use super::{Driver, ReplyTo};
+use crate::command::Answered;
 use crate::command::forward::{self, ForwardReply};
-use crate::command::{Answered, Proposal};
 use crate::peer::frame::{Frame, Kind};
 use crate::peer::hello::{Caller, Channel};
 use crate::peer::link::{Body, LinkEvent, ReceivedMessage};
@@ -95,15 +95,14 @@ impl Driver<'_> {
     fn on_forward(&mut self, from: NodeId, frame: Frame) -> Result<(), Fatal> {
         match frame.kind {
             Kind::Forward => match forward::decode_submit(frame.message) {
-                Ok((id, client, submit)) => {
-                    match self.config.limits.take(&self.desk.budget.share_of(&client), &submit) {
+                Ok((id, request)) => {
+                    match self
+                        .config
+                        .limits
+                        .take(&self.desk.budget.share_of(&request.client), &request)
+                    {
                         Ok(_taken) => {
-                            self.enqueue(
-                                client,
-                                submit,
-                                None,
-                                ReplyTo::Peer { node: from, id, _taken },
-                            );
+                            self.enqueue(request, ReplyTo::Peer { node: from, id, _taken });
                         }
                         Err(error) => self.answer_forwarded(from, id, &Err(error)),
                     }
@@ -133,22 +132,21 @@ impl Driver<'_> {
     pub(super) fn forward(
         &mut self,
         to: u8,
-        client: &ClientName,
-        submit: &Proposal,
+        request: &Request,
+        deadline: Instant,
         reply: oneshot::Sender<Answered>,
     ) {
         let Some(peer) = NodeId::new(to).filter(|peer| self.peers.contains_key(peer)) else {
             let _ = reply.send(Err(self.no_leader()).into());
             return;
         };
+        let id = self.tag();
+        let message = forward::encode_submit(id, request, deadline);
         // The leader may run a program that knows no operations.
-        let is_unlisted = matches!(submit.request, Some(RequestId::Unlisted(_)));
-        if (is_unlisted || !submit.operations.is_empty()) && !self.has_streams() {
+        if !self.has_streams() && message.needs_streams() {
             let _ = reply.send(Err(upgrade_needed()).into());
             return;
         }
-        let id = self.tag();
-        let message = forward::encode_submit(id, client, submit);
         // Forwarded submits do not pass the lab's gate, so a cut link must be checked here.
         let is_cut = self.desk.lab.is_cut(peer);
         if !is_cut && self.links.send_frame(peer, Kind::Forward, &message) {

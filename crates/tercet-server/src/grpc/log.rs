@@ -16,7 +16,7 @@ use super::pipeline::{STREAM_WINDOW, pipeline, request_of, take_key, until_stop}
 use super::{compat, status};
 use crate::budget::{Reservation, no_room};
 use crate::command::forward::response_of;
-use crate::command::{Page, Progress, Proposal, Source, invalid, memory_of_values};
+use crate::command::{Page, Progress, Source, Submission, invalid, memory_of_values};
 use crate::config::Limits;
 use crate::service::intake::{is_linearizable, known};
 use crate::service::{Context, Cursor, Format, Mode, NodeHandle};
@@ -28,19 +28,20 @@ fn weigh(limits: &Limits, submit: &[u8]) -> Result<usize, ApiError> {
     if count > DECODED_VALUES_MAX {
         limits.check_count(count)?;
     }
-    Ok(memory_of_values(submit.len(), count))
+    // Values beyond the limit are only decoded, and then refused.
+    let taken = count.min(limits.request_records_max);
+    Ok(memory_of_values(submit.len() + (count - taken) * size_of::<Bytes>(), taken))
 }
 
-fn submit_of(request: v1::SubmitRequest, deadline: Instant) -> Result<Proposal, ApiError> {
-    Ok(Proposal {
-        request: request_of(&request.key, request.in_session.as_ref())?,
-        operations: Vec::new(),
-        wait_all: known::<v1::Wait>("wait", request.wait)? == v1::Wait::All,
-        records: request.records,
-        expect_next: request.expect_next,
-        never_forward: request.never_forward,
-        deadline,
-    })
+fn submit_of(
+    context: &Context,
+    request: v1::SubmitRequest,
+    deadline: Instant,
+) -> Result<Submission, ApiError> {
+    let name = request_of(&request.key, request.in_session.as_ref())?;
+    let wait_all = known::<v1::Wait>("wait", request.wait)? == v1::Wait::All;
+    let append = context.values(request.records, request.expect_next)?;
+    Ok(Submission::of(append, name, deadline).with(wait_all, request.never_forward))
 }
 
 pub(super) fn routes(context: &Context) -> Router {
@@ -59,7 +60,7 @@ async fn submit(mut call: Call) -> Reply {
     let begun = Instant::now();
     let mut request = request.with_text_key()?;
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
-    let submit = submit_of(request, call.deadline())?;
+    let submit = submit_of(&call.context, request, call.deadline())?;
     answer(response_of(&call.context.submit(submit, taken, begun).await?))
 }
 
@@ -73,7 +74,8 @@ async fn submit_stream(call: Call) -> Reply {
     let timeout_ms = |request: &v1::SubmitRequest| request.timeout_ms;
     pipeline(call, weigh, timeout_ms, |context, (request, taken), begun, deadline| async move {
         let id = request.id;
-        let done = async { context.submit(submit_of(request, deadline)?, taken, begun).await };
+        let done =
+            async { context.submit(submit_of(&context, request, deadline)?, taken, begun).await };
         let result = Some(match done.await {
             Ok(done) => Answer::Done(response_of(&done)),
             Err(error) => Answer::Error(to_detail(&error)),

@@ -1,7 +1,7 @@
 //! The gRPC services, one in each file. A handler translates, and leaves the rest to [`crate::service`]:
 //!
 //! ```text
-//!  Log.Submit ─► calls.rs decodes ─► Proposal ─► service ─► Submitted or ApiError ─► response or Status
+//!  Log.Submit ─► calls.rs decodes ─► Request ─► service ─► Submitted or ApiError ─► response or Status
 //! ```
 //! `Log`, `Streams` and `Admin` carry records, so they are framed within the memory budget (`calls.rs`).
 //! The others use tonic's generated servers.

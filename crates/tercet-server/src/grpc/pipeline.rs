@@ -8,7 +8,7 @@ use axum::http::HeaderMap;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use prost::Message;
 use tercet_client::{ApiError, Outcome, Reason, from_status, v1};
-use tercet_replica::{Numbered, RequestId};
+use tercet_replica::{Numbered, RequestName};
 use tokio::sync::oneshot;
 use tonic::Status;
 
@@ -26,9 +26,9 @@ pub(super) const STREAM_WINDOW: usize = 1024;
 pub(crate) fn request_of(
     given_key: &str,
     in_session: Option<&v1::SessionRequest>,
-) -> Result<Option<RequestId>, ApiError> {
+) -> Result<RequestName, ApiError> {
     let Some(v1::SessionRequest { session, number, answered_below }) = in_session else {
-        return if given_key.is_empty() { Ok(None) } else { key(given_key).map(Some) };
+        return if given_key.is_empty() { Ok(RequestName::None) } else { key(given_key) };
     };
     if !given_key.is_empty() {
         return Err(ApiError::new(Reason::Invalid, "a request has a key or a place in a session"));
@@ -37,7 +37,7 @@ pub(crate) fn request_of(
         .map_err(|_| ApiError::new(Reason::Invalid, "a session's id has 16 bytes"))?;
     let (number, answered_below) = (*number, *answered_below);
     let session = u128::from_be_bytes(session);
-    Ok(Some(RequestId::Numbered(Numbered { session, number, answered_below })))
+    Ok(RequestName::Session(Numbered { session, number, answered_below }))
 }
 
 /// Gives a request without a name the key in its metadata.

@@ -12,7 +12,7 @@ use tercet_replica::{Start, StreamRecord};
 use super::calls::{Call, Reply, answer, framed, method, pages};
 use super::pipeline::{pipeline, request_of, take_key};
 use crate::command::steps::{Step, header_message, stream_name};
-use crate::command::{Page, Proposal, Source, memory_of_operations};
+use crate::command::{Page, Source, Submission, memory_of_operations};
 use crate::config::Limits;
 use crate::net::response::with_warnings;
 use crate::security::Right;
@@ -25,15 +25,12 @@ fn weigh(_: &Limits, append: &[u8]) -> Result<usize, ApiError> {
     Ok(memory_of_operations(append.len(), operations, parts))
 }
 
-fn proposal_of(request: v1::AppendRequest, deadline: Instant) -> Result<Proposal, ApiError> {
+fn submission_of(request: v1::AppendRequest, deadline: Instant) -> Result<Submission, ApiError> {
     let appends = request.appends.into_iter().map(Into::into).collect();
-    Ok(Proposal {
-        request: request_of(&request.key, request.in_session.as_ref())?,
-        wait_all: known::<v1::Wait>("wait", request.wait)? == v1::Wait::All,
-        never_forward: request.never_forward,
-        operations: operations_of(appends, request.positions, request.trims)?,
-        ..Proposal::empty(deadline)
-    })
+    let name = request_of(&request.key, request.in_session.as_ref())?;
+    let wait_all = known::<v1::Wait>("wait", request.wait)? == v1::Wait::All;
+    let operations = operations_of(appends, request.positions, request.trims)?;
+    Ok(Submission::of(operations, name, deadline).with(wait_all, request.never_forward))
 }
 
 pub(super) fn routes(context: &Context) -> Router {
@@ -52,15 +49,15 @@ async fn append(mut call: Call) -> Reply {
     let (mut request, taken) = call.reserved::<v1::AppendRequest>(weigh).await?;
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
-    let proposal = proposal_of(request, call.deadline())?;
-    answer(call.context.append(proposal, taken, begun).await?)
+    let submission = submission_of(request, call.deadline())?;
+    answer(call.context.append(submission, taken, begun).await?)
 }
 
 async fn append_many(call: Call) -> Reply {
     let timeout_ms = |request: &v1::AppendRequest| request.timeout_ms;
     pipeline(call, weigh, timeout_ms, |context, (request, taken), begun, deadline| async move {
         let id = request.id;
-        let done = async { context.append(proposal_of(request, deadline)?, taken, begun).await };
+        let done = async { context.append(submission_of(request, deadline)?, taken, begun).await };
         let result = Some(match done.await {
             Ok(done) => Answer::Done(done),
             Err(error) => Answer::Error(to_detail(&error)),
@@ -103,12 +100,10 @@ async fn change_stream(mut call: Call) -> Reply {
     let mut request: v1::ChangeStreamRequest = call.request().await?;
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
-    let proposal = Proposal {
-        request: request_of(&request.key, request.in_session.as_ref())?,
-        operations: vec![Step::Change(request).into_operation().inspect(warn_of_units)?],
-        ..Proposal::empty(call.deadline())
-    };
-    answer(v1::ChangeStreamResponse { stream_id: call.context.change(proposal, begun).await? })
+    let name = request_of(&request.key, request.in_session.as_ref())?;
+    let operation = Step::Change(request).into_operation().inspect(warn_of_units)?;
+    let submission = Submission::of([operation], name, call.deadline());
+    answer(v1::ChangeStreamResponse { stream_id: call.context.change(submission, begun).await? })
 }
 
 fn message_of(page: Page) -> v1::ReadRecordsResponse {

@@ -19,7 +19,7 @@ use tercet_replica::{Header, NewRecord as Record, Operation};
 use super::format::as_utf8;
 use super::json;
 use super::params::{self, Params};
-use super::records::{Wait, proposal_of};
+use super::records::{Wait, submission_of};
 use crate::command::invalid;
 use crate::command::steps::{Append, name_of};
 use crate::net::Problem;
@@ -326,11 +326,11 @@ pub(crate) async fn append(
     }
     headers::absent(&headers, "Expect-Next")?;
     let begun = Instant::now();
-    let mut proposal = proposal_of(&headers, context.deadline(params.timeout))?;
-    proposal.wait_all = params.wait == Wait::All;
-    proposal.operations = parse(&as_utf8(&body, charset.as_deref())?)?;
+    let operations = parse(&as_utf8(&body, charset.as_deref())?)?;
+    let submission =
+        submission_of(&headers, operations, params.wait, context.deadline(params.timeout))?;
     drop(body);
-    Ok(Json(context.append(proposal, taken, begun).await?))
+    Ok(Json(context.append(submission, taken, begun).await?))
 }
 
 #[cfg(test)]

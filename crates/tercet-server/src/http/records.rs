@@ -10,7 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tercet_client::{ApiError, v1};
-use tercet_replica::{Action, NewRecord, Operation, Start, TrimTo};
+use tercet_replica::{Action, NewRecord, Operation, RequestName, Start, TrimTo};
 
 use super::events;
 use super::format::Format;
@@ -18,7 +18,7 @@ use super::json::{self, Fields};
 use super::params::{self, NoBody, NoParams, OfStream, RecordParams};
 use crate::command::forward::response_of;
 use crate::command::steps::millis;
-use crate::command::{Page, Progress, Proposal, Source, invalid, of_stream};
+use crate::command::{Page, Progress, Source, Submission, invalid, of_stream};
 use crate::net::body::whole_body;
 use crate::net::{Problem, headers};
 use crate::service::intake::key;
@@ -51,7 +51,7 @@ pub(crate) struct SubmitParams {
     lines: bool,
 }
 
-#[derive(Deserialize, Default, PartialEq)]
+#[derive(Clone, Copy, Deserialize, Default, PartialEq)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(super) enum Wait {
@@ -75,17 +75,21 @@ impl OfStream for StreamSubmitParams {
     const NAMES: &[&str] = &["record_key", "stream_id"];
 }
 
-/// Returns an empty proposal with the key in the headers, and their rule for forwarding.
-pub(super) fn proposal_of(headers: &HeaderMap, deadline: Instant) -> Result<Proposal, ApiError> {
+/// Returns the submission of operations, with the key in the headers and their rule for forwarding.
+pub(super) fn submission_of(
+    headers: &HeaderMap,
+    operations: Vec<Operation>,
+    wait: Wait,
+    deadline: Instant,
+) -> Result<Submission, ApiError> {
     let name = |text: &str| {
         key(text).map_err(|error| invalid(format!("the header Idempotency-Key: {}", error.message)))
     };
     let is_never = |text: &str| text.eq_ignore_ascii_case("never").then_some(());
-    Ok(Proposal {
-        request: headers::one(headers, "Idempotency-Key")?.as_deref().map(name).transpose()?,
-        never_forward: headers::parsed(headers, "Forward", "\"never\"", is_never)?.is_some(),
-        ..Proposal::empty(deadline)
-    })
+    let name =
+        headers::one(headers, "Idempotency-Key")?.as_deref().map_or(Ok(RequestName::None), name)?;
+    let never_forward = headers::parsed(headers, "Forward", "\"never\"", is_never)?.is_some();
+    Ok(Submission::of(operations, name, deadline).with(wait == Wait::All, never_forward))
 }
 
 /// Append records
@@ -122,12 +126,13 @@ pub(crate) async fn submit(
     let begun = Instant::now();
     let format = Format::of(&headers, params.lines, context.intake.unpacks_json)?;
     let values = format.records(body, context.intake.limits.request_records_max)?;
-    let mut proposal = proposal_of(&headers, context.deadline(params.timeout))?;
-    proposal.wait_all = params.wait == Wait::All;
+    let submit = |operations| {
+        submission_of(&headers, operations, params.wait, context.deadline(params.timeout))
+    };
     let expect_next = headers::number(&headers, "Expect-Next")?;
     let Some((stream, StreamSubmitParams { record_key, stream_id })) = named else {
-        (proposal.records, proposal.expect_next) = (values, expect_next);
-        return Ok(Json(response_of(&context.submit(proposal, taken, begun).await?)));
+        let submission = submit(context.values(values, expect_next)?.into())?;
+        return Ok(Json(response_of(&context.submit(submission, taken, begun).await?)));
     };
     if values.is_empty() {
         return Err(of_stream(&stream, invalid("an append has one record at least")).into());
@@ -135,8 +140,8 @@ pub(crate) async fn submit(
     let (key, count) = (record_key.map(Bytes::from), values.len() as u64);
     let record = |value| NewRecord { key: key.clone(), ..NewRecord::from(value) };
     let action = Action::Append { records: values.into_iter().map(record).collect(), expect_next };
-    proposal.operations.push(Operation { stream, stream_id, action });
-    let done = context.propose(proposal, taken, begun).await?;
+    let submission = submit(vec![Operation { stream, stream_id, action }])?;
+    let done = context.propose(submission, taken, begun).await?;
     let first_seq = done.results[0];
     Ok(Json(v1::SubmitResponse {
         first_seq,
@@ -364,9 +369,9 @@ pub(crate) async fn trim(
     let Some((stream, StreamTrimParams { stream_id })) = named else {
         return Ok(Json(Trimmed { first_seq: context.node.trim(trim_of(to), deadline).await? }));
     };
-    let mut proposal = proposal_of(&headers, deadline)?;
-    proposal.operations.push(Operation { stream, stream_id, action: Action::Trim(to) });
-    Ok(Json(Trimmed { first_seq: context.change(proposal, begun).await? }))
+    let trim = vec![Operation { stream, stream_id, action: Action::Trim(to) }];
+    let submission = submission_of(&headers, trim, Wait::Quorum, deadline)?;
+    Ok(Json(Trimmed { first_seq: context.change(submission, begun).await? }))
 }
 
 /// Get the beginning and the end of the log

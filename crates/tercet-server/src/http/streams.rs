@@ -12,7 +12,7 @@ use tercet_replica::Name;
 
 use super::params::{self, NoBody, Params};
 use super::path::{ConsumerName, StreamName};
-use super::records::{Consistency, proposal_of};
+use super::records::{Consistency, Wait, submission_of};
 use crate::command::invalid;
 use crate::command::steps::Step;
 use crate::net::{Problem, headers};
@@ -143,9 +143,13 @@ async fn carry_out(
 ) -> Result<Json<Changed>, Problem> {
     headers::absent(headers, "Expect-Next")?;
     let begun = Instant::now();
-    let mut proposal = proposal_of(headers, context.deadline(timeout))?;
-    proposal.operations.push(step.into_operation()?);
-    Ok(Json(Changed { stream_id: context.change(proposal, begun).await? }))
+    let submission = submission_of(
+        headers,
+        vec![step.into_operation()?],
+        Wait::Quorum,
+        context.deadline(timeout),
+    )?;
+    Ok(Json(Changed { stream_id: context.change(submission, begun).await? }))
 }
 
 /// Create a stream

@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use tercet_kafka::admin::{Alteration, Changes, NewPartitions, NewTopic, Resource, Setting};
 use tercet_kafka::{Code, Refusal, Topics};
-use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, StreamInfo, TrimTo};
+use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, Request, StreamInfo, TrimTo};
 
 use super::errors::refusal_of;
 use super::{Client, distinct, no_such_partition, partitions, settings, with_values};
-use crate::command::{Proposal, Query};
+use crate::command::{Query, Submission};
 use crate::security::Right;
 
 /// The most resources whose settings one request asks for.
@@ -50,11 +50,8 @@ impl Client {
                 self.from
             );
         }
-        let proposal = Proposal {
-            operations: vec![Operation::new(stream, action)],
-            ..Proposal::empty(deadline)
-        };
-        self.context.change(proposal, Instant::now()).await.map_err(refusal_of)
+        let submission = Submission::new(Request::of([Operation::new(stream, action)]), deadline);
+        self.context.change(submission, Instant::now()).await.map_err(refusal_of)
     }
 
     /// Returns the partitions of a topic. The list is empty if it does not exist.

@@ -10,11 +10,11 @@ use tercet_client::{ApiError, Reason};
 use tercet_kafka::cluster::{Broker, Metadata, MetadataRequest};
 use tercet_kafka::{Code, Response};
 use tercet_raft::NodeId;
-use tercet_replica::{Action, Name, Operation, Retention, StreamInfo};
+use tercet_replica::{Action, Name, Operation, Request, Retention, StreamInfo};
 
 use super::errors::refusal_of;
 use super::{Client, Reply, distinct, topic_name};
-use crate::command::{Command, Proposal, Query, Topology};
+use crate::command::{Command, Query, Submission, Topology};
 use crate::security::{Right, Scope};
 
 /// The number of partitions of each topic.
@@ -125,11 +125,8 @@ impl Client {
             return Err(Code::LeaderNotAvailable);
         }
         let create = Action::Partition { count: 1, create: Some(Retention::default()) };
-        let proposal = Proposal {
-            operations: vec![Operation::new(name, create)],
-            ..Proposal::empty(deadline)
-        };
-        match self.context.submit(proposal, self.node().budget.nothing(), Instant::now()).await {
+        let submission = Submission::new(Request::of([Operation::new(name, create)]), deadline);
+        match self.context.submit(submission, self.node().budget.nothing(), Instant::now()).await {
             Ok(_) => Ok(1),
             // Another client was faster.
             Err(error) if error.reason == Reason::Exists => Err(Code::LeaderNotAvailable),

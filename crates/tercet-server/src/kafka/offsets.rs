@@ -1,21 +1,20 @@
 //! The offsets of groups. They are the positions of a consumer with the group's name.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Instant;
 
 use tercet_client::Reason;
 use tercet_kafka::groups::{Committed, MemberId, Membership};
 use tercet_kafka::{Code, Response, Topics};
 use tercet_replica::{
-    Action, Fence, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, Position, RequestId,
-    StreamInfo, Unlisted,
+    Action, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, Order, Position, Request, StreamInfo,
 };
 
 use super::errors::{group_code, refusal_of};
 use super::{Client, distinct, map_partitions, partitions};
-use crate::command::{Proposal, Query};
+use crate::command::Query;
 use crate::security::Right;
+use crate::service::submit::hand_over;
 
 fn committed_in(stream: &StreamInfo, group: &Name) -> Option<Committed> {
     let (_, Position { next_seq, note }) =
@@ -51,22 +50,22 @@ impl Client {
     async fn store_all(&self, of: &Membership, mut left: Vec<Operation>) -> BTreeMap<Name, Code> {
         let (mut failed, deadline) = (BTreeMap::new(), self.deadline());
         while !left.is_empty() {
-            let operations = left[..left.len().min(OPERATIONS_MAX)].to_vec();
-            let (count, request) = (operations.len(), Some(RequestId::Unlisted(Unlisted::Unnamed)));
-            let mut proposal = Proposal { operations, request, ..Proposal::empty(deadline) };
-            // The lock orders this before each commit of the next generation, and the fence ties it to the term
+            let mut operations = left[..left.len().min(OPERATIONS_MAX)].to_vec();
+            let count = operations.len();
+            // The lock orders this before each commit of the next generation, and the order ties it to the term
             // in which the member was known.
             let submitted = self.port.groups.with(self.node(), |groups, term| {
                 groups.check_commit(Instant::now(), of)?;
                 if let Some(member) = groups.memory_of(of) {
-                    for operation in &mut proposal.operations {
+                    for operation in &mut operations {
                         operation.stream_id = member.stream_id(&operation.stream);
                     }
                 }
-                Ok(self.submit_fenced(proposal, &Fence::in_term(term), &Arc::default()))
+                let order = Order { term: Some(term), place: None };
+                Ok(hand_over(self.node(), Request { order, ..Request::of(operations) }, None))
             });
             let (stream, code) = match submitted.flatten() {
-                Ok(answer) => match answer.get(deadline).await {
+                Ok(attempt) => match attempt.answer(deadline).await {
                     Ok(_) => {
                         left.drain(..count);
                         continue;

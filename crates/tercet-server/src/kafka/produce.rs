@@ -4,22 +4,23 @@
 //! would overtake the first. Only a new connection shows where the repetition begins.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tercet_client::{ApiError, Outcome, Reason, random_u64};
+use tercet_client::{ApiError, Reason, random_u64};
 use tercet_kafka::data::Produce;
 use tercet_kafka::{BatchLimits, Code, RawBatch, Refusal, Response, Topics};
-use tercet_replica::{Action, Fence, Name, Operation, RequestId, Submitted, Unlisted};
-use tokio::sync::{Semaphore, oneshot};
+use tercet_replica::{Action, Command, Name, Operation, Order, Request, RequestName};
+use tokio::sync::Semaphore;
 
 use super::errors::{group_code, refusal_of};
 use super::gaps::Attempt;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
-use crate::command::{Command, KafkaCommand, Memory, Proposal, stopping};
+use crate::command::{Memory, Submission};
 use crate::security::{Right, Scope};
-use crate::service::rights;
+use crate::service::{rights, submit};
 
 /// The bytes of a connection's batches that may wait for their commit. A client without a limit of its own
 /// would otherwise overload the leader, and be refused.
@@ -31,25 +32,12 @@ const ANSWER_BYTES: usize = 256;
 /// The least time that a batch gets for its commit.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// The driver's answer to a submit that it has got.
-pub(super) struct PendingAnswer(oneshot::Receiver<Result<Submitted, ApiError>>);
-
-impl PendingAnswer {
-    pub(super) async fn get(self, deadline: Instant) -> Result<Submitted, ApiError> {
-        match tokio::time::timeout_at(deadline.into(), self.0).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(stopping().with_outcome(Outcome::Unknown)),
-            Err(_) => Err(ApiError::new(Reason::Deadline, "no majority has it on disk yet")
-                .with_outcome(Outcome::Unknown)),
-        }
-    }
-}
-
 /// The batches of one connection.
 pub(super) struct Pipeline {
-    fence: Fence,
-    /// Each request without a response holds a clone.
-    unanswered: Arc<()>,
+    /// The name of the connection in an [`Order`], and the number of its next batch.
+    place: (u64, u64),
+    /// Each request without a response holds a clone. It is set when a batch has failed.
+    has_failed: Arc<AtomicBool>,
     in_flight: Arc<Semaphore>,
     /// Whether a batch was refused here for a reason that ends the connection.
     is_broken: bool,
@@ -60,8 +48,8 @@ impl Pipeline {
     pub(super) fn new() -> Self {
         let in_flight = Semaphore::new(IN_FLIGHT_BYTES as usize).into();
         Self {
-            fence: Fence::default(),
-            unanswered: Arc::new(()),
+            place: (random_u64(), 0),
+            has_failed: Arc::default(),
             in_flight,
             is_broken: false,
             has_warned_of_time: false,
@@ -77,10 +65,10 @@ impl Pipeline {
     ) -> impl Future<Output = Reply> + use<> {
         let (begun, Produce { is_transactional, acks, timeout, batches }) =
             (Instant::now(), request);
-        let (mut proposals, mut decoded) = (Vec::new(), 0);
+        let (mut requests, mut decoded) = (Vec::new(), 0);
         let batches = client.streams(Right::Append, batches);
         for batch in partitions(&batches) {
-            proposals.push(match batch {
+            requests.push(match batch {
                 _ if is_transactional => Err(client.logged(Refusal::of_transactions())),
                 _ if !(-1..=1).contains(&acks) => {
                     Err(Code::InvalidRequiredAcks.because("acks is 0, 1 or all"))
@@ -93,29 +81,37 @@ impl Pipeline {
         }
         let share = u32::try_from(taken.bytes()).unwrap_or(u32::MAX).min(IN_FLIGHT_BYTES);
         let permit = Arc::clone(&self.in_flight).acquire_many_owned(share).await.ok();
-        let memory = Memory { _taken: Some(taken), _permit: permit };
-        if Arc::strong_count(&self.unanswered) == 1 {
-            self.fence.renew();
+        let memory = Memory { _taken: taken, _permit: permit };
+        if self.has_failed.load(Ordering::Relaxed) {
+            // No leader admits a batch after a number that is left out.
+            self.place.1 += 1;
+        } else if Arc::strong_count(&self.has_failed) == 1 {
+            self.place.1 = 0;
         }
         let (memory, taken) =
-            (Arc::new(memory), client.node().budget.take_anyway(proposals.len() * ANSWER_BYTES));
+            (Arc::new(memory), client.node().budget.take_anyway(requests.len() * ANSWER_BYTES));
         let term = client.node().progress.borrow().term;
-        let submit = |proposal| {
-            (attempt_of(&proposal, term), client.submit_fenced(proposal, &self.fence, &memory))
+        let mut submit = |request: Request| {
+            let request =
+                Request { order: Order { term: None, place: Some(self.place) }, ..request };
+            self.place.1 += 1;
+            (
+                attempt_of(&request, term),
+                submit::hand_over(client.node(), request, Some(Arc::clone(&memory))),
+            )
         };
-        let answers: Vec<_> = proposals.into_iter().map(|proposal| proposal.map(submit)).collect();
+        let answers: Vec<_> = requests.into_iter().map(|it| it.map(&mut submit)).collect();
         let deadline = client.context.deadline(Some(timeout.max(TIMEOUT_MIN)));
-        let (fence, unanswered, mut is_last) =
-            (self.fence.clone(), Arc::clone(&self.unanswered), self.is_broken);
+        let (has_failed, mut is_last) = (Arc::clone(&self.has_failed), self.is_broken);
         let (topics, client) = (map_partitions(batches, |_, _, _| ()), Arc::clone(client));
         async move {
-            let (_held, mut offsets) = ((unanswered, taken), Vec::new());
+            let (_held, mut offsets) = (taken, Vec::new());
             for answer in answers {
                 offsets.push(match answer {
-                    Ok((attempt, answer)) => match answer.get(deadline).await {
+                    Ok((attempt, sent)) => match sent.answer(deadline).await {
                         Ok(done) => Ok(done.results[0] - 1),
                         Err(error) => {
-                            fence.close();
+                            has_failed.store(true, Ordering::Relaxed);
                             is_last = true;
                             Err(client.refusal_of_batch(error, attempt))
                         }
@@ -135,7 +131,7 @@ impl Pipeline {
         (stream, bytes): (&Name, &Bytes),
         taken: &mut Reservation,
         decoded: &mut usize,
-    ) -> Result<Proposal, Refusal> {
+    ) -> Result<Request, Refusal> {
         let of_node = client.context.intake.limits;
         let limits = BatchLimits {
             bytes_max: of_node.request_bytes_max,
@@ -173,19 +169,16 @@ impl Pipeline {
             );
         }
         let append = Action::Append { records: batch.records, expect_next: None };
-        let operations = vec![Operation::new(stream.clone(), append)];
+        let operations = [Operation::new(stream.clone(), append)];
         of_node.check_operations(&operations).map_err(|error| client.logged(refusal_of(error)))?;
-        let request =
-            RequestId::Unlisted(batch.sequence.map_or(Unlisted::Unnamed, Unlisted::Batch));
-        Ok(Proposal { operations, request: Some(request), ..Proposal::empty(client.deadline()) })
+        let name = batch.sequence.map_or(RequestName::None, RequestName::Producer);
+        Ok(Request { name, ..Request::of(operations) })
     }
 }
 
-fn attempt_of(proposal: &Proposal, term: u64) -> Option<Attempt> {
-    let Some(RequestId::Unlisted(Unlisted::Batch(sequence))) = proposal.request else {
-        return None;
-    };
-    Some(Attempt { term, sequence, stream: proposal.operations.first()?.stream.clone() })
+fn attempt_of(request: &Request, term: u64) -> Option<Attempt> {
+    let RequestName::Producer(sequence) = request.name else { return None };
+    Some(Attempt { term, sequence, stream: request.operations().first()?.stream.clone() })
 }
 
 /// A client that wants no response learns of an error only by the end of its connection.
@@ -211,27 +204,6 @@ impl Client {
         }
     }
 
-    /// Hands a submit to this node's driver at once. The driver gets them in the order of the calls.
-    pub(super) fn submit_fenced(
-        &self,
-        submit: Proposal,
-        fence: &Fence,
-        memory: &Arc<Memory>,
-    ) -> PendingAnswer {
-        let (reply, answer) = oneshot::channel();
-        let (client, fence, memory) =
-            (self.principal.name.clone(), fence.clone(), Arc::clone(memory));
-        // If the driver has ended, the channel of the answer says so.
-        let _ = self.node().commands.send(Command::Kafka(KafkaCommand::Submit {
-            client,
-            submit,
-            fence,
-            memory,
-            reply,
-        }));
-        PendingAnswer(answer)
-    }
-
     /// Gives a producer its id. Clients ask any node for it, so this request is forwarded.
     pub(super) async fn register_producer(&self) -> Reply {
         // An index of the log would be used again after a recovery, and then one producer could pass for another.
@@ -245,9 +217,9 @@ impl Client {
             ))
             .into();
         }
-        let (begun, request) = (Instant::now(), Some(RequestId::Unlisted(Unlisted::Register(id))));
-        let proposal = Proposal { request, ..Proposal::empty(begun + 2 * BARRIER_TIMEOUT) };
-        let done = crate::service::submit::run(self.node(), proposal, begun, &mut None).await;
+        let (begun, request) = (Instant::now(), Request::new(Command::Register { producer: id }));
+        let submission = Submission::new(request, begun + 2 * BARRIER_TIMEOUT);
+        let done = submit::run(self.node(), submission, begun, &mut None).await;
         let result = done.map(|_| id).map_err(|error| {
             let refusal = self.logged(refusal_of(error));
             let may_pass = matches!(

@@ -13,7 +13,7 @@ use tercet_client::v1::cluster_client::ClusterClient;
 use tercet_client::v1::log_client::LogClient;
 use tercet_client::{Reason, connect_lazy, from_status, v1};
 use tercet_raft::NodeId;
-use tercet_replica::{RequestId, Submitted};
+use tercet_replica::{Operation, RequestId, Submitted};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::Handle;
@@ -26,7 +26,7 @@ use tonic_health::pb::health_client::HealthClient;
 use tower::{Service as _, ServiceExt as _};
 
 use super::ApiThread;
-use crate::command::{Answered, Command, Page, Progress, Proposal};
+use crate::command::{Answered, Command, Page, Progress};
 use crate::config::Limits;
 use crate::history::{History, Reporter};
 use crate::service::NodeHandle;
@@ -100,10 +100,10 @@ impl Port {
         all_of(self.begin(&request).await).await
     }
 
-    async fn next_submit(&mut self) -> (Proposal, oneshot::Sender<Answered>) {
+    async fn next_submit(&mut self) -> (tercet_replica::Request, oneshot::Sender<Answered>) {
         let next = tokio::time::timeout(PATIENCE, self.submits.recv()).await;
         match next.expect("a submit in time") {
-            Some(Command::Submit { submit, reply, .. }) => (submit, reply),
+            Some(Command::Submit { request, reply, .. }) => (request, reply),
             other => panic!("{other:?} is no submit"),
         }
     }
@@ -134,7 +134,6 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         | Command::Look { .. }
         | Command::Interfere { .. }
         | Command::Entries { .. }
-        | Command::Kafka(_)
         | Command::Suspect { .. }
         | Command::Upgrade { .. }
         | Command::Transfer { .. } => panic!("nobody asks for {command:?}"),
@@ -221,7 +220,7 @@ async fn large_writers_wait_in_turn_and_small_ones_pass() {
         assert!(port.inflight().await > 60_000 * 9);
         // A small request overtakes those that wait.
         let _small = port.begin(&request(1)).await;
-        assert_eq!(port.next_submit().await.0.operations[0].records()[0].headers.count(), 1);
+        assert_eq!(port.next_submit().await.0.operations()[0].records()[0].headers.count(), 1);
         reply.send(done(vec![1])).expect("the client waits");
     }
     for answer in answers.join_all().await {
@@ -250,7 +249,10 @@ async fn a_message_that_waits_does_not_block_its_connection() {
     for _ in 0..4 {
         let (_, reply) = port.next_submit().await;
         let _small = submit(&[100_000]);
-        assert_eq!(port.next_submit().await.0.records[0].len(), 100_000);
+        assert_eq!(
+            port.next_submit().await.0.operations()[0].records()[0].value.as_ref().unwrap().len(),
+            100_000
+        );
         reply.send(done(Vec::new())).expect("the client waits");
     }
     assert!(matches!(large.await.expect("no panic")[..], [Ok(_), Ok(_), Ok(_), Ok(_)]));
@@ -383,7 +385,7 @@ async fn what_is_committed_is_not_in_flight() {
     assert!(port.inflight().await >= MIB);
     let _ = reply.send(done(Vec::new()));
     let (rest, _reply) = port.next_submit().await;
-    assert_eq!((&rest.request, rest.wait_all), (&submit.request, true));
+    assert_eq!((&rest.name, rest.wait_all), (&submit.name, true));
     drop(submit);
     let inflight = port.inflight().await;
     assert!(inflight < MIB / 2, "{inflight}");
@@ -421,8 +423,8 @@ async fn a_binary_request_id_is_a_key() {
     {
         let _call = submit(id);
         let (submit, _reply) = port.next_submit().await;
-        assert_eq!(submit.request, RequestId::from_key(key).ok());
-        assert_eq!((&submit.records[0][..], submit.expect_next), (&[7][..], Some(3)));
+        assert_eq!(Ok(submit.label()), RequestId::from_key(key));
+        assert_eq!(submit.operations(), [Operation::of_values(vec![vec![7].into()], Some(3))]);
     }
     let refused = from_status(&submit(&id[..15]).await.expect("no panic").unwrap_err());
     assert!(refused.reason == Reason::Invalid && refused.message.contains("15 bytes"), "{refused}");

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use tercet_client::v1::change_member_request::Change;
 use tercet_client::{ApiError, Outcome, Reason, explain, v1};
 use tercet_raft::NodeId;
-use tercet_replica::{ADDRESS_BYTES_MAX, ClientName, MemberRequest, RequestId};
+use tercet_replica::{ADDRESS_BYTES_MAX, ClientName, MemberRequest, Request};
 
 use super::handle::LEAST_TIME;
 use super::{NodeHandle, submit};
-use crate::command::{Command, Proposal, invalid};
+use crate::command::{Command, Submission, invalid};
 use crate::config::is_peer_address;
 
 /// The pause between two looks at what the members have announced.
@@ -47,8 +47,7 @@ impl NodeHandle {
     /// `NO_LEADER`, `LEADERSHIP_LOST` or `DEADLINE` if no leader did it in time.
     pub async fn revoke(&self, name: ClientName, deadline: Instant) -> Result<(), ApiError> {
         let what = format!("revoke \"{name}\"");
-        let revoke =
-            Proposal { request: Some(RequestId::Revoke(name)), ..Proposal::empty(deadline) };
+        let revoke = Submission::new(Request::new(tercet_replica::Command::Revoke(name)), deadline);
         self.operate(what, submit::run(self, revoke, Instant::now(), &mut None)).await.map(drop)
     }
 

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{KEY_BYTES_MAX, RequestId, Submitted};
+use tercet_replica::{KEY_BYTES_MAX, Operation, RequestName, Submitted};
 use tokio::sync::Semaphore;
 
 use super::{Context, submit};
 use crate::budget::{self, Reservation, SMALL_BYTES};
-use crate::command::{Proposal, invalid};
+use crate::command::{Submission, invalid};
 use crate::config::Limits;
 
 /// The most requests over HTTP/2 that wait to arrive. Each has up to a window of bytes in memory.
@@ -51,17 +52,28 @@ impl Context {
         Instant::now() + timeout.min(Duration::from_secs(3600))
     }
 
+    /// Returns the operation that appends these values to `default`. It takes more memory than they do, so
+    /// their number is checked first.
+    pub(crate) fn values(
+        &self,
+        values: Vec<Bytes>,
+        expect_next: Option<u64>,
+    ) -> Result<[Operation; 1], ApiError> {
+        if values.is_empty() {
+            return Err(invalid("a submit has one record at least"));
+        }
+        self.intake.limits.check_count(values.len())?;
+        Ok([Operation::of_values(values, expect_next)])
+    }
+
     /// Checks a submit that arrived at `begun`, and carries it out. `taken` is the memory in which it was decoded.
     pub(crate) async fn submit(
         &self,
-        submit: Proposal,
+        submit: Submission,
         mut taken: Reservation,
         begun: Instant,
     ) -> Result<Submitted, ApiError> {
-        if submit.records.is_empty() && submit.operations.is_empty() {
-            return Err(invalid("a submit has one record at least"));
-        }
-        taken.resize(self.intake.limits.memory_of(&submit)?)?;
+        taken.resize(self.intake.limits.memory_of(&submit.request)?)?;
         let result = submit::run(&self.node, submit, begun, &mut Some(taken)).await;
         self.node.metrics.observe_submit(begun.elapsed());
         result
@@ -93,7 +105,7 @@ impl Context {
 ///
 /// # Errors
 /// `INVALID` if the key is empty or too long.
-pub(crate) fn key(key: &str) -> Result<RequestId, ApiError> {
+pub(crate) fn key(key: &str) -> Result<RequestName, ApiError> {
     // The quotes of HTTP's syntax do not count, though they are stored if there is room for them.
     let bare = key.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     let key = bare.filter(|bare| bare.is_empty() || key.len() > KEY_BYTES_MAX).unwrap_or(key);
@@ -105,7 +117,7 @@ pub(crate) fn key(key: &str) -> Result<RequestId, ApiError> {
     // An entry has room for as many bytes, so a key of wider characters is stored as its hash.
     let hash = || BASE64_STANDARD.encode(digest(&SHA256, key.as_bytes()));
     let stored = if key.len() > KEY_BYTES_MAX { &format!("sha256:{}", hash()) } else { key };
-    RequestId::from_key(stored).map_err(|why| ApiError::new(Reason::Invalid, why))
+    Ok(RequestName::Key(stored.into()))
 }
 
 /// Checks the number of an enum. The generated accessors would take an unknown one for the default.
@@ -128,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_key_is_counted_in_characters() {
-        assert_eq!(key("müller-1").ok(), RequestId::from_key("müller-1").ok());
+        assert_eq!(key("müller-1"), Ok(RequestName::Key("müller-1".into())));
         let long = |last: char| key(&format!("{}{last}", "ü".repeat(63))).unwrap();
         assert!(long('a') == long('a') && long('a') != long('b'));
         assert_eq!(key(&format!("\"{:64}\"", 1)).unwrap(), key(&format!("{:64}", 1)).unwrap());

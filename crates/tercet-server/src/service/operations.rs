@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{Action, Name, NewRecord, Operation, Position, StreamInfo, Submitted, TrimTo};
+use tercet_replica::{Action, Name, Operation, Position, StreamInfo, Submitted, TrimTo, plain};
 
 use super::Context;
 use super::admin::which_records;
@@ -12,7 +12,7 @@ use super::intake::is_linearizable;
 use crate::budget::Reservation;
 use crate::command::forward::response_of;
 use crate::command::steps::{Append, Step, millis, retention_message};
-use crate::command::{Proposal, Query, invalid, of_stream, quoted};
+use crate::command::{Query, Submission, invalid, of_stream, quoted};
 use crate::security::{Prefix, Right};
 
 /// The most appends, positions or trims in a request.
@@ -49,65 +49,40 @@ impl Context {
     /// Carries out the operations of a request that arrived at `begun`. The answer has a result for each.
     pub(crate) async fn propose(
         &self,
-        proposal: Proposal,
+        submission: Submission,
         taken: Reservation,
         begun: Instant,
     ) -> Result<Submitted, ApiError> {
-        for Operation { stream, action, .. } in &proposal.operations {
+        let operations = submission.request.operations();
+        for Operation { stream, action, .. } in operations {
             self.allow(right_for(action), stream)?;
         }
-        let audited: Vec<String> = proposal.operations.iter().filter_map(audit_text).collect();
-        let count = proposal.operations.len();
-        let request = self.carry_out(proposal, taken, begun);
-        let done = if audited.is_empty() {
-            request.await
-        } else {
+        let audited: Vec<String> = operations.iter().filter_map(audit_text).collect();
+        // This trim works at any version of the cluster, and leaves a plain log plain.
+        let trim = plain::as_trim(operations).filter(|_| !submission.request.wait_all);
+        let (count, is_plain) =
+            (operations.len(), trim.is_some() || plain::as_append(operations).is_some());
+        let request = async {
+            let Some(to) = trim else { return self.submit(submission, taken, begun).await };
+            let Submission { deadline, never_forward, .. } = submission;
+            Box::pin(super::submit::trim(&self.node, trim_of(to), never_forward, deadline)).await
+        };
+        let done = match audited.is_empty() {
+            true => request.await,
             // Boxed, because this case is rare and would make the future of every append larger.
-            Box::pin(self.node.operate(audited.join(", "), request)).await
-        }?;
-        if done.results.len() != count {
-            return Err(ApiError::new(Reason::Internal, "the leader's answer lacks a result"));
-        }
-        Ok(done)
-    }
-
-    /// Makes a request that the service `Log` can express in the way of that service. It then works at
-    /// any version of the cluster, and both services recognise its repetition.
-    async fn carry_out(
-        &self,
-        mut proposal: Proposal,
-        taken: Reservation,
-        begun: Instant,
-    ) -> Result<Submitted, ApiError> {
-        let lone = match &mut proposal.operations[..] {
-            [Operation { stream, stream_id: None | Some(0), action }] if stream.is_default() => {
-                Some(action)
-            }
-            _ => None,
+            false => Box::pin(self.node.operate(audited.join(", "), request)).await,
         };
-        let done = match lone {
-            Some(Action::Append { records, expect_next })
-                if records.iter().all(NewRecord::is_plain) =>
-            {
-                proposal.records = records.drain(..).filter_map(|record| record.value).collect();
-                proposal.expect_next = *expect_next;
-                proposal.operations.clear();
-                self.submit(proposal, taken, begun).await
-            }
-            Some(&mut Action::Trim(to)) if !proposal.wait_all => {
-                drop(taken);
-                let Proposal { deadline, never_forward, .. } = proposal;
-                Box::pin(super::submit::trim(&self.node, trim_of(to), never_forward, deadline))
-                    .await
-            }
-            Some(_) | None => {
-                return self.submit(proposal, taken, begun).await;
-            }
-        };
+        // A leader answers a plain request as the service `Log` does, which knows no streams.
         match done {
-            Ok(done) => Ok(Submitted { results: vec![done.first_seq], ..done }),
+            Ok(done) if done.results.len() == count => Ok(done),
+            Ok(done) if is_plain => Ok(Submitted { results: vec![done.first_seq], ..done }),
+            Ok(_) => Err(ApiError::new(Reason::Internal, "the leader's answer lacks a result")),
             Err(error)
-                if matches!(error.reason, Reason::Conflict | Reason::Future | Reason::TooLarge) =>
+                if is_plain
+                    && matches!(
+                        error.reason,
+                        Reason::Conflict | Reason::Future | Reason::TooLarge
+                    ) =>
             {
                 Err(of_stream(&Name::default_stream(), error))
             }
@@ -118,7 +93,7 @@ impl Context {
     /// Carries out an atomic request, and returns what became of its appends and trims.
     pub(crate) async fn append(
         &self,
-        proposal: Proposal,
+        submission: Submission,
         taken: Reservation,
         begun: Instant,
     ) -> Result<v1::AppendResponse, ApiError> {
@@ -126,8 +101,8 @@ impl Context {
             let is_trim = matches!(operation.action, Action::Trim(_));
             (operation.stream.clone(), is_trim, operation.records().len() as u64)
         };
-        let asked: Vec<_> = proposal.operations.iter().map(summary).collect();
-        let done = self.propose(proposal, taken, begun).await?;
+        let asked: Vec<_> = submission.request.operations().iter().map(summary).collect();
+        let done = self.propose(submission, taken, begun).await?;
         let (mut appends, mut trims) = (Vec::new(), Vec::new());
         for ((stream, is_trim, count), &first_seq) in asked.into_iter().zip(&done.results) {
             let stream = stream.to_string();
@@ -144,8 +119,12 @@ impl Context {
     }
 
     /// Carries out a request with one operation, and returns its result.
-    pub(crate) async fn change(&self, proposal: Proposal, begun: Instant) -> Result<u64, ApiError> {
-        let done = self.propose(proposal, self.node.budget.nothing(), begun).await?;
+    pub(crate) async fn change(
+        &self,
+        submission: Submission,
+        begun: Instant,
+    ) -> Result<u64, ApiError> {
+        let done = self.propose(submission, self.node.budget.nothing(), begun).await?;
         Ok(done.results[0])
     }
 

@@ -5,17 +5,21 @@
 //! name, and the log recognises it. But once the outcome of one attempt is unknown, a later refusal
 //! does not prove that nothing was appended. The result is then unknown, too.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tercet_client::v1::Trim;
 use tercet_client::{ApiError, Outcome, Reason, random_u64};
-use tercet_replica::{MemberRequest, Numbered, RequestId, Submitted, session_id};
-use tokio::sync::watch;
+use tercet_replica::{
+    self as replica, MemberRequest, Numbered, Operation, Request, RequestName, Submitted,
+    session_id,
+};
+use tokio::sync::{oneshot, watch};
 
 use super::NodeHandle;
 use super::handle::LEAST_TIME;
 use crate::budget::Reservation;
-use crate::command::{Answered, Command, Progress, Proposal};
+use crate::command::{Answered, Command, Memory, Progress, Submission, stopping};
 use crate::metrics::Stage;
 
 /// How long to wait before the next attempt if the node's progress does not change.
@@ -29,22 +33,22 @@ const HEAR_VOTERS: Duration = Duration::from_secs(1);
 /// committed.
 pub(crate) async fn run(
     node: &NodeHandle,
-    mut submit: Proposal,
+    mut submit: Submission,
     begun: Instant,
     taken: &mut Option<Reservation>,
 ) -> Result<Submitted, ApiError> {
-    if submit.request.is_some() {
+    if submit.request.name != RequestName::None || submit.request.operations().is_empty() {
         return run_named(node, &mut submit, begun, taken, &mut false).await;
     }
-    let sessions = &node.sessions()[usize::from(submit.wait_all)];
+    let sessions = &node.sessions()[usize::from(submit.request.wait_all)];
     loop {
         let open = async || Box::pin(open_session(node, submit.deadline)).await;
         let numbered = sessions.next(open).await?;
-        submit.request = Some(RequestId::Numbered(Numbered {
+        submit.request.name = RequestName::Session(Numbered {
             session: numbered.session(),
             number: numbered.number(),
             answered_below: numbered.answered_below(),
-        }));
+        });
         let mut maybe_appended = false;
         match run_named(node, &mut submit, begun, taken, &mut maybe_appended).await {
             // The log has forgotten the session, because this node did not use it for long. Open
@@ -61,17 +65,19 @@ pub(crate) async fn run(
 /// records.
 async fn run_named(
     node: &NodeHandle,
-    submit: &mut Proposal,
+    submit: &mut Submission,
     begun: Instant,
     taken: &mut Option<Reservation>,
     maybe_appended: &mut bool,
 ) -> Result<Submitted, ApiError> {
-    let wait_all = std::mem::take(&mut submit.wait_all);
+    let wait_all = std::mem::take(&mut submit.request.wait_all);
     let committed = repeat(node, submit, begun, maybe_appended).await;
-    submit.wait_all = wait_all;
+    submit.request.wait_all = wait_all;
     let committed = committed?;
     // Committed records are not in flight any more, even if the client waits for every member.
-    (submit.records, submit.operations) = (Vec::new(), Vec::new());
+    if !submit.request.operations().is_empty() {
+        submit.request.command = replica::Command::Recall;
+    }
     drop(taken.take());
     if !wait_all {
         return Ok(committed);
@@ -87,15 +93,38 @@ async fn run_named(
     }
 }
 
-/// Returns a request that changes the log, but appends no records.
-fn without_records(request: RequestId, deadline: Instant) -> Proposal {
-    Proposal { request: Some(request), ..Proposal::empty(deadline) }
+/// Hands a request to this node's driver at once, which gets them in the order of the calls. It is neither
+/// forwarded nor repeated.
+pub(crate) fn hand_over(
+    node: &NodeHandle,
+    request: Request,
+    memory: Option<Arc<Memory>>,
+) -> InFlight {
+    let ((reply, answer), handed_over) = (oneshot::channel(), Instant::now());
+    let request = Request { client: node.client.clone(), ..request };
+    // If the driver has ended, the channel of the answer says so.
+    let _ = node.commands.send(Command::Submit { request, memory, handed_over, reply });
+    InFlight(answer)
+}
+
+/// A request that the driver has got.
+pub(crate) struct InFlight(oneshot::Receiver<Answered>);
+
+impl InFlight {
+    pub(crate) async fn answer(self, deadline: Instant) -> Result<Submitted, ApiError> {
+        let error = match tokio::time::timeout_at(deadline.into(), self.0).await {
+            Ok(Ok(answer)) => return answer.result,
+            Ok(Err(_)) => stopping(),
+            Err(_) => ApiError::new(Reason::Deadline, "no majority has it on disk yet"),
+        };
+        Err(error.with_outcome(Outcome::Unknown))
+    }
 }
 
 /// Opens a session of the log and returns its id.
 pub(crate) async fn open_session(node: &NodeHandle, deadline: Instant) -> Result<u128, ApiError> {
     let nonce = random_u64();
-    let submit = without_records(RequestId::OpenSession { nonce }, deadline);
+    let submit = Submission::new(Request::new(replica::Command::OpenSession { nonce }), deadline);
     match repeat(node, &submit, Instant::now(), &mut false).await {
         Ok(done) => Ok(session_id(nonce, done.index)),
         // The session may have been opened, but no record was submitted.
@@ -122,8 +151,9 @@ pub(crate) async fn trim(
             node.ask(deadline, |reply| Command::FirstSince { age, reply }).await??
         }
     };
-    let submit =
-        Proposal { never_forward, ..without_records(RequestId::Trim { before }, deadline) };
+    // With a number, the trim can be repeated without a name, and leaders of all releases understand it.
+    let submit = Submission::of([Operation::trim_default(before)], RequestName::None, deadline)
+        .with(false, never_forward);
     match repeat(node, &submit, Instant::now(), &mut false).await {
         Err(mut error) if error.reason == Reason::Conflict => {
             error.reason = Reason::Future;
@@ -140,7 +170,7 @@ pub(crate) async fn change_member(
     deadline: Instant,
 ) -> Result<(), ApiError> {
     let removes = matches!(request, MemberRequest::Remove { .. });
-    let submit = without_records(RequestId::Member(request), deadline);
+    let submit = Submission::new(Request::new(replica::Command::Member(request)), deadline);
     let mut maybe_done = false;
     let mut unheard_since = None;
     let mut may_pass = |reason| {
@@ -168,7 +198,7 @@ pub(crate) async fn change_member(
 /// Tries a submit again and again until an attempt is answered or the deadline passes.
 async fn repeat(
     node: &NodeHandle,
-    submit: &Proposal,
+    submit: &Submission,
     begun: Instant,
     maybe_appended: &mut bool,
 ) -> Result<Submitted, ApiError> {
@@ -182,24 +212,21 @@ async fn repeat(
             Some(progress) => progress.borrow_and_update().leader,
             None => node.progress.borrow().leader,
         };
-        let client = node.client.clone();
+        let request = Request { client: node.client.clone(), ..submit.request.clone() };
         let attempt = match leader {
             // The node may have joined another generation while this request waited.
             _ if let Err(error) = node.check_generation() => Err(error),
-            Some(leader) if leader != node.id && !submit.never_forward => {
-                let submit = submit.clone();
-                node.ask(submit.deadline, |reply| Command::Forward {
-                    to: leader,
-                    client,
-                    submit,
+            Some(to) if to != node.id && !submit.never_forward => {
+                node.ask(deadline, |reply| Command::Forward { to, request, deadline, reply }).await
+            }
+            Some(_) | None => {
+                node.ask(deadline, |reply| Command::Submit {
+                    request,
+                    memory: None,
+                    handed_over,
                     reply,
                 })
                 .await
-            }
-            Some(_) | None => {
-                let submit = submit.clone();
-                let command = |reply| Command::Submit { client, submit, handed_over, reply };
-                node.ask(deadline, command).await
             }
         };
         let answered = attempt.and_then(|answered: Answered| {
@@ -289,7 +316,7 @@ mod tests {
         for deadline in deadlines() {
             let submit = Submit {
                 records: vec![Bytes::from_static(b"1")],
-                request: Some(RequestId::from(1)),
+                request: Some(1.into()),
                 expect_next: None,
                 wait_all: false,
                 never_forward: false,

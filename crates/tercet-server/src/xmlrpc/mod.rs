@@ -21,9 +21,9 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use dxr::{Fault, FaultResponse, MethodCall, MethodResponse, Value};
 use tercet_client::{ApiError, Outcome, Reason, v1};
-use tercet_replica::{Record, Start, StreamRecord};
+use tercet_replica::{Operation, Record, RequestName, Start, StreamRecord};
 
-use crate::command::{Page, Proposal, Source};
+use crate::command::{Page, Source, Submission};
 use crate::net::Problem;
 use crate::net::body::{unsupported, whole_body};
 use crate::net::headers::{self, ContentType};
@@ -245,11 +245,10 @@ async fn submit_value(context: Context, params: Vec<Value>) -> Result<Value, Fau
         }
     };
     let record = record_of(value)?;
-    let request = key.map(|key| intake::key(&key)).transpose();
-    let begun = Instant::now();
-    let request = request.map_err(|error| fault_of(&error))?;
-    let submit =
-        Proposal { records: vec![record], request, ..Proposal::empty(context.deadline(None)) };
+    let name =
+        key.map_or(Ok(RequestName::None), |key| intake::key(&key)).map_err(|it| fault_of(&it))?;
+    let (append, begun) = ([Operation::of_values(vec![record], None)], Instant::now());
+    let submit = Submission::of(append, name, context.deadline(None));
     match context.submit(submit, context.node.budget.nothing(), begun).await {
         Ok(_) => Ok(Value::String(SUCCESS.to_owned())),
         Err(error) => Err(fault_of(&error)),

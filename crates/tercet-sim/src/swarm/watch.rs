@@ -387,6 +387,13 @@ impl Watch {
                 self.count("a node stopped by itself");
                 let invariant = match why {
                     Fatal::StateLost(_) => Invariant::Durability,
+                    // No fault excuses it.
+                    Fatal::Inconsistent(entry) => {
+                        return Err(Violation::new(
+                            Invariant::SameContent,
+                            format!("{id}: {entry}"),
+                        ));
+                    }
                     Fatal::Disk(_)
                     | Fatal::Removed(_)
                     | Fatal::Fenced(_)

@@ -257,7 +257,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns the free space of the disk beyond its reserve.
-    const fn spare_bytes(&self) -> u64 {
+    pub const fn spare_bytes(&self) -> u64 {
         self.free_bytes.saturating_sub(self.options.reserve_bytes)
     }
 

@@ -1,0 +1,196 @@
+//! Lets the streams work in the background: retention, cleaning and checkpoints.
+//!
+//! The streams know nothing of Raft. So twenty times a second, a leader describes its situation to them as
+//! plain numbers, and hands what they propose to the core:
+//!
+//! ```text
+//!  NodeView { the slowest member has entry 700, no disk is full, … }  ─►  Proposal::Trim { last: 500 }
+//! ```
+
+use std::time::Duration;
+
+use tercet_raft::{Input, LogPos, Profile, RoleKind, Time};
+use tercet_streams::{Failure, Job, Lead, NodeView, Proposal};
+use tercet_wal::{Disk, KIND_RELOCATE, WalError};
+
+use super::{Host, Log, Replica};
+use crate::dedup::KEPT_MS;
+use crate::error::Fatal;
+use crate::io::Effect;
+
+/// How long a leader may read its log before it lets another node try.
+const READY_TIMEOUT: Duration = Duration::from_secs(3);
+/// A quiet log gets the leader's time this many times within its shortest limit of age.
+const STAMPS_PER_AGE: u32 = 64;
+/// The shortest and the longest time between two such entries.
+const STAMP_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_mins(10));
+
+/// When a leader does something next.
+#[derive(Default, Debug)]
+pub(super) struct Timers {
+    /// The next check whether the log needs the time.
+    stamp_at: Time,
+    /// When a leader that cannot decide on requests lets another node try.
+    transfer_at: Option<Time>,
+}
+
+/// Returns a time as the streams count it.
+pub(super) const fn elapsed(now: Time) -> Duration {
+    Duration::from_micros(now.0)
+}
+
+impl<D: Disk> Replica<D> {
+    /// Requests the checkpoints for a clean stop. Returns whether a job still has to store one.
+    pub fn checkpoint_for_stop(&mut self, now: Time) -> bool {
+        let Some((log, host)) = self.running(now) else { return false };
+        let requests = &mut log.derived.requests;
+        if log.streams.checkpoint_early(&log.wal, elapsed(now), log.space.is_full(), true) {
+            requests.request_checkpoint();
+        }
+        let has_requests = requests.needs_checkpoint(log.applied, host.config.wal.segment_bytes);
+        log.streams.has_catalog() && (log.streams.has_unstored() || has_requests)
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Returns the term and the stamps of the next entry, if this node leads.
+    pub(super) fn lead(&self) -> Option<Lead> {
+        (self.raft.role() == RoleKind::Leader).then(|| Lead {
+            term: self.raft.term().0,
+            next_seq: self.encoder.next_seq,
+            log_ms: self.encoder.log_time_ms,
+            time_of_day_ms: self.encoder.time_of_day_ms,
+        })
+    }
+
+    /// Does what is due for the streams from time to time.
+    pub(super) fn maintain(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+        self.stamp_quiet_log(host)?;
+        let ticked =
+            self.streams.tick(&self.wal, elapsed(host.now), self.lead(), self.space.is_full());
+        let warning =
+            |name| Effect::warning(format!("{name} is corrupt: it is made again from the log"));
+        host.effects.extend(ticked.corrupt_file.map(warning));
+        if ticked.has_checkpoint {
+            self.derived.requests.request_checkpoint();
+        }
+        if let Err(Failure::Wal(WalError::Faulty { index, .. })) = ticked.is_ready {
+            self.repairs.suspect(index);
+        } else if let Err(failure) = ticked.is_ready {
+            return Err(failure.into());
+        }
+        let (is_ready, catalog) = (matches!(ticked.is_ready, Ok(true)), self.streams.catalog());
+        if !catalog.is_plain() && self.raft.faulty_count() > 0 {
+            // A catalog has seen only committed entries.
+            let pos = LogPos::new(catalog.term(), catalog.index());
+            self.step(host, Input::KnownCommitted { pos })?;
+        }
+        if !is_ready {
+            return self.step_aside(host);
+        }
+        self.timers.transfer_at = None;
+        let proposals = self.streams.plan(&self.wal, self.view(host));
+        self.propose_all(host, proposals)
+    }
+
+    fn view(&self, host: &Host<'_, D>) -> NodeView {
+        let peers = self.raft.stored_on_peers().into_iter();
+        let awaited =
+            peers.filter(|(peer, _)| host.connected.contains(*peer) && !self.spares(*peer));
+        NodeView {
+            now: elapsed(host.now),
+            log_ms: self.log_clock.read(host.now),
+            retention: host.config.retention,
+            slowest: awaited.map(|(_, stored)| stored.0).min().unwrap_or(u64::MAX),
+            request_bytes: self.derived.requests.table().bytes(),
+            request_ms: KEPT_MS,
+            knows_head: self.knows_head(),
+            is_trimming: self.awaits_trim(),
+            is_full: self.space.is_full(),
+            has_full_peers: !self.space.full_peers().is_empty(),
+            refuses_records: self.refuses_records(),
+            has_lost_entry: self.raft.finds_no_copy(),
+        }
+    }
+
+    /// Takes the result of a job of the streams.
+    pub(super) fn end_streams_job(
+        &mut self,
+        host: &mut Host<'_, D>,
+        job: Job<D::File>,
+    ) -> Result<(), Fatal> {
+        match self.streams.end_job(&self.wal, elapsed(host.now), self.lead(), job) {
+            Err(Failure::Wal(WalError::Faulty { index, .. })) => self.begin_repair(host, index),
+            proposals => self.propose_all(host, proposals?),
+        }
+    }
+
+    /// Hands proposals to the core, up to the first one that is not appended.
+    fn propose_all(
+        &mut self,
+        host: &mut Host<'_, D>,
+        proposals: Vec<Proposal>,
+    ) -> Result<(), Fatal> {
+        for proposal in proposals {
+            let (entry, corrupt) = match proposal {
+                Proposal::Entry(entry) => (entry, None),
+                Proposal::Trim { last, .. } if last < self.wal.first_index() => break,
+                Proposal::Trim { last, corrupt } => match self.trim_entry(last) {
+                    Ok(entry) => (entry, corrupt),
+                    Err(_) => break,
+                },
+            };
+            // A copy that cannot be written would block the deletions after it.
+            let body_bytes = entry.bytes() - tercet_wal::ENTRY_HEADER_BYTES;
+            if entry.kind == KIND_RELOCATE
+                && self.space.is_full()
+                && !self.wal.has_space_for(1, body_bytes, true)
+            {
+                self.streams.take_back(&self.wal, &entry);
+                break;
+            }
+            if !self.propose_own(host, entry)? {
+                break;
+            }
+            let text =
+                |index| format!("the corrupt entry {index} holds no live record, and is trimmed");
+            host.effects.extend(corrupt.map(text).map(Effect::info));
+        }
+        Ok(())
+    }
+
+    /// Transfers leadership if this leader cannot decide on requests for long. Without its checkpoint it may
+    /// have to read its whole log, while a follower is ready.
+    fn step_aside(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+        let can_hand_over = host.config.profile == Profile::Modern && self.raft.member_count() > 1;
+        let due = self.timers.transfer_at.take().unwrap_or(host.now.after(READY_TIMEOUT));
+        if self.lead().is_none() || !can_hand_over {
+            return Ok(());
+        }
+        if host.now < due {
+            self.timers.transfer_at = Some(due);
+            return Ok(());
+        }
+        host.effects
+            .push_back(Effect::info("another node is to lead, while this one reads its streams"));
+        self.step(host, Input::TransferLeadership { to: None })
+    }
+
+    /// Appends a no-op now and then while records wait for a limit of age. Only entries carry the log time, so
+    /// each restart would make the records of a quiet log younger.
+    fn stamp_quiet_log(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
+        let (unlogged, (shortest, longest)) = (self.log_clock.unlogged(host.now), STAMP_INTERVAL);
+        let is_idle = self.lead().is_some() && self.applied == self.wal.last_index();
+        if !is_idle || unlogged < shortest || host.now < self.timers.stamp_at {
+            return Ok(());
+        }
+        self.timers.stamp_at = host.now.after(shortest);
+        let age = self.streams.shortest_age(host.config.retention.age);
+        let is_due = age.is_some_and(|age| unlogged >= (age / STAMPS_PER_AGE).min(longest));
+        // The last bytes of a full disk are for votes and trims.
+        if is_due && self.wal.has_space_for(1, 0, true) {
+            self.step(host, Input::AppendNoop)?;
+        }
+        Ok(())
+    }
+}

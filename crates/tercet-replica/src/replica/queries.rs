@@ -1,0 +1,227 @@
+//! What a driver can ask about records and streams. The streams answer (`tercet_streams::Streams`). This file
+//! adds only the answers of a node that has no log yet: it has `default`, and that is empty.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tercet_raft::Time;
+use tercet_streams::{
+    Catalog, CleaningStatus, DEFAULT_ID, FoundRecords, Name, ReadError, Reading, RecordPage,
+    StreamError, StreamInfo, StreamRefusal,
+};
+use tercet_wal::{Disk, Entry, StoredEntries};
+
+use super::{Log, Replica};
+use crate::io::Record;
+
+/// The size of the entries that a backup gets at a time, in bytes.
+const READ_BYTES: u64 = 1 << 20;
+
+/// A part of the applied log, for a backup.
+#[derive(Debug)]
+pub struct CommittedEntries<F> {
+    /// The entry that has trimmed the first wanted one, if that is gone. `entries` begin with the log then.
+    pub head: Option<Entry>,
+    /// The next entries, which any thread can read. There are none at the end of the log.
+    pub entries: StoredEntries<F>,
+    /// The last applied index.
+    pub applied: u64,
+}
+
+impl<D: Disk> Replica<D> {
+    /// Returns applied entries from the index `from` on, or `None` until the cluster is formed.
+    ///
+    /// # Errors
+    /// Returns an error if the log cannot be read, or the first entry is corrupt.
+    pub fn committed_entries(
+        &self,
+        from: u64,
+    ) -> Result<Option<CommittedEntries<D::File>>, ReadError> {
+        let Some(log) = self.log() else { return Ok(None) };
+        let (first, applied) = (log.wal.first_index().max(from), log.applied);
+        // Without the copies up to the catalog index, the head would stand for records that are lost.
+        log.streams.complete_catalog()?;
+        let head = log.wal.head().filter(|_| from.max(1) < first);
+        let head =
+            head.map(|head| Entry::parse(head.content.clone()).expect("checked when stored"));
+        let entries = if first <= applied {
+            log.wal.find(first, applied, READ_BYTES)?
+        } else {
+            StoredEntries::InMemory(Vec::new())
+        };
+        Ok(Some(CommittedEntries { head, entries, applied }))
+    }
+
+    /// Records that a read on another thread has found an entry corrupt, so that it is repaired.
+    pub fn suspect(&self, index: u64) {
+        if let Some(log) = self.log().filter(|log| index <= log.applied) {
+            log.repairs.suspect(index);
+        }
+    }
+
+    /// Returns committed records from `from_seq` on: at most `limit` records, with values of about
+    /// `bytes_max` bytes (see [`Reading::new`]). The list is empty if there are none yet. Reads
+    /// from the disk on the calling thread if necessary.
+    ///
+    /// # Errors
+    /// Returns an error if the log cannot be read, or a wanted entry is corrupt.
+    pub fn read(
+        &self,
+        from_seq: u64,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<Record>, ReadError> {
+        let page = self.read_page(Reading::new(from_seq, limit, bytes_max))?;
+        Ok(page.records.into_iter().map(Record::from).collect())
+    }
+
+    /// Carries out a read of any stream on the calling thread.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Self::read`].
+    pub fn read_page(&self, mut reading: Reading) -> Result<RecordPage, ReadError> {
+        loop {
+            match self.find(reading)? {
+                FoundRecords::All(page) => return Ok(page),
+                FoundRecords::OnDisk(pending) => reading = pending.read(),
+            }
+        }
+    }
+
+    /// Starts or continues a read of committed records without reading from the disk. If that is
+    /// necessary, it returns [`FoundRecords::OnDisk`].
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Self::read`].
+    pub fn find(&self, reading: Reading) -> Result<FoundRecords<D::File>, ReadError> {
+        let Some(log) = self.log() else {
+            let is_default = reading.stream().is_default();
+            return is_default
+                .then(|| FoundRecords::All(reading.into_page(&(1..1))))
+                .ok_or(ReadError::Repairing);
+        };
+        if let Some(index) = log.derived.revocations.unread.first() {
+            return Err(ReadError::Damaged { index: *index });
+        }
+        log.find_records(reading)
+    }
+
+    /// Returns the applied records of `default`.
+    fn default_seqs(&self) -> Range<u64> {
+        self.log().map_or(1..1, |log| log.streams.default_seqs())
+    }
+
+    /// Returns the sequence number of the first record that is not trimmed.
+    pub fn first_seq(&self) -> u64 {
+        self.default_seqs().start
+    }
+
+    /// Returns the sequence number that follows the last applied record.
+    pub fn next_seq(&self) -> u64 {
+        self.default_seqs().end
+    }
+
+    /// Returns the sequence number of the first record that is not older than `age`, in the log's
+    /// own time. If all are older, it is the next sequence number.
+    ///
+    /// # Errors
+    /// Returns an error if the answer depends on an entry that is corrupt or missing.
+    pub fn first_since(&self, now: Time, age: Duration) -> Result<u64, ReadError> {
+        self.log()
+            .map_or(Ok(1), |log| log.streams.first_since(&log.wal, log.log_clock.read(now), age))
+    }
+
+    /// Returns whether the log has a catalog: a named stream, a position, or more than a value was stored.
+    pub fn uses_streams(&self) -> bool {
+        self.log().is_some_and(|log| log.streams.has_catalog())
+    }
+
+    /// Returns the last applied index.
+    pub fn applied_index(&self) -> u64 {
+        self.log().map_or(0, |log| log.applied)
+    }
+
+    /// Returns the index up to which readers see the named streams. It may trail the applied index, so
+    /// a linearizable read waits for it after its barrier.
+    pub fn catalog_index(&self) -> u64 {
+        self.log().map_or(0, |log| log.streams.catalog().index().min(log.applied))
+    }
+
+    /// Returns the next sequence number of the stream with an id, or `None` if this node knows none.
+    pub fn next_seq_of(&self, id: u64) -> Option<u64> {
+        self.log().map_or((id == DEFAULT_ID).then_some(1), |log| log.streams.next_seq_of(id))
+    }
+
+    /// Returns the id of a stream and the records that it holds, or `None` if there is no such stream.
+    ///
+    /// # Errors
+    /// Returns [`ReadError::Repairing`] if this node is incomplete.
+    pub fn bounds_of(&self, name: &Name) -> Result<Option<(u64, Range<u64>)>, ReadError> {
+        let without_log = Ok(name.is_default().then_some((DEFAULT_ID, 1..1)));
+        self.log().map_or(without_log, |log| log.streams.bounds_of(name.as_str()))
+    }
+
+    /// Describes a stream.
+    ///
+    /// # Errors
+    /// Returns an error if there is no such stream, or if this node is incomplete.
+    pub fn stream(&self, name: &Name) -> Result<StreamInfo, ReadError> {
+        let found = self.streams(name.as_str())?.next().filter(|found| found.name == *name);
+        found.ok_or_else(|| {
+            StreamError { stream: name.clone(), why: StreamRefusal::NotFound }.into()
+        })
+    }
+
+    /// Describes the streams from this name on, in the order of their names.
+    ///
+    /// # Errors
+    /// Returns [`ReadError::Repairing`] if this node is incomplete.
+    pub fn streams(
+        &self,
+        from: &str,
+    ) -> Result<impl Iterator<Item = StreamInfo> + use<'_, D>, ReadError> {
+        let listed = self.log().map(|log| log.streams.list(&log.wal, log.encoder.next_seq, from));
+        let without_log =
+            listed.is_none().then(|| Catalog::plain(0, 1).list(from).next()).flatten();
+        Ok(listed.transpose()?.into_iter().flatten().chain(without_log))
+    }
+
+    /// Returns a sentence if this node cannot serve all of its streams, or cannot store their index.
+    pub fn streams_problem(&self) -> Option<String> {
+        self.log().and_then(|log| log.streams.problem(&log.wal))
+    }
+
+    /// Returns the sizes by which a leader decides on cleaning. They are 0 without a catalog.
+    pub fn cleaning(&self) -> CleaningStatus {
+        let of =
+            |log: &Log<D>| log.streams.cleaning(&log.wal, log.derived.requests.table().bytes());
+        self.log().map(of).unwrap_or_default()
+    }
+
+    /// Returns whether this leader trims a corrupt entry by itself, because it holds nothing live.
+    pub fn trims_corrupt(&self, index: u64) -> bool {
+        self.log().is_some_and(|log| {
+            log.derived.requests.is_complete() && log.streams.trims_corrupt(&log.wal, index)
+        })
+    }
+
+    /// Returns the first live records of each stream of which this leader finds no intact copy.
+    pub fn lost_records(&self) -> Vec<(Name, Range<u64>)> {
+        let log = self.log().filter(|log| log.raft.finds_no_copy());
+        log.map(|log| log.streams.lost_records(&log.wal)).unwrap_or_default()
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Continues a read, and has a corrupt entry repaired that it meets.
+    pub(super) fn find_records(
+        &self,
+        reading: Reading,
+    ) -> Result<FoundRecords<D::File>, ReadError> {
+        self.streams.find(&self.wal, reading).inspect_err(|error| {
+            if let ReadError::Damaged { index } = error {
+                self.repairs.suspect(*index);
+            }
+        })
+    }
+}

@@ -1,0 +1,155 @@
+//! Finds where a trim cuts a stream. Clients and retention name a number, an age or a size, such as "keep the
+//! last hour". Each becomes [`Bounds`], and the cut is at the first batch that reaches them.
+//!
+//! ```text
+//!  entries   ├─ plain ─┼──── applied ────┼─ not applied yet ─┤
+//!  found by    headers      the index       the log's memory
+//! ```
+
+use tercet_wal::{Disk, DiskFile, EntryHeader, Wal};
+
+use crate::catalog::{Catalog, Cut, Extent};
+use crate::format::{Body, Span, millis};
+use crate::index::{Bounds, Index};
+use crate::{DEFAULT_ID, TrimTo};
+
+/// The headers of a log's entries. A test can supply them without a disk.
+pub(crate) trait LogHeaders {
+    fn first_index(&self) -> u64;
+    fn last_index(&self) -> u64;
+    fn is_corrupt(&self, index: u64) -> bool;
+    /// Returns the header of an entry. That of a corrupt one has no time.
+    fn header(&self, index: u64) -> Option<EntryHeader>;
+    /// Returns the index of the entry with a record of `default`.
+    fn index_of_record(&self, seq: u64) -> Option<u64>;
+
+    /// Returns the log time of an entry. A corrupt one counts as young as the next intact one.
+    fn latest_time_of(&self, index: u64) -> Option<u64> {
+        let intact = (index..=self.last_index()).find(|index| !self.is_corrupt(*index));
+        intact.map_or(Some(u64::MAX), |index| Some(self.header(index)?.time_ms))
+    }
+}
+
+impl<D: Disk> LogHeaders for Wal<D> {
+    fn first_index(&self) -> u64 {
+        self.first_index()
+    }
+
+    fn last_index(&self) -> u64 {
+        self.last_index()
+    }
+
+    fn is_corrupt(&self, index: u64) -> bool {
+        self.is_faulty(index)
+    }
+
+    fn header(&self, index: u64) -> Option<EntryHeader> {
+        self.header(index).ok()
+    }
+
+    fn index_of_record(&self, seq: u64) -> Option<u64> {
+        self.index_of_record(seq).ok()
+    }
+}
+
+/// This node cannot know the answer now: an entry is corrupt, or the index has a gap.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Unknown;
+
+/// The first batch that reaches some bounds, if there is one.
+pub(crate) type Found = Result<Option<Span>, Unknown>;
+
+/// Searches the plain entries that the catalog has seen.
+pub(crate) fn find_plain(catalog: &Catalog, log: &dyn LogHeaders, bounds: Bounds) -> Found {
+    let last = catalog.index().min(catalog.since.unwrap_or(u64::MAX));
+    let (mut low, mut high, mut found) = (log.first_index(), last + 1, None);
+    while bounds.stream == DEFAULT_ID && low < high {
+        let middle = low + (high - low) / 2;
+        let (log_ms, header) = log.latest_time_of(middle).zip(log.header(middle)).ok_or(Unknown)?;
+        let span = Span { log_ms, ..Span::plain(&header, catalog.plain_bytes) };
+        if bounds.are_reached(&span) {
+            (high, found) = (middle, Some(span));
+        } else {
+            low = middle + 1;
+        }
+    }
+    match found {
+        // The time of a corrupt entry is unknown.
+        Some(_) if log.is_corrupt(high) && bounds.log_ms > 0 => Err(Unknown),
+        Some(span) if log.is_corrupt(high) => Ok(Some(Span { log_ms: 0, ..span })),
+        found => Ok(found),
+    }
+}
+
+pub(crate) fn earliest(a: Option<Span>, b: Option<Span>) -> Option<Span> {
+    a.into_iter().chain(b).min_by_key(|span| span.first_seq)
+}
+
+/// Returns the cut for the first batch that reaches the bounds. Without one, all records go.
+pub(crate) fn cut_at(span: Option<Span>, bounds: Bounds, extent: &Extent) -> Cut {
+    // The entries that a head's catalog has seen are indexed unchecked, so a row may lie outside.
+    let is_inside =
+        |span: &Span| span.next_seq() <= extent.next_seq && span.bytes_before <= extent.total_bytes;
+    let Some(Span { first_seq, bytes_before, log_ms, .. }) = span.filter(is_inside) else {
+        return extent.end();
+    };
+    // The records of a request to `default` go together, because a plain entry cannot be split.
+    let first_seq = if bounds.stream == DEFAULT_ID { first_seq } else { first_seq.max(bounds.seq) };
+    Cut { first_seq, dead_bytes: bytes_before, oldest_ms: log_ms }
+}
+
+/// What a node knows of the places of its batches.
+#[derive(Debug)]
+pub(crate) struct Batches<'a, F> {
+    pub(crate) catalog: &'a Catalog,
+    /// `None` while the node lacks entries that its catalog has seen.
+    pub(crate) index: Option<&'a Index<F>>,
+}
+
+impl<F: DiskFile> Batches<'_, F> {
+    /// Searches the batches that the catalog has seen.
+    pub(crate) fn find_applied(&self, log: &dyn LogHeaders, bounds: Bounds) -> Found {
+        let (index, plain) = (self.index.ok_or(Unknown)?, find_plain(self.catalog, log, bounds)?);
+        if self.catalog.is_plain() {
+            return Ok(plain);
+        }
+        let rows = index.lookup(bounds, 1).run().map_err(|_| Unknown)?;
+        let found = earliest(plain, rows.first().map(|row| row.span));
+        // An entry without rows may hold an earlier batch, unless this one has the first wanted record.
+        let is_first = index.is_complete() || found.is_some_and(|it| it.first_seq <= bounds.seq);
+        is_first.then_some(found).ok_or(Unknown)
+    }
+
+    /// Returns where a trim at this log time cuts a stream, which has this extent at the end of the log.
+    pub(crate) fn find_cut<D: Disk>(
+        &self,
+        wal: &Wal<D>,
+        (stream, extent): (u64, &Extent),
+        to: TrimTo,
+        log_ms: u64,
+    ) -> Result<Cut, Unknown> {
+        let (seq, log_ms) = match to {
+            TrimTo::Before(seq) => (seq, 0),
+            TrimTo::Keep(count) => (extent.next_seq.saturating_sub(count), 0),
+            TrimTo::OlderThan(age) => (0, log_ms.saturating_sub(millis(age))),
+        };
+        if seq >= extent.next_seq {
+            return Ok(extent.end());
+        }
+        if seq <= extent.cut.first_seq && log_ms <= extent.cut.oldest_ms {
+            return Ok(extent.cut);
+        }
+        let bounds = Bounds { stream, seq: seq.max(extent.cut.first_seq), log_ms, bytes_before: 0 };
+        let mut span = self.find_applied(wal, bounds)?;
+        if span.is_none() {
+            let next = self.catalog.index() + 1;
+            let entries = wal.in_memory(next, wal.last_index(), u64::MAX);
+            if next + entries.len() as u64 <= wal.last_index() {
+                return Err(Unknown);
+            }
+            let batches = entries.iter().filter_map(Body::of).flat_map(Body::new_batches);
+            span = batches.map(|batch| batch.span).find(|span| bounds.are_reached(span));
+        }
+        Ok(cut_at(span, bounds, extent))
+    }
+}

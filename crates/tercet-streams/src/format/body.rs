@@ -1,0 +1,223 @@
+//! The bodies of the entries of a log that is no longer plain.
+//!
+//! ```text
+//!  Catalog    what the plain records before it count for
+//!  Append     receipt │ changes: "create orders as id 4", "trim id 2 before 90" │ batches of new records
+//!  Relocate   "all live batches up to entry 800 have copies"                   │ copies of batches
+//! ```
+//! A [`Body`] only borrows the parts of an entry, and decodes each when it is asked for.
+
+use bytes::{Buf as _, BufMut as _};
+use tercet_wal::{Entry, KIND_APPEND, KIND_RELOCATE};
+
+use super::{
+    Batch, KIND_CATALOG, Receipt, get_name, get_number, get_position, get_retention, put_position,
+    put_retention, put_text,
+};
+use crate::catalog::{Cut, ProducerChange, ProducerKey};
+use crate::{DEFAULT_ID, IS_COMPLETE, Name, Position, Retention};
+
+/// The body of the entry that begins the catalog. It describes the plain records before it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Beginning {
+    /// The first record of `default` that is not trimmed.
+    pub(crate) first_seq: u64,
+    /// The average size of a plain record. Only a read of the whole log could find the exact sizes.
+    pub(crate) record_bytes: u64,
+    /// The leader's time of day, which stands for the latest time of a plain record.
+    pub(crate) greatest_ms: u64,
+}
+
+impl Beginning {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        [self.first_seq, self.record_bytes, self.greatest_ms].map(u64::to_le_bytes).concat()
+    }
+
+    pub(crate) fn of(entry: &Entry) -> Option<Self> {
+        let mut rest = entry.body();
+        let (first_seq, record_bytes) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+        let greatest_ms = rest.try_get_u64_le().ok()?;
+        let is_valid = entry.header.kind == KIND_CATALOG
+            && entry.header.record_count == 0
+            && (1..=entry.header.first_seq).contains(&first_seq)
+            && entry.header.first_seq.saturating_mul(record_bytes) < u64::MAX / 4
+            && rest.is_empty();
+        is_valid.then_some(Self { first_seq, record_bytes, greatest_ms })
+    }
+}
+
+/// A change of the stream with an id, other than new records.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Change {
+    Create(Name, Retention),
+    Configure(Retention),
+    Trim(Cut),
+    Position(Name, Option<Position>),
+    Delete,
+    /// It belongs to no stream, and has the id of `default`.
+    Producer(ProducerKey, ProducerChange),
+}
+
+const CREATE: u8 = 1;
+const CONFIGURE: u8 = 2;
+const TRIM: u8 = 3;
+const POSITION: u8 = 4;
+const NO_POSITION: u8 = 5;
+const DELETE: u8 = 6;
+const PRODUCER: u8 = 7;
+
+impl Change {
+    pub(crate) fn encode(&self, id: u64, out: &mut Vec<u8>) {
+        out.put_u64_le(id);
+        match self {
+            Self::Create(name, retention) => {
+                out.put_u8(CREATE);
+                put_text(out, name.as_str());
+                put_retention(out, retention);
+            }
+            Self::Configure(retention) => {
+                out.put_u8(CONFIGURE);
+                put_retention(out, retention);
+            }
+            Self::Trim(cut) => {
+                out.put_u8(TRIM);
+                cut.encode(out);
+            }
+            Self::Position(consumer, position) => {
+                out.put_u8(if position.is_some() { POSITION } else { NO_POSITION });
+                put_text(out, consumer.as_str());
+                position.iter().for_each(|position| put_position(out, position));
+            }
+            Self::Delete => out.put_u8(DELETE),
+            Self::Producer(key, change) => {
+                out.put_u8(PRODUCER);
+                change.encode(key, out);
+            }
+        }
+    }
+
+    fn decode(rest: &mut &[u8]) -> Option<(u64, Self)> {
+        let id = get_number(rest)?;
+        let change = match rest.try_get_u8().ok()? {
+            CREATE if id != DEFAULT_ID => Self::Create(get_name(rest)?, get_retention(rest)?),
+            CONFIGURE if id != DEFAULT_ID => Self::Configure(get_retention(rest)?),
+            TRIM => Self::Trim(Cut::decode(rest)?),
+            POSITION => Self::Position(get_name(rest)?, Some(get_position(rest)?)),
+            NO_POSITION => Self::Position(get_name(rest)?, None),
+            DELETE if id != DEFAULT_ID => Self::Delete,
+            PRODUCER => ProducerChange::decode(rest).map(|(key, it)| Self::Producer(key, it))?,
+            _ => return None,
+        };
+        Some((id, change))
+    }
+}
+
+/// The parts of an entry of the kind Append or Relocate.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Body<'a> {
+    /// The encoded [`Receipt`] of an Append.
+    pub(super) receipt: &'a [u8],
+    changes: &'a [u8],
+    /// The index up to which each live batch has a later copy, if the entry is a Relocate.
+    pub(crate) cleaned: Option<u64>,
+    batches: &'a [u8],
+}
+
+impl<'a> Body<'a> {
+    /// Splits the body of an entry. Returns `None` for another kind.
+    pub(crate) fn of(entry: &'a Entry) -> Option<Self> {
+        let mut rest = entry.body();
+        match entry.header.kind {
+            KIND_APPEND if IS_COMPLETE => {
+                let (receipt, changes) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
+                let receipt = rest.split_off(..receipt as usize)?;
+                let changes = rest.split_off(..changes as usize)?;
+                Some(Self { receipt, changes, cleaned: None, batches: rest })
+            }
+            KIND_RELOCATE if IS_COMPLETE => Some(Self {
+                cleaned: Some(get_number(&mut rest)?),
+                batches: rest,
+                ..Self::default()
+            }),
+            _ => None,
+        }
+    }
+
+    /// Returns the body of an Append up to its batches, with room for `batch_bytes` more.
+    pub(crate) fn encode(
+        put_receipt: impl FnOnce(&mut Vec<u8>),
+        changes: &[u8],
+        batch_bytes: usize,
+    ) -> Vec<u8> {
+        let mut out = Vec::with_capacity(192 + changes.len() + batch_bytes);
+        out.put_u64_le(0);
+        put_receipt(&mut out);
+        let lengths = [out.len() - 8, changes.len()].map(super::batch::length);
+        out[..8].copy_from_slice(lengths.as_flattened());
+        out.put_slice(changes);
+        out
+    }
+
+    pub(crate) fn changes(mut self) -> impl Iterator<Item = (u64, Change)> + use<'a> {
+        std::iter::from_fn(move || Change::decode(&mut self.changes))
+    }
+
+    pub(crate) fn batches(mut self) -> impl Iterator<Item = Batch<'a>> + use<'a> {
+        std::iter::from_fn(move || Batch::decode(&mut self.batches))
+    }
+
+    /// Returns the batches that are no copies.
+    pub(crate) fn new_batches(self) -> impl Iterator<Item = Batch<'a>> + use<'a> {
+        self.batches().take_while(move |_| self.cleaned.is_none())
+    }
+
+    /// Returns the new batches of `default`, whose records the entry's header counts.
+    pub(crate) fn new_of_default(self) -> impl Iterator<Item = Batch<'a>> + use<'a> {
+        self.new_batches().filter(|batch| batch.span.stream == DEFAULT_ID)
+    }
+
+    pub(super) fn is_valid(self, entry: &Entry) -> bool {
+        let Self { mut changes, mut batches, .. } = self;
+        while !changes.is_empty() {
+            if Change::decode(&mut changes).is_none() {
+                return false;
+            }
+        }
+        while !batches.is_empty() {
+            if !Batch::decode(&mut batches).is_some_and(|batch| batch.is_valid()) {
+                return false;
+            }
+        }
+        let continues =
+            |next, Batch { span, .. }| (span.first_seq == next).then(|| span.next_seq());
+        self.new_of_default().try_fold(entry.header.first_seq, continues)
+            == Some(entry.header.next_seq())
+            && match self.cleaned {
+                Some(cleaned) => cleaned < entry.header.index,
+                None => Receipt::of(entry).is_some(),
+            }
+    }
+}
+
+/// Returns the body of a valid Append without its trims, for a restore that undoes them.
+pub fn without_trims(entry: &Entry) -> Option<Vec<u8>> {
+    let body = Body::of(entry).filter(|body| body.cleaned.is_none() && body.is_valid(entry))?;
+    let mut changes = Vec::new();
+    let kept = body.changes().filter(|(_, change)| !matches!(change, Change::Trim(_)));
+    kept.for_each(|(id, change)| change.encode(id, &mut changes));
+    let mut out = Body::encode(|out| out.put_slice(body.receipt), &changes, body.batches.len());
+    out.put_slice(body.batches);
+    Some(out)
+}
+
+/// Returns the body of an entry of the kind Catalog with another first record of `default`.
+pub fn begins_at(entry: &Entry, first_seq: u64) -> Option<Vec<u8>> {
+    Beginning::of(entry).map(|old| Beginning { first_seq, ..old }.encode())
+}
+
+/// Returns the body of an Append that removes the limits of the streams with these ids.
+pub fn without_limits(ids: impl Iterator<Item = u64>) -> Vec<u8> {
+    let mut changes = Vec::new();
+    ids.for_each(|id| Change::Configure(Retention::default()).encode(id, &mut changes));
+    Body::encode(|out| Receipt::own(0).encode(&[], out), &changes, 0)
+}

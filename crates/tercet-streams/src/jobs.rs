@@ -1,0 +1,285 @@
+//! Background jobs: all that the streams do with the disk, apart from reads for clients.
+//!
+//! The thread that owns [`Streams`] must never wait for the disk, or heartbeats would be late. So it plans a
+//! job, any thread runs it, and the owner takes the result:
+//!
+//! ```text
+//!  begin_job ──► Job::run (reads entries 500 to 900) ──► end_job (the catalog applies them)
+//! ```
+//! One job runs at a time, and each is short. The kinds take turns, so that a long cleaning cannot keep the
+//! index from being written.
+
+use std::time::Duration;
+
+use tercet_wal::{Disk, DiskFile, Entry, EntryPlace, StoredEntries, Wal, WalError};
+
+use crate::catalog::Catalog;
+use crate::format::check_kind;
+use crate::index::IndexJob;
+use crate::leader::census::CensusJob;
+use crate::leader::expiry::ExpiryJob;
+use crate::{DEFAULT_ID, Failure, IS_COMPLETE, Lead, Proposal, Streams};
+
+/// The most bytes and entries that one job reads. The driver handles them in one piece.
+pub(crate) const SLICE: (u64, u64) = (2 << 20, 8192);
+/// The pause after a file of the index could not be written.
+const BACKOFF: Duration = Duration::from_secs(1);
+/// The time between two checks for deletions, and the least between two checkpoints that they cause.
+const DELETION_INTERVALS: (Duration, Duration) =
+    (Duration::from_millis(500), Duration::from_mins(1));
+
+/// The kinds of jobs, in the order of their turns.
+const TURNS: [Turn; 6] = [
+    Turn::Load(Purpose::Catalog),
+    Turn::Index,
+    Turn::Load(Purpose::Gap),
+    Turn::Expiry,
+    Turn::Census,
+    Turn::Load(Purpose::Cleaning),
+];
+
+#[derive(Clone, Copy, Debug)]
+enum Turn {
+    Load(Purpose),
+    Index,
+    Expiry,
+    Census,
+}
+
+/// Who needs the entries that a job reads.
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    Catalog,
+    Gap,
+    Cleaning,
+}
+
+/// Which job is due.
+#[derive(Debug)]
+pub(crate) struct Schedule {
+    /// The place in [`TURNS`] of the kind that is considered first.
+    turn: usize,
+    /// Why the last job on the index failed, and when the next one may begin.
+    pub(crate) failure: Option<(String, Duration)>,
+    early: EarlyCheckpoint,
+}
+
+impl Schedule {
+    pub(crate) fn new(catalog: &Catalog) -> Self {
+        Self { turn: 0, failure: None, early: EarlyCheckpoint::of(catalog, Duration::ZERO) }
+    }
+}
+
+/// The last checkpoint that did not wait for a segment to fill.
+#[derive(Debug)]
+struct EarlyCheckpoint {
+    index: u64,
+    /// Numbers that change whenever a stream or a record is deleted.
+    deletions: (u64, u64),
+    check_at: Duration,
+}
+
+impl EarlyCheckpoint {
+    fn of(catalog: &Catalog, check_at: Duration) -> Self {
+        let (mut streams, mut records) = (catalog.next_id - 1, 0_u64);
+        for (id, stream) in catalog.by_id(0).filter(|_| !catalog.is_plain()) {
+            streams -= u64::from(id != DEFAULT_ID);
+            records = records.wrapping_add(stream.extent.cut.first_seq - 1);
+        }
+        Self { index: catalog.index(), deletions: (streams, records), check_at }
+    }
+}
+
+/// A job from [`Streams::begin_job`]. Run it on any thread, and pass it to [`Streams::end_job`].
+#[derive(Debug)]
+pub struct Job<F>(Work<F>);
+
+#[derive(Debug)]
+enum Work<F> {
+    Load {
+        purpose: Purpose,
+        parts: Vec<Result<StoredEntries<F>, WalError>>,
+        read: Result<Vec<Entry>, WalError>,
+    },
+    Index(IndexJob<F>),
+    Expiry(ExpiryJob<F>),
+    Census(Box<CensusJob<F>>),
+}
+
+impl<F: DiskFile> Job<F> {
+    /// Does the job in the node's directory.
+    pub fn run<D: Disk<File = F>>(&mut self, disk: &mut D) {
+        match &mut self.0 {
+            _ if !IS_COMPLETE => {}
+            Work::Load { parts, read, .. } => *read = load(std::mem::take(parts)),
+            Work::Index(job) => job.run(disk),
+            Work::Expiry(job) => job.run(),
+            Work::Census(job) => job.run(),
+        }
+    }
+}
+
+/// Reads consecutive entries up to a corrupt one. That is an error only if it is the first.
+fn load<F: DiskFile>(
+    parts: Vec<Result<StoredEntries<F>, WalError>>,
+) -> Result<Vec<Entry>, WalError> {
+    let mut entries = Vec::new();
+    for part in parts {
+        let count = part.as_ref().map_or(0, |part| part.size().0);
+        match part.and_then(StoredEntries::read) {
+            Ok(read) if read.len() as u64 == count => entries.extend(read),
+            Ok(read) => return Ok([entries, read].concat()),
+            Err(error) if entries.is_empty() => return Err(error),
+            Err(_) => break,
+        }
+    }
+    Ok(entries)
+}
+
+/// Returns the places of consecutive entries. There are none if a head has replaced them since they were read.
+pub(crate) fn places_of<D: Disk>(
+    wal: &Wal<D>,
+    entries: &[Entry],
+) -> Result<Vec<EntryPlace>, WalError> {
+    match entries.first().map(|entry| entry.header.index).filter(|it| *it >= wal.first_index()) {
+        Some(first) => wal.places_of(first, first + entries.len() as u64 - 1),
+        None => Ok(Vec::new()),
+    }
+}
+
+impl<F: DiskFile> Streams<F> {
+    /// Returns the next job, if there is one. `lead` is `None` unless this node may propose.
+    pub fn begin_job<D: Disk<File = F>>(
+        &mut self,
+        wal: &Wal<D>,
+        now: Duration,
+        lead: Option<Lead>,
+    ) -> Option<Job<F>> {
+        self.keep_leader(lead.map(|lead| lead.term));
+        let turns = (self.schedule.turn..).map(|turn| turn % TURNS.len());
+        turns.take(if self.has_catalog() { TURNS.len() } else { 0 }).find_map(|turn| {
+            let work = match TURNS[turn] {
+                Turn::Load(purpose) => self.plan_load(wal, purpose)?,
+                Turn::Index if self.schedule.failure.as_ref().is_some_and(|it| now < it.1) => {
+                    return None;
+                }
+                Turn::Index => {
+                    let job = self.index.begin_job(wal.spare_bytes());
+                    // A checkpoint that failed is not written again, so no success may follow.
+                    self.schedule.failure.take_if(|_| job.is_none());
+                    Work::Index(job?)
+                }
+                Turn::Expiry => Work::Expiry(self.leader.as_mut()?.expiry.take_job()?),
+                Turn::Census => Work::Census(self.leader.as_mut()?.census.take_job()?),
+            };
+            self.schedule.turn = turn + 1;
+            Some(Job(work))
+        })
+    }
+
+    /// Plans to read the next applied entries for a purpose, unless the first one waits for its repair.
+    fn plan_load<D: Disk<File = F>>(&self, wal: &Wal<D>, purpose: Purpose) -> Option<Work<F>> {
+        let (first, last) = match purpose {
+            Purpose::Catalog => (self.catalog.index + 1, self.applied),
+            Purpose::Gap if self.index.is_congested() => return None,
+            Purpose::Gap => self.index.gap().map(|gap| (gap.start, gap.end - 1))?,
+            Purpose::Cleaning => {
+                self.leader.as_ref()?.cleaner.next_slice(&self.catalog, wal.first_index())?
+            }
+        };
+        let last = last.min(self.applied).min(first + SLICE.1);
+        if first > last || first < wal.first_index() || wal.is_faulty(first) {
+            return None;
+        }
+        let (mut next, mut left, mut parts) = (first, SLICE.0, Vec::new());
+        while next <= last && left > 0 {
+            let part = wal.find(next, last, left);
+            let (count, bytes) = part.as_ref().map_or((0, left), StoredEntries::size);
+            (next, left) = (next + count, left.saturating_sub(bytes));
+            parts.push(part);
+        }
+        Some(Work::Load { purpose, parts, read: Ok(Vec::new()) })
+    }
+
+    /// Takes the result of a job, and returns what a leader proposes because of it.
+    ///
+    /// # Errors
+    /// Returns a [`Failure`] if the job has read an entry that cannot be used.
+    pub fn end_job<D: Disk>(
+        &mut self,
+        wal: &Wal<D>,
+        now: Duration,
+        lead: Option<Lead>,
+        job: Job<F>,
+    ) -> Result<Vec<Proposal>, Failure> {
+        self.keep_leader(lead.map(|lead| lead.term));
+        match job.0 {
+            _ if !self.has_catalog() => {}
+            Work::Load { purpose, read, .. } => {
+                let entries = read?;
+                entries.iter().try_for_each(check_kind)?;
+                match (purpose, &mut self.leader) {
+                    (Purpose::Catalog, _) => self.take(wal, &entries)?,
+                    (Purpose::Gap, _) => {
+                        for (entry, place) in entries.iter().zip(places_of(wal, &entries)?) {
+                            self.index.fill(entry, place, wal.segment_bytes());
+                        }
+                    }
+                    (Purpose::Cleaning, Some(leader)) => {
+                        return Ok(leader.cleaner.scan(&self.catalog, wal.first_index(), &entries));
+                    }
+                    (Purpose::Cleaning, None) => {}
+                }
+            }
+            Work::Index(job) => {
+                let failure = self.index.end_job(job).err();
+                self.schedule.failure = failure.map(|error| (error.to_string(), now + BACKOFF));
+            }
+            Work::Expiry(job) => {
+                return Ok(Vec::from_iter(lead.and_then(|it| self.expire(wal, &it, job))));
+            }
+            Work::Census(job) => {
+                if let Some(leader) = &mut self.leader {
+                    leader.census.end_job(now, job);
+                }
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Requests a checkpoint after a deletion, when an entry is corrupt, and before a stop. Returns whether it
+    /// has. A start must read the entries after the checkpoint, so a corrupt one among them would stop it
+    /// though its records are deleted.
+    pub fn checkpoint_early<D: Disk>(
+        &mut self,
+        wal: &Wal<D>,
+        now: Duration,
+        is_full: bool,
+        is_stopping: bool,
+    ) -> bool {
+        let (catalog, early) = (&self.catalog, &mut self.schedule.early);
+        if catalog.is_plain() || catalog.index > self.applied || self.index.is_congested() {
+            return false;
+        }
+        let uncovered = (early.index + 1).max(catalog.since.unwrap_or(0))..=catalog.index;
+        let is_urgent = is_stopping && !uncovered.is_empty()
+            || wal.faulty().any(|(index, _)| uncovered.contains(&index));
+        if !is_urgent && now < early.check_at {
+            return false;
+        }
+        early.check_at = now + DELETION_INTERVALS.0;
+        let next = EarlyCheckpoint::of(catalog, now + DELETION_INTERVALS.1);
+        let is_due = (is_urgent || next.deletions != early.deletions) && !is_full;
+        if is_due {
+            *early = next;
+            self.zones.get_mut().prune(catalog);
+            self.index.request_checkpoint(catalog);
+        }
+        is_due
+    }
+
+    /// Returns whether rows or a checkpoint wait for a job that stores them.
+    pub fn has_unstored(&self) -> bool {
+        self.index.has_unstored()
+    }
+}

@@ -1,0 +1,230 @@
+//! A census: a pass over the whole index, which answers two questions that the catalog cannot.
+//!
+//! 1. *How much is really live?* A stream's size counts 256 bytes for each batch that a copy does not take.
+//!    With a million tiny batches, that hides 256 MB of dead bytes, which a nearly full disk needs.
+//! 2. *What did a corrupt entry hold?* If no node can repair it, but all live records are found in other
+//!    entries, the cleaner can trim it and nothing is lost.
+//!
+//! A leader takes one only while it is short of space, or has such an entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tercet_wal::DiskFile;
+
+use super::view::View;
+use crate::DEFAULT_ID;
+use crate::format::{OVERHEAD_BYTES, Span};
+use crate::index::{Corrupt, Index, IndexFile, Row};
+use crate::runs::Runs;
+
+/// The pause after a census is this many times its duration, and [`PAUSE_MIN`] at least.
+const PAUSE_TIMES: u32 = 10;
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+/// The number of blocks that one job reads: about 2 MiB.
+const SLICE_BLOCKS: u64 = 512;
+
+/// The result of a census.
+#[derive(Default, Debug)]
+pub(crate) struct Tally {
+    /// The corrupt entries without a live batch that lacks a copy. A dead batch stays dead.
+    pub(crate) dead: BTreeSet<u64>,
+    /// The first live records of each stream that no intact entry holds, by the id of the stream.
+    pub(crate) lost: BTreeMap<u64, Range<u64>>,
+    /// The number of live batches, without those of plain records.
+    pub(crate) batches: u64,
+    /// The size that the catalog counts for the live plain records.
+    pub(crate) plain_counted: u64,
+    /// An upper bound of their bytes in the log.
+    pub(crate) plain_stored: u64,
+}
+
+impl Tally {
+    /// Returns these corrupt entries up to the first one that may hold something live.
+    pub(crate) fn dead_prefix(&self, corrupt: impl Iterator<Item = u64>) -> Vec<u64> {
+        corrupt.take_while(|index| self.dead.contains(index)).collect()
+    }
+
+    /// Returns the part of the streams' sizes that copies of their records do not take.
+    pub(crate) const fn overcount(&self) -> u64 {
+        self.batches * OVERHEAD_BYTES + self.plain_counted.saturating_sub(self.plain_stored)
+    }
+}
+
+/// A leader's censuses.
+#[derive(Debug)]
+pub(crate) struct Census<F> {
+    /// The result of the last one.
+    pub(crate) tally: Tally,
+    /// The catalog index and the corrupt entries with which the last one began.
+    basis: Option<(u64, BTreeSet<u64>)>,
+    stage: Stage<F>,
+}
+
+#[derive(Debug)]
+enum Stage<F> {
+    /// The next one may begin at this time.
+    Idle(Duration),
+    /// The job is here between two of its slices.
+    Counting(Option<Box<CensusJob<F>>>),
+}
+
+impl<F: DiskFile> Census<F> {
+    pub(super) fn new() -> Self {
+        Self { tally: Tally::default(), basis: None, stage: Stage::Idle(Duration::ZERO) }
+    }
+
+    /// Begins a census, if one may find something new.
+    pub(super) fn plan(&mut self, view: &View<'_>, index: &Index<F>) {
+        if !matches!(self.stage, Stage::Idle(at) if at <= view.node.now) || index.gap().is_some() {
+            return;
+        }
+        let is_lost = |index: &u64| view.node.has_lost_entry && *index <= view.catalog.index();
+        let corrupt: BTreeSet<u64> = view.corrupt.iter().copied().filter(is_lost).collect();
+        let basis = (view.catalog.index(), corrupt.clone());
+        if self.basis.replace(basis) != self.basis {
+            self.stage = Stage::Counting(Some(Box::new(CensusJob::new(view, index, corrupt))));
+        }
+    }
+
+    pub(crate) const fn take_job(&mut self) -> Option<Box<CensusJob<F>>> {
+        if let Stage::Counting(job) = &mut self.stage { job.take() } else { None }
+    }
+
+    pub(crate) fn end_job(&mut self, now: Duration, mut job: Box<CensusJob<F>>) {
+        // Otherwise it was begun in an earlier term.
+        let Stage::Counting(next @ None) = &mut self.stage else { return };
+        match job.is_done {
+            Ok(false) => return *next = Some(job),
+            Ok(true) => self.tally = job.finish(),
+            Err(Corrupt) => self.basis = None,
+        }
+        self.stage =
+            Stage::Idle(now + PAUSE_MIN.max(now.saturating_sub(job.begun_at) * PAUSE_TIMES));
+    }
+}
+
+/// A census in progress, as of the catalog with which it began. Any thread can continue it.
+#[derive(Debug)]
+pub(crate) struct CensusJob<F> {
+    begun_at: Duration,
+    is_done: Result<bool, Corrupt>,
+    /// The live records of each stream.
+    live: BTreeMap<u64, Range<u64>>,
+    /// The corrupt entries, and those of them that have no rows.
+    corrupt: BTreeSet<u64>,
+    skipped: BTreeSet<u64>,
+    /// The records in intact entries. They are collected only while an entry is corrupt.
+    intact: Runs,
+    /// The first entry whose live batches have no later copies.
+    from: u64,
+    plain_bytes: u64,
+    /// The entry with the last copy of plain records that was counted.
+    plain_index: u64,
+    /// The files that are left, and the next block of the last one.
+    files: Vec<Arc<IndexFile<F>>>,
+    block: u64,
+    tally: Tally,
+}
+
+impl<F: DiskFile> CensusJob<F> {
+    fn new(view: &View<'_>, index: &Index<F>, corrupt: BTreeSet<u64>) -> Self {
+        let (catalog, (in_memory, files)) = (view.catalog, index.rows());
+        let mut census = Self {
+            begun_at: view.node.now,
+            is_done: Ok(false),
+            live: catalog.by_id(0).map(|(id, stream)| (id, stream.extent.seqs())).collect(),
+            tally: Tally { dead: corrupt.clone(), ..Tally::default() },
+            corrupt,
+            skipped: index.skipped().clone(),
+            intact: Runs::default(),
+            from: view.log.first_index().max(catalog.cleaned + 1),
+            plain_bytes: catalog.plain_bytes,
+            plain_index: 0,
+            files,
+            block: 0,
+        };
+        census.count_plain(view);
+        in_memory.for_each(|row| census.count(row));
+        census
+    }
+
+    /// Counts the plain entries, which have no rows, by their headers.
+    fn count_plain(&mut self, view: &View<'_>) {
+        let (catalog, plain) = (view.catalog, self.from..view.catalog.since.unwrap_or(0));
+        if plain.is_empty() {
+            return;
+        }
+        let span_of = |index| Some(Span::plain(&view.log.header(index)?, catalog.plain_bytes));
+        let is_dead = |span: Span| span.count == 0 || !catalog.is_live(&span);
+        self.tally
+            .dead
+            .retain(|index| !plain.contains(index) || span_of(*index).is_some_and(is_dead));
+        let seqs_of = |first, end| Some(span_of(first)?.first_seq..span_of(end)?.first_seq);
+        if let Some(seqs) = seqs_of(plain.start, plain.end) {
+            let count = seqs.end.saturating_sub(seqs.start.max(catalog.default_seqs().start));
+            let last = view.segments.iter().find(|end| end.index >= plain.end);
+            self.tally.plain_counted = count * catalog.plain_bytes;
+            self.tally.plain_stored = view.sizes.files - last.map_or(0, |last| last.bytes_after);
+        }
+        let mut first = plain.start;
+        for end in view.corrupt.iter().copied().filter(|it| plain.contains(it)).chain([plain.end]) {
+            self.intact.note_numbers(DEFAULT_ID, seqs_of(first, end).unwrap_or_default());
+            first = end + 1;
+        }
+    }
+
+    /// Reads the next slice of the files.
+    pub(crate) fn run(&mut self) {
+        self.is_done = self.advance();
+    }
+
+    fn advance(&mut self) -> Result<bool, Corrupt> {
+        for _ in 0..SLICE_BLOCKS {
+            let Some(file) = self.files.last() else { return Ok(true) };
+            if self.block < file.block_count() {
+                file.block(self.block)?.iter().for_each(|row| self.count(row));
+                self.block += 1;
+            } else {
+                self.files.pop();
+                self.block = 0;
+            }
+        }
+        Ok(false)
+    }
+
+    fn finish(&mut self) -> Tally {
+        let mut tally = std::mem::take(&mut self.tally);
+        if !self.corrupt.is_empty() {
+            let gap = |(id, live): (&u64, _)| Some((*id, self.intact.first_gap(*id, live)?));
+            tally.lost = self.live.iter().filter_map(gap).collect();
+        }
+        // An entry without rows may hold any record that was not found.
+        if !tally.lost.is_empty() {
+            tally.dead.retain(|index| *index < self.from || !self.skipped.contains(index));
+        }
+        tally
+    }
+
+    fn count(&mut self, Row { span, place }: &Row) {
+        let is_live = self.live.get(&span.stream).is_some_and(|live| span.next_seq() > live.start);
+        if !is_live || place.index < self.from {
+            return;
+        }
+        self.tally.dead.remove(&place.index);
+        if !self.corrupt.is_empty() && !self.corrupt.contains(&place.index) {
+            self.intact.note_numbers(span.stream, span.first_seq..span.next_seq());
+        }
+        let as_plain = |count: u64| count.saturating_mul(self.plain_bytes);
+        if span.stream != DEFAULT_ID || span.bytes_before != as_plain(span.first_seq) {
+            self.tally.batches += 1;
+            return;
+        }
+        self.tally.plain_counted += as_plain(span.count.into());
+        if std::mem::replace(&mut self.plain_index, place.index) != place.index {
+            self.tally.plain_stored += u64::from(place.bytes);
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! Cleaning: a leader frees the space of dead batches, though live ones lie between them.
+//!
+//! ```text
+//!  before     [a1 x x x][x x a2 x][x x b7 b8]             x is dead, [ ] is a segment
+//!  relocate   [a1 x x x][x x a2 x][x x b7 b8][a1 a2]
+//!  trim                           [x x b7 b8][a1 a2 Trim]
+//! ```
+//! The cleaner scans the log from its beginning, and trims the segments that it has passed. Copying costs a
+//! write on every node, so it is the last resort:
+//!
+//! ```text
+//!             a live batch               enough of the log is dead
+//!  Skipping ────────────────► Blocked ─────────────────────────────► Copying
+//!     ▲◄───── the batch dies ────┘                                      │
+//!     └──────────────────── the end of the step ────────────────────────┘
+//!
+//!  base ≤ secured, scanned ≤ catalog index
+//!         │        └ each live batch up to here has a copy, perhaps still in memory or in flight
+//!         └ the copies are applied, so a trim may remove all up to here
+//! ```
+//! The rules, each with its seeded bug:
+//! 1. A batch is dead only if the applied catalog says so of all its records.
+//! 2. A trim waits until the copies are applied, and its head holds the applied catalog.
+//! 3. A copy is the same bytes, and changes no stream.
+//! 4. Progress belongs to a term. The next leader goes on from what the applied copies state.
+//! 5. Each node keeps a reserve, from which cleaning goes on when records are refused.
+//! 6. Only entries before the last request are copied, so cleaning ends when requests do.
+//!
+//! A corrupt entry that no node can repair would stop the scan, backups and new members. If it holds
+//! nothing live (`census.rs`), the leader copies all that is live before it, and trims it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tercet_wal::{Entry, KIND_RELOCATE};
+
+use super::census::Tally;
+use super::plain_sizes::PlainSizes;
+use super::view::{HEAD_TIMES, MemberWait, PART, View};
+use super::{NewEntry, Proposal};
+use crate::NewRecord;
+use crate::catalog::Catalog;
+use crate::format::plain::Plain;
+use crate::format::{Batch, Body, Span};
+
+/// The size of the copies in one entry, unless one request was larger.
+const RELOCATE_BYTES: usize = 256 << 10;
+/// A member that is far behind counts as catching up for this long after its last progress.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Encoded batches with their spans.
+type Copies = Vec<(Span, Bytes)>;
+
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Stage {
+    /// The scan passes dead batches.
+    Skipping,
+    /// It has stopped at this live batch.
+    Blocked(Span),
+    /// It copies the live batches up to an entry. `waiting` are the copies that are in no entry yet.
+    Copying { until: u64, waiting: Copies },
+}
+
+#[derive(Debug)]
+pub(crate) struct Cleaner {
+    pub(crate) stage: Stage,
+    scanned: u64,
+    secured: u64,
+    /// The index that the catalog must reach before the scan goes on: that of the last copies, or at first
+    /// the end of the log, which may hold copies of the last leader.
+    awaited: u64,
+    /// The end of the scan: that of the last full segment, or a later corrupt entry.
+    end: u64,
+    /// The last index on the disk of the member that is furthest behind, and when that changed.
+    slowest: (u64, Duration),
+    /// Whether copying waits for that member.
+    is_paused: bool,
+    /// The space that the next entry with copies needs.
+    pub(super) copy_bytes: usize,
+    /// The last index at the last moment at which records were refused.
+    refused_at: u64,
+    plain: PlainSizes,
+}
+
+impl Cleaner {
+    pub(crate) const fn new(last_index: u64) -> Self {
+        Self {
+            stage: Stage::Skipping,
+            scanned: 0,
+            secured: 0,
+            awaited: last_index,
+            end: 0,
+            slowest: (0, Duration::ZERO),
+            is_paused: false,
+            copy_bytes: RELOCATE_BYTES,
+            refused_at: 0,
+            plain: PlainSizes::NONE,
+        }
+    }
+
+    fn check(&self, catalog: &Catalog) {
+        let Self { scanned, secured, .. } = *self;
+        let index = catalog.index();
+        assert!(secured.max(scanned) <= index, "{secured} and {scanned} are applied at {index}");
+        assert!(secured <= scanned.max(catalog.cleaned), "entry {secured} has been scanned");
+        if let Stage::Copying { until, waiting } = &self.stage {
+            assert!(scanned < *until, "copying ends at entry {until}");
+            assert!(
+                waiting.is_empty() || secured < scanned.max(catalog.cleaned + 1),
+                "copies wait"
+            );
+        }
+    }
+
+    /// Decides how the scan goes on, and returns what is to be appended now.
+    pub(crate) fn plan(
+        &mut self,
+        view: &View<'_>,
+        tally: &Tally,
+        wait: &mut MemberWait,
+    ) -> Vec<Proposal> {
+        let catalog = view.catalog;
+        self.check(catalog);
+        let corrupt = tally.dead_prefix(view.corrupt.iter().copied());
+        let goal = corrupt.last().copied();
+        self.observe(view, goal);
+        self.check(catalog);
+        // No job can read a corrupt entry, but the census has shown that these hold nothing live.
+        let next = self.next_slice(catalog, view.log.first_index()).map(|(next, _)| next);
+        if let Some(next) = next.filter(|next| corrupt.contains(next)) {
+            let passed = (next..).take_while(|index| corrupt.binary_search(index).is_ok());
+            return self.pass(catalog, passed.map(|index| (index, Vec::new())));
+        }
+        if view.node.is_trimming {
+            return Vec::new();
+        }
+        // No member can get past the corrupt entry, so its trim waits for none.
+        let corrupt = goal.filter(|goal| *goal <= self.secured);
+        let last = self.plan_trim(view, wait).max(corrupt);
+        if let Some(last) =
+            last.filter(|last| view.node.knows_head && view.log.header(*last).is_some())
+        {
+            assert!(last <= self.secured, "entry {last} holds no live batch without a copy");
+            return vec![Proposal::Trim { last, corrupt }];
+        }
+        if matches!(self.stage, Stage::Blocked(_)) && view.has_room {
+            let step = view.segments.get(view.count_with(step_bytes(view)) - 1);
+            let for_goal = goal.map(|goal| step.map_or(goal, |step| goal.min(step.index)));
+            let for_space =
+                self.plan_copies(view, tally).filter(|_| self.scanned < catalog.changed);
+            if let Some(until) = for_space.max(for_goal).filter(|until| *until > self.scanned) {
+                self.stage = Stage::Copying { until, waiting: Vec::new() };
+            }
+        }
+        Vec::new()
+    }
+
+    /// Takes note of what has happened since the last call. `goal` is the last corrupt entry to get rid of.
+    fn observe(&mut self, view: &View<'_>, goal: Option<u64>) {
+        let (catalog, node) = (view.catalog, &view.node);
+        let is_urgent = self.is_short_of_space(view) || goal.is_some();
+        let has_copies =
+            matches!(&self.stage, Stage::Copying { waiting, .. } if !waiting.is_empty());
+        if catalog.index() >= self.awaited && !has_copies {
+            self.secured = self.scanned;
+        }
+        self.secured = self.secured.max(catalog.cleaned);
+        if node.refuses_records {
+            self.refused_at = view.log.last_index();
+        }
+        self.end = view.segments.last().map(|end| end.index).max(goal).unwrap_or(0);
+        match &self.stage {
+            Stage::Blocked(span) if !catalog.is_live(span) => self.stage = Stage::Skipping,
+            Stage::Copying { until, .. } if view.has_room => self.end = self.end.max(*until),
+            // Without room for copies, the scan still passes the batches that die.
+            Stage::Copying { .. } => {
+                self.stage = Stage::Skipping;
+                self.scanned = if has_copies { self.secured } else { self.scanned };
+            }
+            Stage::Skipping | Stage::Blocked(_) => {}
+        }
+        if self.slowest.0 != node.slowest {
+            self.slowest = (node.slowest, node.now);
+        }
+        // A member that falls behind a trim has to download all live records again.
+        let is_behind =
+            view.segments.iter().nth_back(1).is_some_and(|end| node.slowest < end.index);
+        let catches_up = is_behind && node.now.saturating_sub(self.slowest.1) < PROGRESS_TIMEOUT;
+        self.is_paused = catches_up && !is_urgent;
+    }
+
+    /// Returns whether this disk will soon be full, or records were refused within the last round and a
+    /// disk still is. A full minority alone is no reason for all nodes to copy.
+    pub(super) fn is_short_of_space(&self, view: &View<'_>) -> bool {
+        view.sizes.spare / 2 < view.sizes.reserve()
+            || self.refused_at >= view.log.first_index() && view.node.has_full_peers
+    }
+
+    /// Returns the last entry of the segments that a trim should remove now.
+    fn plan_trim(&self, view: &View<'_>, wait: &mut MemberWait) -> Option<u64> {
+        let least = view.count_with(step_bytes(view));
+        let secured = view.count_with_head(view.count_up_to(self.secured));
+        let count = wait.limit(view, if secured < least { 0 } else { secured });
+        (count >= least)
+            .then(|| view.segments[count - 1].index)
+            .filter(|to| *to >= view.log.first_index())
+    }
+
+    /// Returns the index up to which live batches are worth copying now.
+    fn plan_copies(&self, view: &View<'_>, tally: &Tally) -> Option<u64> {
+        let (sizes, reserve) = (&view.sizes, view.sizes.reserve());
+        // The excess is an estimate, and must not keep a full disk from being cleaned.
+        let is_full = view.node.is_full || view.node.refuses_records;
+        let excess = self.plain.excess().bytes_from(view.catalog.default_seqs().start);
+        let live = view.catalog.live_bytes().saturating_add(if is_full { 0 } else { excess });
+        let overdue = if self.is_short_of_space(view) {
+            // Small batches count for several times the bytes that their copies take.
+            let dead = sizes.used.saturating_sub(live.saturating_sub(tally.overcount()));
+            // The reserve has room for the copies of one step only.
+            (dead > reserve - 2 * sizes.segment).then_some(0)?
+        } else {
+            // Large batches leave up to half of each segment unused, and so do their copies.
+            let files_max = (live / 3).saturating_mul(7).saturating_add(reserve);
+            let of_files = sizes.occupied.checked_sub(files_max);
+            sizes
+                .used
+                .saturating_sub(live)
+                .checked_sub(live.saturating_add(reserve))
+                .max(of_files)?
+        };
+        let count = view.count_with(overdue).min(view.segments.len());
+        view.segments.get(count.max(view.count_with(step_bytes(view))) - 1).map(|end| end.index)
+    }
+
+    /// Returns the first and the last entry to scan next, if the scan may go on.
+    pub(crate) fn next_slice(&self, catalog: &Catalog, first_index: u64) -> Option<(u64, u64)> {
+        let next = first_index.max(self.scanned.max(catalog.cleaned) + 1);
+        let waits = match self.stage {
+            Stage::Skipping => false,
+            Stage::Blocked(_) => true,
+            Stage::Copying { until, .. } => self.is_paused && next <= until,
+        };
+        (!waits && catalog.index() >= self.awaited).then(|| (next, self.end.min(catalog.index())))
+    }
+
+    /// Scans the entries that a job has read, unless the scan has moved meanwhile. Returns the entries with
+    /// the copies that are due.
+    pub(crate) fn scan(
+        &mut self,
+        catalog: &Catalog,
+        first_index: u64,
+        entries: &[Entry],
+    ) -> Vec<Proposal> {
+        let next = self.next_slice(catalog, first_index).map(|(next, _)| next);
+        if next.is_none() || next != entries.first().map(|entry| entry.header.index) {
+            return Vec::new();
+        }
+        self.pass(catalog, entries.iter().map(|it| (it.header.index, live_batches(catalog, it))))
+    }
+
+    /// Moves the scan over the next entries, each with its live batches.
+    fn pass(
+        &mut self,
+        catalog: &Catalog,
+        entries: impl Iterator<Item = (u64, Copies)>,
+    ) -> Vec<Proposal> {
+        let size = |copies: &Copies| copies.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
+        let (until, mut waiting) = match std::mem::replace(&mut self.stage, Stage::Skipping) {
+            Stage::Copying { until, waiting } => (until, waiting),
+            Stage::Skipping | Stage::Blocked(_) => (0, Vec::new()),
+        };
+        let (mut proposals, mut bytes) = (Vec::new(), size(&waiting));
+        for (index, live) in entries {
+            self.scanned = index - 1;
+            if let Some((span, _)) = live.first().filter(|_| index > until) {
+                self.stage = Stage::Blocked(*span);
+                break;
+            }
+            if bytes + size(&live) > RELOCATE_BYTES {
+                proposals.extend(relocate(self.scanned, std::mem::take(&mut waiting)));
+                bytes = 0;
+            }
+            bytes += size(&live);
+            live.iter().for_each(|(span, bytes)| self.plain.note(catalog, span, bytes.len()));
+            waiting.extend(live);
+            self.scanned = index;
+        }
+        if self.scanned < until {
+            self.stage = Stage::Copying { until, waiting };
+        } else {
+            proposals.extend(relocate(self.scanned, waiting));
+        }
+        self.check(catalog);
+        proposals
+    }
+
+    /// Records that an entry with copies is in the log.
+    pub(crate) const fn note_appended(&mut self, index: u64) {
+        (self.awaited, self.copy_bytes) = (index, RELOCATE_BYTES);
+    }
+
+    /// Records that an entry with so many bytes of copies was not appended. The scan begins again, from what
+    /// the applied copies state.
+    pub(crate) fn take_back(&mut self, bytes: usize, last_index: u64) {
+        let (copy_bytes, refused_at) = (bytes.max(RELOCATE_BYTES), self.refused_at);
+        *self = Self { copy_bytes, refused_at, ..Self::new(last_index) };
+    }
+}
+
+/// Returns how many bytes one step removes at least.
+fn step_bytes(View { sizes, .. }: &View<'_>) -> u64 {
+    let room = sizes.spare.saturating_sub(2 * sizes.segment);
+    (sizes.files / PART).min(room).max(HEAD_TIMES * sizes.head)
+}
+
+/// Returns the entry with these copies, which complete those up to the entry `cleaned`.
+fn relocate(cleaned: u64, mut copies: Copies) -> Option<Proposal> {
+    copies.sort_by_key(|(span, _)| (span.stream, span.first_seq));
+    let mut body = cleaned.to_le_bytes().to_vec();
+    copies.iter().for_each(|(_, bytes)| body.extend_from_slice(bytes));
+    (!copies.is_empty()).then(|| Proposal::Entry(NewEntry::new(KIND_RELOCATE, body)))
+}
+
+/// Returns copies of the live batches of an entry. They share no memory with it, as they may wait for long.
+fn live_batches(catalog: &Catalog, entry: &Entry) -> Copies {
+    if let Some(body) = Body::of(entry) {
+        let live = body.batches().filter(|batch| catalog.is_live(&batch.span));
+        return live.map(|batch| (batch.span, Bytes::copy_from_slice(batch.bytes))).collect();
+    }
+    let span = Span::plain(&entry.header, catalog.plain_bytes);
+    if span.count == 0 || !catalog.is_live(&span) {
+        return Vec::new();
+    }
+    let plain = Plain::of(entry).expect("checked when it arrived");
+    let records: Vec<NewRecord> =
+        plain.values(0).map(|it| entry.frame.slice_ref(it).into()).collect();
+    let (mut copy, times) = (Vec::new(), (plain.time_of_day_ms, plain.time_of_day_ms));
+    Batch::encode(&mut copy, &span, times, &plain.client, &records);
+    vec![(span, copy.into())]
+}

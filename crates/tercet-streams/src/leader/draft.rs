@@ -1,0 +1,408 @@
+//! A leader's decision on one request.
+//!
+//! The leader must decide before earlier requests are committed, or it could have only one in flight. So it
+//! keeps a second catalog, the [`Tip`], which is as of the end of its log. A [`Draft`] checks each operation
+//! against the tip, and applies it at once. If one fails, all are taken back:
+//!
+//! ```text
+//!  append 2 records to orders      fits: orders 1..5 becomes 1..7, result 5
+//!  billing moves from 3 to 5       refused: billing is at 4
+//!                                  orders goes back to 1..5, and no entry is made
+//! ```
+//! The encoding is chosen last, by [`Draft::finish`] or [`Draft::finish_plain`].
+
+use std::sync::Arc;
+
+use tercet_wal::{KIND_APPEND, KIND_RECORDS};
+
+use super::{NewEntry, Refusal};
+use crate::catalog::{
+    Catalog, Cut, Edit, Extent, ProducerChange, ProducerKey, Written, position_bytes, stream_bytes,
+};
+use crate::cuts::Unknown;
+use crate::format::{Batch, Body, Change, OVERHEAD_BYTES, Receipt, Span, millis, plain};
+use crate::{
+    Action, DEFAULT_ID, NOTE_BYTES_MAX, Name, NewRecord, OPERATIONS_MAX, Operation, PARTITIONS_MAX,
+    Position, Retention, Sequence, StreamError, StreamRefusal, TrimTo,
+};
+
+/// The most bytes that the streams take in an encoded catalog.
+const STREAM_BYTES_MAX: usize = 4 << 20;
+/// The most bytes that the positions take there.
+const POSITION_BYTES_MAX: usize = 2 << 20;
+/// The maximum length of the body of an entry. A peer receives it in one message.
+const BODY_BYTES_MAX: usize = (16 << 20) - (32 << 10);
+/// The most producers that one entry forgets.
+const FORGOTTEN_MAX: usize = 64;
+
+/// The catalog as of the end of a leader's log, with the requests that it is about to append.
+#[derive(Debug)]
+pub(crate) struct Tip {
+    pub(crate) catalog: Catalog,
+    /// The inverses of the edits whose entries are not in the log yet, the oldest first.
+    undo: Vec<Edit>,
+}
+
+impl Tip {
+    pub(crate) const fn new(catalog: Catalog) -> Self {
+        Self { catalog, undo: Vec::new() }
+    }
+
+    /// Takes back all edits but the first so many.
+    pub(crate) fn roll_back(&mut self, savepoint: usize) {
+        for edit in self.undo.drain(savepoint.min(self.undo.len())..).rev() {
+            self.catalog.edit(edit);
+        }
+    }
+
+    /// Records that all edits so far are in the log.
+    pub(crate) fn release(&mut self) {
+        self.undo.clear();
+    }
+}
+
+/// Finds where a trim cuts the stream with an id. That needs the index.
+pub(crate) type FindCut<'a> = dyn Fn(u64, &Extent, TrimTo) -> Result<Cut, Unknown> + 'a;
+
+/// An entry that is being made. If it is dropped unfinished, the tip is as before.
+#[derive(Debug)]
+pub(crate) struct Draft<'a> {
+    tip: &'a mut Tip,
+    /// The number of the tip's edits before this draft; `None` once the entry is made.
+    savepoint: Option<usize>,
+    receipt: Receipt<'a>,
+    log_ms: u64,
+    results: Vec<u64>,
+    changes: Vec<u8>,
+    /// Each new batch, with the latest time in its stream.
+    batches: Vec<(Span, u64, &'a [NewRecord])>,
+    batch_bytes: usize,
+}
+
+impl Drop for Draft<'_> {
+    fn drop(&mut self) {
+        self.savepoint.into_iter().for_each(|savepoint| self.tip.roll_back(savepoint));
+    }
+}
+
+fn refuse(stream: &Name) -> impl Fn(StreamRefusal) -> Refusal {
+    |why| Refusal::Stream(StreamError { stream: stream.clone(), why })
+}
+
+impl<'a> Draft<'a> {
+    pub(crate) fn new(tip: &'a mut Tip, receipt: Receipt<'a>, log_ms: u64) -> Self {
+        let (savepoint, (results, changes, batches)) = (Some(tip.undo.len()), Default::default());
+        Self { tip, savepoint, receipt, log_ms, results, changes, batches, batch_bytes: 0 }
+    }
+
+    /// Encodes the draft as an entry of the kind Append.
+    pub(crate) fn finish(mut self) -> Result<NewEntry, StreamRefusal> {
+        let Receipt { time_of_day_ms, client, .. } = &self.receipt;
+        let put_receipt = |out: &mut _| self.receipt.encode(&self.results, out);
+        let mut body = Body::encode(put_receipt, &self.changes, self.batch_bytes);
+        if body.len() + self.batch_bytes > BODY_BYTES_MAX {
+            return Err(StreamRefusal::Invalid(
+                "the request takes more than 16 MiB in the log: split it",
+            ));
+        }
+        for (span, greatest_ms, records) in &self.batches {
+            Batch::encode(&mut body, span, (*greatest_ms, *time_of_day_ms), client, records);
+        }
+        Ok(self.entry(KIND_APPEND, body))
+    }
+
+    /// Encodes the draft of these operations, which only append values to `default`, as a plain entry.
+    pub(crate) fn finish_plain(mut self, operations: &Arc<[Operation]>) -> NewEntry {
+        let ([(_, _, records)], []) = (&self.batches[..], &self.changes[..]) else {
+            unreachable!("a plain entry is one batch");
+        };
+        let Receipt { time_of_day_ms, client, label, .. } = &self.receipt;
+        let prefix = plain::prefix(*time_of_day_ms, client, label, plain::values_in(records));
+        NewEntry { values: Some(Arc::clone(operations)), ..self.entry(KIND_RECORDS, prefix) }
+    }
+
+    fn entry(&mut self, kind: u8, body: Vec<u8>) -> NewEntry {
+        let spans = self.batches.iter().map(|(span, ..)| span);
+        let record_count = spans.filter(|it| it.stream == DEFAULT_ID).map(|it| it.count).sum();
+        NewEntry { record_count, savepoint: self.savepoint.take(), ..NewEntry::new(kind, body) }
+    }
+
+    pub(crate) fn catalog(&self) -> &Catalog {
+        &self.tip.catalog
+    }
+
+    /// Adds the operations of a request.
+    pub(crate) fn add_all(
+        &mut self,
+        operations: &'a [Operation],
+        find_cut: &FindCut<'_>,
+    ) -> Result<(), Refusal> {
+        for (at, operation) in operations.iter().enumerate() {
+            let Operation { stream, stream_id, action } = operation;
+            let refuse = &refuse(stream);
+            let found = self.catalog().find(stream.as_str()).map(|(id, found)| (id, found.extent));
+            check(operation, &operations[..at])
+                .map_err(|why| refuse(StreamRefusal::Invalid(why)))?;
+            let result = match (found, action) {
+                (Some((id, _)), _) if stream_id.is_some_and(|named| named != id) => {
+                    Err(StreamRefusal::Recreated)
+                }
+                (None, Action::Create(_)) if stream.split().1 > 0 => Err(StreamRefusal::Invalid(
+                    "this names a partition, which only Kafka's clients add: choose a name without a colon",
+                )),
+                (None, _) if stream.split().1 > 0 => Err(StreamRefusal::NotFound),
+                (None, Action::Append { records, expect_next }) if stream_id.is_none() => self
+                    .create(stream, Retention::default())
+                    .and_then(|id| self.append(id, records, *expect_next)),
+                (None, Action::Create(limits)) if stream_id.is_none() => {
+                    self.create(stream, merged(Retention::default(), limits))
+                }
+                (None, Action::Partition { count, create: Some(limits) })
+                    if stream_id.is_none() =>
+                {
+                    let created = self.create(stream, merged(Retention::default(), limits));
+                    created.and_then(|id| self.partition(stream, id, *count))
+                }
+                (None, _) => Err(StreamRefusal::NotFound),
+                (Some((id, _)), Action::Append { records, expect_next }) => {
+                    self.append(id, records, *expect_next)
+                }
+                (Some((id, _)), Action::Position { consumer, next_seq, expect_seq, note }) => {
+                    let position =
+                        next_seq.map(|next_seq| Position { next_seq, note: note.clone() });
+                    self.position(id, consumer, position, *expect_seq)
+                }
+                (Some((_, Extent { next_seq, .. })), Action::Trim(TrimTo::Before(before)))
+                    if *before > next_seq =>
+                {
+                    Err(StreamRefusal::Future { next_seq })
+                }
+                (Some((id, extent)), Action::Trim(to)) => {
+                    Ok(self.trim(id, find_cut(id, &extent, *to)?))
+                }
+                (Some((id, extent)), Action::Create(limits)) => {
+                    let is_same = merged(Retention::default(), limits) == extent.retention;
+                    if is_same { Ok(id) } else { Err(StreamRefusal::Exists) }
+                }
+                (Some((id, extent)), Action::Configure(limits)) => {
+                    self.change_all(stream, &Change::Configure(merged(extent.retention, limits)));
+                    Ok(id)
+                }
+                (Some((id, _)), Action::Delete) => {
+                    self.change_all(stream, &Change::Delete);
+                    Ok(id)
+                }
+                (Some(_), Action::Partition { create: Some(_), .. }) => Err(StreamRefusal::Exists),
+                (Some((_, _)), Action::Partition { count, .. })
+                    if *count as usize <= self.catalog().partitions(stream).len() =>
+                {
+                    Err(StreamRefusal::Invalid(
+                        "it has as many partitions or more, and none can be removed",
+                    ))
+                }
+                (Some((id, _)), Action::Partition { count, .. }) => {
+                    self.partition(stream, id, *count)
+                }
+            };
+            self.results.push(result.map_err(refuse)?);
+        }
+        Ok(())
+    }
+
+    /// Makes a producer known, unless it is.
+    pub(crate) fn register(&mut self, producer: u64) -> Result<(), Refusal> {
+        let key = (self.receipt.client.clone(), producer);
+        self.admit(&key, None).map_err(refuse(&Name::default_stream()))
+    }
+
+    /// Adds the append of a producer. A repetition adds only the earlier result: when this entry is
+    /// committed, the earlier one is, too.
+    pub(crate) fn add_batch(
+        &mut self,
+        sequence: Sequence,
+        append: &'a Operation,
+        find_cut: &FindCut<'_>,
+    ) -> Result<(), Refusal> {
+        let stream = &append.stream;
+        let refuse = &refuse(stream);
+        let key = (self.receipt.client.clone(), sequence.producer);
+        let count = u32::try_from(append.records().len()).expect("far below 4 billion");
+        let known = self.catalog().producers.check(&key, stream, sequence, count);
+        if let Some(first_seq) = known.map_err(refuse)? {
+            self.results.push(first_seq);
+            return Ok(());
+        }
+        self.admit(&key, Some(stream)).map_err(refuse)?;
+        self.add_all(std::slice::from_ref(append), find_cut)?;
+        let batch = Written { first: sequence.first, count, first_seq: self.results[0] };
+        let (log_ms, stream, epoch) = (self.log_ms, stream.clone(), sequence.epoch);
+        let write = ProducerChange::Write { log_ms, stream, epoch, batch };
+        self.change(DEFAULT_ID, Change::Producer(key, write));
+        Ok(())
+    }
+
+    /// Makes room for a producer that registers or writes to a stream, and adds it if it is unknown.
+    fn admit(&mut self, key: &ProducerKey, stream: Option<&Name>) -> Result<(), StreamRefusal> {
+        let bytes = self.catalog().producers.growth(key, stream);
+        if bytes == 0 {
+            return Ok(());
+        }
+        for _ in 0..FORGOTTEN_MAX {
+            let Some(old) = self.catalog().producers.next_to_forget(key, bytes, self.log_ms) else {
+                break;
+            };
+            self.change(DEFAULT_ID, Change::Producer(old, ProducerChange::Forget));
+        }
+        if !self.catalog().producers.has_room(&key.0, bytes) {
+            return Err(StreamRefusal::TooManyProducers);
+        }
+        if !self.catalog().producers.knows(key) {
+            let add = ProducerChange::Add { log_ms: self.log_ms, is_registered: stream.is_none() };
+            self.change(DEFAULT_ID, Change::Producer(key.clone(), add));
+        }
+        Ok(())
+    }
+
+    /// Trims a stream, unless it begins later already. Returns its first record.
+    pub(crate) fn trim(&mut self, id: u64, cut: Cut) -> u64 {
+        let own = self.catalog().extent(id).cut;
+        if cut.is_after(own) {
+            self.change(id, Change::Trim(cut));
+        }
+        cut.first_seq.max(own.first_seq)
+    }
+
+    fn change(&mut self, id: u64, change: Change) -> u64 {
+        change.encode(id, &mut self.changes);
+        self.tip.undo.push(self.tip.catalog.change(id, change).expect("the change was checked"));
+        id
+    }
+
+    /// Makes a change of all partitions of a stream.
+    fn change_all(&mut self, stream: &Name, change: &Change) {
+        for id in self.catalog().partitions(stream) {
+            self.change(id, change.clone());
+        }
+    }
+
+    fn partition(&mut self, stream: &Name, id: u64, count: u32) -> Result<u64, StreamRefusal> {
+        let (present, retention) =
+            (self.catalog().partitions(stream).len(), self.catalog().extent(id).retention);
+        for name in (0..count).skip(present).filter_map(|number| stream.partition(number)) {
+            self.create(&name, retention)?;
+        }
+        Ok(id)
+    }
+
+    fn create(&mut self, name: &Name, retention: Retention) -> Result<u64, StreamRefusal> {
+        if self.catalog().stream_bytes + stream_bytes(name) > STREAM_BYTES_MAX {
+            return Err(StreamRefusal::TooManyStreams);
+        }
+        Ok(self.change(self.catalog().next_id, Change::Create(name.clone(), retention)))
+    }
+
+    fn append(
+        &mut self,
+        stream: u64,
+        records: &'a [NewRecord],
+        expect_next: Option<u64>,
+    ) -> Result<u64, StreamRefusal> {
+        let Extent { next_seq, total_bytes, greatest_ms, retention, .. } =
+            self.catalog().extent(stream);
+        if expect_next.is_some_and(|expected| expected != next_seq) {
+            return Err(StreamRefusal::Conflict { next_seq });
+        }
+        let count = u32::try_from(records.len()).expect("far below 4 billion");
+        let span = Span {
+            stream,
+            first_seq: next_seq,
+            count,
+            log_ms: self.log_ms,
+            bytes_before: total_bytes,
+        };
+        let length = Batch::length_of(&self.receipt.client, records);
+        let bytes = length as u64 + OVERHEAD_BYTES;
+        if let Some(limit) = retention.bytes.filter(|limit| bytes > *limit) {
+            return Err(StreamRefusal::TooLarge { bytes, limit });
+        }
+        let times = records.iter().map(|it| it.time_ms.unwrap_or(self.receipt.time_of_day_ms));
+        let greatest_ms = times.fold(greatest_ms, u64::max);
+        let undo = self.tip.catalog.append(&span, bytes, greatest_ms);
+        self.tip.undo.push(undo.expect("the span continues the stream"));
+        self.batches.push((span, greatest_ms, records));
+        self.batch_bytes += length;
+        Ok(next_seq)
+    }
+
+    fn position(
+        &mut self,
+        id: u64,
+        consumer: &Name,
+        new: Option<Position>,
+        expect_seq: Option<u64>,
+    ) -> Result<u64, StreamRefusal> {
+        let stream = self.catalog().get(id).expect("the stream was looked up");
+        let old = stream.consumers.get(consumer);
+        let position = old.map_or(0, |old| old.next_seq);
+        if expect_seq.is_some_and(|expected| expected != position) {
+            return Err(StreamRefusal::Moved { consumer: consumer.clone(), position });
+        }
+        let next_seq = stream.extent.next_seq;
+        if new.as_ref().is_some_and(|new| new.next_seq > next_seq) {
+            return Err(StreamRefusal::Future { next_seq });
+        }
+        let bytes =
+            |position: Option<&Position>| position.map_or(0, |at| position_bytes(consumer, at));
+        if self.catalog().position_bytes - bytes(old) + bytes(new.as_ref()) > POSITION_BYTES_MAX {
+            return Err(StreamRefusal::TooManyPositions);
+        }
+        Ok(self.change(id, Change::Position(consumer.clone(), new)))
+    }
+}
+
+/// Checks what does not depend on the catalog. `earlier` are the operations before this one.
+fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static str> {
+    let appends =
+        |other: &Operation| other.stream == operation.stream && !other.records().is_empty();
+    Err(match &operation.action {
+        _ if earlier.len() >= OPERATIONS_MAX => "the request has too many parts: split it",
+        Action::Append { records, .. } if records.is_empty() => "an append has one record at least",
+        Action::Position { next_seq: Some(0), .. } => "a position is 1 at least",
+        Action::Position { note, .. } if note.len() > NOTE_BYTES_MAX => {
+            "a note has at most 255 bytes"
+        }
+        Action::Trim(_) if earlier.iter().any(appends) => "a trim must come before the appends",
+        Action::Create(_) | Action::Configure(_) if operation.stream.is_default() => {
+            "it always exists, and its limits are in [retention] of the nodes' configuration"
+        }
+        Action::Delete if operation.stream.is_default() => "it cannot be deleted: trim it instead",
+        Action::Partition { create: None, .. } if operation.stream.is_default() => {
+            "it has one partition"
+        }
+        Action::Partition { count, .. } if !(1..=PARTITIONS_MAX).contains(count) => {
+            "a stream has 1 to 100 partitions"
+        }
+        Action::Configure(_) | Action::Delete | Action::Partition { .. }
+            if operation.stream.split().1 > 0 =>
+        {
+            "it is a partition: name the stream without its number, which changes all partitions"
+        }
+        Action::Partition { .. }
+        | Action::Append { .. }
+        | Action::Position { .. }
+        | Action::Trim(_)
+        | Action::Create(_)
+        | Action::Configure(_)
+        | Action::Delete => return Ok(()),
+    })
+}
+
+/// Returns limits with those replaced that `new` sets, and those removed that are 0 in it.
+fn merged(old: Retention, new: &Retention) -> Retention {
+    let limit = |old: Option<u64>, new: Option<u64>| new.or(old).filter(|limit| *limit > 0);
+    Retention {
+        age: limit(old.age.map(millis), new.age.map(millis)).map(std::time::Duration::from_millis),
+        bytes: limit(old.bytes, new.bytes),
+        records: limit(old.records, new.records),
+    }
+}

@@ -1,0 +1,345 @@
+//! What the streams do on a leader: they make proposals. Nothing else in this crate needs to know who leads.
+//!
+//! ```text
+//!  decide(request) ──► draft.rs         an entry with its records and changes, or a refusal
+//!  plan(view)      ──► expiry.rs        an entry that trims the streams which exceed their limits
+//!                  ──► cleaner.rs       entries with copies of old records, and trims of the log
+//!                  ──► plain_trims.rs   in the place of these two, while the log is plain
+//! ```
+//! All state here belongs to one term. The next leader knows only what the log says, and so does this node
+//! when it is elected again: its last entries may have been truncated in between.
+
+pub(crate) mod census;
+pub(crate) mod cleaner;
+pub(crate) mod draft;
+pub(crate) mod expiry;
+mod plain_sizes;
+pub(crate) mod plain_trims;
+mod proposal;
+pub(crate) mod view;
+
+use std::ops::Range;
+
+use tercet_wal::{Disk, DiskFile, Entry, KIND_RELOCATE, Wal, WalError};
+
+use self::census::Census;
+use self::cleaner::Cleaner;
+use self::draft::{Draft, FindCut, Tip};
+use self::expiry::{Expiry, ExpiryJob};
+pub use self::proposal::{NewEntry, Producer, Proposal, Refusal, Write};
+pub use self::view::NodeView;
+use self::view::{Sizes, View};
+use crate::catalog::Extent;
+use crate::cuts::Batches;
+use crate::format::{BATCH_BYTES_MIN, Beginning, KIND_CATALOG, OVERHEAD_BYTES, Receipt, digest_of};
+use crate::jobs::SLICE;
+use crate::{Failure, Name, Retention, StreamError, StreamRefusal, Streams};
+
+/// A term in which this node may propose, and what its next entry is stamped with.
+#[derive(Clone, Copy, Debug)]
+pub struct Lead {
+    /// The term.
+    pub term: u64,
+    /// The next sequence number of `default` at the end of the log.
+    pub next_seq: u64,
+    /// The log time, in milliseconds.
+    pub log_ms: u64,
+    /// The time of day in milliseconds since 1970. It is a label on records.
+    pub time_of_day_ms: u64,
+}
+
+/// The sizes by which a leader decides on cleaning, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct CleaningStatus {
+    /// The sizes of all streams together.
+    pub live_bytes: u64,
+    /// The part of the segments that is written.
+    pub used_bytes: u64,
+    /// The copies that this node has appended since its start.
+    pub relocated_bytes: u64,
+    /// The files of the index.
+    pub index_bytes: u64,
+    /// The free space that cleaning needs, in addition to the reserve of the configuration.
+    pub reserve_bytes: u64,
+    /// The bytes of records whose deletion is enough to free this disk, if it is full.
+    pub remedy_bytes: u64,
+    /// The most that such records count for in the sizes of their streams.
+    pub remedy_counted_bytes: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Leader<F> {
+    pub(crate) term: u64,
+    /// It is `None` until the catalog has caught up with the applied entries.
+    tip: Option<Tip>,
+    pub(crate) cleaner: Cleaner,
+    pub(crate) expiry: Expiry<F>,
+    pub(crate) census: Census<F>,
+}
+
+impl<F> Leader<F> {
+    /// Records that an entry of this term is appended. Its draft has changed the tip already.
+    pub(crate) fn note_appended(&mut self, entry: &Entry) {
+        let index = entry.header.index;
+        match (entry.header.kind, &mut self.tip) {
+            (KIND_CATALOG, tip) => *tip = None,
+            (_, Some(tip)) if tip.catalog.index + 1 == index => tip.catalog.index = index,
+            _ => {}
+        }
+        if entry.header.kind == KIND_RELOCATE {
+            self.cleaner.note_appended(index);
+        }
+    }
+}
+
+impl<F: DiskFile> Streams<F> {
+    /// Brings the tip towards the end of the log, and returns whether it is there.
+    pub(crate) fn catch_up<D: Disk>(&mut self, wal: &Wal<D>, lead: &Lead) -> Result<bool, Failure> {
+        let (term, last) = (lead.term, wal.last_index());
+        self.keep_leader(Some(term));
+        let leader = self.leader.get_or_insert_with(|| {
+            let (cleaner, expiry, census) = (Cleaner::new(last), Expiry::new(), Census::new());
+            Leader { term, tip: None, cleaner, expiry, census }
+        });
+        if leader.tip.as_ref().is_some_and(|tip| tip.catalog.index == last) {
+            return Ok(true);
+        }
+        let anew = || (self.catalog.index >= self.applied).then(|| Tip::new(self.catalog.clone()));
+        let Some(mut tip) = leader.tip.take().or_else(anew) else { return Ok(false) };
+        if tip.catalog.is_plain() {
+            let last_plain = self.catalog.since.map_or(last, |since| since - 1);
+            tip.catalog.skip_plain(last_plain, self.first_seq..lead.next_seq);
+        }
+        let next = tip.catalog.index + 1;
+        let read =
+            (wal.first_index()..=last).contains(&next).then(|| wal.read(next, last, SLICE.0));
+        for entry in read.iter().flatten().flatten() {
+            tip.catalog.apply(entry)?;
+        }
+        let is_ready = tip.catalog.index == last;
+        // If jobs have brought the catalog further, the next attempt begins there.
+        leader.tip = Some(tip).filter(|tip| is_ready || tip.catalog.index >= self.catalog.index);
+        match read {
+            Some(Err(error @ WalError::Faulty { .. })) => Err(error.into()),
+            Some(_) | None => Ok(is_ready),
+        }
+    }
+
+    /// Drops the state of a leader, unless it is of this term.
+    pub(crate) fn keep_leader(&mut self, term: Option<u64>) {
+        self.leader.take_if(|leader| Some(leader.term) != term);
+    }
+
+    /// Returns whether a request must wait for an entry that begins the catalog.
+    pub fn begins_catalog(&self, write: &Write<'_>) -> bool {
+        !self.has_catalog() && !write.is_plain()
+    }
+
+    /// Decides on a request. If it [begins the catalog](Self::begins_catalog), the proposal is the entry for
+    /// that: append it, and ask again. Any other entry counts as appended, until it is
+    /// [taken back](Self::take_back).
+    ///
+    /// # Errors
+    /// Returns the reason why the request gets no entry. It has changed nothing.
+    pub fn decide<D: Disk>(
+        &mut self,
+        wal: &Wal<D>,
+        lead: &Lead,
+        write: &Write<'_>,
+    ) -> Result<Proposal, Refusal> {
+        // The next tick reports why this fails.
+        if !self.catch_up(wal, lead).unwrap_or(false) {
+            return Err(Refusal::NotReady);
+        }
+        if self.begins_catalog(write) {
+            return self.begin_catalog(wal, lead, write);
+        }
+        // Until the catalog has seen its beginning, it does not know what the plain records count for.
+        let is_current = !self.catalog.is_plain() && self.applied >= self.catalog.index;
+        let index = is_current.then_some(&self.index);
+        let batches = Batches { catalog: &self.catalog, index };
+        let tip = self.leader.as_mut().and_then(|it| it.tip.as_mut()).expect("it has caught up");
+        let is_plain = tip.catalog.is_plain();
+        if is_plain {
+            // A trim does not cut the tip of a plain log, where it is a trim of the log itself.
+            let draft = draft(tip, lead, write, &|_, extent, _| Ok(extent.cut))?;
+            let Some(seq) = write.plain_trim() else {
+                return Ok(Proposal::Entry(draft.finish_plain(write.operations)));
+            };
+            let last = plain_trims::last_entry_before(&self.catalog, wal, seq)?;
+            return Ok(Proposal::Trim { last, corrupt: None });
+        }
+        let find_cut =
+            |id, extent: &Extent, to| batches.find_cut(wal, (id, extent), to, lead.log_ms);
+        let stream =
+            || write.operations.last().map_or_else(Name::default_stream, |it| it.stream.clone());
+        let entry = draft(tip, lead, write, &find_cut)?.finish();
+        entry
+            .map(Proposal::Entry)
+            .map_err(|why| Refusal::Stream(StreamError { stream: stream(), why }))
+    }
+
+    /// Returns the entry that begins the catalog, if the request would succeed after it.
+    fn begin_catalog<D: Disk>(
+        &self,
+        wal: &Wal<D>,
+        lead: &Lead,
+        write: &Write<'_>,
+    ) -> Result<Proposal, Refusal> {
+        if !crate::IS_COMPLETE {
+            let why = StreamRefusal::Invalid("this build only appends values to default");
+            return Err(Refusal::Stream(StreamError { stream: Name::default_stream(), why }));
+        }
+        let beginning = Beginning {
+            first_seq: self.first_seq,
+            record_bytes: self.plain_record_bytes(wal, lead.next_seq),
+            greatest_ms: lead.time_of_day_ms,
+        };
+        let mut trial = Tip::new(self.catalog.clone());
+        trial.catalog.begin(beginning, lead.next_seq);
+        draft(&mut trial, lead, write, &|_, extent, _| Ok(extent.cut))?;
+        Ok(Proposal::Entry(NewEntry::new(KIND_CATALOG, beginning.encode())))
+    }
+
+    /// Records that an entry was not appended. Those that were proposed after it must not be, either.
+    pub fn take_back<D: Disk>(&mut self, wal: &Wal<D>, entry: &NewEntry) {
+        let Some(leader) = &mut self.leader else { return };
+        if let (Some(tip), Some(savepoint)) = (&mut leader.tip, entry.savepoint) {
+            tip.roll_back(savepoint);
+        }
+        leader.expiry.take_back(wal.last_index());
+        if entry.kind == KIND_RELOCATE {
+            leader.cleaner.take_back(entry.body.len(), wal.last_index());
+        }
+    }
+
+    /// Records that all proposed entries are appended or taken back.
+    pub fn release(&mut self) {
+        self.leader.iter_mut().flat_map(|leader| &mut leader.tip).for_each(Tip::release);
+    }
+
+    /// Returns what retention and cleaning propose now. Call it after a [tick](Self::tick) that was ready.
+    pub fn plan<D: Disk>(&mut self, wal: &Wal<D>, node: NodeView) -> Vec<Proposal> {
+        let has_catalog = self.has_catalog();
+        let Self { catalog, leader: Some(leader), member_wait: wait, .. } = self else {
+            return Vec::new();
+        };
+        if catalog.is_plain() && (has_catalog || node.retention == Retention::default()) {
+            return Vec::new();
+        }
+        let mut segments = wal.segment_ends();
+        segments.truncate(segments.partition_point(|end| end.index <= self.applied));
+        let view = View {
+            node,
+            catalog,
+            log: wal,
+            sizes: Sizes::of(wal, catalog, node.request_bytes),
+            segments,
+            corrupt: wal.faulty().map(|(index, _)| index).collect(),
+            has_room: !node.is_full || wal.has_space_for(1, leader.cleaner.copy_bytes, true),
+        };
+        if catalog.is_plain() {
+            let last = plain_trims::plan(&view, &mut self.plain_check_at, wait);
+            return Vec::from_iter(last.map(|last| Proposal::Trim { last, corrupt: None }));
+        }
+        let index = Some(&self.index).filter(|_| self.applied >= catalog.index);
+        leader.expiry.plan(&view, index);
+        if let Some(index) =
+            index.filter(|_| node.has_lost_entry || leader.cleaner.is_short_of_space(&view))
+        {
+            leader.census.plan(&view, index);
+        }
+        leader.cleaner.plan(&view, &leader.census.tally, wait)
+    }
+
+    /// Returns the entry with the cuts that a job has found.
+    pub(crate) fn expire<D: Disk>(
+        &mut self,
+        wal: &Wal<D>,
+        lead: &Lead,
+        job: ExpiryJob<F>,
+    ) -> Option<Proposal> {
+        if job.cuts.is_empty() || !self.catch_up(wal, lead).ok()? {
+            return None;
+        }
+        let Leader { tip, expiry, .. } = self.leader.as_mut()?;
+        let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), lead.log_ms);
+        expiry.add_cuts(job, &mut draft);
+        draft.finish().ok().map(Proposal::Entry)
+    }
+
+    /// Returns the free space that cleaning needs, while the remembered requests take `request_bytes`.
+    pub fn reserve_bytes<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> u64 {
+        Sizes::of(wal, &self.catalog, request_bytes).reserve()
+    }
+
+    /// Returns the sizes by which a leader decides on cleaning. They are 0 in a plain log.
+    pub fn cleaning<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> CleaningStatus {
+        if !self.has_catalog() {
+            return CleaningStatus::default();
+        }
+        // Cleaning leaves up to the reserve dead, and the rows of copied batches stay for up to a round.
+        let (reserve_bytes, index_bytes) =
+            (self.reserve_bytes(wal, request_bytes), self.index.bytes());
+        let needed = reserve_bytes.saturating_add(wal.reserve_bytes());
+        let lacking = needed.saturating_sub(wal.free_bytes().unwrap_or(u64::MAX));
+        let remedy_bytes = lacking.saturating_add(reserve_bytes + index_bytes);
+        let batches = self.index.row_count().min(remedy_bytes / BATCH_BYTES_MIN);
+        CleaningStatus {
+            live_bytes: self.catalog.live_bytes(),
+            used_bytes: wal.used_bytes(),
+            relocated_bytes: self.relocated_bytes,
+            index_bytes,
+            reserve_bytes,
+            remedy_bytes,
+            remedy_counted_bytes: remedy_bytes.saturating_add(batches * OVERHEAD_BYTES),
+        }
+    }
+
+    /// Returns whether this leader trims a corrupt entry by itself, because it holds nothing live.
+    pub fn trims_corrupt<D: Disk>(&self, wal: &Wal<D>, index: u64) -> bool {
+        let dead =
+            |it: &Leader<F>| it.census.tally.dead_prefix(wal.faulty().map(|(index, _)| index));
+        self.leader.as_ref().is_some_and(|leader| dead(leader).contains(&index))
+    }
+
+    /// Returns the first live records of each stream that only corrupt entries hold, as a leader finds them.
+    pub fn lost_records<D: Disk>(&self, wal: &Wal<D>) -> Vec<(Name, Range<u64>)> {
+        if self.catalog.is_plain() {
+            let applied = wal.faulty().filter(|(index, _)| *index <= self.applied);
+            let headers = applied.filter_map(|(index, _)| wal.header(index).ok());
+            let first = headers.map(|it| it.first_seq..it.next_seq()).find(|seqs| !seqs.is_empty());
+            return Vec::from_iter(first.map(|seqs| (Name::default_stream(), seqs)));
+        }
+        // The records may have been deleted since the census.
+        let still_live = |(id, lost): (&u64, &Range<u64>)| {
+            let stream = self.catalog.get(*id)?;
+            let first = lost.start.max(stream.extent.cut.first_seq);
+            (first < lost.end).then(|| (stream.name.clone(), first..lost.end))
+        };
+        self.leader.iter().flat_map(|it| &it.census.tally.lost).filter_map(still_live).collect()
+    }
+}
+
+/// Tries a request out on a tip.
+pub(crate) fn draft<'a>(
+    tip: &'a mut Tip,
+    lead: &Lead,
+    write: &Write<'a>,
+    find_cut: &FindCut<'_>,
+) -> Result<Draft<'a>, Refusal> {
+    // A plain entry has no digest, because anyone can calculate it from the values.
+    let has_digest = write.is_remembered && !tip.catalog.is_plain();
+    let digest = if has_digest { digest_of(write.operations) } else { 0 };
+    let receipt =
+        Receipt { digest, ..Receipt::new(lead.time_of_day_ms, write.client.clone(), write.label) };
+    let mut draft = Draft::new(tip, receipt, lead.log_ms);
+    match (write.producer.filter(|_| crate::IS_COMPLETE), &write.operations[..]) {
+        (Some(Producer::Register(id)), []) => draft.register(id),
+        (Some(Producer::Batch(sequence)), [append]) if !append.records().is_empty() => {
+            draft.add_batch(sequence, append, find_cut)
+        }
+        (_, operations) => draft.add_all(operations, find_cut),
+    }?;
+    Ok(draft)
+}

@@ -1,0 +1,109 @@
+//! What goes into a leader's decision, and what comes out. A [`Write`] becomes a [`Proposal`] or a
+//! [`Refusal`]. A proposal is only a suggestion: the replica hands it to Raft, which may refuse it.
+
+use std::sync::Arc;
+
+use tercet_wal::ENTRY_HEADER_BYTES;
+
+use crate::cuts::Unknown;
+use crate::format::plain;
+use crate::{ClientName, Operation, Sequence, StreamError, TrimTo};
+
+/// The part of a client's request that the streams decide on.
+#[derive(Clone, Copy, Debug)]
+pub struct Write<'a> {
+    /// The client that asks.
+    pub client: &'a ClientName,
+    /// The encoded name of the request, for its [receipt](crate::format::Receipt).
+    pub label: &'a [u8],
+    /// Whether the replica remembers the label, so that the receipt needs a digest.
+    pub is_remembered: bool,
+    /// What the request does for an idempotent producer.
+    pub producer: Option<Producer>,
+    /// The steps, of which all happen or none.
+    pub operations: &'a Arc<[Operation]>,
+}
+
+/// A request of an idempotent producer.
+#[derive(Clone, Copy, Debug)]
+pub enum Producer {
+    /// Makes the producer with this id known.
+    Register(u64),
+    /// The one append of the request is this batch.
+    Batch(Sequence),
+}
+
+impl Write<'_> {
+    /// Returns whether a plain log can take the request, and stay plain.
+    pub fn is_plain(&self) -> bool {
+        self.is_remembered && plain::as_append(self.operations).is_some()
+            || self.plain_trim().is_some()
+    }
+
+    /// Returns the first record to keep, if a trim of the log can stand for the request. That has no receipt.
+    pub fn plain_trim(&self) -> Option<u64> {
+        let TrimTo::Before(seq) = plain::as_trim(self.operations)? else { return None };
+        (!self.is_remembered && self.producer.is_none()).then_some(seq)
+    }
+}
+
+/// The next step of the log that a leader suggests.
+#[derive(Debug)]
+pub enum Proposal {
+    /// Append this entry. If Raft refuses it, call [`Streams::take_back`](crate::Streams::take_back).
+    Entry(NewEntry),
+    /// Trim the log. The replica makes the entry, because a head holds more than the catalog.
+    Trim {
+        /// The last entry that goes. It is applied. If it is trimmed already, nothing is to be done.
+        last: u64,
+        /// The corrupt entry for whose sake the log is trimmed, if any.
+        corrupt: Option<u64>,
+    },
+}
+
+/// An entry that has no place in the log yet.
+#[derive(Debug)]
+pub struct NewEntry {
+    /// The kind, for the header.
+    pub kind: u8,
+    /// The number of new records of `default`, for the header.
+    pub record_count: u32,
+    pub(super) body: Vec<u8>,
+    /// The request whose values follow `body`. So they are copied only once, into the entry.
+    pub(super) values: Option<Arc<[Operation]>>,
+    /// The state to which the tip goes back if the entry is not appended.
+    pub(super) savepoint: Option<usize>,
+}
+
+impl NewEntry {
+    /// Returns an entry that changes no stream.
+    pub const fn new(kind: u8, body: Vec<u8>) -> Self {
+        Self { kind, record_count: 0, body, values: None, savepoint: None }
+    }
+
+    /// Returns the body in pieces.
+    pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
+        let records = self.values.as_ref().map_or(&[][..], |it| it[0].records());
+        std::iter::once(&self.body[..]).chain(plain::values_in(records))
+    }
+
+    /// Returns the length of the entry with its header.
+    pub fn bytes(&self) -> usize {
+        ENTRY_HEADER_BYTES + self.pieces().map(<[u8]>::len).sum::<usize>()
+    }
+}
+
+/// The reason why a request gets no entry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Refusal {
+    /// A stream says no.
+    Stream(StreamError),
+    /// This node has not read, applied or indexed all that the decision needs. Retry soon.
+    NotReady,
+}
+
+impl From<Unknown> for Refusal {
+    fn from(_: Unknown) -> Self {
+        Self::NotReady
+    }
+}

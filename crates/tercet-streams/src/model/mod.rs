@@ -1,0 +1,25 @@
+//! The words in which clients speak of streams. They are plain data, and know neither the log nor its bytes.
+//!
+//! A request is a list of [`Operation`]s, of which all happen or none. This one appends to a stream and
+//! stores how far a consumer has read another, so that no input is processed twice:
+//!
+//! ```text
+//!  Operation { stream: "invoices", action: Append { records: [NewRecord …] } }           result: 17
+//!  Operation { stream: "orders",   action: Position { consumer: "billing", next_seq: 6 } }   result: 1
+//! ```
+//! Each operation has one number as its result, or the request fails with a [`StreamError`].
+
+mod client;
+mod name;
+mod operation;
+mod record;
+mod refusal;
+
+pub use self::client::ClientName;
+pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX};
+pub use self::operation::{
+    Action, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation, Position, Retention, Sequence, StreamInfo,
+    TrimTo,
+};
+pub use self::record::{Header, Headers, NewRecord, StreamRecord};
+pub use self::refusal::{StreamError, StreamRefusal};

@@ -1,0 +1,148 @@
+//! What a client can ask of a stream, and what it can learn about one.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{Name, NewRecord};
+
+/// The maximum length of the note of a position, in bytes.
+pub const NOTE_BYTES_MAX: usize = 255;
+/// The maximum number of operations in a request: 100 each of appends, positions and trims.
+pub const OPERATIONS_MAX: usize = 300;
+
+/// One step of an atomic request. Each step has one number as its result.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Operation {
+    /// The stream.
+    pub stream: Name,
+    /// If set, the stream must exist with this id.
+    pub stream_id: Option<u64>,
+    /// The step.
+    pub action: Action,
+}
+
+/// The step of an [`Operation`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Action {
+    /// Appends records, and creates the stream if necessary. The result is the number of the first.
+    Append {
+        /// The records, at least one.
+        records: Vec<NewRecord>,
+        /// If set, the first record must get this sequence number.
+        expect_next: Option<u64>,
+    },
+    /// Stores or deletes the position of a consumer. The result is the id of the stream.
+    Position {
+        /// The consumer.
+        consumer: Name,
+        /// The next record that the consumer reads. `None` deletes the position.
+        next_seq: Option<u64>,
+        /// If set, this position must be stored now. 0 stands for none.
+        expect_seq: Option<u64>,
+        /// A text of at most [`NOTE_BYTES_MAX`] bytes.
+        note: String,
+    },
+    /// Removes the oldest records. It must come before an append to its stream. The result is the
+    /// number of the first record that is left.
+    Trim(TrimTo),
+    /// Creates the stream, unless it exists with the same limits. The result is its id.
+    Create(Retention),
+    /// Changes the limits that are set here, and removes those that are 0, for all partitions. The result is
+    /// the id.
+    Configure(Retention),
+    /// Deletes the stream with its positions and its partitions. The result is its id.
+    Delete,
+    /// Adds partitions with the limits of the stream. The result is its id.
+    Partition {
+        /// The number of partitions afterwards.
+        count: u32,
+        /// If set, the stream must not exist, and is created with these limits.
+        create: Option<Retention>,
+    },
+}
+
+/// The records that a trim removes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TrimTo {
+    /// The records before this sequence number.
+    Before(u64),
+    /// All but this many.
+    Keep(u64),
+    /// The records that are older than this, in log time.
+    OlderThan(Duration),
+}
+
+impl Operation {
+    /// Returns an operation for whichever stream has this name.
+    pub const fn new(stream: Name, action: Action) -> Self {
+        Self { stream, stream_id: None, action }
+    }
+
+    /// Returns the operation that appends these values to `default`, as a submit does.
+    pub fn of_values(values: Vec<Bytes>, expect_next: Option<u64>) -> Self {
+        let records = values.into_iter().map(NewRecord::from).collect();
+        Self::new(Name::default_stream(), Action::Append { records, expect_next })
+    }
+
+    /// Returns the operation that removes the records of `default` before this one.
+    pub fn trim_default(before: u64) -> Self {
+        Self::new(Name::default_stream(), Action::Trim(TrimTo::Before(before)))
+    }
+
+    /// Returns the records that the operation appends.
+    pub fn records(&self) -> &[NewRecord] {
+        if let Action::Append { records, .. } = &self.action { records } else { &[] }
+    }
+}
+
+/// The limits of a stream. A leader trims what exceeds one of them. Without limits, all is kept.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Retention {
+    /// How long records are kept, in the log's own time, which is paused while no node
+    /// runs.
+    pub age: Option<Duration>,
+    /// The maximum size in bytes. In a plain log, it is that of the segment files together.
+    pub bytes: Option<u64>,
+    /// The number of the latest records that are kept.
+    pub records: Option<u64>,
+}
+
+/// The name that a producer gives a batch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Sequence {
+    /// The id of the producer.
+    pub producer: u64,
+    /// A producer that raises its epoch numbers its records from 0 again.
+    pub epoch: u16,
+    /// The producer's number for the first record, below 2³¹.
+    pub first: u32,
+}
+
+/// A stream, for people and tools.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StreamInfo {
+    /// The name.
+    pub name: Name,
+    /// A number that no other stream of the cluster has had. That of `default` is 0.
+    pub id: u64,
+    /// The sequence number of the first record that is kept.
+    pub first_seq: u64,
+    /// The sequence number that the next record gets.
+    pub next_seq: u64,
+    /// The bytes that the kept records take in the log, with their overhead.
+    pub bytes: u64,
+    /// The limits. For `default` they are in the configuration, and not here.
+    pub retention: Retention,
+    /// The stored positions, by the names of their consumers.
+    pub consumers: Vec<(Name, Position)>,
+}
+
+/// The stored position of a consumer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Position {
+    /// The next record that the consumer reads.
+    pub next_seq: u64,
+    /// The text that was stored with it.
+    pub note: String,
+}

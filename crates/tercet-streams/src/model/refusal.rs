@@ -1,0 +1,98 @@
+//! Why a stream says no. A refusal is a fact about the stream, such as "the next sequence number is 7", so
+//! the same request would get it again. It has changed nothing.
+
+use super::Name;
+
+/// The reason why a stream refuses a request or a read. Nothing was changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("stream {stream}: {why}")]
+pub struct StreamError {
+    /// The stream.
+    pub stream: Name,
+    /// The reason.
+    pub why: StreamRefusal,
+}
+
+/// The reason in a [`StreamError`].
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum StreamRefusal {
+    /// The stream does not exist.
+    #[error("there is no such stream: see tercet streams")]
+    NotFound,
+    /// The stream has another id than the request names.
+    #[error(
+        "it was deleted and created again, and has other records now: read it from its beginning"
+    )]
+    Recreated,
+    /// The stream to create exists with other limits.
+    #[error("it exists with other limits: change them with tercet stream set")]
+    Exists,
+    /// The first record would not get the number in `expect_next`.
+    #[error("the next sequence number is {next_seq}")]
+    Conflict {
+        /// The number that it would get.
+        next_seq: u64,
+    },
+    /// The consumer is not at the position in `expect_seq`.
+    #[error("{}", describe_position(.consumer, *.position))]
+    Moved {
+        /// The consumer.
+        consumer: Name,
+        /// Its position, or 0 if it has none.
+        position: u64,
+    },
+    /// A position or a trim lies beyond the end of the stream.
+    #[error("the next sequence number is {next_seq}")]
+    Future {
+        /// The number that the next record gets.
+        next_seq: u64,
+    },
+    /// The wanted record was trimmed.
+    #[error("it was trimmed, and begins with record {first_seq}")]
+    Trimmed {
+        /// The number of the first record that is left.
+        first_seq: u64,
+    },
+    /// The catalog has no room for another stream.
+    #[error("the cluster has as many streams as it may have: delete some (tercet stream delete)")]
+    TooManyStreams,
+    /// The catalog has no room for another position.
+    #[error("the cluster has as many consumer positions as it may have: delete some")]
+    TooManyPositions,
+    /// Retention would delete the records at once.
+    #[error(
+        "the records take {bytes} bytes, and the stream keeps only {limit}: send fewer at a time, or \
+         raise its limit (tercet stream set)"
+    )]
+    TooLarge {
+        /// The size of the records in the log.
+        bytes: u64,
+        /// The size that the stream keeps.
+        limit: u64,
+    },
+    /// A producer's batch is neither its next one nor one of its last five.
+    #[error("the producer's next record has the number {expected}: an earlier batch is missing")]
+    OutOfOrder {
+        /// The producer's number that the first record must have.
+        expected: u32,
+    },
+    /// A producer has written with a higher epoch.
+    #[error("the producer has a higher epoch by now")]
+    StaleEpoch,
+    /// The catalog has no room for another producer, or for another stream of this one.
+    #[error(
+        "the idempotent producers of the last ten minutes fill the memory that is meant for them, or this \
+         client's share of it: try again later, and keep producers open instead of making new ones"
+    )]
+    TooManyProducers,
+    /// The operation can never succeed.
+    #[error("{0}")]
+    Invalid(&'static str),
+}
+
+fn describe_position(consumer: &Name, position: u64) -> String {
+    match position {
+        0 => format!("the consumer {consumer} has no position"),
+        _ => format!("the consumer {consumer} is at record {position}"),
+    }
+}

@@ -1,0 +1,68 @@
+//! What an entry does, in words, for an operator who looks for the entry with a mistake.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use tercet_wal::Entry;
+
+use super::Replay;
+use crate::format::{Body, Change, Receipt};
+
+/// The effects of one entry on the streams.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct EntryEffects {
+    /// The leader's time of day in milliseconds since 1970, if the entry has it.
+    pub time_ms: Option<u64>,
+    /// The name of the client that asked for it, if it has one.
+    pub client: Option<String>,
+    /// Phrases such as "deletes orders".
+    pub actions: Vec<String>,
+}
+
+impl Replay {
+    /// Describes the next entry. Unless `all` is set, it names only what can remove records.
+    pub fn effects(&self, entry: &Entry, all: bool) -> EntryEffects {
+        let (body, seqs) = (Body::of(entry), entry.header.first_seq..entry.header.next_seq());
+        let plain = (all && body.is_none() && !seqs.is_empty()).then(|| appends("default", seqs));
+        let Some(receipt) = Receipt::of(entry).filter(|_| body.is_some() || plain.is_some()) else {
+            return EntryEffects::default();
+        };
+        let body = body.unwrap_or_default();
+        let created = |(id, change)| {
+            if let Change::Create(name, _) = change { Some((id, name)) } else { None }
+        };
+        let created: BTreeMap<_, _> = body.changes().filter_map(created).collect();
+        let name = |id| {
+            let known =
+                self.catalog().and_then(|catalog| catalog.get(id)).map(|stream| &stream.name);
+            known
+                .or(created.get(&id))
+                .map_or_else(|| format!("the stream with id {id}"), ToString::to_string)
+        };
+        let changes = body.changes().filter_map(|(id, change)| match change {
+            Change::Delete => Some(format!("deletes {}", name(id))),
+            Change::Trim(cut) => Some(format!("trims {} before {}", name(id), cut.first_seq)),
+            Change::Configure(_) => Some(format!("sets the limits of {}", name(id))),
+            Change::Create(name, _) => all.then(|| format!("creates {name}")),
+            Change::Position(consumer, position) => all.then(|| {
+                let to = position.map_or("none".to_owned(), |it| it.next_seq.to_string());
+                format!("sets the position of {consumer} in {} to {to}", name(id))
+            }),
+            Change::Producer(..) => None,
+        });
+        let spans = body.batches().take_while(|_| all).map(|batch| batch.span);
+        let batches = spans.map(|span| appends(&name(span.stream), span.seqs()));
+        EntryEffects {
+            time_ms: Some(receipt.time_of_day_ms).filter(|time| *time > 0),
+            client: Some(receipt.client.to_string()).filter(|name| !name.is_empty()),
+            actions: changes.chain(batches).chain(plain).collect(),
+        }
+    }
+}
+
+fn appends(stream: &str, seqs: Range<u64>) -> String {
+    match (seqs.start, seqs.end - 1) {
+        (first, last) if first == last => format!("appends record {first} of {stream}"),
+        (first, last) => format!("appends records {first} to {last} of {stream}"),
+    }
+}

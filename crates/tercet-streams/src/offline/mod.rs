@@ -1,0 +1,10 @@
+//! The streams of a log on which no node runs. `tercet inspect` and a backup *replay* its entries, and
+//! `tercet recover` *salvages* what is left of it.
+
+mod effects;
+mod replay;
+mod salvage;
+
+pub use self::effects::EntryEffects;
+pub use self::replay::{Replay, batches_of, copied_values};
+pub use self::salvage::{StreamLoss, salvage};

@@ -1,0 +1,103 @@
+//! Tests without a cluster. A [`Pair`] is a leader's tip, and a follower that applies its entries.
+
+mod cleaning;
+mod consistency;
+mod decisions;
+mod index;
+mod producers;
+mod retention;
+mod situation;
+
+use std::sync::Arc;
+
+use tercet_wal::{Entry, EntryHeader};
+
+use crate::catalog::Catalog;
+use crate::format::{Beginning, KIND_CATALOG, is_valid};
+use crate::leader::draft::Tip;
+use crate::*;
+
+fn entry(index: u64, kind: u8, (first_seq, record_count): (u64, u32), body: &[&[u8]]) -> Entry {
+    let header = EntryHeader {
+        term: 1,
+        index,
+        first_seq,
+        record_count,
+        kind,
+        flags: 0,
+        log_id: 0,
+        time_ms: index,
+        body_bytes: 0,
+        crc: 0,
+    };
+    Entry::new(&header, body)
+}
+
+/// Returns a catalog that entry 1 has begun.
+fn begun() -> Catalog {
+    let mut catalog = Catalog::plain(0, 1);
+    let beginning = Beginning { first_seq: 1, record_bytes: 0, greatest_ms: 0 };
+    catalog.apply(&entry(1, KIND_CATALOG, (1, 0), &[&beginning.encode()])).unwrap();
+    catalog
+}
+
+fn on(stream: &str, action: Action) -> Operation {
+    Operation::new(stream.parse().unwrap(), action)
+}
+
+/// Returns an append of so many records with so many bytes each.
+fn append(count: usize, bytes: usize) -> Action {
+    let record = NewRecord::from(bytes::Bytes::from(vec![0; bytes]));
+    Action::Append { records: vec![record; count], expect_next: None }
+}
+
+struct Pair {
+    tip: Tip,
+    follower: Catalog,
+    client: ClientName,
+    log_ms: u64,
+}
+
+impl Pair {
+    fn new() -> Self {
+        Self { tip: Tip::new(begun()), follower: begun(), client: ClientName::ANONYMOUS, log_ms: 1 }
+    }
+
+    /// Decides on a request, whose trims remove all records. Returns its entry.
+    fn decide(
+        &mut self,
+        producer: Option<Producer>,
+        operations: &[Operation],
+    ) -> Result<Entry, StreamRefusal> {
+        let (index, next_seq) = (self.follower.index + 1, self.follower.default_seqs().end);
+        let lead = Lead { term: 1, next_seq, log_ms: self.log_ms, time_of_day_ms: 5 };
+        let (client, operations) = (&self.client, &Arc::from(operations));
+        let write =
+            Write { client, label: b"\x02\x01k", is_remembered: true, producer, operations };
+        let new = match leader::draft(&mut self.tip, &lead, &write, &|_, it, _| Ok(it.end())) {
+            Ok(draft) => draft.finish()?,
+            Err(Refusal::Stream(error)) => return Err(error.why),
+            Err(Refusal::NotReady) => unreachable!("each cut is known"),
+        };
+        self.tip.release();
+        let entry =
+            entry(index, new.kind, (next_seq, new.record_count), &Vec::from_iter(new.pieces()));
+        assert!(is_valid(&entry));
+        self.follower.apply(&entry).unwrap();
+        Ok(entry)
+    }
+
+    /// Checks that both agree, and that a head would bring the same catalog.
+    fn check(&self) {
+        let (tip, follower) = (&self.tip.catalog, &self.follower);
+        assert_eq!(Vec::from_iter(tip.list("")), Vec::from_iter(follower.list("")));
+        assert!(tip.producers == follower.producers && tip.bytes() == follower.bytes());
+        let mut bytes = Vec::new();
+        follower.encode(&mut bytes);
+        assert_eq!(
+            bytes.len(),
+            64 + 8 * usize::from(follower.producers.bytes() > 0) + follower.bytes()
+        );
+        assert!(Catalog::decode(&mut &bytes[..]).as_ref() == Some(follower));
+    }
+}

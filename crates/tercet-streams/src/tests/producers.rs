@@ -1,0 +1,120 @@
+//! Tests of a leader's decisions on the batches of idempotent producers.
+
+use super::*;
+use crate::format::Receipt;
+
+const MINUTE_MS: u64 = 60_000;
+
+impl Pair {
+    fn register(&mut self, producer: u64) -> Result<(), StreamRefusal> {
+        self.decide(Some(Producer::Register(producer)), &[]).map(drop)
+    }
+
+    /// Appends two records, and returns the sequence number of the first.
+    fn write(
+        &mut self,
+        stream: &str,
+        (producer, epoch, first): (u64, u16, u32),
+    ) -> Result<u64, StreamRefusal> {
+        let batch = Producer::Batch(Sequence { producer, epoch, first });
+        let entry = self.decide(Some(batch), &[on(stream, append(2, 0))])?;
+        Ok(Receipt::of(&entry).unwrap().results().next().unwrap())
+    }
+
+    fn change(&mut self, steps: &[(&str, Action)]) -> Result<(), StreamRefusal> {
+        let operations: Vec<_> = steps.iter().map(|(name, it)| on(name, it.clone())).collect();
+        self.decide(None, &operations).map(drop)
+    }
+}
+
+#[test]
+fn a_batch_is_the_next_one_or_one_of_the_last_five() {
+    let mut pair = Pair::new();
+    pair.register(7).unwrap();
+    assert_eq!(pair.write("a", (7, 0, 2)), Err(StreamRefusal::OutOfOrder { expected: 0 }));
+    for batch in (0..6).chain(1..6) {
+        assert_eq!(pair.write("a", (7, 0, 2 * batch)), Ok(u64::from(2 * batch + 1)));
+    }
+    pair.register(7).unwrap();
+    for first in [0, 11, 14] {
+        assert_eq!(pair.write("a", (7, 0, first)), Err(StreamRefusal::OutOfOrder { expected: 12 }));
+    }
+    assert_eq!(pair.write("a", (7, 1, 12)), Err(StreamRefusal::OutOfOrder { expected: 0 }));
+    assert_eq!(pair.write("a", (7, 1, 0)), Ok(13));
+    assert_eq!(pair.write("a", (7, 0, 12)), Err(StreamRefusal::StaleEpoch));
+    assert_eq!(pair.write("a:1", (7, 1, 0)), Err(StreamRefusal::NotFound));
+    pair.client = "other".parse().unwrap();
+    assert_eq!(pair.write("a", (7, 1, 0)), Ok(15), "it has its own producers");
+    pair.check();
+}
+
+#[test]
+fn a_forgotten_producer_starts_anywhere_and_sequences_wrap() {
+    let mut pair = Pair::new();
+    pair.register(7).unwrap();
+    pair.log_ms += 24 * 60 * MINUTE_MS;
+    pair.register(8).unwrap();
+    assert!(pair.write("a", (7, 0, 40)).is_err());
+    pair.log_ms += 1;
+    pair.register(9).unwrap();
+    assert_eq!(pair.write("a", (7, 0, u32::MAX >> 1)), Ok(1));
+    assert_eq!(pair.write("a", (7, 0, 1)), Ok(3));
+    assert_eq!(pair.write("b", (7, 0, 40)), Ok(1));
+    pair.check();
+}
+
+#[test]
+fn one_client_leaves_room_and_idle_producers_give_theirs() {
+    let mut pair = Pair::new();
+    pair.client = "c".repeat(64).parse().unwrap();
+    let count = (0..).take_while(|id| pair.register(*id).is_ok()).count();
+    assert_eq!(count, (1 << 20) / 86);
+    assert_eq!(pair.write("a", (0, 0, 0)), Err(StreamRefusal::TooManyProducers));
+    let greedy = std::mem::replace(&mut pair.client, "other".parse().unwrap());
+    pair.register(1).unwrap();
+    (pair.client, pair.log_ms) = (greedy, pair.log_ms + 11 * MINUTE_MS);
+    assert_eq!(pair.write("a", (0, 0, 2)), Err(StreamRefusal::OutOfOrder { expected: 0 }));
+    assert_eq!(pair.write("a", (0, 0, 0)), Ok(1));
+    pair.check();
+}
+
+#[test]
+fn a_stream_that_is_created_again_takes_any_first_sequence() {
+    let create = [("a", Action::Partition { count: 2, create: Some(Retention::default()) })];
+    for (stream, restart) in [("a", 0), ("a", 6), ("a:1", 0), ("a:1", 6)] {
+        let mut pair = Pair::new();
+        pair.register(7).unwrap();
+        assert_eq!(pair.write("other", (7, 0, 0)), Ok(1));
+        let bytes = pair.follower.producers.bytes();
+        for first in [0, restart] {
+            pair.change(&create).unwrap();
+            for at in [0, 2, 4] {
+                assert_eq!(pair.write(stream, (7, 0, first + at)), Ok(u64::from(at + 1)));
+            }
+            assert_eq!(pair.follower.find(stream).unwrap().1.extent.next_seq, 7);
+            let fails = [("a", Action::Delete), ("none", Action::Delete)];
+            assert_eq!(pair.change(&fails), Err(StreamRefusal::NotFound));
+            pair.check();
+            pair.change(&[("a", Action::Delete)]).unwrap();
+            assert_eq!(pair.follower.producers.bytes(), bytes);
+        }
+        assert_eq!(pair.write("other", (7, 0, 0)), Ok(1), "it is still a repetition");
+        pair.check();
+    }
+}
+
+#[test]
+fn an_old_catalog_loses_the_batches_of_deleted_streams() {
+    let mut pair = Pair::new();
+    pair.register(7).unwrap();
+    for stream in ["gone", "again", "kept"] {
+        pair.write(stream, (7, 0, 0)).unwrap();
+    }
+    let stale = pair.follower.producers.clone();
+    pair.change(&[("gone", Action::Delete), ("again", Action::Delete)]).unwrap();
+    pair.change(&[("again", Action::Create(Retention::default()))]).unwrap();
+    let (mut old, mut bytes) = (pair.follower.clone(), Vec::new());
+    old.producers = stale;
+    old.encode(&mut bytes);
+    assert!(Catalog::decode(&mut &bytes[..]) == Some(pair.follower));
+}
