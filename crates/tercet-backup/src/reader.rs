@@ -286,8 +286,14 @@ pub fn verify(location: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<Con
             Ok(Some(file)) => progress(file.number, reader.count()),
             Ok(None) => {
                 reader.check_end().map_err(|error| reader.with_advice(error))?;
+                let path = reader.store.path("");
+                if let Some(entry) = reader.replay.inconsistent() {
+                    return Err(Error::Corrupt(format!(
+                        "{path}: {entry}. `tercet restore --until-entry {}` restores all before it",
+                        entry.index - 1
+                    )));
+                }
                 if let Some((name, seq)) = reader.replay.missing().first() {
-                    let path = reader.store.path("");
                     return Err(Error::Corrupt(format!(
                         "{path}: no file has record {seq} of stream {name}"
                     )));

@@ -167,6 +167,10 @@ fn read_streams(dir: &Path, summary: &mut Summary) -> anyhow::Result<Option<BTre
         }
     })?;
     summary.streams = replay.streams();
+    if let Some(entry) = replay.inconsistent() {
+        summary.unreadable.insert(entry.index, entry.to_string());
+        return Ok(None);
+    }
     if next <= summary.last_index() {
         return Ok(None);
     }

@@ -27,6 +27,7 @@ mod doctor;
 mod documents;
 mod exactly_once;
 mod foreign;
+mod inconsistent;
 mod inputs;
 mod installations;
 mod kafka;
