@@ -1,5 +1,5 @@
 //! Full disks. A disk is full when only its reserve is left, and then only new records are refused.
-//! Everything else goes on from the reserve, above all the trim that makes room. In a log with streams,
+//! Everything else goes on from the reserve, above all the trim that makes room. With named streams,
 //! the reserve also has what cleaning needs.
 //!
 //! Every message says whether its sender's disk is full, and the leader decides:
@@ -87,8 +87,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn check_free_space(&mut self, disk: &D, effects: &mut VecDeque<Effect>) {
         let request_bytes = self.derived.requests.table().bytes();
         let is_low = self.wal.room(disk) == Room::Full
-            || self.streams.has_catalog()
-                && self.wal.spare_bytes() < self.streams.reserve_bytes(&self.wal, request_bytes);
+            || self.wal.spare_bytes() < self.streams.reserve_bytes(&self.wal, request_bytes);
         let refused = self.space.refused.map(|_| Retry::Now);
         self.set_space(is_low, refused, effects);
         if !self.space.is_full() {

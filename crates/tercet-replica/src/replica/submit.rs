@@ -30,6 +30,9 @@ use crate::{
     StreamError, StreamRefusal, Submit,
 };
 
+const CATALOG_BEGINS: &str = "the log now has a catalog of streams and positions: retention.size counts \
+                              the records of default from here on, and no longer the files of the log";
+
 /// What a leader does with a request that it does not refuse.
 pub(super) enum Decision {
     /// The entry with this record answers it.
@@ -156,7 +159,10 @@ impl<D: Disk> Log<D> {
             self.admit(host.now, request).and_then(|()| self.consider(request, &label, &write));
         if let Ok(Decision::Propose(entry @ NewEntry { kind: KIND_CATALOG, .. })) = decision {
             decision = match self.propose_own(host, entry)? {
-                true => self.consider(request, &label, &write),
+                true => {
+                    host.effects.push_back(Effect::info(CATALOG_BEGINS));
+                    self.consider(request, &label, &write)
+                }
                 false => Err(SubmitError::CatchingUp),
             };
         }
@@ -267,8 +273,6 @@ impl<D: Disk> Log<D> {
     /// Lets the streams decide on a new request.
     fn decide(&mut self, write: &Write<'_>) -> Result<Decision, SubmitError> {
         if self.streams.begins_catalog(write) {
-            let bytes =
-                self.streams.reserve_bytes(&self.wal, self.derived.requests.table().bytes());
             if self.versions.cluster < VERSION_STREAMS {
                 return Err(SubmitError::UpgradeNeeded);
             }
@@ -276,9 +280,11 @@ impl<D: Disk> Log<D> {
             if !self.derived.trims.is_empty() {
                 return Err(SubmitError::CatchingUp);
             }
-            if self.wal.spare_bytes() < bytes {
-                return Err(SubmitError::NoReserve { bytes });
-            }
+        }
+        let request_bytes = self.derived.requests.table().bytes();
+        let reserve = self.streams.new_reserve_bytes(&self.wal, request_bytes, write);
+        if let Some(bytes) = reserve.filter(|bytes| self.wal.spare_bytes() < *bytes) {
+            return Err(SubmitError::NoReserve { bytes });
         }
         let lead = self.lead().expect("only a leader decides");
         match self.streams.decide(&self.wal, &lead, write) {

@@ -53,13 +53,13 @@ impl Driver<'_> {
         let (disk_reserve, free) = (self.config.disk_reserve_bytes, self.replica.free_bytes());
         // Copies leave a quarter of the disk's reserve, and need a small segment.
         let cannot_copy = free.is_some_and(|free| free < disk_reserve / 4 + (1 << 20));
-        if self.replica.cannot_trim() || self.replica.uses_streams() && cannot_copy {
+        if self.replica.cannot_trim() || reserve > 0 && cannot_copy {
             return format!(
                 "Deletions may free nothing, because a trim needs space first: free {} MiB there by hand",
                 (reserve + disk_reserve).div_ceil(1 << 20).max(1)
             );
         }
-        if !self.replica.uses_streams() {
+        if reserve == 0 {
             return MAKE_SPACE.to_owned();
         }
         let (mib, or) = (reserve.div_ceil(1 << 20), or_delete(&cleaning));

@@ -118,6 +118,11 @@ impl Catalog {
         !crate::IS_COMPLETE || self.since.is_none_or(|since| self.index < since)
     }
 
+    /// Returns whether a named stream was ever created. The records of a deleted one may still be in the log.
+    pub(crate) const fn has_had_named_streams(&self) -> bool {
+        crate::IS_COMPLETE && self.next_id > DEFAULT_ID + 1
+    }
+
     /// Returns the index of the last entry that the catalog has seen.
     pub const fn index(&self) -> u64 {
         self.index

@@ -59,7 +59,9 @@ pub struct CleaningStatus {
     pub relocated_bytes: u64,
     /// The files of the index.
     pub index_bytes: u64,
-    /// The free space that cleaning needs, in addition to the reserve of the configuration.
+    /// The dead bytes that are not worth cleaning, in addition to as many as are live.
+    pub slack_bytes: u64,
+    /// The free space that is kept for cleaning, in addition to the reserve of the configuration.
     pub reserve_bytes: u64,
     /// The bytes of records whose deletion is enough to free this disk, if it is full.
     pub remedy_bytes: u64,
@@ -268,9 +270,25 @@ impl<F: DiskFile> Streams<F> {
         draft.finish().ok().map(Proposal::Entry)
     }
 
-    /// Returns the free space that cleaning needs, while the remembered requests take `request_bytes`.
+    /// Returns the free space that this node keeps for cleaning, while the remembered requests take
+    /// `request_bytes`. Until a named stream is created, a trim of `default` frees the log without copies, so
+    /// that is 0.
     pub fn reserve_bytes<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> u64 {
-        Sizes::of(wal, &self.catalog, request_bytes).reserve()
+        match self.catalog.has_had_named_streams() {
+            true => Sizes::of(wal, &self.catalog, request_bytes).reserve(),
+            false => 0,
+        }
+    }
+
+    /// Returns the reserve that a request would begin, if it creates the first named stream.
+    pub fn new_reserve_bytes<D: Disk>(
+        &self,
+        wal: &Wal<D>,
+        request_bytes: usize,
+        write: &Write<'_>,
+    ) -> Option<u64> {
+        (!self.catalog.has_had_named_streams() && write.may_create_stream())
+            .then(|| Sizes::of(wal, &self.catalog, request_bytes).reserve())
     }
 
     /// Returns the sizes by which a leader decides on cleaning. They are 0 in a plain log.
@@ -278,18 +296,20 @@ impl<F: DiskFile> Streams<F> {
         if !self.has_catalog() {
             return CleaningStatus::default();
         }
-        // Cleaning leaves up to the reserve dead, and the rows of copied batches stay for up to a round.
+        let slack_bytes = Sizes::of(wal, &self.catalog, request_bytes).reserve();
         let (reserve_bytes, index_bytes) =
             (self.reserve_bytes(wal, request_bytes), self.index.bytes());
         let needed = reserve_bytes.saturating_add(wal.reserve_bytes());
         let lacking = needed.saturating_sub(wal.free_bytes().unwrap_or(u64::MAX));
-        let remedy_bytes = lacking.saturating_add(reserve_bytes + index_bytes);
+        // The rows of copied batches stay in the index for up to a round.
+        let remedy_bytes = lacking.saturating_add(slack_bytes + index_bytes);
         let batches = self.index.row_count().min(remedy_bytes / BATCH_BYTES_MIN);
         CleaningStatus {
             live_bytes: self.catalog.live_bytes(),
             used_bytes: wal.used_bytes(),
             relocated_bytes: self.relocated_bytes,
             index_bytes,
+            slack_bytes,
             reserve_bytes,
             remedy_bytes,
             remedy_counted_bytes: remedy_bytes.saturating_add(batches * OVERHEAD_BYTES),

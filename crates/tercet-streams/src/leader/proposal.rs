@@ -7,7 +7,7 @@ use tercet_wal::ENTRY_HEADER_BYTES;
 
 use crate::cuts::Unknown;
 use crate::format::plain;
-use crate::{ClientName, Operation, Sequence, StreamError, TrimTo};
+use crate::{Action, ClientName, Operation, Sequence, StreamError, TrimTo};
 
 /// The part of a client's request that the streams decide on.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +38,19 @@ impl Write<'_> {
     pub fn is_plain(&self) -> bool {
         self.is_remembered && plain::as_append(self.operations).is_some()
             || self.plain_trim().is_some()
+    }
+
+    /// Returns whether a step creates its stream, if that does not exist.
+    pub(super) fn may_create_stream(&self) -> bool {
+        let mut named = self.operations.iter().filter(|step| !step.stream.is_default());
+        named.any(|step| {
+            matches!(
+                step.action,
+                Action::Append { .. }
+                    | Action::Create(_)
+                    | Action::Partition { create: Some(_), .. }
+            )
+        })
     }
 
     /// Returns the first record to keep, if a trim of the log can stand for the request. That has no receipt.
