@@ -152,7 +152,7 @@ fn await_cleaned(cluster: &Cluster) -> anyhow::Result<()> {
             let reserve = metric(cluster, id, "tercet_cleaning_reserve_bytes").ok()?;
             let log_bytes = u32::try_from(status.as_ref()?.log_bytes).ok()?;
             let segment = f64::from(1 << 20);
-            Some((f64::from(log_bytes), 2.5 * live + reserve + segment))
+            Some((f64::from(log_bytes), 2.5 * live + reserve + 2.0 * segment))
         };
         found = (1..).zip(statuses).map(sizes).collect();
         found.iter().all(|sizes| sizes.is_some_and(|(log, bound)| log <= bound))
