@@ -15,7 +15,7 @@ use tercet_raft::{Event, Incarnation, NodeId, NodeSet, Random, Status, Time};
 use tercet_replica::gate::Gate;
 use tercet_replica::{
     Effect, Fatal, Identity, LabInput, LoggedContent, LoggedEntry, Notice, PeerMessage, PendingJob,
-    PendingRead, Replica, ReplicaConfig, RequestId, Routes, Submit, Upgrade, UpgradeError,
+    PendingRead, Replica, ReplicaConfig, Request, RequestId, Routes, Upgrade, UpgradeError,
     VERSION_MAX, escape_value, lines_from,
 };
 use tercet_wal::{CrashSurvival, MemDisk, MemFile, PendingSync};
@@ -181,8 +181,8 @@ enum Due {
     LinkBroken {
         peer: NodeId,
     },
-    /// Requests that the node takes in one batch.
-    Submit(Vec<Submit>),
+    /// Requests that the node takes in one batch, with their tags.
+    Submit(Vec<(u64, Request)>),
     Read {
         op: OpId,
         stale: bool,
@@ -702,11 +702,11 @@ impl World {
                     self.with_replica(to, |replica| replica.link_lost(now, peer));
                 }
             }
-            Due::Submit(submits) => {
+            Due::Submit(requests) => {
                 let clock = i64::try_from(now.0 / 1000).unwrap_or(i64::MAX);
                 let wall_ms = clock.saturating_add(node.clock_ms).max(0);
                 let wall_ms = u64::try_from(wall_ms).expect("not negative");
-                self.with_replica(to, |replica| replica.submit(now, wall_ms, submits));
+                self.with_replica(to, |replica| replica.request(now, wall_ms, requests));
             }
             Due::Read { op, stale: true } => self.finish_read(op, true),
             Due::Read { op, stale: false } => {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::NodeId;
 use tercet_replica::{
-    ClientName, LoggedContent, LoggedEntry, MemberError, MemberRequest, ReadError, Replica,
-    RequestId, Submit, SubmitError, Submitted,
+    ClientName, Command, LoggedContent, LoggedEntry, MemberError, MemberRequest, Operation,
+    ReadError, Replica, Request, RequestId, Submit, SubmitError, Submitted,
 };
 
 use super::{Due, World};
@@ -44,7 +44,7 @@ pub(super) struct Op {
     /// For a read: the first sequence number, and the most records to return.
     read: Option<(u64, usize)>,
     /// For a change of the members: the request, to repeat it.
-    repeated: Option<Submit>,
+    repeated: Option<Request>,
     answer: Option<Answer>,
 }
 
@@ -76,12 +76,13 @@ impl World {
         if matches!(request, RequestId::Trim { .. } | RequestId::Revoke(_) | RequestId::Member(_)) {
             self.changes.insert(id, request.clone());
         }
-        let submit = Submit { tag, client, expect_next, ..Self::request(request, records) };
-        self.happen(at, Due::Submit(vec![submit]));
+        let append = (!records.is_empty()).then(|| Operation::of_values(records, expect_next));
+        let request = Request { client, ..Request::with_label(request, Vec::from_iter(append)) };
+        self.happen(at, Due::Submit(vec![(tag, request)]));
         id
     }
 
-    /// Returns a plain request of an anonymous client, for [`Self::submit_all`].
+    /// Returns a plain request of an anonymous client, in the type of release 0.2.0.
     pub const fn request(request: RequestId, records: Vec<Bytes>) -> Submit {
         Submit {
             tag: 0,
@@ -96,10 +97,11 @@ impl World {
     }
 
     /// Gives a node requests in one batch, as a busy server does.
-    pub fn submit_all(&mut self, at: NodeId, mut submits: Vec<Submit>) -> Vec<OpId> {
-        submits.iter_mut().for_each(|submit| submit.tag = self.new_op(at, None).1);
-        let ops = submits.iter().map(|submit| OpId(submit.tag)).collect();
-        self.happen(at, Due::Submit(submits));
+    pub fn submit_all(&mut self, at: NodeId, requests: Vec<impl Into<Request>>) -> Vec<OpId> {
+        let tagged: Vec<_> =
+            requests.into_iter().map(|request| (self.new_op(at, None).1, request.into())).collect();
+        let ops = tagged.iter().map(|(tag, _)| OpId(*tag)).collect();
+        self.happen(at, Due::Submit(tagged));
         ops
     }
 
@@ -127,10 +129,10 @@ impl World {
     /// voters whether they are there, as the server does.
     pub fn change_member(&mut self, at: NodeId, request: MemberRequest) -> OpId {
         let (id, tag) = self.new_op(at, None);
-        let submit = Submit { tag, ..Self::request(RequestId::Member(request), Vec::new()) };
-        self.changes.insert(id, submit.request.clone());
-        self.ops.get_mut(&id).expect("it is new").repeated = Some(submit.clone());
-        self.happen(at, Due::Submit(vec![submit]));
+        let request = Request::new(Command::Member(request));
+        self.changes.insert(id, request.label());
+        self.ops.get_mut(&id).expect("it is new").repeated = Some(request.clone());
+        self.happen(at, Due::Submit(vec![(tag, request)]));
         id
     }
 
@@ -217,9 +219,9 @@ impl World {
             return;
         }
         if result == Err(SubmitError::Member(MemberError::Unconfirmed))
-            && let Some(submit) = self.ops[&OpId(tag)].repeated.clone()
+            && let Some(request) = self.ops[&OpId(tag)].repeated.clone()
         {
-            return self.after(REPEAT_AFTER, at, Due::Submit(vec![submit]));
+            return self.after(REPEAT_AFTER, at, Due::Submit(vec![(tag, request)]));
         }
         let answer = match result {
             Ok(submitted) => Answer::Submitted(submitted),

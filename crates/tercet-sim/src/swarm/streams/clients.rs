@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Random, Time, Violation};
 use tercet_replica::{
-    FoundRecords, Numbered, PendingRecords, Reading, Replica, RequestId, Submit, SubmitError,
-    VERSION_STREAMS, session_id,
+    Command, FoundRecords, Numbered, PendingRecords, Reading, Replica, Request, RequestId,
+    SubmitError, VERSION_STREAMS, session_id,
 };
 use tercet_wal::{Disk as _, MemFile};
 
@@ -189,8 +189,8 @@ impl Clients {
                 false => RequestId::Numbered(Numbered { session, number, answered_below: lowest }),
             };
             let when = (now.0 / 1_000, now >= self.streams_at);
-            let submit = self.requests.request(name.clone(), &self.oracle, when);
-            self.oracle.expect(submit);
+            let request = self.requests.request(name.clone(), &self.oracle, when);
+            self.oracle.expect(request);
             name
         };
         (lowest..lowest + count).map(new).collect()
@@ -202,17 +202,17 @@ impl Clients {
         let known = self.writers[writer].leader.take();
         let to = known.unwrap_or_else(|| self.any_node(world));
         let names = self.writers[writer].open.clone();
-        let submit = |name: &RequestId| match name {
-            RequestId::OpenSession { .. } => World::request(name.clone(), Vec::new()),
-            name => self.oracle.request(name).clone(),
+        let request = |name: &RequestId| match *name {
+            RequestId::OpenSession { nonce } => Request::new(Command::OpenSession { nonce }),
+            _ => self.oracle.request(name).clone(),
         };
-        let submits: Vec<Submit> = names.iter().map(submit).collect();
-        if submits.is_empty() {
+        let requests: Vec<Request> = names.iter().map(request).collect();
+        if requests.is_empty() {
             return Ok(());
         }
         self.writers[writer].next_at = world.now().after(TIMEOUT);
         let before = self.committed(world);
-        let ops = world.submit_all(to, submits);
+        let ops = world.submit_all(to, requests);
         let is_of_core = |op: &OpId| {
             use SubmitError::{Overloaded, Transferring};
             matches!(

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Profile, Random, Violation};
 use tercet_replica::{
-    Action, Name, Operation, Replica, RequestId, Retention, Start, StreamInfo, Submit, SubmitError,
-    escape_value, lines_from,
+    Action, Name, Operation, Replica, Request, RequestId, Retention, Start, StreamInfo,
+    SubmitError, escape_value, lines_from,
 };
 use tercet_wal::{CrashSurvival, Disk as _};
 
@@ -27,7 +27,7 @@ use super::faults::{Fault, leader};
 use super::options::{Limits, Options};
 use super::presets::plan;
 use super::run::{Found, SimulationRun, states};
-use crate::world::{Answer, World};
+use crate::world::Answer;
 
 /// The time within which cleaning must end, a read succeed, or a full cluster accept records again.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -121,8 +121,8 @@ impl SimulationRun<'_> {
         self.calm()?;
         // The oldest keys must still get their first answers.
         for name in self.clients().keyed.clone().into_iter().take(3) {
-            let submit = self.clients().oracle.request(&name).clone();
-            self.ask_leader(&submit, |_| false)?;
+            let request = self.clients().oracle.request(&name).clone();
+            self.ask_leader(&request, |_| false)?;
         }
         self.watch.look_at_all(&self.world)?;
         self.clients().oracle.check_nothing_waits()
@@ -233,14 +233,14 @@ impl SimulationRun<'_> {
     /// acknowledged.
     fn ask_leader(
         &mut self,
-        submit: &Submit,
+        request: &Request,
         is_final: fn(&SubmitError) -> bool,
     ) -> Result<bool, Violation> {
         let end = self.world.now().after(PATIENCE);
         let (mut pending, mut last) = (None, None);
         while self.world.now() < end {
             if let (None, Some(at)) = (pending, leader(&self.world)) {
-                pending = self.world.submit_all(at, vec![submit.clone()]).pop();
+                pending = self.world.submit_all(at, vec![request.clone()]).pop();
             }
             self.pass(self.world.now().after(Duration::from_millis(25)))?;
             let Some(op) = pending.take_if(|op| self.world.answer(*op).is_some()) else { continue };
@@ -248,23 +248,23 @@ impl SimulationRun<'_> {
             self.world.forget(op);
             match &last {
                 Some(Answer::Submitted(done)) => {
-                    let seen = Seen::Answer(submit.request.clone(), done.clone());
+                    let seen = Seen::Answer(request.label(), done.clone());
                     return self.clients().oracle.check(seen).map(|()| true);
                 }
                 Some(Answer::Refused { why, .. }) if is_final(why) => return Ok(false),
                 Some(_) | None => {}
             }
         }
-        Err(self.stuck(&format!("{:?} only gets {last:?}", submit.request)))
+        Err(self.stuck(&format!("{:?} only gets {last:?}", request.label())))
     }
 
     /// Makes a request with one operation and a new key.
-    fn new_request(&mut self, stream: &Name, action: Action) -> Submit {
+    fn new_request(&mut self, stream: &Name, action: Action) -> Request {
         let key: RequestId = self.clients().new_key();
         let operations = vec![Operation::new(stream.clone(), action)];
-        let submit = Submit { operations, ..World::request(key, Vec::new()) };
-        self.clients().oracle.expect(submit.clone());
-        submit
+        let request = Request::with_label(key, operations);
+        self.clients().oracle.expect(request.clone());
+        request
     }
 
     /// Fills all disks, mostly with one stream, and deletes it. Appends must work again, though a node may
@@ -289,8 +289,8 @@ impl SimulationRun<'_> {
         };
         let mut left = 2 * free / FILLER_BYTES + 200;
         loop {
-            let submit = append(self);
-            if !self.ask_leader(&submit, |why| *why == SubmitError::DiskFull)? {
+            let request = append(self);
+            if !self.ask_leader(&request, |why| *why == SubmitError::DiskFull)? {
                 break;
             }
             left = left.checked_sub(1).ok_or_else(|| self.stuck("full disks refuse nothing"))?;
@@ -305,8 +305,8 @@ impl SimulationRun<'_> {
             self.world.start(id).map_err(|error| Violation::new(Invariant::NodeState, error))?;
         }
         for _ in 0..4 {
-            let submit = append(self);
-            self.ask_leader(&submit, |_| false)?;
+            let request = append(self);
+            self.ask_leader(&request, |_| false)?;
         }
         self.agree()?;
         self.watch.count("appends again after a deletion");

@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use tercet_raft::{Invariant, Message, NodeId, Violation};
 use tercet_replica::{
-    Action, Name, NewRecord, Operation, ReadError, RecordPage, Replica, RequestId, Retention,
-    Start, StreamError, StreamInfo, StreamRefusal, Submit, SubmitError, Submitted, TrimTo,
-    head_message, records_of,
+    Action, Name, Operation, ReadError, RecordPage, Replica, Request, RequestId, Retention, Start,
+    StreamError, StreamInfo, StreamRefusal, SubmitError, Submitted, TrimTo, head_message,
+    records_of,
 };
 use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 
@@ -90,7 +90,7 @@ pub(super) struct Oracle {
     firsts: BTreeMap<(usize, u64), u64>,
     /// The index of the entry that begins the catalog, and the first record of `default` after it.
     since: Option<(u64, u64)>,
-    requests: BTreeMap<RequestId, Submit>,
+    requests: BTreeMap<RequestId, Request>,
     /// The index and the results of each committed request.
     done: BTreeMap<RequestId, (u64, Vec<Outcome>)>,
     /// The observations of entries that the oracle does not know yet.
@@ -102,16 +102,6 @@ pub(super) struct Oracle {
     has_sound_indexes: bool,
     /// Whether an operator has asked for a version with streams.
     pub(super) is_upgraded: bool,
-}
-
-/// Returns a request as operations, also if it is a plain one.
-fn operations_of(submit: &Submit) -> Vec<Operation> {
-    if !submit.operations.is_empty() {
-        return submit.operations.clone();
-    }
-    let records = submit.records.iter().cloned().map(NewRecord::from).collect();
-    let append = Action::Append { records, expect_next: submit.expect_next };
-    vec![Operation::new(Name::default_stream(), append)]
 }
 
 impl Oracle {
@@ -161,13 +151,13 @@ impl Oracle {
         self.ids.get(&stream.list).copied()
     }
 
-    pub(super) fn request(&self, name: &RequestId) -> &Submit {
+    pub(super) fn request(&self, name: &RequestId) -> &Request {
         &self.requests[name]
     }
 
     /// Records a request that is about to be sent for the first time.
-    pub(super) fn expect(&mut self, submit: Submit) {
-        self.requests.insert(submit.request.clone(), submit);
+    pub(super) fn expect(&mut self, request: Request) {
+        self.requests.insert(request.label(), request);
     }
 
     // --- the log ---
@@ -259,9 +249,10 @@ impl Oracle {
                 let probe = || {
                     let mut probes = load.requests.iter().rev();
                     let probe = probes.find(|probe| probe.name.as_ref() == Some(&name))?;
-                    Some(operations_of(&World::request(name.clone(), probe.values.clone())))
+                    Some(vec![Operation::of_values(probe.values.clone(), None)])
                 };
-                let known = self.requests.get(&name).map(operations_of).or_else(probe);
+                let known =
+                    self.requests.get(&name).map(|it| it.operations().to_vec()).or_else(probe);
                 known.ok_or_else(|| wrong(format!("has {name:?}, and nobody submitted it")))?
             }
         };
@@ -390,16 +381,13 @@ impl Oracle {
             let facts = format!("{name:?} was acknowledged as {done:?}, and is not in the log");
             return Err(Violation::new(Invariant::Durability, facts));
         };
-        let submit = self.request(name);
-        let mut is_right = index == done.index;
-        let results = if submit.operations.is_empty() {
-            is_right &= done.last_seq + 1 == done.first_seq + submit.records.len() as u64;
-            &[done.first_seq][..]
-        } else {
-            &done.results
-        };
-        is_right &= results.len() == outcomes.len();
-        for (outcome, result) in outcomes.iter().zip(results) {
+        let mut is_right = index == done.index && done.results.len() == outcomes.len();
+        // The service `Log` answers with these two numbers.
+        if let [Outcome::Appended(0, first)] = outcomes[..] {
+            let count = self.request(name).record_count() as u64;
+            is_right &= (done.first_seq, done.last_seq + 1) == (first, first + count);
+        }
+        for (outcome, result) in outcomes.iter().zip(&done.results) {
             match *outcome {
                 Outcome::Appended(_, first) => is_right &= *result == first,
                 Outcome::Trimmed(least, most) => is_right &= (least..=most).contains(result),
@@ -428,10 +416,10 @@ impl Oracle {
             why => why,
         };
         let (refused, operations) =
-            (StreamError { why, ..refused }, operations_of(self.request(name)));
+            (StreamError { why, ..refused }, self.request(name).operations());
         let try_at = |index| {
             let (_, log_ms, state) = self.entry(index);
-            State::clone(state).execute(&operations, (&self.lists, &self.ids), *log_ms).err()
+            State::clone(state).execute(operations, (&self.lists, &self.ids), *log_ms).err()
         };
         let is_repeated = self.done.get(name).is_some_and(|(index, _)| *index <= from);
         let is_true = (from..=last).any(|index| try_at(index).as_ref() == Some(&refused));

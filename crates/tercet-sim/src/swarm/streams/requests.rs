@@ -5,12 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::Random;
 use tercet_replica::{
-    Action, Header, Name, NewRecord, Operation, RequestId, Retention, Start, Submit, TrimTo,
+    Action, Header, Name, NewRecord, Operation, Request, RequestId, Retention, Start, TrimTo,
 };
 
 use super::model::Stream;
 use super::oracle::{Oracle, Query};
-use crate::world::World;
 
 /// The longest limit of age.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(4);
@@ -170,15 +169,18 @@ impl Requests {
         name: RequestId,
         oracle: &Oracle,
         (now_ms, uses_streams): (u64, bool),
-    ) -> Submit {
+    ) -> Request {
         if !uses_streams || self.random.chance(self.plain_percent) {
             let next = oracle.latest().default_stream().next;
             let expect_next = self.random.chance(15).then(|| self.about(next));
-            return Submit { expect_next, ..World::request(name, self.values()) };
+            return Request::with_label(
+                name,
+                vec![Operation::of_values(self.values(), expect_next)],
+            );
         }
         let count = if self.random.chance(65) { 1 } else { 2 + self.random.below(3) };
         let operations = (0..count).map(|_| self.operation(oracle, now_ms)).collect();
-        Submit { operations, ..World::request(name, Vec::new()) }
+        Request::with_label(name, operations)
     }
 
     pub(super) fn query(&mut self, oracle: &Oracle, now_ms: u64) -> Query {
