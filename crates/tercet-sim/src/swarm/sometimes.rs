@@ -101,6 +101,18 @@ pub const RARE_WITH_STREAMS: &[&str] = &[
     "an incomplete node",
     "a survivor that lacks old records",
     "appends again after a deletion",
+    "a producer registered",
+    "a batch of an idempotent producer",
+    "a batch without idempotence",
+    "a repeated batch recognised",
+    "a batch refused for its connection",
+    "a batch out of order refused",
+    "a stale epoch refused",
+    "a sequence wrapped",
+    "partitions added",
+    "a topic deleted",
+    "an offset committed",
+    "a commit of another term refused",
 ];
 
 /// Returns the faults and states that never occurred in a large swarm with streams.

@@ -12,7 +12,8 @@ use tercet_replica::{
 use tercet_wal::{Disk as _, MemFile};
 
 use super::StreamOptions;
-use super::oracle::{Moment, Oracle, Query, Seen};
+use super::oracle::{Label, Moment, Oracle, Query, Seen};
+use super::producers::Producers;
 use super::requests::Requests;
 use crate::swarm::faults::leader;
 use crate::swarm::load::Load;
@@ -62,6 +63,7 @@ pub(in crate::swarm) struct Clients {
     pub(super) oracle: Oracle,
     pub(super) requests: Requests,
     writers: Vec<Writer>,
+    producers: Producers,
     readers: Vec<(Time, Option<Read>)>,
     /// The attempts without an answer, each with its writer and the index that was committed before it.
     attempts: BTreeMap<OpId, (usize, RequestId, u64)>,
@@ -86,6 +88,7 @@ impl Clients {
         Self {
             oracle: Oracle::new(options, own.upgrade_after.is_none()),
             writers: (0..options.clients).map(writer).collect(),
+            producers: Producers::new(options.seed, now.after(own.plain_for)),
             readers: (0..options.clients.min(2)).map(|_| (now, None)).collect(),
             attempts: BTreeMap::new(),
             keyed: Vec::new(),
@@ -107,14 +110,22 @@ impl Clients {
 
     /// Returns whether all requests are decided.
     pub(in crate::swarm) fn is_done(&self) -> bool {
-        self.writers.iter().all(|writer| writer.open.is_empty())
+        self.writers.iter().all(|writer| writer.open.is_empty()) && self.producers.is_done()
+    }
+
+    /// Returns whether producers may make batches. They could not finish any without an upgrade.
+    fn may_produce(&self) -> bool {
+        let has_streams =
+            self.upgrade_at.is_none() || self.oracle.has_catalog_at(self.oracle.index());
+        has_streams && !self.is_closed
     }
 
     /// Returns when the next client acts.
     pub(in crate::swarm) fn next_at(&self) -> Option<Time> {
         let writers = self.writers.iter().filter(|it| !self.is_closed || !it.open.is_empty());
         let readers = self.readers.iter().filter(|(_, read)| !self.is_closed || read.is_some());
-        writers.map(|writer| writer.next_at).chain(readers.map(|(at, _)| *at)).min()
+        let times = writers.map(|writer| writer.next_at).chain(readers.map(|(at, _)| *at));
+        times.chain(self.producers.next_at(self.may_produce())).min()
     }
 
     fn within(&mut self, now: Time, ms: u64) -> Time {
@@ -154,7 +165,8 @@ impl Clients {
             }
             self.send(at, world, watch)?;
         }
-        Ok(())
+        self.producers.act(self.may_produce(), world, &mut self.oracle);
+        self.producers.listen(world, &mut self.oracle, watch)
     }
 
     /// Asks the leader for the version with streams, if that is due.
@@ -230,12 +242,7 @@ impl Clients {
 
     /// Returns the highest index that is known to be committed.
     fn committed(&self, world: &World) -> u64 {
-        let commit = |id| Some(world.replica(id)?.raft()?.commit().0);
-        world
-            .node_ids()
-            .into_iter()
-            .filter_map(commit)
-            .fold(self.floor.max(self.oracle.index()), u64::max)
+        self.oracle.committed(world).max(self.floor)
     }
 
     /// Takes the answers of the writers.
@@ -250,7 +257,12 @@ impl Clients {
             {
                 watch.count("a refusal by a stream");
                 let after = self.committed(world).max(before);
-                self.oracle.check(Seen::Refusal(name.clone(), why.clone(), before, after))?;
+                self.oracle.check(Seen::Refusal(
+                    Label::anonymous(&name),
+                    why.clone(),
+                    before,
+                    after,
+                ))?;
             }
             let is_decided = self.take_answer(at, &name, answer, world, watch)?;
             let pause_ms = if is_decided { self.rest_ms } else { 30 };
@@ -314,7 +326,7 @@ impl Clients {
             self.keyed.push(name.clone());
         }
         self.floor = self.floor.max(done.index);
-        self.oracle.check(Seen::Answer(name.clone(), done)).map(|()| true)
+        self.oracle.check(Seen::Answer(Label::anonymous(name), done)).map(|()| true)
     }
 
     fn begin_read(&mut self, world: &mut World) -> Read {
@@ -408,6 +420,7 @@ impl Clients {
                 watch.count("a gap in an index");
             }
         }
+        self.producers.listen(world, &mut self.oracle, watch)?;
         self.listen(world, watch)
     }
 }

@@ -7,8 +7,10 @@
 //! a small log, retention must have acted, and each node must return all records.
 
 mod clients;
+mod delivery;
 mod model;
 mod oracle;
+mod producers;
 mod requests;
 
 use std::time::Duration;
@@ -21,7 +23,7 @@ use tercet_replica::{
 use tercet_wal::{CrashSurvival, Disk as _};
 
 pub(super) use self::clients::{Clients, count_merges};
-use self::oracle::{Moment, Query, Seen};
+use self::oracle::{Label, Moment, Query, Seen};
 use self::requests::{AGE_MAX, name};
 use super::faults::{Fault, leader};
 use super::options::{Limits, Options};
@@ -248,7 +250,7 @@ impl SimulationRun<'_> {
             self.world.forget(op);
             match &last {
                 Some(Answer::Submitted(done)) => {
-                    let seen = Seen::Answer(request.label(), done.clone());
+                    let seen = Seen::Answer(Label::of(request), done.clone());
                     return self.clients().oracle.check(seen).map(|()| true);
                 }
                 Some(Answer::Refused { why, .. }) if is_final(why) => return Ok(false),

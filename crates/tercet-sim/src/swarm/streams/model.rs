@@ -1,20 +1,26 @@
 //! The meaning of streams: a map from names to lists. It knows no entry, no index and no cleaning, and
 //! shares no logic with the catalog.
 //!
+//! A list remembers which batches of idempotent producers it has got, so the model needs no windows.
+//!
 //! A leader chooses when retention acts. So the first record of a stream is known only within bounds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tercet_replica::{
-    Action, Name, NewRecord, Operation, Position, Retention, StreamError, StreamRecord,
-    StreamRefusal, TrimTo,
+    Action, Command, Name, NewRecord, Operation, Position, Request, RequestName, Retention,
+    Sequence, StreamError, StreamRecord, StreamRefusal, TrimTo,
 };
 
 /// The bounds of what a request adds to the size of a stream apart from its records, in bytes.
 const OVERHEAD: (u64, u64) = (256, 400);
 /// The most that a record adds apart from its parts, in bytes.
 const RECORD_OVERHEAD: u64 = 24;
+/// The number at which the sequences of a producer wrap.
+pub(super) const SEQUENCES: u32 = 1 << 31;
+/// The number of a producer's latest batches in a stream whose repetition is recognised.
+const REPEATABLE: usize = 5;
 
 /// The records that one operation has appended.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +30,8 @@ struct Batch {
     log_ms: u64,
     /// The bounds of the size. That of a record from before the catalog is only estimated.
     bytes: (u64, u64),
+    /// The name, if an idempotent producer has sent it.
+    sequence: Option<Sequence>,
 }
 
 /// All that a stream has ever held. A stream that is created again has a new list.
@@ -35,7 +43,12 @@ pub(super) struct List {
 
 impl List {
     /// Adds the records of one operation. `times` are the log time and the leader's time of day.
-    pub(super) fn push(&mut self, records: &[NewRecord], times: (u64, u64), is_estimated: bool) {
+    pub(super) fn push(
+        &mut self,
+        (records, name): (&[NewRecord], &RequestName),
+        times: (u64, u64),
+        is_estimated: bool,
+    ) {
         let first = self.records.len() as u64 + 1;
         self.records.extend((first..).zip(records).map(|(seq, new)| StreamRecord {
             seq,
@@ -46,7 +59,8 @@ impl List {
         }));
         let bytes = if is_estimated { (0, u64::from(u32::MAX)) } else { size_of_batch(records) };
         let next = first + records.len() as u64;
-        self.batches.push(Batch { first, next, log_ms: times.0, bytes });
+        let sequence = if let RequestName::Producer(it) = name { Some(*it) } else { None };
+        self.batches.push(Batch { first, next, log_ms: times.0, bytes, sequence });
     }
 
     /// Returns the records from `first` to before `next`, as far as there are any.
@@ -59,6 +73,12 @@ impl List {
     fn batches(&self, first: u64, next: u64) -> &[Batch] {
         let end = self.batches.partition_point(|batch| batch.next <= next);
         &self.batches[self.batches.partition_point(|batch| batch.next <= first).min(end)..end]
+    }
+
+    /// Returns the batches of a producer before the record `next`, trimmed or not, the newest first.
+    fn batches_of(&self, producer: u64, next: u64) -> impl Iterator<Item = (Sequence, &Batch)> {
+        let named = self.batches(1, next).iter().rev().filter_map(|it| Some((it.sequence?, it)));
+        named.filter(move |(sequence, _)| sequence.producer == producer)
     }
 
     /// Returns the bounds of the size of these records.
@@ -134,6 +154,8 @@ impl Stream {
 pub(super) enum Outcome {
     /// The records of the operation go to this list, from this number on.
     Appended(usize, u64),
+    /// The batch is in its stream already, from this number on.
+    Repeated(u64),
     /// The first record is within these bounds.
     Trimmed(u64, u64),
     /// The id of the stream with this list.
@@ -146,12 +168,19 @@ pub(super) struct State {
     pub(super) streams: BTreeMap<Name, Stream>,
     /// The number of streams that have ever been created.
     pub(super) list_count: usize,
+    /// The known producers, and whether each must begin with 0 in a stream that has no batch of it. That
+    /// holds from its registration until a stream with one of its batches is deleted.
+    producers: BTreeMap<u64, bool>,
 }
 
 impl State {
     pub(super) fn new() -> Self {
         let default = Stream::new(0, Retention::default());
-        Self { streams: [(Name::default_stream(), default)].into(), list_count: 1 }
+        Self {
+            streams: [(Name::default_stream(), default)].into(),
+            list_count: 1,
+            producers: BTreeMap::new(),
+        }
     }
 
     pub(super) fn default_stream(&self) -> &Stream {
@@ -161,10 +190,21 @@ impl State {
     /// Carries out a request. After an error the state is useless. `ids` has the known ids of the lists.
     pub(super) fn execute(
         &mut self,
-        operations: &[Operation],
+        request: &Request,
         (lists, ids): (&[List], &BTreeMap<usize, u64>),
         log_ms: u64,
     ) -> Result<Vec<Outcome>, StreamError> {
+        let operations = request.operations();
+        if let Command::Register { producer } = request.command {
+            self.producers.entry(producer).or_insert(true);
+        }
+        if let (RequestName::Producer(sequence), [append]) = (&request.name, operations) {
+            let refuse = |why| StreamError { stream: append.stream.clone(), why };
+            if let Some(first) = self.find_batch(*sequence, append, lists).map_err(refuse)? {
+                return Ok(vec![Outcome::Repeated(first)]);
+            }
+            self.producers.entry(sequence.producer).or_insert(false);
+        }
         let execute = |(at, operation): (usize, &Operation)| {
             let refuse = |why| StreamError { stream: operation.stream.clone(), why };
             if is_invalid(operation, &operations[..at]) {
@@ -176,6 +216,52 @@ impl State {
         operations.iter().enumerate().map(execute).collect()
     }
 
+    /// Returns the number that a producer's batch has got before, or `None` if it is the next one.
+    fn find_batch(
+        &self,
+        sequence: Sequence,
+        append: &Operation,
+        lists: &[List],
+    ) -> Result<Option<u64>, StreamRefusal> {
+        let stream = self.streams.get(&append.stream).into_iter();
+        let earlier = stream.flat_map(|it| lists[it.list].batches_of(sequence.producer, it.next));
+        let latest: Vec<_> = earlier.take(REPEATABLE).collect();
+        let count = |batch: &Batch| u32::try_from(batch.next - batch.first).expect("few");
+        let expected = match latest.first() {
+            None if self.producers.get(&sequence.producer) == Some(&true) => 0,
+            None => sequence.first,
+            Some((last, _)) if sequence.epoch < last.epoch => {
+                return Err(StreamRefusal::StaleEpoch);
+            }
+            Some((last, _)) if sequence.epoch > last.epoch => 0,
+            Some((last, batch)) => (last.first + count(batch)) % SEQUENCES,
+        };
+        match latest.iter().find(|(other, _)| *other == sequence) {
+            Some((_, batch)) => Ok(Some(batch.first)),
+            None if sequence.first == expected => Ok(None),
+            None => Err(StreamRefusal::OutOfOrder { expected }),
+        }
+    }
+
+    /// Returns the names of all partitions of a stream.
+    fn partitions(&self, topic: &Name) -> Vec<Name> {
+        self.streams.keys().filter(|name| name.split().0 == topic.as_str()).cloned().collect()
+    }
+
+    fn create(&mut self, name: Name, limits: Retention) {
+        self.streams.insert(name, Stream::new(self.list_count, limits));
+        self.list_count += 1;
+    }
+
+    fn delete(&mut self, name: &Name, lists: &[List]) {
+        let stream = self.streams.remove(name).expect("it was found");
+        // A stream that this request has created has no list yet.
+        let Some(list) = lists.get(stream.list) else { return };
+        for (producer, begins_with_zero) in &mut self.producers {
+            *begins_with_zero &= list.batches_of(*producer, stream.next).next().is_none();
+        }
+    }
+
     fn find_or_create(
         &mut self,
         Operation { stream: name, stream_id, action }: &Operation,
@@ -185,13 +271,20 @@ impl State {
             (Some(stream), Some(id), _) if ids.get(&stream.list) != Some(id) => {
                 return Err(StreamRefusal::Recreated);
             }
+            (Some(_), _, Action::Partition { create: Some(_), .. }) => {
+                return Err(StreamRefusal::Exists);
+            }
             (Some(_), ..) => return Ok(()),
+            (None, ..) if name.split().1 > 0 => return Err(StreamRefusal::NotFound),
             (None, None, Action::Append { .. }) => Retention::default(),
-            (None, None, Action::Create(limits)) => changed(Retention::default(), limits),
+            (
+                None,
+                None,
+                Action::Create(limits) | Action::Partition { create: Some(limits), .. },
+            ) => changed(Retention::default(), limits),
             (None, ..) => return Err(StreamRefusal::NotFound),
         };
-        self.streams.insert(name.clone(), Stream::new(self.list_count, limits));
-        self.list_count += 1;
+        self.create(name.clone(), limits);
         Ok(())
     }
 
@@ -239,9 +332,22 @@ impl State {
                 return Err(StreamRefusal::Exists);
             }
             Action::Create(_) => {}
-            Action::Configure(limits) => stream.limits = changed(stream.limits, limits),
-            Action::Delete => drop(self.streams.remove(name)),
-            Action::Partition { .. } => unreachable!("no client of the swarm asks for partitions"),
+            Action::Configure(limits) => {
+                let limits = changed(stream.limits, limits);
+                for partition in self.partitions(name) {
+                    self.streams.entry(partition).and_modify(|stream| stream.limits = limits);
+                }
+            }
+            Action::Delete => self.partitions(name).iter().for_each(|it| self.delete(it, lists)),
+            Action::Partition { count, create } => {
+                let limits = stream.limits;
+                let all = (0..*count).filter_map(|number| name.partition(number));
+                let new: Vec<_> = all.filter(|it| !self.streams.contains_key(it)).collect();
+                if new.is_empty() && create.is_none() {
+                    return Err(StreamRefusal::Invalid(""));
+                }
+                new.into_iter().for_each(|partition| self.create(partition, limits));
+            }
         }
         Ok(Outcome::Id(list))
     }

@@ -8,12 +8,13 @@ use std::rc::Rc;
 
 use tercet_raft::{Invariant, Message, NodeId, Violation};
 use tercet_replica::{
-    Action, Name, Operation, ReadError, RecordPage, Replica, Request, RequestId, Retention, Start,
-    StreamError, StreamInfo, StreamRefusal, SubmitError, Submitted, TrimTo, head_message,
-    records_of,
+    Action, ClientName, Name, Operation, ReadError, RecordPage, Replica, Request, RequestId,
+    Retention, Start, StreamError, StreamInfo, StreamRefusal, SubmitError, Submitted, TrimTo,
+    Unlisted, head_message, records_of,
 };
 use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 
+use super::delivery::Delivery;
 use super::model::{List, Outcome, State, Stream};
 use crate::swarm::faults::Fault;
 use crate::swarm::load::Load;
@@ -25,8 +26,27 @@ use crate::world::World;
 /// The kind of the entry that begins the catalog (docs/data-format.md).
 const KIND_CATALOG: u8 = 7;
 
-fn ensure(holds: bool, invariant: Invariant, facts: impl FnOnce() -> String) -> Found {
+pub(super) fn ensure(holds: bool, invariant: Invariant, facts: impl FnOnce() -> String) -> Found {
     if holds { Ok(()) } else { Err(Violation::new(invariant, facts())) }
+}
+
+/// All that an entry tells the oracle about its request.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Label(ClientName, RequestId);
+
+impl Label {
+    pub(super) fn of(request: &Request) -> Self {
+        Self(request.client.clone(), request.label())
+    }
+
+    pub(super) fn anonymous(name: &RequestId) -> Self {
+        Self(ClientName::ANONYMOUS, name.clone())
+    }
+
+    /// Returns whether each repetition gets an entry, though it changes nothing.
+    const fn may_repeat(&self) -> bool {
+        matches!(self.1, RequestId::Unlisted(Unlisted::Register(_) | Unlisted::Batch(_)))
+    }
 }
 
 /// How far a node is at one moment.
@@ -61,9 +81,9 @@ pub(super) struct Query {
 #[derive(Debug)]
 pub(super) enum Seen {
     Catalog(NodeId, Moment, Vec<StreamInfo>),
-    Answer(RequestId, Submitted),
+    Answer(Label, Submitted),
     /// A refusal, with the indexes that were committed when the request was sent and when it was answered.
-    Refusal(RequestId, SubmitError, u64, u64),
+    Refusal(Label, SubmitError, u64, u64),
     /// A read with the moments of its beginning and its end.
     Read(NodeId, Query, [Moment; 2], Result<RecordPage, ReadError>),
 }
@@ -90,9 +110,10 @@ pub(super) struct Oracle {
     firsts: BTreeMap<(usize, u64), u64>,
     /// The index of the entry that begins the catalog, and the first record of `default` after it.
     since: Option<(u64, u64)>,
-    requests: BTreeMap<RequestId, Request>,
-    /// The index and the results of each committed request.
-    done: BTreeMap<RequestId, (u64, Vec<Outcome>)>,
+    requests: BTreeMap<Label, Request>,
+    /// The results of each committed request, by the indexes of its entries.
+    done: BTreeMap<Label, BTreeMap<u64, Vec<Outcome>>>,
+    pub(super) delivery: Delivery,
     /// The observations of entries that the oracle does not know yet.
     early: Vec<Seen>,
     default_limits: Retention,
@@ -117,6 +138,7 @@ impl Oracle {
             since: None,
             requests: BTreeMap::new(),
             done: BTreeMap::new(),
+            delivery: Delivery::default(),
             early: Vec::new(),
             default_limits: Retention { bytes, ..config.retention },
             has_true_clocks: [Fault::Jump, Fault::Freeze, Fault::Rate].into_iter().all(lacks),
@@ -128,6 +150,12 @@ impl Oracle {
     /// Returns the last index that the oracle knows.
     pub(super) const fn index(&self) -> u64 {
         self.entries.len() as u64 - 1
+    }
+
+    /// Returns the highest index that the oracle or a node knows to be committed.
+    pub(super) fn committed(&self, world: &World) -> u64 {
+        let commit = |id| Some(world.replica(id)?.raft()?.commit().0);
+        world.node_ids().into_iter().filter_map(commit).fold(self.index(), u64::max)
     }
 
     fn entry(&self, index: u64) -> &(u64, u64, Rc<State>) {
@@ -152,12 +180,12 @@ impl Oracle {
     }
 
     pub(super) fn request(&self, name: &RequestId) -> &Request {
-        &self.requests[name]
+        &self.requests[&Label::anonymous(name)]
     }
 
-    /// Records a request that is about to be sent for the first time.
+    /// Records a request that is about to be sent.
     pub(super) fn expect(&mut self, request: Request) {
-        self.requests.insert(request.label(), request);
+        self.requests.insert(Label::of(&request), request);
     }
 
     // --- the log ---
@@ -227,8 +255,8 @@ impl Oracle {
         let wrong =
             |facts| Violation::new(Invariant::ExactlyOnce, format!("entry {index} {facts}"));
         let logged = records_of(entry).map_err(|error| wrong(error.to_string()))?;
-        let name = logged.request;
-        let operations = match &name {
+        let label = Label(logged.client, logged.request);
+        let request = match &label.1 {
             RequestId::OpenSession { .. } => return Ok(()),
             RequestId::Trim { before: 0 } => {
                 watch.count("a trim by retention");
@@ -238,9 +266,12 @@ impl Oracle {
                 return Ok(());
             }
             RequestId::Trim { before } => {
-                vec![Operation::new(Name::default_stream(), Action::Trim(TrimTo::Before(*before)))]
+                let trim = Action::Trim(TrimTo::Before(*before));
+                Request::of([Operation::new(Name::default_stream(), trim)])
             }
-            _ if self.done.contains_key(&name) => return Err(wrong(format!("repeats {name:?}"))),
+            _ if self.done.contains_key(&label) && !label.may_repeat() => {
+                return Err(wrong(format!("repeats {label:?}")));
+            }
             RequestId::Key(_)
             | RequestId::Numbered(_)
             | RequestId::Member(_)
@@ -248,25 +279,32 @@ impl Oracle {
             | RequestId::Revoke(_) => {
                 let probe = || {
                     let mut probes = load.requests.iter().rev();
-                    let probe = probes.find(|probe| probe.name.as_ref() == Some(&name))?;
-                    Some(vec![Operation::of_values(probe.values.clone(), None)])
+                    let probe = probes.find(|probe| probe.name.as_ref() == Some(&label.1))?;
+                    Some(Request::of_values(probe.values.clone(), None))
                 };
-                let known =
-                    self.requests.get(&name).map(|it| it.operations().to_vec()).or_else(probe);
-                known.ok_or_else(|| wrong(format!("has {name:?}, and nobody submitted it")))?
+                let known = self.requests.get(&label).cloned().or_else(probe);
+                known.ok_or_else(|| wrong(format!("has {label:?}, and nobody submitted it")))?
             }
         };
         let outcomes = state
-            .execute(&operations, (&self.lists, &self.ids), log_ms)
-            .map_err(|error| wrong(format!("has {name:?}, which must fail: {error:?}")))?;
+            .execute(&request, (&self.lists, &self.ids), log_ms)
+            .map_err(|error| wrong(format!("has {label:?}, which must fail: {error:?}")))?;
+        if matches!(label.1, RequestId::Unlisted(_)) {
+            self.delivery.check_entry(&request, entry.header.term, &outcomes)?;
+        }
         self.lists.resize_with(state.list_count, List::default);
-        for (operation, outcome) in operations.iter().zip(&outcomes) {
-            if let Outcome::Appended(list, _) = outcome {
-                let times = (log_ms, logged.time_of_day_ms);
-                self.lists[*list].push(operation.records(), times, self.since.is_none());
+        for (operation, outcome) in request.operations().iter().zip(&outcomes) {
+            match outcome {
+                Outcome::Appended(list, _) => {
+                    let batch = (operation.records(), &request.name);
+                    let times = (log_ms, logged.time_of_day_ms);
+                    self.lists[*list].push(batch, times, self.since.is_none());
+                }
+                Outcome::Repeated(_) => watch.count("a repeated batch recognised"),
+                Outcome::Trimmed(..) | Outcome::Id(_) => {}
             }
         }
-        self.done.insert(name, (index, outcomes));
+        self.done.entry(label).or_default().insert(index, outcomes);
         Ok(())
     }
 
@@ -348,7 +386,7 @@ impl Oracle {
         Ok(())
     }
 
-    fn has_catalog_at(&self, index: u64) -> bool {
+    pub(super) fn has_catalog_at(&self, index: u64) -> bool {
         self.since.is_some_and(|(since, _)| since <= index)
     }
 
@@ -376,20 +414,24 @@ impl Oracle {
         Ok(())
     }
 
-    fn check_answer(&mut self, name: &RequestId, done: &Submitted) -> Found {
-        let Some((index, outcomes)) = self.done.get(name).cloned() else {
-            let facts = format!("{name:?} was acknowledged as {done:?}, and is not in the log");
+    fn check_answer(&mut self, name: &Label, done: &Submitted) -> Found {
+        let (index, entries) = (done.index, self.done.get(name));
+        let Some(outcomes) = entries.and_then(|entries| entries.get(&index)).cloned() else {
+            let facts =
+                format!("{name:?} was acknowledged as {done:?}, and the log has {entries:?}");
             return Err(Violation::new(Invariant::Durability, facts));
         };
-        let mut is_right = index == done.index && done.results.len() == outcomes.len();
+        let mut is_right = done.results.len() == outcomes.len();
         // The service `Log` answers with these two numbers.
         if let [Outcome::Appended(0, first)] = outcomes[..] {
-            let count = self.request(name).record_count() as u64;
+            let count = self.requests[name].record_count() as u64;
             is_right &= (done.first_seq, done.last_seq + 1) == (first, first + count);
         }
         for (outcome, result) in outcomes.iter().zip(&done.results) {
             match *outcome {
-                Outcome::Appended(_, first) => is_right &= *result == first,
+                Outcome::Appended(_, first) | Outcome::Repeated(first) => {
+                    is_right &= *result == first;
+                }
                 Outcome::Trimmed(least, most) => is_right &= (least..=most).contains(result),
                 Outcome::Id(list) => self.check_id(list, *result)?,
             }
@@ -400,7 +442,7 @@ impl Oracle {
     }
 
     #[allow(clippy::wildcard_enum_match_arm, reason = "only two refusals have details to drop")]
-    fn check_refusal(&self, name: &RequestId, why: SubmitError, from: u64, last: u64) -> Found {
+    fn check_refusal(&self, name: &Label, why: SubmitError, from: u64, last: u64) -> Found {
         let refused = match why {
             SubmitError::Stream(error) => error,
             SubmitError::Conflict { next_seq } => StreamError {
@@ -415,13 +457,13 @@ impl Oracle {
             StreamRefusal::TooLarge { limit, .. } => StreamRefusal::TooLarge { bytes: 0, limit },
             why => why,
         };
-        let (refused, operations) =
-            (StreamError { why, ..refused }, self.request(name).operations());
+        let (refused, request) = (StreamError { why, ..refused }, &self.requests[name]);
         let try_at = |index| {
             let (_, log_ms, state) = self.entry(index);
-            State::clone(state).execute(operations, (&self.lists, &self.ids), *log_ms).err()
+            State::clone(state).execute(request, (&self.lists, &self.ids), *log_ms).err()
         };
-        let is_repeated = self.done.get(name).is_some_and(|(index, _)| *index <= from);
+        let entries = self.done.get(name).filter(|_| !name.may_repeat());
+        let is_repeated = entries.is_some_and(|entries| entries.keys().any(|it| *it <= from));
         let is_true = (from..=last).any(|index| try_at(index).as_ref() == Some(&refused));
         ensure(is_true && !is_repeated, Invariant::Linearizability, || {
             let right = if is_repeated { None } else { try_at(from) };
