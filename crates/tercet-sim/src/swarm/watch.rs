@@ -9,7 +9,9 @@ use tercet_raft::{
     RoleKind, Table, Term, Violation, invariants, quorum,
 };
 use tercet_replica::gate::MessageKind;
-use tercet_replica::{Fatal, Identity, IdentityState, Notice, NoticeKind, Submitted};
+use tercet_replica::{
+    Fatal, Identity, IdentityState, LoggedContent, Notice, NoticeKind, Submitted,
+};
 use tercet_wal::{CrashSurvival, Entry, HardState, MemDisk, Wal};
 
 use super::roster::Roster;
@@ -188,7 +190,10 @@ impl Watch {
                 identity.state == IdentityState::Voter && Some(identity.incarnation) != *had
             })
         });
-        self.damaged.retain(|id| world.status(*id).is_none_or(|raft| !raft.faulty.is_empty()));
+        self.damaged.retain(|id| {
+            world.status(*id).is_none_or(|raft| !raft.faulty.is_empty())
+                || has_corrupt_entry(world, *id)
+        });
         let all = self.quarantined.keys().chain(self.suspects.keys()).chain(&self.damaged);
         all.collect::<BTreeSet<_>>().len()
     }
@@ -300,6 +305,8 @@ impl Watch {
         let Some(had) = self.suspects.remove(&id) else { return };
         if world.status(id).is_some_and(|raft| !raft.faulty.is_empty()) {
             self.count("a node came back with damaged entries");
+            self.damaged.insert(id);
+        } else if has_corrupt_entry(world, id) {
             self.damaged.insert(id);
         }
         if world.replica(id).map(|replica| replica.identity().incarnation) != had {
@@ -827,6 +834,13 @@ impl Watch {
         }
         Ok(())
     }
+}
+
+/// Returns whether an entry on a node's disk is corrupt. The node may not know that yet, because a start does
+/// not read all of a long log.
+fn has_corrupt_entry(world: &World, id: NodeId) -> bool {
+    let log = world.replica(id).and_then(|replica| replica.logged(1, usize::MAX).ok());
+    log.iter().flatten().any(|entry| entry.content == LoggedContent::Damaged)
 }
 
 #[cfg(test)]
