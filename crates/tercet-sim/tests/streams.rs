@@ -412,6 +412,31 @@ fn the_first_request_for_streams_needs_the_reserve() {
     assert!(!cluster.world.replica(node(1)).unwrap().uses_streams());
 }
 
+#[test]
+fn a_position_on_default_needs_no_reserve() {
+    let mut cluster = Cluster::new(config(7));
+    let reserve = cluster.world.config().wal().reserve_bytes;
+    for id in cluster.world.node_ids() {
+        cluster.world.disk(id).limit_free_bytes(reserve + 3 * SEGMENT_BYTES);
+    }
+    let (consumer, note) = (name("reader"), String::new());
+    let position = Action::Position { consumer, next_seq: Some(1), expect_seq: None, note };
+    cluster.ask(vec![on("default", position)]).unwrap();
+    cluster.settle();
+    assert_eq!(cluster.cleaning().reserve_bytes, 0);
+    assert!(matches!(cluster.try_write("new", 10), Err(SubmitError::NoReserve { .. })));
+
+    // A trim still frees the disks.
+    for _ in 0..3 {
+        cluster.write("default", 1, 10);
+        let refusal = (0..1_000).find_map(|_| cluster.try_write("default", LARGE).err());
+        assert_eq!(refusal, Some(SubmitError::DiskFull));
+        cluster.ask(vec![on("default", Action::Trim(TrimTo::Keep(1)))]).unwrap();
+        cluster.settle();
+    }
+    cluster.write("default", 1, 10);
+}
+
 /// Recovers a cluster from a node that is being filled. Returns whether a stream lost records.
 fn recover_from_a_node_that_is_filled(seed: u64) -> bool {
     const KEPT: [&str; 2] = ["quiet", "default"];

@@ -165,7 +165,7 @@ impl SimulationRun<'_> {
             self.check_values(id, &infos)?;
         }
         let status = self.world.replica(self.led()?).map(Replica::cleaning).unwrap_or_default();
-        let spare = status.reserve_bytes + SPARE_SEGMENTS * SEGMENT_BYTES;
+        let spare = status.slack_bytes + SPARE_SEGMENTS * SEGMENT_BYTES;
         if status.used_bytes > status.live_bytes * 5 / 2 + spare {
             return Err(self.stuck("the log stays too large"));
         }
@@ -273,7 +273,7 @@ impl SimulationRun<'_> {
     /// be down meanwhile, and though the leader may crash.
     fn fill_and_delete(&mut self) -> Found {
         self.step("all disks fill up");
-        let reserve = self.world.replica(self.led()?).map_or(0, |it| it.cleaning().reserve_bytes);
+        let reserve = self.world.replica(self.led()?).map_or(0, |it| it.cleaning().slack_bytes);
         let free = self.world.config().wal().reserve_bytes + 6 * reserve;
         for id in self.world.node_ids() {
             self.world.disk(id).limit_free_bytes(free);
