@@ -471,6 +471,9 @@ fn recover_from_a_node_that_is_filled(seed: u64) -> bool {
     recover(cluster.world.disk(survivor), options, Incarnation(0x5a1e << 64)).unwrap();
     cluster.world.node_ids().into_iter().for_each(|id| start(&mut cluster.world, id));
     cluster.settle();
+    for loss in losses.iter().filter(|loss| loss.kept.is_empty() && !loss.stream.is_default()) {
+        assert_eq!(loss.kept.end, loss.had.end, "{} reuses no number", loss.stream);
+    }
     let mut firsts = BTreeMap::new();
     for stream in ["quiet", "default", "busy"] {
         let info = cluster.world.replica(survivor).unwrap().stream(&name(stream)).unwrap();

@@ -7,8 +7,8 @@
 //!  the log has        orders 1–20, and 61–80       the stream keeps 61..81
 //! ```
 //! Each stream keeps the last unbroken run of the batches that are there. An earlier run may be longer, but the
-//! stream would then reuse the numbers of batches that are still in the log. The result is a sound catalog as
-//! of the last entry, so the nodes that go on from it need no tolerance.
+//! stream would then reuse the numbers of batches that are still in the log. Without any run, it reuses no number.
+//! The result is a sound catalog as of the last entry, so the nodes that go on from it need no tolerance.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -98,7 +98,7 @@ impl Salvage {
                     Extent { cut, next_seq, total_bytes: bytes_after, ..had }
                 }
                 None => {
-                    let next_seq = if id == DEFAULT_ID { next_seq } else { had.cut.first_seq };
+                    let next_seq = if id == DEFAULT_ID { next_seq } else { had.next_seq };
                     Extent { cut: Cut { first_seq: next_seq, ..had.end() }, next_seq, ..had }
                 }
             };

@@ -13,8 +13,8 @@ use serde_json::json;
 use std::ops::Range;
 use tercet_raft::SlotState;
 use tercet_replica::{
-    Identity, Member, Migration, Name, RESTORED_FILE, Replay, Restored, Roster, StreamInfo,
-    batches_of, check_known, copied_values, escape_value, first_seq_after, lines_from,
+    Identity, IdentityState, Member, Migration, Name, RESTORED_FILE, Replay, Restored, Roster,
+    StreamInfo, batches_of, check_known, copied_values, escape_value, first_seq_after, lines_from,
     migrated_entry, records_of,
 };
 use tercet_wal::inspect::{InspectedItem, walk};
@@ -275,10 +275,13 @@ pub(crate) fn verify(locations: &[PathBuf], json: bool) -> anyhow::Result<u8> {
             first_seq = kept;
         }
         rendered.into_values().for_each(|more| lines.extend_from_slice(&more));
+        let is_recovered = matches!(&identity, Ok(Some(it)) if it.state == IdentityState::Survivor);
         let values = match check_values(dir, first_seq, &lines, first_damaged.is_none()) {
             // The node writes the file when it starts.
             _ if matches!(identity, Ok(None)) => count_lines(&lines) as u64,
             Ok(count) => count,
+            // The log may have been cut. The node sets the other lines aside when it starts.
+            Err(_) if is_recovered => count_lines(&lines) as u64,
             Err(fault) => {
                 faults.push(fault);
                 0

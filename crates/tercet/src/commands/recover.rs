@@ -203,9 +203,10 @@ fn describe(found: &Survey, without: NodeSet) -> Vec<String> {
     }
     lines.extend(losses.iter().map(|StreamLoss { stream, had, kept }| {
         format!(
-            "    stream {stream} had {}, and keeps {}",
+            "    stream {stream} had {}, and keeps {}; its next record gets the number {}",
             describe_records(had),
-            describe_records(kept)
+            describe_records(kept),
+            kept.end
         )
     }));
     if !others.is_empty() {

@@ -25,7 +25,7 @@ pub(super) fn describe_named(streams: &[StreamInfo]) -> Option<String> {
 pub(super) fn describe_lacking(lacking: &[(Name, u64)]) -> Option<String> {
     let streams = count(lacking.len() as u64, "stream");
     (!lacking.is_empty())
-        .then(|| format!("incomplete: the node was catching up, and lacks records of {streams}"))
+        .then(|| format!("incomplete: the node was catching up or its log was cut, and lacks records of {streams}"))
 }
 
 pub(super) fn lacking_json(lacking: &[(Name, u64)]) -> Value {

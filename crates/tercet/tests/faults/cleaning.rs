@@ -12,13 +12,13 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use tercet_client::{ApiError, Client, Position, ReadOptions, Reason, Start, v1};
-use tercet_testkit::Cluster;
+use tercet_testkit::{Cluster, Options};
 use tercet_text::show_time;
 
 use crate::backups::restored;
 use crate::disks::SmallDisk;
 use crate::foreign::{appended, expect, expect_of};
-use crate::{metric, not_run, on_three_with};
+use crate::{dirs, metric, not_run, on_cluster, on_three_with};
 
 const SMALL: [&str; 2] = ["--segment=1MiB", "--disk-reserve=2MiB"];
 const BUSY_BYTES: u64 = 2 << 20;
@@ -371,7 +371,7 @@ fn a_node_that_cannot_catch_up_says_what_it_lacks() {
         let read = format!("curl -s http://{}/v1/streams/kept/records", cluster.address(3));
         expect(cluster.dir(), &[], &[(&read, r#"{[..]"reason":"REPAIRING"[..]}"#)])?;
         cluster.stop_all()?;
-        let incomplete = "incomplete: the node was catching up, and lacks records of 1 stream";
+        let incomplete = "incomplete: the node was catching up or its log was cut, and lacks records of 1 stream";
         expect(
             cluster.dir(),
             &[],
@@ -528,6 +528,45 @@ fn a_cleaned_log_is_backed_up_and_recovered() {
         cluster.start_all()?;
         cluster.use_access(None)?;
         check(cluster, acknowledged)
+    });
+}
+
+/// Cleaning has moved old records behind a corrupt entry, at which a recovery cuts the log.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_cut_log_is_verified_and_reuses_no_old_number() {
+    let arguments = SMALL.map(str::to_owned).into();
+    let options = Options { nodes: 1, arguments, ..Options::three("") };
+    let name = "a_cut_log_is_verified_and_reuses_no_old_number";
+    on_cluster(name, 1, &dirs::memory_root(), options, |cluster, _| {
+        expect_of(
+            cluster,
+            &[
+                ("tercet stream create busy --retention-records 3", "the stream busy [..]\n"),
+                ("tercet submit --stream quiet a b c", &appended("1 to 3")),
+            ],
+        )?;
+        let (client, wal) = (cluster.client().clone(), cluster.data(1).join("wal"));
+        while wal.join("00000001.seg").exists() {
+            cluster
+                .run(client.atomic().append(&client.stream("busy"), [value("busy", 1)]).send())?;
+            cluster.run(client.submit(["line"]))?;
+        }
+        cluster.stop_all()?;
+        let paths = fs::read_dir(&wal)?.flatten().map(|file| file.path());
+        let oldest = paths.min().context("the log has a segment")?;
+        fs::File::options().write(true).open(oldest)?.write_all_at(&[0xff; 64 << 10], 200_000)?;
+        let lost = "stream quiet had records 1 to 3, and keeps no records; its next record gets the number 4";
+        expect(
+            cluster.dir(),
+            &[],
+            &[
+                ("tercet recover --from n1 --accept-loss --yes", &format!("[...]{lost}\n[...]")),
+                ("tercet verify n1", "n1: [..]its log was cut[..]\nok: [..]\n"),
+            ],
+        )?;
+        cluster.use_access(None)?;
+        expect_of(cluster, &[("tercet submit --stream quiet d", &appended(4))])
     });
 }
 
