@@ -1,4 +1,4 @@
-//! What a driver can ask about records and streams. The streams answer (`tercet_streams::Streams`). This file
+//! A driver's queries about records and streams. The streams answer (`tercet_streams::Streams`). This file
 //! adds only the answers of a node that has no log yet: it has `default`, and that is empty.
 
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! What an operator can ask for about one member.
+//! An operator's request to change one member.
 
 use std::sync::Arc;
 

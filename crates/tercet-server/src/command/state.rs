@@ -1,4 +1,4 @@
-//! What the driver publishes of the node. [`Progress`] changes with every commit, and [`Condition`] rarely.
+//! The state of the node, as the driver publishes it. [`Progress`] changes with every commit, and [`Condition`] rarely.
 
 use std::time::{Duration, Instant};
 

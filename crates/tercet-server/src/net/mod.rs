@@ -1,4 +1,4 @@
-//! What the protocols share of HTTP and sockets. gRPC and XML-RPC are carried by HTTP, so they need its
+//! The protocols share this code for HTTP and sockets. gRPC and XML-RPC are carried by HTTP, so they need its
 //! headers and bodies, too; Kafka needs only a [`Connection`].
 //!
 //! The checks of the port leave what they find among the extensions of a request: the client, and the

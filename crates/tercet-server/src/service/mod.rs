@@ -1,4 +1,4 @@
-//! What a client can ask of a node, in any protocol. A protocol decodes a request, and calls this module
+//! Carries out clients' requests, for all protocols. A protocol decodes a request, and calls this module
 //! with the [`Context`] of its client:
 //!
 //! ```text

@@ -335,7 +335,7 @@ impl Catalog {
         Ok(Edit::Extent(span.stream, before))
     }
 
-    /// Checks a copy of a batch. Its stream may have been deleted while the copy was on its way.
+    /// Checks a copy of a batch. Its stream may have been deleted while the copy was in flight.
     fn check_copy(&self, span: &Span) -> Checked {
         let has_had = |stream: &Stream| span.next_seq() <= stream.extent.next_seq;
         let is_old = self.get(span.stream).map_or(span.stream < self.next_id, has_had);

@@ -1,4 +1,4 @@
-//! What the streams do on a leader: they make proposals. Nothing else in this crate needs to know who leads.
+//! On a leader, the streams make proposals. Nothing else in this crate needs to know who leads.
 //!
 //! ```text
 //!  decide(request) ──► draft.rs         an entry with its records and changes, or a refusal

@@ -1,4 +1,4 @@
-//! What goes into a leader's decision, and what comes out. A [`Write`] becomes a [`Proposal`] or a
+//! The input and the result of a leader's decision. A [`Write`] becomes a [`Proposal`] or a
 //! [`Refusal`]. A proposal is only a suggestion: the replica hands it to Raft, which may refuse it.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a client can ask of a stream, and what it can learn about one.
+//! The operations on a stream, and the description of one.
 
 use std::time::Duration;
 
