@@ -121,12 +121,12 @@ impl RawBatch {
     }
 
     /// Returns about the most that [`Batch::memory`] will be.
-    pub fn memory_max(&self) -> usize {
+    pub const fn memory_max(&self) -> usize {
         let own_bytes = if self.is_compressed() { self.plain_bytes_max() } else { 0 };
         // Headers are copied.
-        let plain = own_bytes.max(self.records.len());
-        let headers = plain + (plain / 2).min(self.headers_max()) * HEADER_BYTES;
-        own_bytes + self.count * size_of::<NewRecord>() + headers
+        let plain = if own_bytes > self.records.len() { own_bytes } else { self.records.len() };
+        let headers = if plain / 2 < self.headers_max() { plain / 2 } else { self.headers_max() };
+        own_bytes + self.count * size_of::<NewRecord>() + plain + headers * HEADER_BYTES
     }
 
     const fn plain_bytes_max(&self) -> usize {

@@ -16,6 +16,7 @@ mod record;
 mod refusal;
 
 pub use self::client::ClientName;
+pub(crate) use self::name::DEFAULT_NAME;
 pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX};
 pub use self::operation::{
     Action, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation, Position, Retention, Sequence, StreamInfo,

@@ -17,11 +17,12 @@ pub const DEFAULT_STREAM: &str = "default";
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Name(Arc<str>);
 
+pub(crate) static DEFAULT_NAME: LazyLock<Name> = LazyLock::new(|| Name(DEFAULT_STREAM.into()));
+
 impl Name {
     /// Returns [`DEFAULT_STREAM`].
     pub fn default_stream() -> Self {
-        static NAME: LazyLock<Name> = LazyLock::new(|| Name(DEFAULT_STREAM.into()));
-        NAME.clone()
+        DEFAULT_NAME.clone()
     }
 
     /// Returns whether this is [`DEFAULT_STREAM`].

@@ -174,7 +174,7 @@ impl<F: DiskFile> Streams<F> {
             self.skip_zones(&mut reading);
             let next_seq = reading.resolve(&held);
             if next_seq < held.start && !reading.reads_trimmed {
-                let (first_seq, stream) = (held.start, reading.stream);
+                let (first_seq, stream) = (held.start, reading.stream().clone());
                 return Err(match stream.is_default() {
                     true => ReadError::Trimmed { first_seq },
                     false => {
@@ -211,12 +211,13 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns the records that the stream of a read holds, and ties the read to the stream's id.
     fn held_records(&self, reading: &mut Reading) -> Result<Range<u64>, ReadError> {
-        let refuse = |why| StreamError { stream: reading.stream.clone(), why };
-        let found = self.bounds_of(reading.stream.as_str())?;
+        let refuse = |why| StreamError { stream: reading.stream().clone(), why };
+        let found = self.bounds_of(reading.stream().as_str())?;
         let (id, held) = found.ok_or_else(|| refuse(StreamRefusal::NotFound))?;
-        if *reading.stream_id.get_or_insert(id) != id {
+        if reading.stream_id.is_some_and(|known| known != id) {
             return Err(refuse(StreamRefusal::Recreated).into());
         }
+        reading.stream_id = Some(id);
         // A head may have trimmed more of `default` than this node has applied.
         Ok(self.catalog.extent(id).cut.first_seq..held.end)
     }
@@ -259,7 +260,7 @@ impl<F: DiskFile> Streams<F> {
             }
         }
         // The headers of the entries count the records of `default`, so its originals need no index.
-        if !reading.stream.is_default() || seq < self.first_seq {
+        if !reading.stream().is_default() || seq < self.first_seq {
             return Err(ReadError::Repairing);
         }
         let index = wal.index_of_record(seq)?;

@@ -15,6 +15,7 @@ use super::ReadError;
 use crate::format::plain::Plain;
 use crate::format::{Batch, Body, RecordRef, check_kind};
 use crate::index::Row;
+use crate::model::DEFAULT_NAME;
 use crate::{DEFAULT_ID, Header, Name, StreamRecord};
 
 /// A page ends at about so many headers. Each takes ten times as much memory as an empty one counts for.
@@ -51,7 +52,8 @@ pub struct RecordPage {
 /// A read of committed records that is in progress: the records found so far, and the limits.
 #[derive(Debug)]
 pub struct Reading {
-    pub(super) stream: Name,
+    /// `None` stands for `default`, whose name a `const fn` cannot make.
+    stream: Option<Name>,
     pub(super) stream_id: Option<u64>,
     start: Start,
     /// The next record to find; `None` until the start is resolved.
@@ -100,8 +102,8 @@ impl Reading {
     /// `bytes_max` bytes. As far as there are records, it finds at least one, and at least half of
     /// `bytes_max` unless they have very many headers.
     #[must_use]
-    pub fn new(from_seq: u64, limit: usize, bytes_max: usize) -> Self {
-        Self::of(Name::default_stream(), None, Start::Seq(from_seq), limit, bytes_max)
+    pub const fn new(from_seq: u64, limit: usize, bytes_max: usize) -> Self {
+        Self::begin(None, None, Start::Seq(from_seq), limit, bytes_max)
     }
 
     /// Starts a read of any stream, as [`Self::new`] does. It fails if the stream has another id than
@@ -109,6 +111,16 @@ impl Reading {
     #[must_use]
     pub const fn of(
         stream: Name,
+        stream_id: Option<u64>,
+        start: Start,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Self {
+        Self::begin(Some(stream), stream_id, start, limit, bytes_max)
+    }
+
+    const fn begin(
+        stream: Option<Name>,
         stream_id: Option<u64>,
         start: Start,
         limit: usize,
@@ -137,8 +149,8 @@ impl Reading {
     }
 
     /// Returns the name of the stream.
-    pub const fn stream(&self) -> &Name {
-        &self.stream
+    pub fn stream(&self) -> &Name {
+        self.stream.as_ref().unwrap_or_else(|| &DEFAULT_NAME)
     }
 
     /// Returns the memory of a record that was read, in bytes.
