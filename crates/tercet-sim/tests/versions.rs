@@ -56,6 +56,21 @@ fn a_new_cluster_has_the_newest_version_that_all_founders_speak() {
 }
 
 #[test]
+fn a_new_cluster_whose_maker_is_wiped_at_once_needs_an_upgrade() {
+    let mut world = World::new(WorldConfig::new(3, 1));
+    world.node_ids().into_iter().for_each(|id| start(&mut world, id));
+    let runs_raft = |world: &World| [2, 3].iter().all(|slot| world.status(node(*slot)).is_some());
+    assert!(run_until(&mut world, 4_000, runs_raft));
+    // Only n1 knows the version, until it sends a message of Raft.
+    restart_wiped(&mut world, node(1), Wipe::Directory);
+    submit_anywhere(&mut world, 1, &[value("first")]);
+    assert!(run_until(&mut world, 10_000, converged));
+    assert_eq!(versions(&mut world), [VERSION_MIN; 3]);
+    assert_eq!([upgrade(&mut world), upgrade(&mut world)], [Ok(true), Ok(false)]);
+    assert_eq!(versions(&mut world), [VERSION_MAX; 3]);
+}
+
+#[test]
 fn an_upgrade_needs_every_member_and_ends_rollbacks() {
     let mut world = founded(WorldConfig { spares: 1, ..WorldConfig::new(4, 1) }, &[VERSION_MIN; 3]);
     let (learner, leader) = (node(4), await_leader(&mut world));

@@ -161,19 +161,24 @@ impl Clients {
             }
             if self.writers[at].open.is_empty() && !self.is_closed {
                 self.writers[at].open = self.new_requests(at, now);
-                self.upgrade(world, watch);
+                if self.upgrade_at.is_some_and(|at| at <= now) {
+                    self.upgrade(world, watch);
+                }
             }
             self.send(at, world, watch)?;
+        }
+        // A new cluster has no streams if its first node is wiped at once, and producers never give up.
+        if self.is_closed && !self.producers.is_done() {
+            self.upgrade(world, watch);
         }
         self.producers.act(self.may_produce(), world, &mut self.oracle);
         self.producers.listen(world, &mut self.oracle, watch)
     }
 
-    /// Asks the leader for the version with streams, if that is due.
+    /// Asks the leader for the version with streams, if it has an older one.
     fn upgrade(&mut self, world: &mut World, watch: &mut Watch) {
-        let is_due = self.upgrade_at.is_some_and(|at| at <= world.now());
         let is_old = |id: &NodeId| version(world, *id) < VERSION_STREAMS && !watch.is_failing(*id);
-        if let Some(id) = leader(world).filter(|id| is_due && is_old(id))
+        if let Some(id) = leader(world).filter(is_old)
             && world.upgrade(id).is_ok()
         {
             self.oracle.is_upgraded = true;
