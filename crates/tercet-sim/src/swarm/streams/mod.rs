@@ -33,6 +33,8 @@ use crate::world::Answer;
 
 /// The time within which cleaning must end, a read succeed, or a full cluster accept records again.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// A log without streams checks its limit of age this often, and logs the time until it has acted.
+const PLAIN_AGE_INTERVAL: Duration = Duration::from_mins(1);
 /// The size of a segment. Half of it is kept for votes.
 const SEGMENT_BYTES: u64 = 140 << 10;
 /// The size of the records that fill a disk.
@@ -141,7 +143,10 @@ impl SimulationRun<'_> {
     fn calm(&mut self) -> Found {
         // A read finds what is corrupt, and its repair lets retention and cleaning go on.
         self.world.node_ids().into_iter().try_for_each(|id| self.read_all(id).map(drop))?;
-        let (end, idle) = (self.world.now().after(PATIENCE), AGE_MAX + Duration::from_secs(1));
+        let oracle = &self.clients().oracle;
+        let is_plain = !oracle.has_catalog_at(oracle.index());
+        let most = if is_plain { PATIENCE + PLAIN_AGE_INTERVAL } else { PATIENCE };
+        let (end, idle) = (self.world.now().after(most), AGE_MAX + Duration::from_secs(1));
         loop {
             let before = self.clients().oracle.index();
             self.pass(self.world.now().after(idle))?;
