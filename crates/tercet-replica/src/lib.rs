@@ -38,6 +38,8 @@ mod message_kind;
 mod migrate;
 mod record;
 mod recover;
+#[cfg(test)]
+mod released_items;
 mod replay;
 mod replica;
 pub mod report;

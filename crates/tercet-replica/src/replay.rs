@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use tercet_streams::{EntryEffects, InconsistentEntry, Name, StreamInfo};
+use tercet_streams::{Catalog, EntryEffects, InconsistentEntry, Name, StreamInfo};
 use tercet_wal::Entry;
 
 use crate::log_head::{LogHead, first_seq_after};
 
 /// Follows consecutive entries as a node does, for the tools that read a directory or a backup.
 #[derive(Clone, Default, Debug)]
-pub struct Replay(pub(crate) tercet_streams::Replay);
+pub struct Replay(tercet_streams::Replay);
 
 impl Replay {
     /// Begins after the entries that a trim has removed.
@@ -26,6 +26,11 @@ impl Replay {
     /// Returns the first entry that did not fit the streams.
     pub const fn inconsistent(&self) -> Option<InconsistentEntry> {
         self.0.inconsistent()
+    }
+
+    /// Returns the catalog, if the entries have begun one.
+    pub(crate) fn catalog(&self) -> Option<&Catalog> {
+        self.0.catalog()
     }
 
     /// Returns the index of the last entry that the catalog has seen, or `None` without a catalog.
@@ -52,7 +57,7 @@ impl Replay {
     pub fn effects(&self, entry: &Entry, all: bool) -> EntryEffects {
         let mut effects = self.0.effects(entry, all);
         // With a catalog, a trim of the log only frees what streams have given up.
-        let first = self.catalog_index().is_none().then(|| first_seq_after(entry)).flatten();
+        let first = self.catalog().is_none().then(|| first_seq_after(entry)).flatten();
         effects.actions.extend(first.map(|seq| format!("trims default before {seq}")));
         effects
     }

@@ -219,7 +219,7 @@ impl<D: Disk> Restoring<D> {
 
     /// Returns the sequence numbers of the records of `default`.
     pub fn records(&self) -> std::ops::Range<u64> {
-        self.replay.0.catalog().map_or(self.first_seq, |it| it.default_seqs().start)
+        self.replay.catalog().map_or(self.first_seq, |it| it.default_seqs().start)
             ..self.end.next_seq
     }
 
