@@ -123,7 +123,7 @@ impl RawBatch {
     /// Returns about the most that [`Batch::memory`] will be.
     pub const fn memory_max(&self) -> usize {
         let own_bytes = if self.is_compressed() { self.plain_bytes_max() } else { 0 };
-        // Headers are copied.
+        // Headers are copied. A `const fn` cannot call `max` and `min`.
         let plain = if own_bytes > self.records.len() { own_bytes } else { self.records.len() };
         let headers = if plain / 2 < self.headers_max() { plain / 2 } else { self.headers_max() };
         own_bytes + self.count * size_of::<NewRecord>() + plain + headers * HEADER_BYTES

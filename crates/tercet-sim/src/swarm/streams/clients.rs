@@ -167,7 +167,8 @@ impl Clients {
             }
             self.send(at, world, watch)?;
         }
-        // A new cluster has no streams if its first node is wiped at once, and producers never give up.
+        // If its first node is wiped at once, a new cluster has version 1 and refuses all batches.
+        // Producers retry for ever, so an operator must upgrade it.
         if self.is_closed && !self.producers.is_done() {
             self.upgrade(world, watch);
         }

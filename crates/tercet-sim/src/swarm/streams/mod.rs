@@ -33,7 +33,7 @@ use crate::world::Answer;
 
 /// The time within which cleaning must end, a read succeed, or a full cluster accept records again.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// A log without streams checks its limit of age this often, and logs the time until it has acted.
+/// A log without streams deletes by age only this often. Until then, its leader keeps appending no-ops.
 const PLAIN_AGE_INTERVAL: Duration = Duration::from_mins(1);
 /// The size of a segment. Half of it is kept for votes.
 const SEGMENT_BYTES: u64 = 140 << 10;
