@@ -156,8 +156,11 @@ fn damage_a_log() {
         }
         load.await_progress(10, PATIENCE);
         let is_repair = |line: &str| line.contains("repaired ") && line.contains(" of the log");
-        let told = (1..=cluster.count()).filter(|id| cluster.log(*id).lines().any(is_repair));
-        ensure!((told.count() > 0) == (repaired > 0.0), "the metrics count {repaired} repairs");
+        // A line can reach the log after its metric has changed.
+        cluster.await_statuses(&format!("the logs agree with {repaired} repairs"), |_| {
+            let mut logs = (1..=cluster.count()).map(|id| cluster.log(id));
+            logs.any(|log| log.lines().any(is_repair)) == (repaired > 0.0)
+        })?;
         // A round may need no repair, because not every byte of a log belongs to an entry.
         ensure!(repaired > 0.0 || run.begun < 10, "no entry was repaired");
         run.note(format!("{repaired} entries repaired, no node had to rejoin"));

@@ -17,7 +17,7 @@ use crate::backups::restore;
 use crate::operator::{at, says};
 use crate::partitions::{Gates, node};
 use crate::secrets::{init, told};
-use crate::{await_logged, has, not_run, on_three, on_three_with};
+use crate::{await_logged, await_logged_anywhere, has, not_run, on_three, on_three_with};
 
 /// How long a client may print nothing. It outlasts faults on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(150);
@@ -206,10 +206,10 @@ fn clients_log_in_and_keep_to_their_rights() {
         shop.refuses(&write("pay.in"), "Topic authorization failed")?;
         reader.refuses(&write("shop.a"), "Topic authorization failed")?;
         reader.call("assert b'Unknown topic' in kcat.kcat('-L', '-tnew')")?;
-        ensure!((1..=3).any(|id| cluster.log(id).contains("there is no topic new, and only")));
+        await_logged_anywhere(cluster, "there is no topic new, and only")?;
         shop.refuses("confluent.delete('shop.a')", "TOPIC_AUTHORIZATION_FAILED")?;
         plain.refuses("kcat.kcat('-L', '-m1')", "Failed to acquire metadata")?;
-        ensure!((1..=3).any(|id| cluster.log(id).contains("needs security.protocol=SASL_SSL")));
+        await_logged_anywhere(cluster, "needs security.protocol=SASL_SSL")?;
 
         let leader = cluster.await_leader()?;
         let script = "import with_confluent as it; c = it.kafka.Consumer(it.librdkafka() | {'group.id': 'w'}); \

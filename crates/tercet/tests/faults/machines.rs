@@ -12,7 +12,7 @@ use anyhow::{Context as _, ensure};
 use tercet_client::{Client, ClusterUrl, SubmitOptions};
 
 use crate::dirs::memory_dir;
-use crate::{TERCET, has, is_root, not_run};
+use crate::{TERCET, await_text, has, is_root, not_run};
 
 /// The namespaces, the bridge between them, and the nodes in them. All of them are removed when
 /// this is dropped.
@@ -197,8 +197,8 @@ fn machines_that_misread_their_own_names() {
                 "{token} tercet submit x --timeout 20s --node {}:7101",
                 machines.ip(id)
             ))?;
-            let log = fs::read_to_string(machines.dir.path().join(format!("n{id}.log")))?;
-            ensure!(log.contains(why), "{log}");
+            let log = machines.dir.path().join(format!("n{id}.log"));
+            await_text(|| fs::read_to_string(&log).unwrap_or_default(), why, 1)?;
         }
         Ok(())
     };

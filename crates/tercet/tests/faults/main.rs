@@ -268,9 +268,20 @@ fn await_metric(cluster: &Cluster, id: usize, name: &str, value: f64) -> anyhow:
 
 /// Waits until a node has logged a text so many times.
 fn await_logged(cluster: &Cluster, id: usize, text: &str, times: usize) -> anyhow::Result<()> {
+    await_text(|| cluster.log(id), text, times).map_err(|error| error.context(format!("n{id}")))
+}
+
+/// Waits until one of the nodes has logged a text.
+fn await_logged_anywhere(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
+    await_text(|| (1..=cluster.count()).map(|id| cluster.log(id)).collect(), text, 1)
+}
+
+/// Waits until a log has a text so many times. A thread of its own writes a node's log, so a line can
+/// appear after the answer to the request that caused it.
+fn await_text(log: impl Fn() -> String, text: &str, times: usize) -> anyhow::Result<()> {
     let deadline = Instant::now() + PATIENCE;
-    while cluster.log(id).matches(text).count() < times {
-        anyhow::ensure!(Instant::now() < deadline, "n{id} does not log {text:?}");
+    while log().matches(text).count() < times {
+        anyhow::ensure!(Instant::now() < deadline, "the log lacks {text:?}");
         std::thread::sleep(Duration::from_millis(5));
     }
     Ok(())

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tercet_client::{Client, v1};
 use tercet_testkit::{Cluster, Load, Options};
 
-use crate::{PATIENCE, TERCET, on_disk, on_three};
+use crate::{PATIENCE, TERCET, await_logged, on_disk, on_three};
 
 /// Stops and starts every node in turn, as for an upgrade. No operation of a client may fail.
 #[test]
@@ -94,10 +94,9 @@ fn restore_an_old_directory() {
                 votes && (is_new || status.term > term)
             })?;
             rejoined += u64::from(is_new);
-            ensure!(
-                !is_new || cluster.log(id).contains("older copy of the directory restored?"),
-                "n{id} does not say why it rejoins"
-            );
+            if is_new {
+                await_logged(cluster, id, "older copy of the directory restored?", 1)?;
+            }
         }
         run.note(format!("{rejoined} told by the leader, and rejoined"));
         cluster.check_history(&load.finish())

@@ -311,9 +311,7 @@ fn tls_on_a_plain_port_is_named() {
             said.contains("answers without TLS") && said.contains("unset TERCET_URL"),
             "{said}"
         );
-        let log = cluster.log(1);
-        ensure!(log.contains("a client uses TLS, but this node has no secret"), "{log}");
-        Ok(())
+        await_logged(cluster, 1, "a client uses TLS, but this node has no secret", 1)
     });
 }
 
