@@ -1,4 +1,4 @@
-# Three nodes on one machine. docs/deploying.md says how to make tercet.toml.
+# Three nodes on one machine. docs/operate/deploying.md says how to make tercet.toml.
 name: tercet
 
 x-node: &node

@@ -1,4 +1,4 @@
-# Three nodes, for Kubernetes 1.31 or newer. docs/deploying.md says how to make the Secret `tercet`.
+# Three nodes, for Kubernetes 1.31 or newer. docs/operate/deploying.md says how to make the Secret `tercet`.
 
 # The names of the pods.
 apiVersion: v1

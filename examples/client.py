@@ -33,7 +33,7 @@ NODES = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"]
 COMMANDS = ("submit", "status", "log")
 # A node answers within 10 s, if only to say that it could not do it: this is longer.
 TIMEOUT_S = 20
-# Fault codes (docs/xml-rpc.md). NO_LEADER, LEADERSHIP_LOST, DEADLINE, OVERLOADED, QUARANTINED:
+# Fault codes (docs/reference/xml-rpc.md). NO_LEADER, LEADERSHIP_LOST, DEADLINE, OVERLOADED, QUARANTINED:
 # another node, or the same one later, may do what this one could not.
 TRY_ANOTHER = {2, 4, 5, 6, 14}
 UNKNOWN_METHOD = -32601

@@ -1,5 +1,5 @@
 //! Measures clusters of real processes on this machine. These are the figures in
-//! docs/performance.md.
+//! docs/reference/performance.md.
 //!
 //! The program asserts no figure, because a slow machine is no defect. Figures that depend on the
 //! disk are printed next to the speed of the disk itself in the same run.

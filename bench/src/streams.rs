@@ -210,7 +210,7 @@ pub(crate) fn cleaning(program: &Path, settings: &Settings) -> anyhow::Result<()
         load.join().expect("the load does not panic")
     })?;
     let rate = per_second(settings.mib as f64, begun.elapsed());
-    // The bound of docs/retention.md, without the segment that a follower may add.
+    // The bound of docs/operate/retention.md, without the segment that a follower may add.
     let bound = 2.5 * live + reserve;
     let mut table =
         Table::new("cleaning", &["MiB/s appended", "live MiB", "largest log, MiB", "to its bound"]);

@@ -1,4 +1,4 @@
-# One job is one cluster. docs/monitoring.md explains each alert, and the files *.test.yml test it.
+# One job is one cluster. docs/operate/monitoring.md explains each alert, and the files *.test.yml test it.
 groups:
   - name: tercet
     rules:

@@ -57,7 +57,7 @@ class Queries(Check):
         tests = "".join((FOLDER / name).read_text() for name in TESTS)
         tested = re.findall(r'alertname="(\w+)"', tests)
         self.assertEqual(set(tested), set(alerts))
-        page = (ROOT / "docs/monitoring.md").read_text()
+        page = (ROOT / "docs/operate/monitoring.md").read_text()
         self.assertEqual(dict(re.findall(r"\| `(Tercet\w+)` \| (\w+) \|", page)), alerts)
 
     def test_the_configuration_is_valid(self):

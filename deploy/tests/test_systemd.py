@@ -35,7 +35,7 @@ class Unit(Check):
         self.assertNotEqual(self.analyze(without_sandbox, *arguments).returncode, 0)
 
     def test_restarts_follow_the_documented_exit_codes(self):
-        table = (ROOT / "docs/errors.md").read_text().split("## Exit codes of a node")[1]
+        table = (ROOT / "docs/reference/errors.md").read_text().split("## Exit codes of a node")[1]
         final = re.findall(r"^\| (\d+) \|.*\| no \|$", table, re.MULTILINE)
         self.assertIn("\nRestart=on-failure\n", UNIT)
         prevented = re.search(r"^RestartPreventExitStatus=(.*)", UNIT, re.MULTILINE)[1]

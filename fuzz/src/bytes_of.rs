@@ -2,7 +2,7 @@
 
 use crc32c::{crc32c, crc32c_append};
 
-/// The length of an entry's header, in bytes (docs/wal-format.md).
+/// The length of an entry's header, in bytes (docs/internals/wal-format.md).
 pub(crate) const ENTRY_HEADER: usize = 48;
 
 /// The rest of an input. Reads past its end return fewer bytes, or zeros.
@@ -72,7 +72,7 @@ pub(crate) fn mend_entries(bytes: &mut [u8], count_max: usize) {
     }
 }
 
-/// The length of the header of a frame between nodes, in bytes (docs/protocol.md).
+/// The length of the header of a frame between nodes, in bytes (docs/internals/protocol.md).
 const LINK_HEAD: usize = 16;
 
 /// Returns a valid frame between nodes, with correct lengths and checksum.

@@ -13,7 +13,7 @@ use tercet_wal::{
 
 use crate::bytes_of::{Input, mend_entries, noise, put, put_checksum, u32_at};
 
-/// The offset of a segment's first frame, in bytes (docs/wal-format.md).
+/// The offset of a segment's first frame, in bytes (docs/internals/wal-format.md).
 pub(crate) const FRAMES: usize = 4096;
 /// The offset of a segment's seal, in bytes.
 pub(crate) const SEAL: usize = 512;

@@ -4,7 +4,7 @@ import { parseMetrics } from './metrics.js'
 /** @import { Visit } from '../visit.js' */
 /** @import { Scrape } from './metrics.js' */
 
-/** What docs/http.md describes. @typedef {string | {base64: string}} Bytes */
+/** What docs/reference/http.md describes. @typedef {string | {base64: string}} Bytes */
 /** @typedef {{age_ms: number | null, bytes: number | null, records: number | null}} Retention */
 /** @typedef {{name: string, next_seq: number, lag: number, note: string}} Consumer */
 /**
@@ -33,7 +33,7 @@ const TIMEOUT = 5000
 /** How long a round of the survey waits for a node, in milliseconds. */
 const ROUND_TIMEOUT = 1000
 
-/** A request that has failed. `reason` is that of docs/errors.md, or empty if no node has said one. */
+/** A request that has failed. `reason` is that of docs/reference/errors.md, or empty if no node has said one. */
 export class Failure extends Error {
   /**
    * @param {string} message

@@ -61,7 +61,7 @@ enum Task {
         #[arg(long)]
         seed: Option<String>,
     },
-    /// Play the cases of docs/reliability-tables.md: corrupt disks, crashes and wipes; see `cargo
+    /// Play the cases of docs/internals/reliability-tables.md: corrupt disks, crashes and wipes; see `cargo
     /// xtask tables --help`
     #[command(disable_help_flag = true)]
     Tables {

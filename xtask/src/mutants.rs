@@ -3,7 +3,7 @@
 //!
 //! There are about 1,700. The quick tests run first, and only the mutants that survive them meet the slow
 //! ones. `.cargo/mutants.toml` lists the mutants that are left out, with the reasons, and
-//! docs/reliability.md those that survived.
+//! docs/internals/reliability.md those that survived.
 
 use std::fs;
 use std::path::{Path, PathBuf};

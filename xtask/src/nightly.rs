@@ -68,7 +68,7 @@ pub(crate) enum Part {
     /// The tests of all crates at their full counts, every scenario on real processes, and the
     /// generated code
     Tests,
-    /// The cases of docs/reliability-tables.md
+    /// The cases of docs/internals/reliability-tables.md
     Tables,
     /// All behaviours of the core within bounds
     Model,

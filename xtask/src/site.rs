@@ -105,7 +105,7 @@ fn collect(root: &Path, book: &Path) -> anyhow::Result<()> {
 
     let root = root.canonicalize()?;
     let links = Regex::new(r"\[([^\[\]]+)\]\(([^()#:\s]+)(?:#[^()\s]*)?\)")?;
-    let screenshot = Regex::new(r"!\[[^\]]+\]\(docs/page.png\)")?;
+    let screenshot = Regex::new(r"!\[[^\]]+\]\(docs/images/web-ui.png\)")?;
     let mut dead = Vec::new();
     for document in &documents {
         let path = root.join(document);
@@ -223,7 +223,7 @@ mod tests {
         let book = tempfile::tempdir()?;
         collect(Path::new("../"), book.path())?;
         let architecture = fs::read_to_string(book.path().join("documents/ARCHITECTURE.md"))?;
-        assert!(architecture.contains("](docs/wal-format.md)"));
+        assert!(architecture.contains("](docs/internals/wal-format.md)"));
         assert!(architecture.contains("`scenarios`") && !architecture.contains("](scenarios)"));
         let readme = fs::read_to_string(book.path().join("documents/README.md"))?;
         assert!(readme.contains("Apache-2.0 (`LICENSE-APACHE`)"));

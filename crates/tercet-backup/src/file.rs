@@ -1,4 +1,4 @@
-//! One file of a backup. docs/backups.md specifies it.
+//! One file of a backup. docs/operate/backups.md specifies it.
 //!
 //! ```text
 //! ┌───────┬────────┬────────┬────────┬────────┬──────────┬─────────┬──────┬──────┬─────────┐

@@ -1,5 +1,5 @@
 //! Backups: the committed entries of one generation of a cluster, in numbered files that are never
-//! rewritten (docs/backups.md).
+//! rewritten (docs/operate/backups.md).
 //!
 //! ```text
 //!  cluster ──► Copier ──► 0000000001.backup, 0000000002.backup, … ──► restore ──► a node's directory

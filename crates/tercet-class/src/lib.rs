@@ -1,7 +1,7 @@
 //! Runs a student's own Raft node in the lab, and grades it.
 //!
 //! The student's program is a function from inputs to answers, one line of JSON each
-//! (docs/assignment.md). The lab owns time, randomness, the network and the disk, so a script gives
+//! (docs/teach/assignment.md). The lab owns time, randomness, the network and the disk, so a script gives
 //! the same run every time.
 //!
 //! ```text

@@ -1,4 +1,4 @@
-//! The inputs and the answers of a student's program, as data. docs/assignment.md defines the
+//! The inputs and the answers of a student's program, as data. docs/teach/assignment.md defines the
 //! lines; `answer` reads those of the program.
 
 use std::fmt;

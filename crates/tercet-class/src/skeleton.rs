@@ -2,7 +2,7 @@
 //! of Raft.
 
 /// The assignment, with the whole protocol.
-pub const ASSIGNMENT: &str = include_str!("../../../docs/assignment.md");
+pub const ASSIGNMENT: &str = include_str!("../../../docs/teach/assignment.md");
 
 /// A skeleton in one language.
 #[derive(Clone, Copy, Debug)]

@@ -125,7 +125,7 @@ pub fn any_node(authority: &str) -> String {
 pub fn tls_provider() -> Arc<CryptoProvider> {
     #[expect(
         deprecated,
-        reason = "ring has no post-quantum key exchange: docs/security.md says so"
+        reason = "ring has no post-quantum key exchange: docs/operate/security.md says so"
     )]
     Arc::new(rustls::crypto::ring::default_provider())
 }

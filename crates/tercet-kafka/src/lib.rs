@@ -8,7 +8,7 @@
 //! elements in a request and the size of a decompressed batch are limited.
 //!
 //! [`Api::ALL`] lists the versions. None of them has the "flexible" encoding, except the answer to
-//! `ApiVersions` 3. docs/kafka.md says how Kafka's terms map to streams.
+//! `ApiVersions` 3. docs/reference/kafka.md says how Kafka's terms map to streams.
 
 pub mod admin;
 mod api;

@@ -85,9 +85,9 @@ pub enum Timers {
 /// The rights of a node that lost its state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Recovery {
-    /// The node is quarantined: it does not vote until the others readmit it (docs/rejoin.md).
+    /// The node is quarantined: it does not vote until the others readmit it (docs/internals/rejoin.md).
     Quarantine,
-    /// The node votes at once, as in plain Raft. Acknowledged data can be lost (docs/rejoin.md).
+    /// The node votes at once, as in plain Raft. Acknowledged data can be lost (docs/internals/rejoin.md).
     Trust,
 }
 

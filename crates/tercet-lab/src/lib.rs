@@ -2,7 +2,7 @@
 //!
 //! A script is a text file (`.lab`) of about a page. [`parse`] turns it into data, or reports every
 //! mistake with its place. [`run`] executes it on a [`Backend`](backend::Backend): the simulator or
-//! a cluster of real processes. docs/lab-language.md describes the language.
+//! a cluster of real processes. docs/reference/lab-language.md describes the language.
 
 pub mod ast;
 pub mod backend;

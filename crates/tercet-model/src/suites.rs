@@ -136,7 +136,7 @@ pub fn suites() -> Vec<Suite> {
         },
         Suite {
             name: "rejoin",
-            about: "a vote that is in flight while its voter is wiped (docs/rejoin.md)",
+            about: "a vote that is in flight while its voter is wiped (docs/internals/rejoin.md)",
             plan: Plan {
                 setup: Setup { eager_sync: true, ..modern(BOUNDS).setup },
                 start: Start {

@@ -1,4 +1,4 @@
-//! The report of a counterexample, as text for people and as a script of the lab (docs/lab.md).
+//! The report of a counterexample, as text for people and as a script of the lab (docs/teach/lab.md).
 //!
 //! The script holds back all messages, and delivers those of the counterexample one by one. The
 //! simulator then repeats what the search found, as far as the lab's language allows. The simulator

@@ -430,7 +430,7 @@ impl Raft {
         self.ask_leader();
     }
 
-    // --- quarantine (protocol RJ, docs/rejoin.md) ---
+    // --- quarantine (protocol RJ, docs/internals/rejoin.md) ---
 
     /// Asks all peers to readmit this quarantined node (step 3). Only the leader acts on it.
     pub(crate) fn ask_to_rejoin(&mut self) {

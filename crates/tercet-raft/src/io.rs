@@ -37,7 +37,7 @@ pub struct Config {
     /// the log change the members from there on.
     pub genesis: BTreeMap<NodeId, Incarnation>,
     /// The lowest last position that a leader's log may have. It is [`LogPos::ORIGIN`] unless an
-    /// operator recovered the cluster from a surviving node (docs/rejoin.md, "When more than a
+    /// operator recovered the cluster from a surviving node (docs/internals/rejoin.md, "When more than a
     /// minority is lost").
     pub floor: LogPos,
     /// Whether this node has lost its state. It then has no vote until the others readmit it.
@@ -177,7 +177,7 @@ pub enum Input {
     },
     /// The connection to a peer closed, so messages in flight may be lost in both directions. The
     /// driver has passed on all messages that arrived on it. If the peer is the leader, a follower
-    /// may start a pre-vote before its election timeout (docs/protocol.md, flow 2).
+    /// may start a pre-vote before its election timeout (docs/internals/protocol.md, flow 2).
     LinkLost {
         /// The peer.
         peer: NodeId,

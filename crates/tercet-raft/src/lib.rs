@@ -38,7 +38,7 @@
 //! - Election timeouts that grow with the delays of the cluster (`timeouts.rs`).
 //! - Leadership transfer and linearizable reads (read barriers).
 //! - Protocol RJ: a node that lost its state becomes a voter again, and no acknowledged entry is
-//!   lost (docs/rejoin.md).
+//!   lost (docs/internals/rejoin.md).
 //! - Repair of corrupt entries from peers (`repair.rs`).
 //!
 //! [`Profile::Paper`] switches off the first four items.

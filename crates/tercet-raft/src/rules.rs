@@ -17,7 +17,7 @@ pub struct Rules {
     /// twice in a term if it restarts (Figure 2, "persistent state").
     pub speak_before_durable: bool,
     /// A node that lost its state starts as a normal voter with an empty log. Acknowledged entries
-    /// can then be lost (docs/rejoin.md).
+    /// can then be lost (docs/internals/rejoin.md).
     pub trust_wiped: bool,
     /// A node starts an election without a pre-vote. A node that was partitioned then replaces a
     /// working leader when it returns (thesis §9.6).

@@ -118,7 +118,7 @@ impl fmt::Debug for NodeSet {
 }
 
 /// A random 128-bit number that is created together with a data directory. When a slot loses its
-/// disk, the node that comes back in this slot has a new incarnation (docs/rejoin.md).
+/// disk, the node that comes back in this slot has a new incarnation (docs/internals/rejoin.md).
 // The alignment is 8 instead of 16 bytes. This makes an `EntryMeta` a third smaller, and a message
 // can carry thousands of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -271,7 +271,7 @@ pub enum EntryKind {
     /// A batch of records that clients submitted. The core does not look inside.
     Payload,
     /// Fills a slot with a disk that came empty, because the slot is new or its node lost its state
-    /// (protocol RJ, docs/rejoin.md). The slot's earlier disk is out.
+    /// (protocol RJ, docs/internals/rejoin.md). The slot's earlier disk is out.
     Readmit {
         /// The slot of the node.
         node: NodeId,

@@ -1,5 +1,5 @@
 //! How a member deals with other generations of its cluster: with a survivor that wants to begin a
-//! later one, and with peers that belong to another generation than this node (docs/rejoin.md,
+//! later one, and with peers that belong to another generation than this node (docs/internals/rejoin.md,
 //! "When more than a minority is lost").
 //!
 //! A member gives up its log in two cases only: all nodes, including this one, agree that its

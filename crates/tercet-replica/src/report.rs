@@ -1,4 +1,4 @@
-//! What a node reports about itself and its messages: items of a trace. docs/trace-format.md shows
+//! What a node reports about itself and its messages: items of a trace. docs/internals/trace-format.md shows
 //! an example of each. The simulator writes them, and running nodes do.
 
 use std::collections::BTreeMap;

@@ -17,7 +17,7 @@ use tercet_raft::{NodeId, NodeSet, Time};
 pub const VERSION_MIN: u32 = 1;
 /// The first version whose logs may have named streams.
 pub const VERSION_STREAMS: u32 = 3;
-/// The newest version that this program speaks. docs/upgrading.md lists what each one adds.
+/// The newest version that this program speaks. docs/operate/upgrading.md lists what each one adds.
 pub const VERSION_MAX: u32 = 3;
 
 /// A member's announcement counts for this long. A paused process still has its connections.

@@ -68,7 +68,7 @@ pub mod node {
 }
 
 /// What happens on all nodes of a cluster as one stream of lines, for pages and programs.
-/// docs/trace-format.md describes the lines.
+/// docs/internals/trace-format.md describes the lines.
 pub mod watch {
     pub use crate::http::cluster::wanted;
     pub use crate::net::watch::{Reports, answer, now, reports_of, watch_cluster};

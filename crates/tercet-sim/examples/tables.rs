@@ -12,7 +12,7 @@ use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use tercet_sim::tables::{Row, Suite, Verdict, ctrl, suites};
 
-const FILE: &str = "docs/reliability-tables.md";
+const FILE: &str = "docs/internals/reliability-tables.md";
 
 #[derive(Parser)]
 #[command(name = "cargo xtask tables")]
@@ -26,7 +26,7 @@ struct Args {
     /// Only this case of the suite: one that did not come out as it had to
     #[arg(long, requires = "suite")]
     case: Option<u64>,
-    /// Make docs/reliability-tables.md anew, if nothing is amiss
+    /// Make docs/internals/reliability-tables.md anew, if nothing is amiss
     #[arg(long, conflicts_with = "suite")]
     write: bool,
     /// How many cases are played at a time; one for each core

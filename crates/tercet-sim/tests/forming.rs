@@ -143,7 +143,7 @@ fn messages_that_are_lost_doubled_and_late() {
 /// directories.
 ///
 /// Only one of them may keep a random part of an unfinished write, because this can cost it its
-/// state (docs/wal-format.md, "What a crash leaves").
+/// state (docs/internals/wal-format.md, "What a crash leaves").
 #[test]
 fn crashes_at_random_steps() {
     for_seeds("crashes while forming", 0..400, |seed| {

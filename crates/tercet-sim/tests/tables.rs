@@ -1,4 +1,4 @@
-//! A fixed part of the cases in docs/reliability-tables.md. `cargo xtask tables` runs all of them.
+//! A fixed part of the cases in docs/internals/reliability-tables.md. `cargo xtask tables` runs all of them.
 
 use tercet_sim::tables::{Outcome, Suite, Verdict, crash, ctrl, files, wipe_matrix};
 

@@ -1,4 +1,4 @@
-//! The encoding of a segment's header, seal, frames and descriptors. docs/wal-format.md specifies
+//! The encoding of a segment's header, seal, frames and descriptors. docs/internals/wal-format.md specifies
 //! it.
 
 use bytes::{Buf, BufMut};

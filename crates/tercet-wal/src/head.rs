@@ -1,5 +1,5 @@
 //! The head of a log: what is known of the entries that were trimmed. It is a small file of its
-//! own, which is replaced as a whole. docs/wal-format.md specifies it.
+//! own, which is replaced as a whole. docs/internals/wal-format.md specifies it.
 
 use std::io;
 

@@ -3,7 +3,7 @@
 //! The log stores entries, the current term and the vote. It does not know the roles of Raft.
 //! Everything that is staged together becomes one frame, which one sync makes durable. An entry
 //! keeps the bytes and the checksum that the leader gave it, and every read verifies them.
-//! docs/wal-format.md specifies the format and lists every state in which a crash or corruption can
+//! docs/internals/wal-format.md specifies the format and lists every state in which a crash or corruption can
 //! leave it.
 //!
 //! ```text

@@ -239,7 +239,7 @@ impl MemDisk {
     /// another page of the file.
     ///
     /// This happens at the first sync with a suitable page: one that does not contain both copies
-    /// of the same data, because the log cannot survive the loss of both (docs/wal-format.md, "What
+    /// of the same data, because the log cannot survive the loss of both (docs/internals/wal-format.md, "What
     /// damage leaves").
     pub fn lose_write(&self, folder: &str, seed: u64, lands_elsewhere: bool) {
         let folder = format!("{folder}/");

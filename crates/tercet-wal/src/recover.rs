@@ -1,7 +1,7 @@
 //! Opening an existing log. Recovery distinguishes an interrupted write from corruption, and
 //! corruption that can be repaired from corruption that cannot.
 //!
-//! docs/wal-format.md gives the reasons for these rules. The use of descriptors follows Alagappan
+//! docs/internals/wal-format.md gives the reasons for these rules. The use of descriptors follows Alagappan
 //! et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
 //! 1. An intact frame is valid, with or without its descriptors.
 //! 2. If a part of a frame has neither its bytes nor its descriptor, and nothing follows the frame,

@@ -1,5 +1,5 @@
 //! A comparison of the bytes on disk with a second, simple encoder. That encoder follows
-//! docs/wal-format.md and shares no code with the log.
+//! docs/internals/wal-format.md and shares no code with the log.
 
 use crate::support::{
     append, crc_by_bits, entry, image, image_with_summaries, segment, small, state, write,

@@ -64,7 +64,7 @@ impl Bucket {
             || has(&[Key::MetadataEndpoint]);
         if !has_credentials {
             return Err(usage(
-                &"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; docs/backups.md names the other ways",
+                &"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; docs/operate/backups.md names the other ways",
             ));
         }
         let endpoint =

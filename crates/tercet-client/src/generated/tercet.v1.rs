@@ -553,7 +553,7 @@ pub struct ReadEntriesResponse {
     /// If the next wanted entry is trimmed: the entry that trimmed it. `entries` begin with the log then.
     #[prost(bytes = "bytes", tag = "2")]
     pub head: ::prost::bytes::Bytes,
-    /// Consecutive entries, each with its header and checksum (docs/wal-format.md).
+    /// Consecutive entries, each with its header and checksum (docs/internals/wal-format.md).
     #[prost(bytes = "bytes", tag = "3")]
     pub entries: ::prost::bytes::Bytes,
     /// The index of the last committed entry when the stream began, or went on after its pause.
@@ -982,7 +982,7 @@ pub struct WatchRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchResponse {
-    /// Items of a trace (docs/trace-format.md), one in each line.
+    /// Items of a trace (docs/internals/trace-format.md), one in each line.
     #[prost(string, tag = "1")]
     pub lines: ::prost::alloc::string::String,
     /// When the process of the node started, in microseconds

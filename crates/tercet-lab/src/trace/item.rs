@@ -1,4 +1,4 @@
-//! The format of a trace: one JSON object per line. docs/trace-format.md shows an example of each.
+//! The format of a trace: one JSON object per line. docs/internals/trace-format.md shows an example of each.
 
 use serde::{Deserialize, Serialize};
 use tercet_raft::NodeId;

@@ -1,9 +1,9 @@
-//! The manual, docs/lab-language.md, agrees with the parser.
+//! The manual, docs/reference/lab-language.md, agrees with the parser.
 
 use tercet_lab::ast::EVENT_KINDS;
 use tercet_lab::{lint, parse, parse_step};
 
-const MANUAL: &str = include_str!("../../../../docs/lab-language.md");
+const MANUAL: &str = include_str!("../../../../docs/reference/lab-language.md");
 
 /// Returns the text between a heading and the next one of the same level.
 fn section(heading: &str) -> &'static str {

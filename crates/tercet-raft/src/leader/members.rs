@@ -136,7 +136,7 @@ impl Raft {
         }
     }
 
-    /// Appends a Readmit entry (protocol RJ, step 3, docs/rejoin.md), unless the disk fills its slot
+    /// Appends a Readmit entry (protocol RJ, step 3, docs/internals/rejoin.md), unless the disk fills its slot
     /// already. A disk that is out is never readmitted: its earlier promises count for nothing, and it
     /// would not be quarantined.
     pub(super) fn maybe_readmit(&mut self, node: NodeId, incarnation: Incarnation) {

@@ -1,5 +1,5 @@
 //! Bugs of other systems that no other file covers. The section "Historical bugs" of
-//! docs/reliability.md lists the test for each of them.
+//! docs/internals/reliability.md lists the test for each of them.
 
 use std::time::Duration;
 

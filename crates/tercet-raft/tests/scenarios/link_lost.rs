@@ -1,4 +1,4 @@
-//! A follower loses the connection to its leader and starts a pre-vote early (docs/protocol.md,
+//! A follower loses the connection to its leader and starts a pre-vote early (docs/internals/protocol.md,
 //! flow 2).
 
 use std::time::Duration;

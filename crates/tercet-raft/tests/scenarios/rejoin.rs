@@ -1,4 +1,4 @@
-//! Nodes that lost their state: the counter-examples and the protocol of docs/rejoin.md.
+//! Nodes that lost their state: the counter-examples and the protocol of docs/internals/rejoin.md.
 
 use std::time::Duration;
 

@@ -46,7 +46,7 @@ pub enum IdentityState {
     Quarantined,
     /// The node is a member and may vote.
     Voter,
-    /// An operator lets the cluster begin again from this node's log (docs/rejoin.md, "When more
+    /// An operator lets the cluster begin again from this node's log (docs/internals/rejoin.md, "When more
     /// than a minority is lost"). The node waits until all others have joined the new generation.
     Survivor,
     /// The node is no member any more. It does not start again.

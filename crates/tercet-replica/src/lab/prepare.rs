@@ -105,7 +105,7 @@ pub fn prepare<D: Disk>(
 
 /// Removes a part of a node's state and makes the node a voter with a new incarnation, as if
 /// nothing had happened. In plain Raft, a node that restarts with an empty disk does the same
-/// (docs/rejoin.md).
+/// (docs/internals/rejoin.md).
 ///
 /// # Errors
 /// Returns an error if the identity or the log cannot be read, or if the file system fails.

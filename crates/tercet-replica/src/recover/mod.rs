@@ -3,7 +3,7 @@
 //! Nobody can know then what the lost nodes had acknowledged, so no node starts a recovery by
 //! itself. An operator decides on it (`tercet recover`), for one directory that no process is
 //! using. One store of the identity makes the node the *survivor* of the next generation
-//! (docs/rejoin.md, "When more than a minority is lost"). The log changes only if it is damaged.
+//! (docs/internals/rejoin.md, "When more than a minority is lost"). The log changes only if it is damaged.
 
 mod cut;
 

@@ -387,7 +387,7 @@ impl<F: DiskFile> ValuesJob<F> {
     }
 
     /// Handles a `values.log` that is longer than the log was at the start. If the rest has whole
-    /// lines, they may be committed records that the log lacks (docs/rejoin.md, "What values.log
+    /// lines, they may be committed records that the log lacks (docs/internals/rejoin.md, "What values.log
     /// knows"). The file is then kept for people. Otherwise the rest is truncated.
     fn give_up_unknown<D: Disk<File = F>>(&mut self, disk: &mut D) -> io::Result<()> {
         let (count, is_part) = self.file.count_unknown()?;

@@ -1,5 +1,5 @@
 //! What happens on all nodes of a cluster as one stream of lines, for pages and programs.
-//! docs/trace-format.md describes the lines.
+//! docs/internals/trace-format.md describes the lines.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

@@ -294,7 +294,7 @@ mod tests {
         assert_eq!(frames[1].kind, Kind::Form);
     }
 
-    /// Encodes a frame byte by byte as docs/protocol.md describes it, and computes the checksum bit
+    /// Encodes a frame byte by byte as docs/internals/protocol.md describes it, and computes the checksum bit
     /// by bit.
     fn encoded_dumbly(kind: u8, message: &[u8], entries: &[u8]) -> Vec<u8> {
         let length = |part: &[u8]| u32::try_from(part.len()).unwrap().to_le_bytes();

@@ -1,4 +1,4 @@
-//! Whom a node trusts. docs/security.md describes it for operators.
+//! Whom a node trusts. docs/operate/security.md describes it for operators.
 //!
 //! [`Security`] is the configuration, and [`Trust`] has the keys and certificates that are made from
 //! it. The [`Guard`] holds the current one for both ports. It is replaced while the node runs, when

@@ -803,7 +803,7 @@ mod tests {
     /// The codes are stable. The documentation lists each of them with its name.
     #[test]
     fn faults_are_as_documented() {
-        let page = include_str!("../../../../docs/errors.md");
+        let page = include_str!("../../../../docs/reference/errors.md");
         let calls = [NOT_A_CALL, BAD_ENCODING, UNKNOWN_METHOD, BAD_PARAMS];
         let reasons = Reason::ALL.map(|reason| (code_of(reason), reason.as_str()));
         for (code, name) in calls.into_iter().chain(reasons) {
@@ -818,7 +818,7 @@ mod tests {
 
     #[test]
     fn methods_describe_themselves() {
-        let page = include_str!("../../../../docs/xml-rpc.md");
+        let page = include_str!("../../../../docs/reference/xml-rpc.md");
         let Ok(Value::Array(names)) = list_methods(&lab::METHODS, &[]) else { panic!("a list") };
         assert_eq!(names.len(), 11);
         let Ok(Value::Array(names)) = list_methods(&[], &[]) else { panic!("a list") };

@@ -61,7 +61,7 @@ pub struct Watch {
     /// The nodes whose disk is going to fail. They may stop by themselves.
     failing: BTreeSet<NodeId>,
     /// The nodes whose log may be corrupt, with their incarnation. After a crash during a write, a
-    /// node cannot always know which entries it had acknowledged (docs/wal-format.md, "What a crash
+    /// node cannot always know which entries it had acknowledged (docs/internals/wal-format.md, "What a crash
     /// leaves").
     suspects: BTreeMap<NodeId, Option<Incarnation>>,
     /// The nodes that restarted with corrupt entries. Until these are repaired or dropped, the

@@ -1,5 +1,5 @@
 //! Directories of a cluster, built once and copied for each case, with the location of every entry
-//! in them (docs/wal-format.md).
+//! in them (docs/internals/wal-format.md).
 
 use bytes::Bytes;
 use tercet_raft::NodeId;

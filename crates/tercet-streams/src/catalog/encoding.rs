@@ -1,4 +1,4 @@
-//! The bytes of a catalog, in a head and in a checkpoint. docs/data-format.md specifies them. They may come
+//! The bytes of a catalog, in a head and in a checkpoint. docs/internals/data-format.md specifies them. They may come
 //! from a peer or a backup, so a decoded catalog must pass [`Catalog::check`].
 
 use bytes::{Buf as _, BufMut as _};

@@ -1,4 +1,4 @@
-//! The bytes of the entries that concern streams. docs/data-format.md specifies them.
+//! The bytes of the entries that concern streams. docs/internals/data-format.md specifies them.
 //!
 //! An entry states results, never conditions: the leader has decided, and every node can apply it. There are
 //! two encodings. A log is *plain* for as long as clients only append values to `default`, so that the

@@ -4,7 +4,7 @@
 //!  streams/500-812.index   │ label │ 78 rows, checksum │ 78 rows, checksum │ …
 //! ```
 //! A search bisects the blocks, and verifies each one that it reads. The file never changes, so any thread
-//! may read it. docs/data-format.md specifies the bytes.
+//! may read it. docs/internals/data-format.md specifies the bytes.
 
 use std::io;
 use std::ops::Range;

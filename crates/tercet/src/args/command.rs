@@ -36,7 +36,7 @@ Anyone who has the token can use it. The file is needed only here: all nodes wit
     )]
     #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
     Token(TokenArgs),
-    /// Print a random secret, to replace that of a cluster (docs/security.md)
+    /// Print a random secret, to replace that of a cluster (docs/operate/security.md)
     Secret,
     /// Print the certificate by which other programs know the nodes of a cluster with a secret
     #[command(after_help = "Example:\n  tercet ca --config demo.toml > ca.pem\n  \
@@ -127,7 +127,7 @@ The exit code is 5 if a trim deleted records before they were copied; the rest i
     Backup(BackupArgs),
     /// Raise the version of the cluster, when all nodes run the new program; there is no way back
     #[command(
-        after_help = "Until then, the nodes write only what the older program reads: docs/upgrading.md."
+        after_help = "Until then, the nodes write only what the older program reads: docs/operate/upgrading.md."
     )]
     Upgrade(UpgradeArgs),
     /// Restore a backup into the empty data directory of a node
@@ -136,7 +136,7 @@ The exit code is 5 if a trim deleted records before they were copied; the rest i
 tercet restore /backups/demo --data /var/lib/tercet --until 60000\n  \
 tercet restore /backups/demo --data /var/lib/tercet --until-entry 812\n  \
 tercet restore /backups/demo --data /var/lib/tercet --until 2026-12-24T18:00:00Z\n\n\
-Then start all nodes, on any addresses. They begin a new generation of the cluster: docs/backups.md."
+Then start all nodes, on any addresses. They begin a new generation of the cluster: docs/operate/backups.md."
     )]
     Restore(RestoreArgs),
     /// Verify every checksum in a backup, or in the logs of stopped nodes, and compare those logs
@@ -157,7 +157,7 @@ Then start all nodes, on any addresses. They begin a new generation of the clust
     #[command(
         after_help = "Example:\n  tercet recover --from ./n1                 (shows what it holds, changes nothing)\n  \
 tercet recover --from ./n1 --accept-loss\n\n\
-The node must not run. Acknowledged values can be lost by this: docs/runbook.md."
+The node must not run. Acknowledged values can be lost by this: docs/operate/runbook.md."
     )]
     Recover {
         /// Data directory of the node to recover from

@@ -1,7 +1,7 @@
 //! The arguments of the command line. The doc comments of commands and flags are the text of
 //! `--help`.
 //!
-//! `command` lists the commands. Their options are in a file for each kind of user. docs/cli.md is
+//! `command` lists the commands. Their options are in a file for each kind of user. docs/reference/cli.md is
 //! generated from all of them (`reference`).
 
 mod backup;

@@ -1,4 +1,4 @@
-//! Generates docs/cli.md. It reads the definitions of the commands, and not their rendered help,
+//! Generates docs/reference/cli.md. It reads the definitions of the commands, and not their rendered help,
 //! which depends on the terminal's width and shows the values of environment variables.
 
 use std::fs;
@@ -12,12 +12,12 @@ const UPDATE: &str = "TERCET_UPDATE=1 cargo test the_reference_is_current";
 
 #[test]
 fn the_reference_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cli.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
     let page = page();
     if std::env::var_os("TERCET_UPDATE").is_some_and(|value| value == "1") {
         fs::write(path, &page).unwrap();
     }
-    assert!(fs::read_to_string(path).unwrap() == page, "docs/cli.md is stale: run {UPDATE}");
+    assert!(fs::read_to_string(path).unwrap() == page, "docs/reference/cli.md is stale: run {UPDATE}");
 }
 
 fn page() -> String {

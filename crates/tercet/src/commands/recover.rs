@@ -1,5 +1,5 @@
 //! `tercet recover`: recovers a cluster from the directory of one node, after a majority of the
-//! nodes or all copies of an entry are lost (docs/rejoin.md). It shows what will be lost,
+//! nodes or all copies of an entry are lost (docs/internals/rejoin.md). It shows what will be lost,
 //! and asks for confirmation.
 
 use std::io::{BufRead as _, Write as _};

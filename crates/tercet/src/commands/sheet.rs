@@ -1,8 +1,8 @@
-//! `tercet lab sheet`: shows docs/lab-sheet.md, so that the page and the program say the same.
+//! `tercet lab sheet`: shows docs/teach/lab-sheet.md, so that the page and the program say the same.
 
 use crate::output;
 
-const SHEET: &str = include_str!("../../../../docs/lab-sheet.md");
+const SHEET: &str = include_str!("../../../../docs/teach/lab-sheet.md");
 
 pub(super) fn run() -> anyhow::Result<u8> {
     output::line(plain(SHEET).trim_end())?;

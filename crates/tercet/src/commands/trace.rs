@@ -1,4 +1,4 @@
-//! Traces as files: one JSON object per line (docs/trace-format.md). `tercet lab show FILE.trace`
+//! Traces as files: one JSON object per line (docs/internals/trace-format.md). `tercet lab show FILE.trace`
 //! opens a trace at the failure.
 
 use std::collections::BTreeMap;

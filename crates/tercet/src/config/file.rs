@@ -14,7 +14,7 @@ use toml::Spanned;
 
 use super::{has_permissions, paths, values};
 
-/// The configuration file. docs/configuration.md describes its keys.
+/// The configuration file. docs/reference/configuration.md describes its keys.
 #[derive(Deserialize, Debug, Default)]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {

@@ -1,4 +1,4 @@
-//! The words of the shell, which `help` lists and Tab completes. docs/lab-language.md has the
+//! The words of the shell, which `help` lists and Tab completes. docs/reference/lab-language.md has the
 //! full syntax of the words that belong to the `.lab` language.
 
 use strsim::levenshtein;

@@ -143,7 +143,7 @@ fn check(cluster: &Cluster, acknowledged: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until each log is within the bound of docs/retention.md.
+/// Waits until each log is within the bound of docs/operate/retention.md.
 fn await_cleaned(cluster: &Cluster) -> anyhow::Result<()> {
     let mut found = Vec::new();
     let waited = cluster.await_statuses("the logs are within their bound", |statuses| {

@@ -338,14 +338,14 @@ fn the_metrics_are_as_documented() {
         let text = crate::metrics(cluster, cluster.await_leader()?)?;
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
         let exposed: BTreeSet<String> = types.map(|(name, _)| name.to_owned()).collect();
-        let documented: BTreeSet<String> = include_str!("../../../../docs/metrics.md")
+        let documented: BTreeSet<String> = include_str!("../../../../docs/reference/metrics.md")
             .lines()
             .filter_map(|line| line.strip_prefix("| `")?.split(['`', '{']).next())
             .filter(|name| name.starts_with("tercet_"))
             .map(str::to_owned)
             .collect();
         let differ = &exposed ^ &documented;
-        ensure!(differ.is_empty() && !exposed.is_empty(), "docs/metrics.md: {differ:?}");
+        ensure!(differ.is_empty() && !exposed.is_empty(), "docs/reference/metrics.md: {differ:?}");
         Ok(())
     });
 }

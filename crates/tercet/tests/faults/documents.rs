@@ -219,7 +219,7 @@ fn the_commands_of_the_documents_run() {
     }
 }
 
-/// Runs the programs of docs/http.md.
+/// Runs the programs of docs/reference/http.md.
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn the_programs_of_the_http_reference_run() {
@@ -229,7 +229,7 @@ fn the_programs_of_the_http_reference_run() {
     if !has("node") || !imports.is_ok_and(|output| output.status.success()) {
         return not_run(NAME, "node, or Python's requests, is not installed");
     }
-    let document = include_str!("../../../../docs/http.md");
+    let document = include_str!("../../../../docs/reference/http.md");
     crate::on_three(NAME, 1, |cluster, _| {
         cluster.start_all()?;
         cluster.await_leader()?;

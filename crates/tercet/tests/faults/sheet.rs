@@ -1,4 +1,4 @@
-//! Walks through docs/lab-sheet.md as a class does: three nodes in three windows, and the commands
+//! Walks through docs/teach/lab-sheet.md as a class does: three nodes in three windows, and the commands
 //! of the page in a fourth one, as they are written there.
 
 use std::fs::{self, File};
@@ -16,7 +16,7 @@ use crate::dirs::memory_dir;
 use crate::lab::text;
 use crate::{TERCET, has, http, not_run};
 
-const SHEET: &str = include_str!("../../../../docs/lab-sheet.md");
+const SHEET: &str = include_str!("../../../../docs/teach/lab-sheet.md");
 const SUCCESS: &str = "Success: Value logged and distributed.";
 /// How long a window may take to show a line.
 const PATIENCE: Duration = Duration::from_secs(30);

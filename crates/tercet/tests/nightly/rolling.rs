@@ -32,7 +32,7 @@ fn operate(cluster: &Cluster, config: &Path, words: &[&str]) -> anyhow::Result<(
     Ok((output.status.code().context("it was killed")?, said))
 }
 
-/// Replaces the program of one node, as docs/upgrading.md says.
+/// Replaces the program of one node, as docs/operate/upgrading.md says.
 fn replace(cluster: &mut Cluster, load: &Load, id: usize, program: &str) -> anyhow::Result<()> {
     cluster.stop(id)?;
     load.await_progress(20, TIMEOUT);

@@ -24,7 +24,7 @@ use crate::world::{Answer, OpId, World};
 
 /// How long a client waits for an answer.
 const TIMEOUT: Duration = Duration::from_millis(400);
-/// The offset of the level in a file of the index (docs/data-format.md).
+/// The offset of the level in a file of the index (docs/internals/data-format.md).
 const LEVEL_OFFSET: usize = 40;
 
 #[derive(Debug)]

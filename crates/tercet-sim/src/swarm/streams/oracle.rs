@@ -23,7 +23,7 @@ use crate::swarm::run::Found;
 use crate::swarm::watch::Watch;
 use crate::world::World;
 
-/// The kind of the entry that begins the catalog (docs/data-format.md).
+/// The kind of the entry that begins the catalog (docs/internals/data-format.md).
 const KIND_CATALOG: u8 = 7;
 
 pub(super) fn ensure(holds: bool, invariant: Invariant, facts: impl FnOnce() -> String) -> Found {

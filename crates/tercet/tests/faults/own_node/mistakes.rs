@@ -66,12 +66,12 @@ fn typical_mistakes_are_named_and_shrunk() {
 #[test]
 fn each_rule_of_raft_has_a_mistake_and_a_row_in_the_manual() {
     let broken: BTreeSet<String> = mistakes().into_iter().map(|mistake| mistake.rule).collect();
-    let manual = std::fs::read_to_string(class_file("../../docs/grading.md")).unwrap();
+    let manual = std::fs::read_to_string(class_file("../../docs/teach/grading.md")).unwrap();
     for rule in Rule::ALL {
         let (name, source) = (rule.name(), rule.source());
         // The other rules imply safety, so no mistake gets that far.
         assert!(broken.contains(name) || source == "protocol" || *rule == Rule::Safety, "{name}");
         let row = format!("| `{name}` | {source} | {} |", rule.sentence());
-        assert!(manual.contains(&row), "docs/grading.md lacks\n{row}");
+        assert!(manual.contains(&row), "docs/teach/grading.md lacks\n{row}");
     }
 }
