@@ -2,8 +2,7 @@
 //! cargo-mutants. A test must fail by it, or the line can be wrong without anybody noticing.
 //!
 //! There are about 1,700. The quick tests run first, and only the mutants that survive them meet the slow
-//! ones. `.cargo/mutants.toml` lists the mutants that are left out, with the reasons, and
-//! docs/internals/reliability.md those that survived.
+//! ones. `.cargo/mutants.toml` lists the mutants that are left out, with the reasons.
 
 use std::fs;
 use std::path::{Path, PathBuf};
