@@ -8,6 +8,8 @@ mod check;
 mod contract;
 mod deploy;
 mod dist;
+#[cfg(test)]
+mod figures;
 mod fuzz;
 mod guard;
 mod kafka;
