@@ -487,7 +487,7 @@ impl Client {
             answer.map(|answer| answer.into_inner().leader).map_err(|status| from_status(&status))
         };
         match ask(node.channel.clone()).await {
-            // A follower cannot pass the request on if it or its leader is of release 7b2ceea.
+            // A follower cannot pass the request on if it or its leader is of release 0.1.1.
             Err(ApiError { reason: Reason::NotLeader, leader: Some(leader), .. })
                 if let Ok(channel) = channel(&leader, self.access()) =>
             {

@@ -1,4 +1,4 @@
-//! The items that only programs written for the release 71271f5 need.
+//! The items that only programs written for release 0.1.0 need.
 #![allow(deprecated, reason = "they are defined here")]
 
 use std::io;

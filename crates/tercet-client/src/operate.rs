@@ -1,4 +1,4 @@
-//! The calls behind `tercet upgrade` and `tercet backup`. Nodes of release 7b2ceea have neither.
+//! The calls behind `tercet upgrade` and `tercet backup`. Nodes of release 0.1.1 have neither.
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};

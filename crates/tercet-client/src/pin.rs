@@ -30,7 +30,7 @@ const GRACE: Duration = Duration::from_millis(100);
 pub(crate) struct Pin {
     cluster: OnceLock<AsciiMetadataValue>,
     generation: OnceLock<AsciiMetadataValue>,
-    /// Whether a request has succeeded. A node of release 7b2ceea names no cluster even then.
+    /// Whether a request has succeeded. A node of release 0.1.1 names no cluster even then.
     is_settled: AtomicBool,
 }
 

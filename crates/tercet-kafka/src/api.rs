@@ -93,7 +93,9 @@ pub enum DecodeError {
     #[error("this is no request of Kafka's protocol")]
     Header,
     /// The kind or the version is not in [`Api::ALL`].
-    #[error("version {version} of the request with key {key} is not supported: see docs/reference/kafka.md")]
+    #[error(
+        "version {version} of the request with key {key} is not supported: see docs/reference/kafka.md"
+    )]
     Unsupported {
         /// The key of the kind.
         key: i16,

@@ -1,4 +1,4 @@
-//! The entries and keys of release 71271f5, in today's form.
+//! The entries and keys of release 0.1.0, in today's form.
 //!
 //! That release named each request by 16 bytes. A migrated entry has them as a key of 32 hex digits,
 //! under a client's name of its own. So these keys never meet a key that a user chose later.
@@ -23,7 +23,7 @@ pub(crate) fn key_of(id: u128) -> Arc<str> {
     format!("{id:032x}").into()
 }
 
-/// Returns the id that release 71271f5 made of a key: 32 hex digits or a UUID as they are, and any other
+/// Returns the id that release 0.1.0 made of a key: 32 hex digits or a UUID as they are, and any other
 /// text as a hash in the form of a UUID of version 8.
 pub fn request_id_of_key(key: &str) -> u128 {
     let hex = key.replace('-', "");
@@ -41,7 +41,7 @@ pub fn request_id_of_key(key: &str) -> u128 {
     hash & !(0xf << 76) & !(0b11 << 62) | (8 << 76) | (0b10 << 62)
 }
 
-/// Returns an entry of release 71271f5 in today's form. The result depends on nothing else, so all nodes
+/// Returns an entry of release 0.1.0 in today's form. The result depends on nothing else, so all nodes
 /// get the same bytes.
 ///
 /// # Errors

@@ -136,7 +136,7 @@ impl DedupTable {
         if is_full && found == LookupResult::New { LookupResult::Full } else { found }
     }
 
-    /// Looks up a key among the requests that were migrated from release 71271f5.
+    /// Looks up a key among the requests that were migrated from release 0.1.0.
     pub(crate) fn find_migrated(&self, key: &str) -> Option<RequestRecord> {
         let migrated = self.clients.get(&compat::CLIENT)?;
         // A binary id that happens to be UTF-8 arrives as a key.

@@ -106,7 +106,7 @@ pub enum OpenError {
     /// The directory needs a newer program.
     #[error(transparent)]
     Unsupported(#[from] Unsupported),
-    /// The directory is of release 71271f5, and cannot be migrated.
+    /// The directory is of release 0.1.0, and cannot be migrated.
     #[error(transparent)]
     Migration(#[from] MigrationError),
     /// A restore into the directory did not end.

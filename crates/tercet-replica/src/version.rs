@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tercet_raft::{NodeId, NodeSet, Time};
 
-/// The version of the clusters of release 7b2ceea, which names none.
+/// The version of the clusters of release 0.1.1, which names none.
 pub const VERSION_MIN: u32 = 1;
 /// The first version whose logs may have named streams.
 pub const VERSION_STREAMS: u32 = 3;
@@ -33,7 +33,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The versions of a node of release 7b2ceea.
+    /// The versions of a node of release 0.1.1.
     pub const FIRST: Self = Self { cluster: VERSION_MIN, program: VERSION_MIN };
 }
 

@@ -80,7 +80,7 @@ pub struct ServerOptions {
     /// directory joins that cluster and never forms one, and a directory of another cluster is refused.
     pub cluster_id: Option<u128>,
     /// Whether a body of `application/json` is a list of records or one value, as in the release
-    /// 71271f5. Otherwise the document is the record.
+    /// 0.1.0. Otherwise the document is the record.
     pub unpack_json: bool,
     /// The address on which this node listens for Kafka's clients; `None` if it serves none.
     pub kafka_listen: Option<SocketAddr>,

@@ -1,4 +1,4 @@
-//! The migration of directories of release 71271f5, with a crash at each of its steps.
+//! The migration of directories of release 0.1.0, with a crash at each of its steps.
 
 use bytes::Bytes;
 use tercet_raft::Time;
@@ -22,7 +22,7 @@ fn record(index: u64) -> Bytes {
     value(format!("{index:04}").repeat(2000))
 }
 
-/// Writes a directory as release 71271f5 did. Entry N has record N, and the key `key-N`.
+/// Writes a directory as release 0.1.0 did. Entry N has record N, and the key `key-N`.
 fn write_old(disk: &mut MemDisk, identity: &Identity, count: u64, options: WalOptions) {
     let mut wal = Wal::create(disk, options).unwrap();
     for index in 1..=count {
@@ -64,7 +64,7 @@ fn open(disk: &MemDisk, segment_bytes: u64) -> Result<Replica<MemDisk>, OpenErro
     Replica::open(disk.clone(), config, None, &mut || 9, Time(0))
 }
 
-/// Returns the files that release 71271f5 reads, with their content.
+/// Returns the files that release 0.1.0 reads, with their content.
 fn files(disk: &MemDisk) -> Vec<(String, Option<Vec<u8>>)> {
     let segments =
         disk.clone().list("wal").unwrap().into_iter().filter(|name| name.ends_with(".seg"));
@@ -76,7 +76,7 @@ fn check_whole(disk: &MemDisk, segment_bytes: u64, count: u64) {
     let replica = open(disk, segment_bytes).unwrap();
     let state = replica.raft().unwrap().hard_state();
     assert_eq!((state.term.0, state.vote), (HARD_STATE.term, Some(node(2))));
-    assert_eq!(replica.identity().format(), 4, "release 7b2ceea opens it");
+    assert_eq!(replica.identity().format(), 4, "release 0.1.1 opens it");
     let found = replica.logged(1, usize::MAX).unwrap().into_iter().map(|entry| {
         let LoggedContent::Records { values, .. } = entry.content else { panic!("{entry:?}") };
         values[0].clone()

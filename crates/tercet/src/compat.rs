@@ -1,4 +1,4 @@
-//! What only the files and flags of the release 71271f5 need: a setting without an effect, and a reader
+//! What only the files and flags of release 0.1.0 need: a setting without an effect, and a reader
 //! of its traces.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ pub(crate) const API_THREADS: &str = "node.api_threads, --api-threads and TERCET
 
 /// A line of such a trace. Its keys say what it is.
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "it is no line of the release 71271f5, as the first one is")]
+#[serde(untagged, expecting = "it is no line of release 0.1.0, as the first one is")]
 enum Line {
     Head {
         script: String,
@@ -68,14 +68,14 @@ struct Node {
     log: String,
 }
 
-/// Returns whether a text begins as the traces of 71271f5 do.
+/// Returns whether a text begins as the traces of 0.1.0 do.
 pub(crate) fn is_early_trace(text: &str) -> bool {
     text.lines()
         .next()
         .is_some_and(|line| matches!(serde_json::from_str(line), Ok(Line::Head { .. })))
 }
 
-/// Reads a trace of 71271f5. An error begins with the number of the line.
+/// Reads a trace of 0.1.0. An error begins with the number of the line.
 pub(crate) fn early_trace(text: &str) -> Result<Vec<Item>, String> {
     // Only events have a time. The other lines get that of the event before them.
     let (mut items, mut at) = (Vec::new(), 0);

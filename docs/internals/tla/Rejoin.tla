@@ -15,12 +15,8 @@
 (*           "catchlast"  it votes when it holds the leader's whole log        *)
 (*           "readmit"    protocol RJ                                          *)
 (*                                                                             *)
-(* The same model, action by action, is crates/tercet-sim/src/model.rs; the    *)
-(* names are the same.  Not modelled: the repair of single damaged entries,    *)
-(* snapshots, and changes of membership.                                       *)
-(* When the latter come: an entry gets a kind, Follow may put a summary, with  *)
-(* the admitted incarnations, in place of a prefix, and Quorum becomes a       *)
-(* function of a log.                                                          *)
+(* Not modelled: the repair of single corrupt entries, trimming, and changes   *)
+(* of membership.                                                              *)
 EXTENDS Naturals, FiniteSets, Sequences, TLC
 CONSTANTS Server, Nil, MaxTerm, MaxLog, MaxWipe, MaxRecover, Variant
 VARIABLES term, vote, log, role, inc, mode,    \* per node: its disk, and its part

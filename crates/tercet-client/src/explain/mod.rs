@@ -97,7 +97,7 @@ fn has_state(status: &StatusResponse) -> bool {
     !is_forming(status) && !matches!(&*status.role, "quarantined" | "fenced")
 }
 
-/// Returns the id that all generations of a node's cluster share. Release 7b2ceea does not state it.
+/// Returns the id that all generations of a node's cluster share. Release 0.1.1 does not state it.
 fn origin(status: &StatusResponse) -> Option<&str> {
     let is_first = status.origin_id.is_empty() && status.generation == 1 && has_state(status);
     Some(if is_first { &*status.cluster_id } else { &*status.origin_id })

@@ -29,7 +29,7 @@ pub struct SubmitRequest {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub records: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// An id of 1 to 64 characters that the user chooses. The log remembers it for at least ten
-    /// minutes. `Submit` also takes 16 bytes that are not UTF-8, the `request_id` of release 71271f5, as
+    /// minutes. `Submit` also takes 16 bytes that are not UTF-8, the `request_id` of release 0.1.0, as
     /// the key of their 32 lower-case hex digits.
     #[prost(string, tag = "2")]
     pub key: ::prost::alloc::string::String,
@@ -716,16 +716,16 @@ pub struct StatusResponse {
     /// Whether the disk has no space even for a vote.
     #[prost(bool, tag = "37")]
     pub unwritable: bool,
-    /// The version of the cluster, which decides what its nodes write. Release 7b2ceea says 0, and means 1.
+    /// The version of the cluster, which decides what its nodes write. Release 0.1.1 says 0, and means 1.
     #[prost(uint32, tag = "38")]
     pub cluster_version: u32,
-    /// The newest version of a cluster that this node's program speaks. Release 7b2ceea says 0, and means 1.
+    /// The newest version of a cluster that this node's program speaks. Release 0.1.1 says 0, and means 1.
     #[prost(uint32, tag = "39")]
     pub cluster_version_max: u32,
     /// The lines of the lab's language that end `lab_faults`, such as `heal`.
     #[prost(string, repeated, tag = "40")]
     pub lab_remedies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The variant of Raft that this node runs: modern or paper. Empty from release 7b2ceea.
+    /// The variant of Raft that this node runs: modern or paper. Empty from release 0.1.1.
     #[prost(string, tag = "41")]
     pub profile: ::prost::alloc::string::String,
     /// The free space of the disk with the data directory, in bytes, if it is known.

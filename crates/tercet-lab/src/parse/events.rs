@@ -14,7 +14,7 @@ use crate::ast::{EVENT_KINDS, EventPattern, FieldValue, WARNING_KINDS};
 /// The fields that every kind has.
 const COMMON_FIELDS: &[&str] = &["node", "term"];
 
-/// The names that values had in 71271f5, each with today's.
+/// The names that values had in 0.1.0, each with today's.
 const EARLIER_NAMES: &[(&str, &str)] = &[("amnesia", "state_lost"), ("muted", "quarantined")];
 
 /// The values that a field can have.

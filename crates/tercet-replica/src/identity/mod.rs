@@ -29,9 +29,9 @@ use crate::version::{VERSION_MAX, VERSION_MIN};
 const COPY_BYTES: usize = 4096;
 const HEAD_BYTES: usize = 24;
 const MAGIC: &[u8; 5] = b"TCTID";
-/// The format of release 71271f5. It also read format 1, which ends before the generation.
+/// The format of release 0.1.0. It also read format 1, which ends before the generation.
 const FORMAT_EARLIEST: u8 = 2;
-/// The format of release 7b2ceea, and of every cluster of [`VERSION_MIN`].
+/// The format of release 0.1.1, and of every cluster of [`VERSION_MIN`].
 const FORMAT_UNVERSIONED: u8 = 4;
 /// The format whose body begins with 0, which is no slot, the format, and the cluster's version.
 const FORMAT: u8 = 5;
@@ -91,7 +91,7 @@ pub struct Recovery {
     pub digest: Option<NonZeroU32>,
 }
 
-/// The progress of a directory of release 71271f5 towards today's format (`migrate/`).
+/// The progress of a directory of release 0.1.0 towards today's format (`migrate/`).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Migration {
     /// The log has the old entries.

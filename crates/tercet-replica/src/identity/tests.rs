@@ -35,7 +35,7 @@ fn identity(generation: Generation) -> Identity {
     }
 }
 
-/// Release 7b2ceea reads up to the plan, and ignores the rest.
+/// Release 0.1.1 reads up to the plan, and ignores the rest.
 #[test]
 fn a_plan_only_adds_bytes() {
     let plain = identity(Generation::first(5));
@@ -83,7 +83,7 @@ fn image(identity: &Identity) -> Vec<u8> {
     bytes
 }
 
-/// Release 7b2ceea opens format 4 only, and 71271f5 the formats up to 2.
+/// Release 0.1.1 opens format 4 only, and 0.1.0 the formats up to 2.
 #[test]
 fn released_programs_open_only_what_they_understand() {
     assert_eq!(of_each_format().map(|identity| image(&identity)[5]), [2, 5, 5, 4, 4]);

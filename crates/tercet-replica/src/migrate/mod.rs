@@ -1,4 +1,4 @@
-//! The migration of a directory of release 71271f5. Its entries with records have another body
+//! The migration of a directory of release 0.1.0. Its entries with records have another body
 //! (`compat.rs`), so the log is written anew.
 //!
 //! ```text
@@ -29,14 +29,14 @@ const ENTRY_OVERHEAD: u64 = 48;
 pub enum MigrationError {
     /// A part of the log is corrupt or missing.
     #[error(
-        "this directory is of release 71271f5, and its log is damaged ({0}). Nothing was changed. If no \
+        "this directory is of release 0.1.0, and its log is damaged ({0}). Nothing was changed. If no \
          other node is migrated yet, that release repairs it when all nodes run. Or, if the directories \
          of all other nodes are whole, move this one away, and the node rejoins"
     )]
     Damaged(String),
     /// The disk cannot hold the log twice.
     #[error(
-        "this directory is of release 71271f5, and its migration writes the log anew: that needs {} MiB \
+        "this directory is of release 0.1.0, and its migration writes the log anew: that needs {} MiB \
          of free space, and there are {} MiB. Nothing was changed. Make space, and start the node again",
         needed.div_ceil(1 << 20),
         free >> 20

@@ -72,9 +72,9 @@ pub enum RecoverError {
         /// The generation that the earlier recovery begins.
         number: u64,
     },
-    /// The directory is of release 71271f5.
+    /// The directory is of release 0.1.0.
     #[error(
-        "this directory is of release 71271f5: start its node once, which migrates it and needs no other \
+        "this directory is of release 0.1.0: start its node once, which migrates it and needs no other \
          node. Then stop it, and recover"
     )]
     NotMigrated,

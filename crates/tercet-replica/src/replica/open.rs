@@ -87,7 +87,7 @@ impl<D: Disk> Replica<D> {
                 // A page has no old directories, and should not load the code for them.
                 if cfg!(not(target_family = "wasm")) && identity.migration != Migration::Done {
                     migrate::run(&mut disk, &config.wal, &mut identity, &mut count)?;
-                    effects.push_back(Effect::info("the directory of release 71271f5 is migrated"));
+                    effects.push_back(Effect::info("the directory of release 0.1.0 is migrated"));
                 }
                 if identity.state == IdentityState::Removed {
                     return Err(OpenError::Removed { node: identity.node.slot() });

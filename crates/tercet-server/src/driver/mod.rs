@@ -214,7 +214,7 @@ pub(crate) async fn run(
     }
     if Identity::load_from(&config.data).is_ok_and(|found| found.migration != Migration::Done) {
         tracing::info!(
-            "{}: migrating this directory of release 71271f5: its log is written anew",
+            "{}: migrating this directory of release 0.1.0: its log is written anew",
             data()
         );
     }

@@ -1,4 +1,4 @@
-//! What only programs written for the release 71271f5 need: bodies with several records, request
+//! What only programs written for release 0.1.0 need: bodies with several records, request
 //! ids, and `/v1/events`. Each is translated into what the rest of the API has.
 
 use std::convert::Infallible;
@@ -94,7 +94,7 @@ fn check_count(count: usize, records_max: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the id that the release 71271f5 made of a key: 32 hex digits or a UUID as they are, and any
+/// Returns the id that release 0.1.0 made of a key: 32 hex digits or a UUID as they are, and any
 /// other text as a hash in the form of a UUID of version 8.
 ///
 /// # Errors

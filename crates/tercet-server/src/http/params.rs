@@ -71,7 +71,7 @@ fn pairs_of(request: &Parts) -> Result<Vec<(String, String)>, ApiError> {
     Ok(pairs)
 }
 
-/// Warns of parameters in a request that takes none and changes nothing. Release 7b2ceea ignored them.
+/// Warns of parameters in a request that takes none and changes nothing. Release 0.1.1 ignored them.
 pub(crate) struct NoParams;
 
 impl<S: Sync> FromRequestParts<S> for NoParams {
@@ -166,7 +166,7 @@ pub(super) fn slot<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u8>, D::
 }
 
 /// Parses `older-than`. It needs a unit, because records are deleted by it. Only on the route that release
-/// 7b2ceea had does a bare number mean seconds, as it did then.
+/// 0.1.1 had does a bare number mean seconds, as it did then.
 pub(super) fn age(text: &str, is_of_log: bool) -> Result<Duration, ApiError> {
     let parsed = match text.parse::<u64>() {
         Ok(seconds @ 1..) if is_of_log => {

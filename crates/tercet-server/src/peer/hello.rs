@@ -111,7 +111,7 @@ pub(crate) struct HelloReply {
     /// As in [`Hello`].
     #[prost(uint32, tag = "6")]
     version_max: u32,
-    /// Whether this side runs the Raft of the paper. Release 7b2ceea does not say.
+    /// Whether this side runs the Raft of the paper. Release 0.1.1 does not say.
     #[prost(bool, optional, tag = "7")]
     is_paper: Option<bool>,
     /// As in [`Hello`].
@@ -198,7 +198,7 @@ impl Local {
     /// Returns the HELLO for a link to this peer.
     pub(crate) fn hello(&self, to: NodeId, channel: Channel) -> Hello {
         Hello {
-            // Release 7b2ceea then refuses the link, and says so in its own log.
+            // Release 0.1.1 then refuses the link, and says so in its own log.
             protocol_min: if self.version.get() > VERSION_MIN {
                 NAMES_VERSIONS
             } else {
@@ -423,7 +423,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Release 7b2ceea names no version.
+    /// Release 0.1.1 names no version.
     #[test]
     fn an_older_program_is_a_peer_until_the_version_is_raised() {
         let (node, older) = (local(2), NodeId::new(1).unwrap());

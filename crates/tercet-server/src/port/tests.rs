@@ -391,7 +391,7 @@ async fn what_is_committed_is_not_in_flight() {
     assert!(inflight < MIB / 2, "{inflight}");
 }
 
-/// `SubmitRequest` of 71271f5.
+/// `SubmitRequest` of 0.1.0.
 #[derive(Clone, PartialEq, prost::Message)]
 struct SubmitWithId {
     #[prost(bytes = "vec", repeated, tag = "1")]

@@ -467,7 +467,7 @@ impl Watch {
         let head =
             durable.and_then(|durable| Entry::parse(durable.wal.head()?.content.clone()).ok());
         let Some(Entry { header, .. }) = head else { return Ok(()) };
-        self.count("a head looked up on the durable");
+        self.count("a head looked up on the disk");
         let pos = LogPos::new(header.term, header.index);
         if self.observer.committed.get(&pos.index).is_none_or(|entry| entry.term != pos.term) {
             let text = format!("{id} has trimmed its log by {pos}, which is not committed");
@@ -743,7 +743,7 @@ impl Watch {
         if let Some(last) = holds {
             self.answers += 1;
             if self.answers.is_multiple_of(ANSWERS) && !self.is_quarantined(from) {
-                self.count("an answer looked up on the durable");
+                self.count("an answer looked up on the disk");
                 let held =
                     DurableState::of(world, from).map_or(0, |durable| durable.wal.last_index());
                 if held < last.0 {
@@ -761,7 +761,7 @@ impl Watch {
         if self.is_quarantined(said.from) {
             return Ok(());
         }
-        self.count("a vote looked up on the durable");
+        self.count("a vote looked up on the disk");
         let durable = DurableState::of(world, said.from);
         let state = durable.map_or_else(HardState::default, |durable| durable.hard_state);
         let is_there = state.term > said.term.0
@@ -810,7 +810,7 @@ impl Watch {
     /// Returns the nodes that have an entry durably, or may have had it before they lost their
     /// state.
     fn holders(&mut self, world: &mut World, index: u64, term: u64) -> NodeSet {
-        self.count("durability looked up on the durable");
+        self.count("durability looked up on the disk");
         let ids = world.node_ids();
         let holds = |id: &NodeId| {
             self.is_quarantined(*id)

@@ -21,7 +21,7 @@ pub(crate) struct BackupArgs {
     /// 10s for a bucket]
     #[arg(long, requires = "follow", value_name = "TIME", value_parser = parse_timeout)]
     pub(crate) interval: Option<Duration>,
-    /// Configuration file of a cluster with a secret [default: TERCET_URL must have the right to operate]
+    /// Configuration file of a cluster with a secret [default: TERCET_URL must have the permission operate]
     #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]

@@ -45,7 +45,7 @@ pub(crate) struct SubmitArgs {
     /// Wait until the values are on disk on a quorum, or on all nodes
     #[arg(long, default_value = "quorum", value_parser = ["quorum", "all"])]
     pub(crate) wait: String,
-    /// Key of the request; a repetition with the same key appends nothing and returns the first
+    /// Idempotency key; a retry with the same key appends nothing and returns the first
     /// result
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) key: Option<String>,
@@ -77,8 +77,8 @@ pub(crate) struct ReadArgs {
     /// Begin with the last so many values
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "since"])]
     pub(crate) last: Option<u64>,
-    /// Begin at the stored position of this consumer, or else with the first value, and move the
-    /// position past what is printed
+    /// Begin at the stored offset of this consumer, or else with the first value, and move the
+    /// offset past what is printed
     #[arg(long, value_name = "NAME", value_parser = parse_consumer, conflicts_with_all = ["from", "since", "last", "local"])]
     pub(crate) consumer: Option<String>,
     /// Maximum number of values [default: all]
@@ -108,8 +108,8 @@ pub(crate) struct TailArgs {
     /// Begin with this sequence number instead
     #[arg(long, value_name = "SEQ", conflicts_with = "lines")]
     pub(crate) from: Option<u64>,
-    /// Begin at the stored position of this consumer, or else with the first value, and move the
-    /// position past what is printed
+    /// Begin at the stored offset of this consumer, or else with the first value, and move the
+    /// offset past what is printed
     #[arg(long, value_name = "NAME", value_parser = parse_consumer, conflicts_with_all = ["from", "lines"])]
     pub(crate) consumer: Option<String>,
     /// Escape line breaks, backslashes and bytes that are not text, as always on a terminal

@@ -89,18 +89,18 @@ tercet tail -f --stream orders --consumer billing"
     /// Create, configure or delete a stream
     #[command(subcommand)]
     Stream(StreamCommand),
-    /// Set or delete the position of a consumer
+    /// Set or delete the offset of a consumer
     #[command(subcommand)]
     Consumer(ConsumerCommand),
     /// Show the status of all nodes; works without a leader
     Status(StatusArgs),
     /// Describe the state of the cluster in words, and what to do about problems
     Explain(Nodes),
-    /// Show the page of a running cluster on this machine. A browser that opens it needs no token and no
+    /// Show the web UI of a running cluster on this machine. A browser that opens it needs no token and no
     /// new certificate
     #[command(
         after_help = "Examples:\n  tercet page --config demo.toml --open\n  TERCET_URL=tercet://… tercet page\n\n\
-Everybody on this machine can open the page, and do there what --may or the token in TERCET_URL allows."
+Everybody on this machine can open the web UI, and do there what --may or the token in TERCET_URL allows."
     )]
     Page(ClusterPageArgs),
     /// Transfer leadership to another node
@@ -186,7 +186,7 @@ In the simulator time is virtual, and what was done can be undone: undo, back, f
 Nodes without --lab understand submit, read, status, explain and transfer. With --json each line gives one object."
     )]
     Do(DoArgs),
-    /// Open the page that shows consensus over the simulator, or run scripts that reproduce
+    /// Open the web UI that shows consensus over the simulator, or run scripts that reproduce
     /// situations of the Raft paper, and other failures
     #[command(args_conflicts_with_subcommands = true)]
     Lab {
@@ -194,7 +194,7 @@ Nodes without --lab understand submit, read, status, explain and transfer. With 
         command: Option<LabCommand>,
         #[command(flatten)]
         page: PageArgs,
-        /// Script for the page to open first; its name ends in .lab
+        /// Script for the web UI to open first; its name ends in .lab
         #[arg(value_name = "FILE", value_parser = super::lab::parse_script_file)]
         file: Option<PathBuf>,
         #[command(flatten)]

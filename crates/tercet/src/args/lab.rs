@@ -27,11 +27,11 @@ pub(crate) struct DevArgs {
     /// 7211 … if another cluster uses it]
     #[arg(long, value_name = "PORT")]
     pub(crate) peer_port: Option<u16>,
-    /// Port of the first node for Kafka's clients; the other nodes use the next ones [default: 9092, or
+    /// Port of the first node for Kafka clients; the other nodes use the next ones [default: 9092, or
     /// free ones]
     #[arg(long, value_name = "PORT")]
     pub(crate) kafka_port: Option<u16>,
-    /// Open the page that shows the nodes in the browser
+    /// Open the web UI in the browser
     #[arg(long)]
     pub(crate) open: bool,
     /// Start the nodes with the lab, at human speed: the prompt can cut links, hold messages and
@@ -119,7 +119,7 @@ pub(crate) struct DoArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct PageArgs {
-    /// Open the page in the browser
+    /// Open the web UI in the browser
     #[arg(long)]
     pub(crate) open: bool,
     /// Port on this machine [default: 7100, or a free one]
@@ -176,7 +176,7 @@ The exit code is 1 if anything that was expected did not come true, and 2 if a s
     #[command(
         after_help = "Examples:\n  tercet lab grade -- python3 node.py\n  tercet lab grade --stage election -- java Node\n\n\
 The exit code is 1 if a stage failed, and 2 if the program does not start or does not speak the protocol. \
-The program runs with your rights: this is no sandbox."
+The program runs with your permissions: this is no sandbox."
     )]
     Grade(GradeArgs),
     /// Run nodes on this machine for scripts that use several machines

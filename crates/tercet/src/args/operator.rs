@@ -36,8 +36,8 @@ pub(crate) struct TokenArgs {
     /// Rights of the client: read, append, or operate, which is everything
     #[arg(long, required = true, value_delimiter = ',', value_name = "RIGHT,…")]
     pub(crate) may: Vec<Right>,
-    /// Limit the rights to streams whose names begin with this; can be repeated. Such a token has no
-    /// rights for the cluster itself, such as its status
+    /// Limit the permissions to streams whose names begin with this; can be repeated. Such a token has no
+    /// permissions for the cluster itself, such as its status
     #[arg(long = "prefix", value_name = "PREFIX")]
     pub(crate) prefixes: Vec<tercet_server::Prefix>,
     /// Time after which the token is not valid any more, such as 90days [default: never]
@@ -54,7 +54,7 @@ pub(crate) enum TokenCommand {
     Revoke {
         /// Name of the client
         name: ClientName,
-        /// Configuration file of the cluster [default: TERCET_URL must have the right to operate]
+        /// Configuration file of the cluster [default: TERCET_URL must have the permission operate]
         #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
         config: Option<PathBuf>,
         #[command(flatten)]
@@ -98,7 +98,7 @@ pub(crate) struct ClusterPageArgs {
     /// Configuration file of a cluster with a secret, instead of TERCET_URL
     #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// With --config: what the page may do (read, append, operate)
+    /// With --config: what the web UI may do (read, append, operate)
     #[arg(
         long,
         requires = "config",
@@ -133,7 +133,7 @@ pub(crate) struct StatusArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct UpgradeArgs {
-    /// Configuration file of a cluster with a secret [default: TERCET_URL must have the right to operate]
+    /// Configuration file of a cluster with a secret [default: TERCET_URL must have the permission operate]
     #[arg(long, env = "TERCET_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]

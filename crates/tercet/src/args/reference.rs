@@ -17,7 +17,10 @@ fn the_reference_is_current() {
     if std::env::var_os("TERCET_UPDATE").is_some_and(|value| value == "1") {
         fs::write(path, &page).unwrap();
     }
-    assert!(fs::read_to_string(path).unwrap() == page, "docs/reference/cli.md is stale: run {UPDATE}");
+    assert!(
+        fs::read_to_string(path).unwrap() == page,
+        "docs/reference/cli.md is stale: run {UPDATE}"
+    );
 }
 
 fn page() -> String {
@@ -26,7 +29,7 @@ fn page() -> String {
     let mut page = format!(
         "# The command line\n\n\
          These are the commands and options of `tercet`, as `--help` describes them.\n\
-         The page is generated from their definitions by `{UPDATE}`.\n\n\
+         This page is generated from their definitions by `{UPDATE}`.\n\n\
          | for | commands |\n| --- | --- |\n"
     );
     for (heading, names) in GROUPS {

@@ -45,10 +45,10 @@ pub(crate) struct ServeArgs {
     /// Client address that other nodes and clients are given [default: the one listened on]
     #[arg(long, env = "TERCET_ADVERTISE", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) advertise: Option<String>,
-    /// Address to listen on for Kafka's clients, such as 127.0.0.1:9092 [default: none]
+    /// Address to listen on for Kafka clients, such as 127.0.0.1:9092 [default: none]
     #[arg(long, env = "TERCET_KAFKA_LISTEN", value_name = "ADDR", value_parser = parse_listen)]
     pub(crate) kafka_listen: Option<SocketAddr>,
-    /// Address that Kafka's clients are given for this node [default: the one listened on, with the host
+    /// Address that Kafka clients are given for this node [default: the one listened on, with the host
     /// of --advertise if that stands for it]
     #[arg(long, env = "TERCET_KAFKA_ADVERTISE", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) kafka_advertise: Option<String>,
@@ -56,7 +56,7 @@ pub(crate) struct ServeArgs {
     /// the node by the host names of these origins
     #[arg(long, env = "TERCET_ORIGINS", value_delimiter = ',', value_name = "ORIGIN,…")]
     pub(crate) origins: Vec<String>,
-    /// Take a body of application/json for a list of records or one value, as the release 71271f5 did
+    /// Take a body of application/json for a list of records or one value, as release 0.1.0 did
     #[arg(long, env = "TERCET_UNPACK_JSON", value_parser = BoolishValueParser::new())]
     pub(crate) unpack_json: bool,
     /// Listen beyond this machine without a secret: anyone who can reach the node can read, append,

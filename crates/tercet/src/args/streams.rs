@@ -37,7 +37,7 @@ It also succeeds if the stream exists with the same limits.")]
         after_help = "Example:\n  tercet stream set clicks --retention-size 10GiB --retention-age none"
     )]
     Set(StreamLimits),
-    /// Delete a stream with its records, its partitions and the positions of its consumers
+    /// Delete a stream with its records, its partitions and the offsets of its consumers
     #[command(after_help = "Only a backup brings it back: run `tercet backup` first.")]
     Delete {
         /// Name of the stream
@@ -86,7 +86,7 @@ tercet consumer set billing end --stream orders   (skips all that is there)")]
         #[arg(value_parser = parse_place)]
         position: Place,
     },
-    /// Delete the position of a consumer; it then begins with the first record that is left
+    /// Delete the offset of a consumer; it then begins with the first record that is left
     Delete(ConsumerOf),
 }
 

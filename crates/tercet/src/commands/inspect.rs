@@ -22,7 +22,7 @@ use tercet_wal::{Entry, EntryHeader, HardState};
 
 use crate::output::{self, Failure};
 
-const OLD_FORMAT: &str = "; in the format of release 71271f5, which the next start migrates";
+const OLD_FORMAT: &str = "; in the format of release 0.1.0, which the next start migrates";
 
 /// The contents of a data directory.
 #[derive(Debug, Default)]
@@ -94,7 +94,7 @@ impl Summary {
 }
 
 /// Reads the log of a node. Calls `each` with every intact entry, also with those that a later
-/// frame truncates, but not with trimmed ones. Entries of release 71271f5 come in today's form.
+/// frame truncates, but not with trimmed ones. Entries of release 0.1.0 come in today's form.
 fn read(dir: &Path, mut each: impl FnMut(&Entry)) -> anyhow::Result<Summary> {
     let is_old = Identity::load_from(dir).is_ok_and(|found| found.migration == Migration::Due);
     let readable = |entry: &Entry| -> anyhow::Result<Entry> {
@@ -227,7 +227,7 @@ fn identity_of(dir: &Path) -> anyhow::Result<Option<Identity>> {
         .with_context(|| format!("{shown}: its identity cannot be read"))?;
     anyhow::ensure!(
         identity.migration != Migration::Committed,
-        "{shown}: its migration from release 71271f5 was interrupted: start its node, which completes it"
+        "{shown}: its migration from release 0.1.0 was interrupted: start its node, which completes it"
     );
     Ok(Some(identity))
 }

@@ -210,7 +210,7 @@ impl Input {
             self.warn("begins with a byte order mark, which stays in the value");
         }
         if self.lines.count() == 1 && self.lines.had_bom() {
-            // 7b2ceea did not escape the mark at the beginning of a value.
+            // 0.1.1 did not escape the mark at the beginning of a value.
             self.warn("began with a byte order mark, which was taken out. As a part of the value it is written \\xef\\xbb\\xbf");
         }
         let is_wide =

@@ -13,7 +13,7 @@ pub(super) fn resolve(path: &Path, file: Option<&Path>) -> PathBuf {
 
 /// Returns the data directory for a path that a user has given, and perhaps a warning.
 ///
-/// 7b2ceea took every path as it was written, from the working directory. If that place holds a log, the
+/// 0.1.1 took every path as it was written, from the working directory. If that place holds a log, the
 /// node must go on with it: an empty directory would give the same numbers again.
 ///
 /// # Errors

@@ -203,7 +203,7 @@ pub(crate) const WORDS: &[Word] = &[
         LEADERS,
         "mutant",
         "RULE on|off",
-        "switch a rule of Raft off: mutant commit-old-terms on",
+        "break a rule of Raft: mutant commit-old-terms on",
         Lab,
     ),
     own(

@@ -1,4 +1,4 @@
-//! The flags, requests and files of the release 71271f5, on real nodes.
+//! The flags, requests and files of release 0.1.0, on real nodes.
 
 use crate::foreign::{appended, expect_of};
 use crate::{has, not_run, on_three_with};

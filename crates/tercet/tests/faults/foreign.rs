@@ -325,7 +325,7 @@ fn a_script_is_text_in_any_encoding() -> anyhow::Result<()> {
     )
 }
 
-/// Checks that a node finds its log from every working directory, also where 7b2ceea has put it.
+/// Checks that a node finds its log from every working directory, also where 0.1.1 has put it.
 #[test]
 fn a_relative_path_of_the_data_begins_at_the_file() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;

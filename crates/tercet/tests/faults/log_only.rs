@@ -1,4 +1,4 @@
-//! Reads from a mock of a node without the service `Streams`, as 71271f5 and 7b2ceea are.
+//! Reads from a mock of a node without the service `Streams`, as 0.1.0 and 0.1.1 are.
 
 use std::ops::Range;
 use std::path::Path;

@@ -113,7 +113,7 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
 fn directories_of_71271f5_are_migrated() {
     on_three_with("directories_of_71271f5_are_migrated", 1, &["--segment=1MiB"], |cluster, _| {
         install(cluster, "71271f5")?;
-        verify(cluster, "[..] 8 values; in the format of release 71271f5[..]")?;
+        verify(cluster, "[..] 8 values; in the format of release 0.1.0[..]")?;
         let cases = [(
             "tercet recover --from n1 --accept-loss --yes",
             "error: [..]start its node once[..]\n[exit 1]",

@@ -173,7 +173,7 @@ impl Fault {
             Self::Lengthen => ("lengthen", "a file of the log grows by itself"),
             Self::Unlink => ("unlink", "a file of the log is unlinked, perhaps while it is open"),
             Self::Rename => ("rename", "a file of the log gets another name"),
-            Self::BitFlip => ("bit-flip", "a bit of a log flips on the durable"),
+            Self::BitFlip => ("bit-flip", "a bit of a log flips on the disk"),
             Self::Zeroed => ("zeroed", "a block of a log is zeros"),
             Self::ReadError => ("read-error", "a block of a log cannot be read"),
             Self::LostWrite => {
