@@ -55,7 +55,8 @@ def until(what, condition):
 
 def documented(beginning, end=""):
     """Returns the one command of the manual that begins and ends so."""
-    pages = [(ROOT / "docs" / name).read_text() for name in ("deploying.md", "monitoring.md")]
+    folder = ROOT / "docs/operate"
+    pages = [(folder / name).read_text() for name in ("deploying.md", "monitoring.md")]
     lines = "".join(pages).splitlines()
     (line,) = {line for line in lines if line.startswith(beginning) and line.endswith(end)}
     return line

@@ -14,6 +14,8 @@ mod fuzz;
 mod guard;
 mod kafka;
 mod lint;
+#[cfg(test)]
+mod manual;
 mod mutants;
 mod nightly;
 mod page;

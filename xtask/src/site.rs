@@ -22,7 +22,7 @@ const SETTINGS: &str = "docs/book";
 const TOOLS: &str = "target/site-tools";
 const ESBUILD: &str = "web/node_modules/.bin/esbuild";
 /// The pictures of the documents.
-const PICTURE: &str = ".png";
+const PICTURES: &str = "docs/images";
 /// The largest size of the page and its fonts, compressed, in bytes.
 const PAGE_MAX: usize = 120_000;
 /// The same for the view of the streams, which only a live cluster has, and loads when it is opened.
@@ -94,13 +94,9 @@ fn collect(root: &Path, book: &Path) -> anyhow::Result<()> {
     let copies = book.join("documents");
     write(&copies.join("book.css"), fs::read(root.join(SETTINGS).join("book.css"))?)?;
     write(&book.join("zensical.toml"), &settings)?;
-    for file in fs::read_dir(root.join("docs"))? {
-        let name = format!("docs/{}", file?.file_name().to_string_lossy());
-        if name.ends_with(PICTURE) {
-            write(&copies.join(&name), fs::read(root.join(&name))?)?;
-        }
-        let is_known = !name.ends_with(".md") || documents.contains(&name.as_str());
-        ensure!(is_known, "{SETTINGS}/zensical.toml does not name {name}");
+    for picture in fs::read_dir(root.join(PICTURES))? {
+        let picture = picture?;
+        write(&copies.join(PICTURES).join(picture.file_name()), fs::read(picture.path())?)?;
     }
 
     let root = root.canonicalize()?;
@@ -117,7 +113,7 @@ fn collect(root: &Path, book: &Path) -> anyhow::Result<()> {
                 return String::new();
             };
             let name = file.strip_prefix(&root).unwrap_or(&file).to_string_lossy();
-            if name.ends_with(PICTURE) || documents.contains(&name.as_ref()) {
+            if name.starts_with(PICTURES) || documents.contains(&name.as_ref()) {
                 whole.to_owned()
             } else if file.ends_with(label.trim_matches('`')) {
                 format!("`{name}`")
@@ -217,9 +213,8 @@ fn compressed(folder: &Path, which: &[&str]) -> anyhow::Result<usize> {
 mod tests {
     use super::*;
 
-    /// The book itself is made by the nightly. This finds most of what can be wrong with a document.
     #[test]
-    fn the_book_has_all_documents_and_their_links_lead_to_files() -> anyhow::Result<()> {
+    fn links_to_source_files_become_text() -> anyhow::Result<()> {
         let book = tempfile::tempdir()?;
         collect(Path::new("../"), book.path())?;
         let architecture = fs::read_to_string(book.path().join("documents/ARCHITECTURE.md"))?;

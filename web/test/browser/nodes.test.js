@@ -231,7 +231,7 @@ for (const way of ['clicks', 'keys']) {
       assert.equal(await page.locator('#table >> text=lonely').count(), 0)
     })
 
-    await context.test('C. A deleted log is repaired by back-tracking', async () => {
+    await context.test('D. A deleted log is repaired by back-tracking', async () => {
       const [leader, node] = await level(page)
       await press(node, 'wipe')
       await says(page, `n${node} is down.`)

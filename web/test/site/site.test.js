@@ -60,7 +60,7 @@ test('the book finds what one looks for', async () => {
   await page.click('.md-search__button')
   await page.fill('[role=combobox]', 'quarantined')
   await page.click('text=Why it is safe')
-  await page.waitForURL(`${address}docs/rejoin.html**`)
+  await page.waitForURL(`${address}docs/internals/rejoin.html**`)
   await close()
 })
 

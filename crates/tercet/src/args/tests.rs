@@ -32,7 +32,8 @@ fn real_takes_a_file_of_hosts_or_nothing() {
 #[test]
 fn the_documents_name_commands_that_exist() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let docs = std::fs::read_dir(root.join("docs")).expect("a directory");
+    let folders = std::fs::read_dir(root.join("docs")).expect("a directory").flatten();
+    let docs = folders.filter_map(|folder| std::fs::read_dir(folder.path()).ok()).flatten();
     let docs = docs.map(|file| file.expect("a file").path());
     let mut commands = 0;
     for file in docs.chain([root.join("README.md"), root.join("CONTRIBUTING.md")]) {

@@ -4,22 +4,33 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 
 use crate::dev::dev_arguments;
 use crate::dirs::memory_dir;
 use crate::lab::Terminal;
-use crate::{TERCET, has, not_run};
+use crate::{PATIENCE, TERCET, has, not_run};
 
 /// Commands that are not run here, and what runs them.
-const ELSEWHERE: [(&str, &str); 5] = [
+const ELSEWHERE: [(&str, &str); 3] = [
     ("tercet lab run --all --real", "`cargo xtask nightly`; `cargo xtask test` runs a selection"),
-    ("tercet serve --config", "machines::three_machines_by_address"),
-    ("curl --cacert", "machines::three_machines_by_address"),
     ("tercet sim --seeds 1..10000", "`cargo xtask nightly`, with new seeds each time"),
     ("tercet sim --seeds 1..100 --broken-rules", "tercet-sim/tests/swarm.rs, through the library"),
 ];
+
+/// Pages that need more than `tercet dev`. recipes.rs and runbook.rs run them.
+const STAGED: [&str; 3] = ["docs/recipes", "docs/operate/runbook.md", "docs/operate/members.md"];
+
+/// The pages for a newcomer. All their commands are run; on other pages, those of `tercet` and `curl`.
+const FIRST_STEPS: [&str; 2] = ["README.md", "tour.md"];
+
+/// The heading of the tour's last part, which machines.rs runs.
+pub(crate) const THREE_MACHINES: &str = "\n## Three machines\n";
+
+/// Commands of the first steps that print records. Their output is compared exactly.
+const READS: [&str; 3] = ["grep ", "kcat -C ", "tercet read "];
 
 /// The commands that a reader of a document has run already.
 const BEFORE: [(&str, &str); 3] = [
@@ -29,15 +40,15 @@ const BEFORE: [(&str, &str); 3] = [
 ];
 
 /// A command of a document, and the output below it.
-struct Example<'a> {
-    command: String,
+pub(crate) struct Example<'a> {
+    pub(crate) command: String,
     /// Whether it is typed at the prompt of `tercet dev`, and not in a shell.
-    is_typed: bool,
-    output: Vec<&'a str>,
+    pub(crate) is_typed: bool,
+    pub(crate) output: Vec<&'a str>,
 }
 
 /// Returns the commands in the `console` blocks of a document.
-fn examples(document: &str) -> Vec<Example<'_>> {
+pub(crate) fn examples(document: &str) -> Vec<Example<'_>> {
     let mut examples: Vec<Example<'_>> = Vec::new();
     let mut is_inside = false;
     for line in document.lines() {
@@ -64,7 +75,7 @@ fn examples(document: &str) -> Vec<Example<'_>> {
 
 /// Returns a line without what differs from run to run: numbers, times, the width of columns, and
 /// which of the nodes leads.
-fn shape(line: &str) -> String {
+pub(crate) fn shape(line: &str) -> String {
     let is_digest = |word: &str| word.len() >= 32 && word.chars().all(|c| c.is_ascii_hexdigit());
     let words = line.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| is_digest(word));
     let line =
@@ -85,6 +96,8 @@ struct Reader {
     dev: Terminal,
     /// Where the nodes serve clients.
     addresses: Vec<String>,
+    /// Where the first node serves Kafka clients, if the document shows the line that names it.
+    kafka: Option<String>,
 }
 
 impl Reader {
@@ -96,11 +109,14 @@ impl Reader {
         // It uses `./tercet-data`, as the reader's does.
         arguments.retain(|argument| !argument.starts_with("--dir="));
         let dev = Terminal::open_in(dir, &arguments)?;
-        let mut reader = Self { dir: dir.to_owned(), dev, addresses: Vec::new() };
+        let mut reader = Self { dir: dir.to_owned(), dev, addresses: Vec::new(), kafka: None };
         for expected in output {
             let line = reader.await_line(expected)?;
             if let Some((_, addresses)) = line.split_once("clients: ") {
                 reader.addresses = addresses.split_whitespace().map(str::to_owned).collect();
+            }
+            if let Some((_, brokers)) = line.split_once(" -b ") {
+                reader.kafka = brokers.split(',').next().map(str::to_owned);
             }
         }
         reader.dev.await_text("tercet> ")?;
@@ -143,6 +159,21 @@ impl Reader {
         Ok(())
     }
 
+    /// Runs a command that reads records, and compares all of its output.
+    fn read_exactly(&self, example: &Example<'_>) -> anyhow::Result<()> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let said = self.run(&example.command);
+            if said.as_ref().is_ok_and(|said| said.lines().eq(example.output.iter().copied())) {
+                return Ok(());
+            }
+            // A node writes `values.log` a moment after its answer.
+            let may_lag = example.command.contains("values.log");
+            ensure!(may_lag && Instant::now() < deadline, "it says {said:?}");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
     /// Runs a command in a shell. Returns what it says.
     fn run(&self, command: &str) -> anyhow::Result<String> {
         let usual = |id: usize| format!("127.0.0.1:{}", 7100 + id);
@@ -150,6 +181,14 @@ impl Reader {
         let command = addresses.fold(command.to_owned(), |command, (address, id)| {
             command.replace(&usual(id), address)
         });
+        // Without this node's address, the command would go to whatever has Kafka's usual port.
+        let command = match &self.kafka {
+            Some(kafka) => command.replace("127.0.0.1:9092", kafka),
+            None if command.contains("kcat ") => {
+                bail!("the page does not show the address for kcat")
+            }
+            None => command,
+        };
         let programs = std::env::var("PATH")?;
         let output = Command::new("bash")
             .args(["-c", &format!("exec 2>&1; {command}")])
@@ -168,11 +207,15 @@ impl Reader {
 /// Runs the commands of a document one after the other, as a reader would.
 fn follow(name: &str, document: &str, dir: &Path) -> anyhow::Result<()> {
     let mut reader: Option<Reader> = None;
+    let is_first_steps = FIRST_STEPS.contains(&name);
+    let document = document.split(THREE_MACHINES).next().unwrap_or(document);
     for mut example in examples(document) {
         example.command = example.command.replace("cargo run --release -- ", "tercet ");
         let command = example.command.as_str();
-        let is_ours =
-            example.is_typed || command.starts_with("tercet ") || command.starts_with("curl ");
+        let is_ours = is_first_steps
+            || example.is_typed
+            || command.starts_with("tercet ")
+            || command.starts_with("curl ");
         if !is_ours || ELSEWHERE.iter().any(|(begin, _)| command.starts_with(begin)) {
             continue;
         }
@@ -188,7 +231,13 @@ fn follow(name: &str, document: &str, dir: &Path) -> anyhow::Result<()> {
                 }
             }
             let reader = reader.as_mut().context("it was started")?;
-            if example.is_typed { reader.type_line(&example) } else { reader.run_example(&example) }
+            if example.is_typed {
+                reader.type_line(&example)
+            } else if is_first_steps && READS.iter().any(|read| command.starts_with(read)) {
+                reader.read_exactly(&example)
+            } else {
+                reader.run_example(&example)
+            }
         };
         followed().with_context(|| format!("{name}: {command}"))?;
         if command == "quit" {
@@ -201,17 +250,23 @@ fn follow(name: &str, document: &str, dir: &Path) -> anyhow::Result<()> {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn the_commands_of_the_documents_run() {
-    if !has("curl") || !has("script") {
+    if !["curl", "kcat", "python3", "script"].into_iter().all(has) {
         return not_run(
             "the_commands_of_the_documents_run",
-            "curl or script (bsdutils) is not installed",
+            "curl, kcat, python3 or script (bsdutils) is not installed",
         );
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let docs = fs::read_dir(root.join("docs")).expect("the documents are there");
-    let docs = docs.map(|entry| entry.expect("an entry").path());
-    for file in std::iter::once(root.join("README.md")).chain(docs).filter(|file| file.is_file()) {
-        let Ok(document) = fs::read_to_string(&file) else { continue };
+    let folders = fs::read_dir(root.join("docs")).expect("the documents are there");
+    let pages = folders.flatten().filter_map(|folder| fs::read_dir(folder.path()).ok()).flatten();
+    let pages = pages.map(|page| page.expect("an entry").path()).filter(|page| {
+        page.extension().is_some_and(|extension| extension == "md")
+            && !STAGED.iter().any(|staged| page.starts_with(root.join(staged)))
+    });
+    let pages: Vec<PathBuf> = std::iter::once(root.join("README.md")).chain(pages).collect();
+    assert!(pages.contains(&root.join("docs/start/tour.md")), "{pages:?}");
+    for file in pages {
+        let document = fs::read_to_string(&file).expect("a page is text");
         let name = file.file_name().expect("a file").to_string_lossy().into_owned();
         let dir = memory_dir().expect("a directory");
         std::os::unix::fs::symlink(TERCET, dir.path().join("tercet")).expect("a link");

@@ -1,5 +1,5 @@
 //! A test with three machines. Each of them is a network namespace with an address, and a cable that
-//! can be unplugged. All have the same configuration file, as the README describes it.
+//! can be unplugged. All have the same configuration file, as the tour describes it.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -12,6 +12,7 @@ use anyhow::{Context as _, ensure};
 use tercet_client::{Client, ClusterUrl, SubmitOptions};
 
 use crate::dirs::memory_dir;
+use crate::documents::THREE_MACHINES;
 use crate::{TERCET, await_text, has, is_root, not_run};
 
 /// The namespaces, the bridge between them, and the nodes in them. All of them are removed when
@@ -220,11 +221,11 @@ async fn leader(client: &Client, not: Option<u32>) -> anyhow::Result<u32> {
     }
 }
 
-/// Does what the README's section about three machines says: `serve` on each of them, everything else
+/// Does what the tour's section about three machines says: `serve` on each of them, everything else
 /// on a fourth one. Checks what the commands print. Returns the client's access.
-fn follow_readme(machines: &mut Machines) -> anyhow::Result<ClusterUrl> {
-    let readme = include_str!("../../../../README.md");
-    let (_, section) = readme.split_once("\n## Three machines\n").expect("the section is there");
+fn follow_tour(machines: &mut Machines) -> anyhow::Result<ClusterUrl> {
+    let tour = include_str!("../../../../docs/start/tour.md");
+    let (_, section) = tour.split_once(THREE_MACHINES).expect("the section is there");
     let (section, _) = section.split_once("\n## ").expect("another one follows");
     let section = section.replace("10.0.0.", &format!("10.213.{}.", machines.net));
     let blocks = section.split("```").skip(1).step_by(2);
@@ -248,13 +249,13 @@ fn follow_readme(machines: &mut Machines) -> anyhow::Result<ClusterUrl> {
         // Which two of the three nodes are the first to have a record differs from run to run.
         let (certain, _) = expected.split_once(" on n1").unwrap_or((expected, ""));
         let said = said.next().unwrap_or_default();
-        ensure!(said.starts_with(certain), "the README says {expected}, and not {said}");
+        ensure!(said.starts_with(certain), "the tour says {expected}, and not {said}");
     }
     said.next().unwrap_or_default().parse().map_err(anyhow::Error::msg)
 }
 
 fn run(machines: &mut Machines) -> anyhow::Result<()> {
-    let url = follow_readme(machines)?;
+    let url = follow_tour(machines)?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     runtime.block_on(async {
