@@ -15,7 +15,7 @@ from tercet_pb2_grpc import StreamsStub  # type: ignore[import-not-found]
 
 NODES = os.getenv("TERCET_NODES", "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103").split(",")
 OPTIONS = [("grpc.max_receive_message_length", 16 << 20)]
-STUBS = itertools.cycle(StreamsStub(grpc.insecure_channel(node, OPTIONS)) for node in NODES)
+STUBS = [StreamsStub(grpc.insecure_channel(node, OPTIONS)) for node in NODES]
 RETRY = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED")
 
 
@@ -26,10 +26,11 @@ def append(values: list[str]) -> int:
     deadline = time.monotonic() + 60
     while True:
         try:
-            return int(next(STUBS).Append(request, timeout=15).appends[0].last_seq)
+            return int(STUBS[0].Append(request, timeout=15).appends[0].last_seq)
         except grpc.RpcError as error:
             if error.code().name not in RETRY or time.monotonic() > deadline:
                 raise
+            STUBS.append(STUBS.pop(0))  # Try the next node.
             time.sleep(0.2)
 
 
@@ -37,12 +38,13 @@ def follow() -> Iterator[pb.StreamRecord]:
     request = pb.ReadRecordsRequest(stream="events", follow=True)
     while True:
         try:
-            for page in next(STUBS).ReadRecords(request, timeout=30):
+            for page in STUBS[0].ReadRecords(request, timeout=30):
                 yield from page.records
                 request.from_seq, request.stream_id = page.resume_seq, page.stream_id
         except grpc.RpcError as error:
             if error.code().name not in RETRY:
                 raise
+            STUBS.append(STUBS.pop(0))  # Try the next node.
             time.sleep(0.2)
 
 

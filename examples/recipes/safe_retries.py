@@ -1,6 +1,5 @@
 """Appends each line of standard input once. Its first word is the idempotency key."""
 
-import itertools
 import os
 import sys
 import time
@@ -12,11 +11,10 @@ NODES = os.getenv("TERCET_NODES", "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"
 
 def append(key: str, value: bytes) -> int:
     """Returns the sequence number of the record."""
-    nodes = itertools.cycle(NODES)
     deadline = time.monotonic() + 60
     outcome = "not_appended"
     while True:
-        url = f"http://{next(nodes)}/v1/streams/payments/records"
+        url = f"http://{NODES[0]}/v1/streams/payments/records"
         try:
             answer = requests.post(url, value, headers={"Idempotency-Key": key}, timeout=15)
             body = answer.json()
@@ -32,6 +30,7 @@ def append(key: str, value: bytes) -> int:
                 break
         if time.monotonic() > deadline:
             break
+        NODES.append(NODES.pop(0))  # Try the next node.
         time.sleep(0.2)
     sys.exit(f"{key} failed: {problem} ({outcome})")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import os
 import sys
 import time
@@ -14,9 +13,8 @@ NODES = os.getenv("TERCET_NODES", "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"
 
 
 def read(query: dict[str, Any]) -> requests.Response:
-    nodes = itertools.cycle(NODES)
     while True:
-        url = f"http://{next(nodes)}/v1/streams/settings/records"
+        url = f"http://{NODES[0]}/v1/streams/settings/records"
         try:
             answer = requests.get(url, query, timeout=30)
             if 400 <= answer.status_code < 500 and answer.status_code != 429:
@@ -25,6 +23,7 @@ def read(query: dict[str, Any]) -> requests.Response:
             return answer
         except requests.RequestException as error:
             print("retrying:", error, file=sys.stderr)
+            NODES.append(NODES.pop(0))  # Try the next node.
             time.sleep(0.2)
 
 
