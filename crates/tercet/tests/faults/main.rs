@@ -47,6 +47,7 @@ mod partitions;
 mod peers;
 mod pki;
 mod power;
+mod recipes;
 mod releases;
 mod restarts;
 mod revoked;
