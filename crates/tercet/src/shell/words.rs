@@ -199,13 +199,7 @@ pub(crate) const WORDS: &[Word] = &[
     step(LEADERS, "elect", "NODE [win]", "let a node start an election: elect n2 win", Lab),
     step(LEADERS, "freeze", "n1.timers", "stop election timers: freeze all.timers", Lab),
     step(LEADERS, "thaw", "n1.timers", "start election timers again: thaw all.timers", Lab),
-    step(
-        LEADERS,
-        "mutant",
-        "RULE on|off",
-        "break a rule of Raft: mutant commit-old-terms on",
-        Lab,
-    ),
+    step(LEADERS, "mutant", "RULE on|off", "break a rule of Raft: mutant commit-old-terms on", Lab),
     own(
         LEADERS,
         "profile",

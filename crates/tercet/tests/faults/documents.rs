@@ -4,14 +4,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 
 use crate::dev::dev_arguments;
 use crate::dirs::memory_dir;
 use crate::lab::Terminal;
-use crate::{PATIENCE, TERCET, has, not_run};
+use crate::{TERCET, eventually, has, not_run};
 
 /// Commands that are not run here, and what runs them.
 const ELSEWHERE: [(&str, &str); 3] = [
@@ -161,17 +160,13 @@ impl Reader {
 
     /// Runs a command that reads records, and compares all of its output.
     fn read_exactly(&self, example: &Example<'_>) -> anyhow::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let said = self.run(&example.command);
-            if said.as_ref().is_ok_and(|said| said.lines().eq(example.output.iter().copied())) {
-                return Ok(());
-            }
-            // A node writes `values.log` a moment after its answer.
-            let may_lag = example.command.contains("values.log");
-            ensure!(may_lag && Instant::now() < deadline, "it says {said:?}");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let read = || {
+            let said = self.run(&example.command)?;
+            ensure!(said.lines().eq(example.output.iter().copied()), "it says {said:?}");
+            Ok(())
+        };
+        // A node writes `values.log` a moment after its answer.
+        if example.command.contains("values.log") { eventually(read) } else { read() }
     }
 
     /// Runs a command in a shell. Returns what it says.

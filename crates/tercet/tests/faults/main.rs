@@ -52,6 +52,7 @@ mod releases;
 mod restarts;
 mod revoked;
 mod rotation;
+mod runbook;
 mod second_log;
 mod secrets;
 mod sheet;
@@ -280,12 +281,21 @@ fn await_logged_anywhere(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
 /// Waits until a log has a text so many times. A thread of its own writes a node's log, so a line can
 /// appear after the answer to the request that caused it.
 fn await_text(log: impl Fn() -> String, text: &str, times: usize) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    while log().matches(text).count() < times {
-        anyhow::ensure!(Instant::now() < deadline, "the log lacks {text:?}");
-        std::thread::sleep(Duration::from_millis(5));
+    eventually(|| {
+        anyhow::ensure!(log().matches(text).count() >= times, "the log lacks {text:?}");
+        Ok(())
+    })
+}
+
+/// Repeats a check until it passes. After a minute, it returns the last error.
+fn eventually<T>(mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        match check() {
+            Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(10)),
+            result => return result,
+        }
     }
-    Ok(())
 }
 
 /// Reports that a test cannot run on this machine. `cargo xtask` collects these reports in the file

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use tercet_client::v1::Retention;
@@ -14,7 +14,7 @@ use tercet_testkit::{Cluster, Options};
 use crate::dirs::memory_root;
 use crate::documents::{Example, examples};
 use crate::streams_rust::records;
-use crate::{TERCET, not_run, on_cluster, on_three};
+use crate::{TERCET, eventually, not_run, on_cluster, on_three};
 
 /// Each page in docs/recipes, and its program in examples/recipes.
 const RECIPES: [(&str, &str); 6] = [
@@ -169,17 +169,6 @@ fn two_instances_process_once_through_a_kill_of_the_leader() {
         let invoices: Vec<_> = values.iter().map(|order| format!("invoice for {order}")).collect();
         has_exactly(cluster, "invoices", &invoices)
     });
-}
-
-/// Repeats a check until it passes, or until [`TIMEOUT`].
-fn eventually<T>(mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match check() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(5)),
-            result => return result,
-        }
-    }
 }
 
 /// Waits until a stream has at least so many records.

@@ -8,20 +8,16 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use tercet_testkit::cluster::free_ports;
 
-use crate::TERCET;
 use crate::dirs::memory_dir;
 use crate::documents::{Example, examples, shape};
+use crate::{TERCET, eventually};
 
 const RUNBOOK: &str = include_str!("../../../../docs/operate/runbook.md");
 const MEMBERS: &str = include_str!("../../../../docs/operate/members.md");
-
-/// How long a command may take to print what a page shows.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The machine on which the operator keeps `tercet.toml`.
 const OWN: u8 = 0;
@@ -47,26 +43,26 @@ impl Site {
         let (dir, ports) = (memory_dir()?, free_ports(2)?);
         let mut site = Self { dir, ports, url: None, nodes: BTreeMap::new() };
         for machine in [OWN, 1, 2, 3, SPARE] {
-            fs::create_dir(site.home(machine))?;
+            fs::create_dir(site.dir_of(machine))?;
         }
         std::os::unix::fs::symlink(TERCET, site.dir.path().join("tercet"))?;
         site.shell(OWN, "tercet init tercet 10.0.0.1 10.0.0.2 10.0.0.3")?;
-        let file = site.home(OWN).join("tercet.toml");
+        let file = site.dir_of(OWN).join("tercet.toml");
         let text = site.localize(&fs::read_to_string(&file)?);
         fs::write(&file, &text)?;
         site.start_all()?;
         site.follow(RUNBOOK, "When something breaks")?;
 
         site.follow(MEMBERS, "Keep the files up to date")?;
-        let members = retry(|| site.succeed(OWN, "tercet members --toml"))?;
+        let members = eventually(|| site.succeed(OWN, "tercet members --toml"))?;
         let id = members.lines().find(|line| line.starts_with("id = \"")).context("an id")?;
         fs::write(&file, text.replace("[cluster]\n", &format!("[cluster]\n{id}\n")))?;
         site.start_all()?;
-        retry(|| site.succeed(OWN, "tercet submit a b c --key first --wait all"))?;
+        eventually(|| site.succeed(OWN, "tercet submit a b c --key first --wait all"))?;
         Ok(site)
     }
 
-    fn home(&self, machine: u8) -> PathBuf {
+    fn dir_of(&self, machine: u8) -> PathBuf {
         self.dir.path().join(format!("m{machine}"))
     }
 
@@ -79,19 +75,19 @@ impl Site {
 
     /// Copies the operator's file to a machine.
     fn install(&self, machine: u8) -> anyhow::Result<()> {
-        fs::copy(self.home(OWN).join("tercet.toml"), self.home(machine).join("tercet.toml"))?;
+        fs::copy(self.dir_of(OWN).join("tercet.toml"), self.dir_of(machine).join("tercet.toml"))?;
         Ok(())
     }
 
     /// Starts a node with a new journal.
     fn start(&mut self, machine: u8) -> anyhow::Result<()> {
         ensure!(!self.nodes.contains_key(&machine), "the node of machine {machine} runs already");
-        let journal = File::create(self.home(machine).join("journal"))?;
+        let journal = File::create(self.dir_of(machine).join("journal"))?;
         let node = Command::new(TERCET)
             .args(["serve", "--stop-with-stdin", "--config=tercet.toml", "--data=data"])
             // All loopback addresses are of this machine, so a node cannot find its own entry.
             .arg(format!("--id={}", if machine == SPARE { 3 } else { machine }))
-            .current_dir(self.home(machine))
+            .current_dir(self.dir_of(machine))
             .env("NO_COLOR", "1")
             .stdin(Stdio::piped())
             .stdout(journal.try_clone()?)
@@ -121,7 +117,7 @@ impl Site {
 
     /// Waits until the cluster is healthy, and then kills nodes.
     fn kill(&mut self, machines: &[u8]) -> anyhow::Result<()> {
-        retry(|| self.succeed(OWN, "tercet explain"))?;
+        eventually(|| self.succeed(OWN, "tercet explain"))?;
         for machine in machines {
             let mut node = self.nodes.remove(machine).context("the node runs")?;
             node.kill()?;
@@ -131,7 +127,7 @@ impl Site {
     }
 
     fn wipe(&self, machine: u8) -> anyhow::Result<()> {
-        Ok(fs::remove_dir_all(self.home(machine).join("data"))?)
+        Ok(fs::remove_dir_all(self.dir_of(machine).join("data"))?)
     }
 
     /// Runs a command on a machine. Returns whether it succeeded, and what it printed.
@@ -144,7 +140,7 @@ impl Site {
             .replace("/var/lib/tercet/", "");
         let output = Command::new("sh")
             .args(["-c", &format!("exec 2>&1; {command}")])
-            .current_dir(self.home(machine))
+            .current_dir(self.dir_of(machine))
             .env("PATH", format!("{}:{}", self.dir.path().display(), std::env::var("PATH")?))
             .env("NO_COLOR", "1")
             .envs(self.url.iter().map(|url| ("TERCET_URL", url)))
@@ -192,7 +188,7 @@ impl Site {
                     let command = format!("{command}; printf %s \"$TERCET_URL\"");
                     self.url = Some(self.succeed(machine, &command)?);
                 }
-                _ if RETRIED.iter().any(|begin| command.starts_with(begin)) => retry(expect)?,
+                _ if RETRIED.iter().any(|begin| command.starts_with(begin)) => eventually(expect)?,
                 ["tercet" | "grep" | "sed", ..] | ["runuser", "-u", "tercet", "--", ..] => {
                     expect()?
                 }
@@ -235,22 +231,11 @@ fn outline(line: &str) -> String {
     shape(&Vec::from_iter(words).join(" "))
 }
 
-/// Repeats a check until it succeeds.
-fn retry<T>(check: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        match check() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(50)),
-            result => return result,
-        }
-    }
-}
-
 /// Stages cases on a new cluster, and checks that it has kept its records.
 fn stage(cases: impl FnOnce(&mut Site) -> anyhow::Result<()>) {
     let mut site = Site::new().unwrap_or_else(|error| panic!("{error:#}"));
-    let result =
-        cases(&mut site).and_then(|()| retry(|| site.expect(OWN, "tercet read", &["a", "b", "c"])));
+    let result = cases(&mut site)
+        .and_then(|()| eventually(|| site.expect(OWN, "tercet read", &["a", "b", "c"])));
     if let Err(error) = result {
         let journals = site.shell(OWN, "tail -n 20 ../m*/journal").unwrap_or_default().1;
         panic!("{error:#}\n{journals}");
