@@ -13,7 +13,7 @@ FOLLOW = "--follow" in sys.argv
 
 
 def call(method: str, url: str, **options: Any) -> Any:
-    answer = requests.request(method, url, timeout=30, **options)
+    answer = requests.request(method, url, timeout=10, **options)
     if 400 <= answer.status_code < 500 and answer.status_code not in (412, 429):
         sys.exit(answer.text)  # A retry would not help.
     answer.raise_for_status()
@@ -24,7 +24,7 @@ def consume(node: str) -> None:
     orders = f"http://{node}/v1/streams/orders"
     stream = call("GET", orders)
     offset = next((c["next_seq"] for c in stream["consumers"] if c["name"] == "mailer"), 0)
-    query = {"stream_id": stream["id"], "limit": 100, "wait": 10 if FOLLOW else 0}
+    query = {"stream_id": stream["id"], "limit": 100, "wait": 5 if FOLLOW else 0}
     while True:
         page = call("GET", f"{orders}/records", params={**query, "from": offset or None})
         if page["records"]:

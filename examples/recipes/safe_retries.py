@@ -12,11 +12,12 @@ NODES = os.getenv("TERCET_NODES", "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"
 def append(key: str, value: bytes) -> int:
     """Returns the sequence number of the record."""
     deadline = time.monotonic() + 60
+    headers = {"Idempotency-Key": key.encode()}
     outcome = "not_appended"
     while True:
         url = f"http://{NODES[0]}/v1/streams/payments/records"
         try:
-            answer = requests.post(url, value, headers={"Idempotency-Key": key}, timeout=15)
+            answer = requests.post(url, value, headers=headers, timeout=15)
             body = answer.json()
         except requests.RequestException as error:
             problem, outcome = str(error), "unknown"

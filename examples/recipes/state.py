@@ -16,7 +16,7 @@ def read(query: dict[str, Any]) -> requests.Response:
     while True:
         url = f"http://{NODES[0]}/v1/streams/settings/records"
         try:
-            answer = requests.get(url, query, timeout=30)
+            answer = requests.get(url, query, timeout=10)
             if 400 <= answer.status_code < 500 and answer.status_code != 429:
                 sys.exit(answer.text)  # A retry would not help.
             answer.raise_for_status()

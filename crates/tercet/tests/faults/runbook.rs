@@ -190,7 +190,7 @@ impl Site {
                 }
                 _ if RETRIED.iter().any(|begin| command.starts_with(begin)) => eventually(expect)?,
                 ["tercet" | "grep" | "sed", ..] | ["runuser", "-u", "tercet", "--", ..] => {
-                    expect()?
+                    expect()?;
                 }
                 _ => bail!("this test does not know the command"),
             }
