@@ -56,7 +56,9 @@ impl Cluster<'_> {
 
     pub(super) fn kafka_cautions(&self) -> Vec<String> {
         let mut cautions = Vec::new();
-        if self.brokers().any(|status| status.cluster_version < VERSION_STREAMS) {
+        // A node without a log does not know the cluster's version, so only the leader's counts.
+        let is_old = self.leads() && self.view.cluster_version < VERSION_STREAMS;
+        if is_old && self.brokers().next().is_some() {
             cautions.push(
                 "Kafka's clients need a newer version of the cluster: tercet upgrade.".to_owned(),
             );

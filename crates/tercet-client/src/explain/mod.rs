@@ -343,6 +343,9 @@ impl<'a> Cluster<'a> {
                     "no leader: generation {generation} has not begun yet, for which all nodes must agree"
                 )
             } else if self.known.iter().any(|status| status.has_cluster_id) {
+                findings.push(
+                    "If all disks are lost, go on from a backup (`tercet restore`).".to_owned(),
+                );
                 "no node that answers has a log, and none has found a member of its cluster"
                     .to_owned()
             } else {

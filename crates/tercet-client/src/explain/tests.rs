@@ -277,9 +277,29 @@ fn a_voter_that_clients_of_kafka_would_not_find_is_named() {
 }
 
 #[test]
+fn nodes_without_a_log_are_advised_to_restore_and_not_to_upgrade() {
+    let empty = |node| StatusResponse {
+        kafka_address: format!("h{node}:9092"),
+        cluster_version: 1,
+        has_cluster_id: true,
+        ..status(node, "forming", None)
+    };
+    let said = format!("{:?}", explain(&[1, 2, 3].map(|node| up(empty(node)))));
+    assert!(said.contains("tercet restore") && !said.contains("tercet upgrade"), "{said}");
+
+    let mut statuses = led(&["voter"; 3]);
+    for status in &mut statuses {
+        (status.kafka_address, status.cluster_version) = (format!("h{}:9092", status.node), 3);
+    }
+    statuses[2].cluster_version = 1;
+    assert_eq!(explain_up(statuses).findings, [""; 0]);
+}
+
+#[test]
 fn a_leader_without_a_kafka_address_degrades_the_cluster() {
     let mut statuses = led(&["voter"; 3]);
-    (statuses[2].kafka_address, statuses[2].cluster_version) = ("h3:9092".to_owned(), 3);
+    statuses[0].cluster_version = 3;
+    statuses[2].kafka_address = "h3:9092".to_owned();
     let said = explain_up(statuses);
     assert_eq!((said.level, said.findings.len()), (DEGRADED, 2), "{said:?}");
     assert!(

@@ -17,8 +17,7 @@ use crate::args::{Nodes, SubmitArgs, TransferArgs, TrimArgs};
 use crate::output::{self, Failure, api_failure, change_failure};
 
 /// The advice for a client that finds no node.
-pub(crate) const START_A_CLUSTER: &str =
-    "`tercet dev` starts a cluster on this machine, and --node names the nodes of another one";
+pub(crate) const START_A_CLUSTER: &str = "start these nodes, or name others with --node; `tercet dev` starts a new cluster on this machine";
 /// The time limit for opening a connection.
 const CONNECT: Duration = Duration::from_millis(500);
 
