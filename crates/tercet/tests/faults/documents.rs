@@ -72,9 +72,11 @@ pub(crate) fn examples(document: &str) -> Vec<Example<'_>> {
     examples
 }
 
-/// Returns a line without what differs from run to run: numbers, times, the width of columns, and
-/// which of the nodes leads.
+/// Returns a line without what differs from run to run: numbers, times, the width of columns,
+/// which of the nodes leads, and which had a record first.
 pub(crate) fn shape(line: &str) -> String {
+    let lists = [" (on disk on ", r#""durable_on":"#];
+    let line = lists.iter().find_map(|list| line.split_once(list)).map_or(line, |(rest, _)| rest);
     let is_digest = |word: &str| word.len() >= 32 && word.chars().all(|c| c.is_ascii_hexdigit());
     let words = line.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| is_digest(word));
     let line =
@@ -86,7 +88,20 @@ pub(crate) fn shape(line: &str) -> String {
             shape.push(char);
         }
     }
-    shape.trim_end().to_owned()
+    // A size is printed as `2 KiB` or as `2.3 KiB`.
+    shape.trim_end().replace("0.0", "0")
+}
+
+#[test]
+fn a_shape_keeps_only_what_is_the_same_in_each_run() {
+    for (one, other) in [
+        ("default  3  2 KiB  no limit", "default 12  2.35 KiB  no limit"),
+        ("ok: 1 (on disk on n1, n2)", "ok: 1 (on disk on n1, n2, n3)"),
+        (r#"{"term":2,"durable_on":[1,2]}"#, r#"{"term":13,"durable_on":[1,2,3]}"#),
+    ] {
+        assert_eq!(shape(one), shape(other));
+    }
+    assert_ne!(shape("ok: 1 (on disk on n1, n2)"), shape("ok: 1 to 2 (on disk on n1, n2)"));
 }
 
 /// A person with `tercet dev` in one terminal and a shell in another.
