@@ -159,8 +159,8 @@ fn document(rows: &[Row], cost: &ctrl::RepairCost) -> String {
          - *correct*: every entry is back on all nodes, `values.log` is the same byte by byte, and a new submit works.\n\n\
          The right column is what Alagappan et al. report (\"Protocol-Aware Recovery for Consensus-Based Storage\", FAST 2018) of LogCabin and ZooKeeper\n\
          as they were, which either truncate or crash, and of their own CTRL, for the cases that they played. Where no copy of an entry is left, unavailable is the right answer.\n\n\
-         | suite | what is done | cases | unavailable/unsafe/correct | reported in the paper |\n\
-         | --- | --- | ---: | ---: | --- |\n",
+         | suite | what is done | cases | unavailable | unsafe | correct | in the paper: unavailable/unsafe/correct |\n\
+         | --- | --- | ---: | ---: | ---: | ---: | --- |\n",
     );
     for row in rows {
         let reported = if row.reported.is_empty() { "–" } else { row.reported };
@@ -171,8 +171,8 @@ fn document(rows: &[Row], cost: &ctrl::RepairCost) -> String {
         };
         let _ = writeln!(
             out,
-            "| `{}` | {} | {cases} | {} | {reported} |",
-            row.suite, row.what, row.counts
+            "| `{}` | {} | {cases} | {} | {} | {} | {reported} |",
+            row.suite, row.what, row.counts.unavailable, row.counts.not_safe, row.counts.correct
         );
     }
     let _ = writeln!(
