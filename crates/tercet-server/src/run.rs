@@ -226,6 +226,7 @@ fn run_boxed(
     let (api_done_tx, api_done) = tokio::sync::oneshot::channel();
     let (api_stop_tx, api_stop) = tokio::sync::oneshot::channel::<()>();
     let (limits, unpacks_json) = (config.limits, desk.options.unpack_json);
+    let kafka = kafka_listener.map(|listener| (listener, desk.options.kafka.clone()));
     let origins = port::Origins::new(&config);
     // The API opens only when the directory is known to be this node's.
     let (api_start_tx, api_start) = tokio::sync::oneshot::channel::<()>();
@@ -240,7 +241,7 @@ fn run_boxed(
         };
         let result = port::serve(
             client_listener,
-            kafka_listener,
+            kafka,
             Context::new(handle, limits, unpacks_json),
             origins,
             connections_max,

@@ -14,9 +14,7 @@ use tercet_replica::{
 use tercet_text::suspect_age_millis;
 
 use super::of_stream;
-
-/// What the smallest append adds to the size of a stream: one record without a value.
-const APPEND_BYTES_MIN: u64 = 313;
+use crate::config::APPEND_BYTES_MIN;
 
 /// An operation, as a client words it.
 #[derive(Clone, PartialEq, prost::Oneof)]

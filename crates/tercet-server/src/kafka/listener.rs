@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::{BARRIER_TIMEOUT, Port};
 use crate::command::{Progress, Query};
+use crate::config::KafkaOptions;
 use crate::service::{Context, NodeHandle};
 
 /// The interval at which the node's state is checked, and at which a port is tried again.
@@ -37,10 +38,15 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    pub(crate) fn start(listener: TcpListener, context: Context) -> io::Result<Self> {
+    pub(crate) fn start(
+        listener: TcpListener,
+        options: KafkaOptions,
+        context: Context,
+    ) -> io::Result<Self> {
         let (address, (sender, is_open)) = (listener.local_addr()?, watch::channel(true));
         tokio::spawn(watch_node(context.node.clone(), sender));
-        let (port, socket) = (Port::start(context, is_open.clone()), Socket::Open(listener));
+        let port = Port::start(context, options, is_open.clone());
+        let socket = Socket::Open(listener);
         Ok(Self { port, address, socket, is_open, has_warned: false })
     }
 

@@ -6,15 +6,14 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use tercet_client::{ApiError, Reason};
-use tercet_kafka::cluster::{Broker, Metadata, MetadataRequest};
+use tercet_client::Reason;
+use tercet_kafka::cluster::MetadataRequest;
 use tercet_kafka::{Code, Response};
-use tercet_raft::NodeId;
-use tercet_replica::{Action, Name, Operation, Request, Retention, StreamInfo};
+use tercet_replica::{Action, Name, Operation, Request, StreamInfo};
 
 use super::errors::refusal_of;
 use super::{Client, Reply, distinct, topic_name};
-use crate::command::{Command, Query, Submission, Topology};
+use crate::command::{Query, Submission};
 use crate::security::{Right, Scope};
 
 /// The number of partitions of each topic.
@@ -29,26 +28,6 @@ fn counts_of(streams: &[StreamInfo]) -> Counts {
 }
 
 impl Client {
-    /// Describes the nodes. With `is_current`, names the leader and leaves out those that seem to be down.
-    pub(super) async fn nodes(&self, is_current: bool) -> Result<Metadata, ApiError> {
-        let Topology { origin, leader, voters, up, kafka_addresses } =
-            self.node().ask(self.deadline(), |reply| Command::Topology { reply }).await?;
-        let (leader, id) = (leader.filter(|_| is_current), |node: NodeId| i32::from(node.slot()));
-        // Tools ask all nodes that are listed, and fail if one is down.
-        let brokers: Vec<Broker> = (kafka_addresses.into_iter())
-            .filter(|(node, _)| leader.is_none_or(|leader| leader == *node || up.contains(*node)))
-            .filter_map(|(node, address)| Broker::at(id(node), &address))
-            .collect();
-        Ok(Metadata {
-            leader: leader.map(id).filter(|id| brokers.iter().any(|broker| broker.id == *id)),
-            brokers,
-            cluster_id: origin.map(|origin| format!("{origin:032x}")),
-            replicas: voters.iter().map(id).collect(),
-            in_sync: voters.iter().filter(|node| up.contains(*node)).map(id).collect(),
-            topics: Vec::new(),
-        })
-    }
-
     pub(super) async fn find_coordinator(&self) -> Response {
         let nodes = self.nodes(self.barrier().await.is_ok()).await.unwrap_or_default();
         let leader = nodes.brokers.into_iter().find(|broker| Some(broker.id) == nodes.leader);
@@ -90,7 +69,9 @@ impl Client {
                         (Err(code), _) => Err(code),
                         (Ok(_), Some(count)) => Ok(*count),
                         (Ok(_), None) if !is_current => Err(Code::LeaderNotAvailable),
-                        (Ok(name), None) if request.creates => {
+                        (Ok(name), None)
+                            if request.creates && self.port.options.auto_create_topics =>
+                        {
                             self.create_for_use(name, deadline).await
                         }
                         (Ok(_), None) => Err(Code::UnknownTopicOrPartition),
@@ -124,10 +105,11 @@ impl Client {
         if Instant::now() >= deadline {
             return Err(Code::LeaderNotAvailable);
         }
-        let create = Action::Partition { count: 1, create: Some(Retention::default()) };
+        let (count, retention) = (self.port.options.partitions, self.port.options.retention);
+        let create = Action::Partition { count, create: Some(retention) };
         let submission = Submission::new(Request::of([Operation::new(name, create)]), deadline);
         match self.context.submit(submission, self.node().budget.nothing(), Instant::now()).await {
-            Ok(_) => Ok(1),
+            Ok(_) => Ok(count),
             // Another client was faster.
             Err(error) if error.reason == Reason::Exists => Err(Code::LeaderNotAvailable),
             Err(error) => {

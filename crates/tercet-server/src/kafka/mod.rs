@@ -14,6 +14,7 @@ mod gaps;
 mod groups;
 mod listener;
 mod metadata;
+mod nodes;
 mod offsets;
 mod produce;
 mod serve;
@@ -34,6 +35,7 @@ use self::gaps::Gaps;
 use self::groups::Groups;
 use crate::command::Query;
 use crate::command::steps::name_of;
+use crate::config::KafkaOptions;
 use crate::security::{Principal, Right};
 use crate::service::{Context, NodeHandle, Subscription, rights};
 
@@ -47,6 +49,7 @@ const BARRIER_TIMEOUT: Duration = Duration::from_millis(1500);
 #[derive(Debug)]
 pub(crate) struct Port {
     context: Context,
+    options: KafkaOptions,
     groups: Groups,
     gaps: Gaps,
     /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
@@ -54,9 +57,9 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    fn start(context: Context, is_open: watch::Receiver<bool>) -> Arc<Self> {
+    fn start(context: Context, options: KafkaOptions, is_open: watch::Receiver<bool>) -> Arc<Self> {
         let (groups, gaps) = (Groups::new(), Gaps::default());
-        let port = Arc::new(Self { context, groups, gaps, is_open });
+        let port = Arc::new(Self { context, options, groups, gaps, is_open });
         tokio::spawn(groups::keep_time(Arc::clone(&port)));
         port
     }

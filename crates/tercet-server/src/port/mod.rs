@@ -39,6 +39,7 @@ use tokio::sync::watch;
 
 use self::places::Places;
 use crate::budget::Budget;
+use crate::config::KafkaOptions;
 use crate::kafka;
 use crate::metrics::Metrics;
 use crate::net::connection::{self, Connection};
@@ -83,7 +84,7 @@ const DRAIN: Duration = Duration::from_secs(3);
 /// the `runtimes` in turn.
 pub(crate) async fn serve(
     listener: TcpListener,
-    kafka_listener: Option<TcpListener>,
+    kafka: Option<(TcpListener, KafkaOptions)>,
     context: Context,
     origins: Origins,
     connections_max: usize,
@@ -98,8 +99,8 @@ pub(crate) async fn serve(
     // Nothing is sent: the sender is dropped when the node stops accepting clients.
     let (accepting, _) = watch::channel(());
     let builder = builder();
-    let mut kafka =
-        kafka_listener.map(|it| kafka::Listener::start(it, context.clone())).transpose()?;
+    let start = |(socket, options)| kafka::Listener::start(socket, options, context.clone());
+    let mut kafka = kafka.map(start).transpose()?;
     tokio::pin!(shutdown);
     for runtime in runtimes.iter().cycle() {
         let for_kafka = async { Some(kafka.as_mut()?.accept().await) };

@@ -10,8 +10,9 @@ use clap::builder::BoolishValueParser;
 use tercet_text::{parse_duration, parse_size};
 
 use crate::config::{
-    parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_range, parse_retention_age,
-    parse_retention_records, parse_retention_size,
+    parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_offsets_retention,
+    parse_partitions, parse_range, parse_retention_age, parse_retention_records,
+    parse_retention_size,
 };
 
 #[derive(ClapArgs, Clone, Debug, Default)]
@@ -52,6 +53,25 @@ pub(crate) struct ServeArgs {
     /// of --advertise if that stands for it]
     #[arg(long, env = "TERCET_KAFKA_ADVERTISE", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) kafka_advertise: Option<String>,
+    /// Whether a topic is created when a Kafka client first uses it [default: true]
+    #[arg(long, env = "TERCET_KAFKA_AUTO_CREATE_TOPICS", value_name = "BOOL", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    pub(crate) kafka_auto_create_topics: Option<bool>,
+    /// Partitions of a topic that is created by use, or without a number [default: 1]
+    #[arg(long, env = "TERCET_KAFKA_PARTITIONS", value_name = "N", value_parser = parse_partitions)]
+    pub(crate) kafka_partitions: Option<u32>,
+    /// Age from which a topic that is created by use deletes records, such as 7d [default: all are kept]
+    #[arg(long, env = "TERCET_KAFKA_RETENTION_AGE", value_name = "TIME", value_parser = parse_retention_age)]
+    pub(crate) kafka_retention_age: Option<Duration>,
+    /// Size above which each partition of such a topic deletes its oldest records, such as 1GiB
+    #[arg(long, env = "TERCET_KAFKA_RETENTION_SIZE", value_name = "SIZE", value_parser = parse_retention_size)]
+    pub(crate) kafka_retention_size: Option<u64>,
+    /// How long the first rebalance of a consumer group waits for further members [default: 300ms]
+    #[arg(long, env = "TERCET_KAFKA_INITIAL_REBALANCE_DELAY", value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) kafka_initial_rebalance_delay: Option<Duration>,
+    /// Time after which the offsets of a consumer group without members expire, such as 7d [default:
+    /// never]
+    #[arg(long, env = "TERCET_KAFKA_OFFSETS_RETENTION", value_name = "TIME", value_parser = parse_offsets_retention)]
+    pub(crate) kafka_offsets_retention: Option<Duration>,
     /// Origins (scheme, host and port) whose web pages may use this node; requests may also address
     /// the node by the host names of these origins
     #[arg(long, env = "TERCET_ORIGINS", value_delimiter = ',', value_name = "ORIGIN,…")]

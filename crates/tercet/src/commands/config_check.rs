@@ -1,8 +1,10 @@
 //! `tercet config check`: says what a node would make of a file.
 
+use std::time::Duration;
+
 use clap::Args as _;
-use serde_json::json;
-use tercet_server::Retention;
+use serde_json::{Value, json};
+use tercet_server::{KafkaOptions, Retention};
 use tercet_text::{show_duration, show_size};
 
 use crate::args::{CheckArgs, ServeArgs};
@@ -24,8 +26,6 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
     let (data, accepted) = (std::path::absolute(&config.data)?, config.security.describe());
     let kafka = options.kafka_address(&config);
     if json {
-        let Retention { age, bytes, records } = config.retention;
-        let age_ms = age.and_then(|age| u64::try_from(age.as_millis()).ok());
         let checked = json!({
             "ok": true,
             "node": config.node,
@@ -35,7 +35,8 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
             "listen": config.listen.to_string(),
             "kafka_address": kafka,
             "accepts": accepted,
-            "retention": {"age_ms": age_ms, "bytes": bytes, "records": records},
+            "retention": retention_json(&config.retention),
+            "kafka": kafka_json(&options.kafka),
             "certificates": certificates,
             "warnings": warnings,
         });
@@ -52,9 +53,13 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
         config.cluster_name,
         data.display(),
         config.listen,
-        kafka.map_or(String::new(), |address| format!(", Kafka's at {address}")),
+        kafka.as_ref().map_or(String::new(), |address| format!(", Kafka's at {address}")),
         in_words(&config.retention)
     ))?;
+    // Offsets also expire while a node without Kafka's port leads.
+    if kafka.is_some() || options.kafka != KafkaOptions::default() {
+        output::line(kafka_in_words(&options.kafka))?;
+    }
     certificates.iter().try_for_each(|certificate| output::line(certificate.to_string()))?;
     Ok(0)
 }
@@ -68,9 +73,46 @@ fn overriding_variables() -> Vec<String> {
         .collect()
 }
 
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn retention_json(retention: &Retention) -> Value {
+    let Retention { age, bytes, records } = retention;
+    json!({"age_ms": age.map(millis), "bytes": bytes, "records": records})
+}
+
+fn kafka_json(options: &KafkaOptions) -> Value {
+    json!({
+        "auto_create_topics": options.auto_create_topics,
+        "partitions": options.partitions,
+        "retention": retention_json(&options.retention),
+        "initial_rebalance_delay_ms": millis(options.initial_rebalance_delay),
+        "offsets_retention_ms": options.offsets_retention.map(millis),
+    })
+}
+
+/// `6m` and `6M` are easily mixed up, so minutes are spelled out.
+fn spelled(time: Duration) -> String {
+    (show_duration(time) + " ").replace("m ", " minutes ").trim_end().to_owned()
+}
+
+fn kafka_in_words(options: &KafkaOptions) -> String {
+    let topics = match (options.auto_create_topics, options.partitions) {
+        (false, _) => "no topic is created by use".to_owned(),
+        (true, count) => format!(
+            "a topic that is created by use has {count} partition{}, where {}",
+            if count == 1 { "" } else { "s" },
+            in_words(&options.retention)
+        ),
+    };
+    let offsets = options.offsets_retention.map_or("never expire".to_owned(), |time| {
+        format!("of an idle group expire after {}", spelled(time))
+    });
+    format!("kafka: {topics}; offsets {offsets}")
+}
+
 fn in_words(retention: &Retention) -> String {
-    // `6m` and `6M` are easily mixed up, so minutes are spelled out.
-    let spelled = |age| (show_duration(age) + " ").replace("m ", " minutes ").trim_end().to_owned();
     let limits = [
         retention.age.map(|age| format!("are older than {}", spelled(age))),
         retention.bytes.map(|bytes| format!("exceed {}", show_size(bytes))),

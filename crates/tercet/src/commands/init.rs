@@ -14,6 +14,20 @@ use crate::output::{self, Failure};
 /// machine have the next ones.
 const PORTS: (usize, usize) = (7101, 7201);
 
+/// The settings for Kafka's clients. Expiry is off by default, so that an upgrade deletes no offsets.
+const KAFKA: &str = r#"
+# For Kafka's clients. A node serves them if it has kafka_listen under [node], or --kafka-listen.
+[kafka]
+# The offsets of a consumer group expire when it has had no member and no commit for so long, as in
+# Kafka. So do the positions of other consumers. Without this line, they are kept until you delete them.
+offsets_retention = "7d"
+# auto_create_topics = true          # a topic is created when a client first uses it,
+# partitions = 1                     # with so many partitions,
+# retention_age = "7d"               # and these limits for each. Without them, all records are kept.
+# retention_size = "10GiB"
+# initial_rebalance_delay = "300ms"  # how long a new group waits for further members
+"#;
+
 pub(crate) fn run(args: &InitArgs, json: bool) -> anyhow::Result<u8> {
     let InitArgs { name, hosts } = args;
     let secret = Secret::random();
@@ -25,6 +39,7 @@ pub(crate) fn run(args: &InitArgs, json: bool) -> anyhow::Result<u8> {
          [cluster]\nname = \"{name}\"\nsecret = \"{}\"\n",
         secret.expose()
     );
+    text.push_str(KAFKA);
     let mut members = Vec::new();
     for (id, host) in (1_u8..).zip(hosts) {
         let before = hosts.iter().take(members.len()).filter(|other| *other == host).count();

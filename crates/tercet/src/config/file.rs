@@ -34,6 +34,8 @@ pub(super) struct File {
     pub(super) api: ApiSection,
     #[serde(default)]
     pub(super) tls: TlsSection,
+    #[serde(default)]
+    pub(super) kafka: KafkaSection,
 }
 
 #[derive(Deserialize, Debug, Default)]
@@ -149,6 +151,22 @@ pub(super) struct ApiSection {
 
 #[derive(Deserialize, Debug, Default)]
 #[serde(deny_unknown_fields)]
+pub(super) struct KafkaSection {
+    pub(super) auto_create_topics: Option<bool>,
+    #[serde(default, deserialize_with = "partitions")]
+    pub(super) partitions: Option<u32>,
+    #[serde(default, deserialize_with = "retention_age")]
+    pub(super) retention_age: Option<Duration>,
+    #[serde(default, deserialize_with = "retention_size")]
+    pub(super) retention_size: Option<u64>,
+    #[serde(default, deserialize_with = "time")]
+    pub(super) initial_rebalance_delay: Option<Duration>,
+    #[serde(default, deserialize_with = "offsets_retention")]
+    pub(super) offsets_retention: Option<Duration>,
+}
+
+#[derive(Deserialize, Debug, Default)]
+#[serde(deny_unknown_fields)]
 pub(super) struct TlsSection {
     pub(super) cert: Option<PathBuf>,
     pub(super) key: Option<PathBuf>,
@@ -232,6 +250,8 @@ readers! {
     retention_age -> Duration = values::parse_retention_age;
     retention_size -> u64 = values::parse_retention_size;
     retention_records -> u64 = values::parse_retention_records;
+    offsets_retention -> Duration = values::parse_offsets_retention;
+    partitions -> u32 = values::parse_partitions;
     cluster_id -> u128 = values::parse_cluster_id;
     listen -> SocketAddr = values::parse_listen;
     optional_address -> String = values::parse_address;

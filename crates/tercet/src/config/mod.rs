@@ -2,6 +2,7 @@
 //! and the file overrides the defaults. (The argument parser reads the environment.)
 
 mod file;
+mod kafka;
 mod paths;
 mod values;
 
@@ -20,7 +21,8 @@ use crate::toml_file::{self, Report};
 use file::{ClusterSection, File, Member, Ports};
 pub(crate) use values::{
     parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_node, parse_number,
-    parse_range, parse_retention_age, parse_retention_records, parse_retention_size, parse_timeout,
+    parse_offsets_retention, parse_partitions, parse_range, parse_retention_age,
+    parse_retention_records, parse_retention_size, parse_timeout,
 };
 
 /// The address for clients if neither the flags nor the file have one.
@@ -174,6 +176,7 @@ fn options(args: &ServeArgs, file: &File, report: &mut Report<'_>) -> ServerOpti
     let advertised = file.node.kafka_advertise.clone();
     options.kafka_advertise =
         report.pick("node.kafka_advertise", args.kafka_advertise.clone(), advertised);
+    options.kafka = kafka::options(args, &file.kafka, report);
     options
 }
 
@@ -337,6 +340,7 @@ fn combine(
         ("limits.request", file.limits.request),
         ("limits.inflight", file.limits.inflight),
         ("limits.keys", file.limits.keys),
+        ("kafka.retention_size", args.kafka_retention_size.or(file.kafka.retention_size)),
         ("storage.disk_reserve", args.disk_reserve.or(file.storage.disk_reserve)),
     ];
     for (key, size) in sizes {
@@ -356,7 +360,7 @@ mod tests {
 
     use super::*;
 
-    const FILE: &str = r#"
+    pub(super) const FILE: &str = r#"
 [cluster]
 name = "demo"
 [[cluster.node]]
@@ -390,7 +394,7 @@ size = "10GiB"
         all_of(content, args).map(|(config, ..)| config)
     }
 
-    fn all_of(
+    pub(super) fn all_of(
         content: &str,
         args: ServeArgs,
     ) -> anyhow::Result<(ServerConfig, ServerOptions, Vec<String>)> {
@@ -520,7 +524,7 @@ size = "10GiB"
     }
 
     /// Returns what is wrong with a file, line by line and without the name of the file.
-    fn errors(content: &str) -> Vec<String> {
+    pub(super) fn errors(content: &str) -> Vec<String> {
         let text = with_file(content, ServeArgs::default()).unwrap_err().to_string();
         text.lines().map(|line| line.split_once(".toml:").unwrap().1.to_owned()).collect()
     }

@@ -112,6 +112,18 @@ pub(crate) fn parse_retention_records(text: &str) -> Result<u64, String> {
     retention(text, parse_number)
 }
 
+pub(crate) fn parse_offsets_retention(text: &str) -> Result<Duration, String> {
+    if ["none", "never"].iter().any(|word| text.trim().eq_ignore_ascii_case(word)) {
+        return Err("to keep offsets for ever, leave this out".to_owned());
+    }
+    limit(parse_duration(text)?)
+        .map_err(|_| "0 would delete offsets at once: leave this out to keep them".to_owned())
+}
+
+pub(crate) fn parse_partitions(text: &str) -> Result<u32, String> {
+    text.trim().parse().map_err(|_| format!("\"{text}\" is not a number of partitions, such as 3"))
+}
+
 pub(crate) fn parse_number(text: &str) -> Result<u64, String> {
     text.trim().parse().map_err(|_| format!("\"{text}\" is not a whole number"))
 }

@@ -141,7 +141,8 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
 fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     let old = std::env::var("TERCET_RELEASE").expect("run by `cargo xtask rolling`");
     let dir = tempfile::tempdir().expect("a directory");
-    let mut init = Command::new(TERCET);
+    // A new file has keys that the release does not know.
+    let mut init = Command::new(&old);
     let made = init.args(["init", "demo", "127.0.0.1"]).current_dir(dir.path()).output();
     assert!(made.expect("the program starts").status.success());
     let config = dir.path().join("demo.toml");

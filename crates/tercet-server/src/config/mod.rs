@@ -1,6 +1,8 @@
 //! The configuration of a node: plain data that is checked once. The binary reads it from flags,
 //! the environment and a file.
 
+mod kafka;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,6 +18,8 @@ use crate::security::{Security, Trust};
 
 #[cfg(feature = "lab")]
 use crate::lab::LabConfig;
+
+pub use self::kafka::KafkaOptions;
 
 /// The configuration of a node. [`ServerOptions`] has further settings.
 // Programs may name all fields in a literal, so a new setting belongs into `ServerOptions`.
@@ -87,6 +91,8 @@ pub struct ServerOptions {
     /// The address that these clients are given for this node. By default it is `kafka_listen`, with the host
     /// of the client port's address if that stands for it.
     pub kafka_advertise: Option<String>,
+    /// The further settings for these clients.
+    pub kafka: KafkaOptions,
 }
 
 impl ServerOptions {
@@ -102,7 +108,7 @@ impl ServerOptions {
 
     /// Does for these settings what [`ServerConfig::check`] does.
     pub fn check(&self, config: &ServerConfig) -> Vec<Mistake> {
-        let mut mistakes = Vec::new();
+        let mut mistakes = self.kafka.check();
         let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
         if let Some(why) = self.kafka_listen.and_then(|listen| config.check_client_address(listen))
         {
@@ -140,6 +146,9 @@ pub struct ClassicOutput {
 /// The longest time of busy polling. With more, a node would be awake for most of the time between
 /// two heartbeats.
 pub const BUSY_POLL_MAX: Duration = Duration::from_millis(5);
+
+/// What the smallest append adds to the size of a stream: one record without a value.
+pub(crate) const APPEND_BYTES_MIN: u64 = 313;
 
 /// The timing of the protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
