@@ -276,7 +276,10 @@ fn local(node: u8) -> Local {
         has_cluster_id: false,
         version: tercet_replica::VERSION_MIN.into(),
         client_address: format!("h{node}:8"),
-        kafka_address: format!("h{node}:9"),
+        kafka: crate::config::KafkaAddresses {
+            first: format!("h{node}:9"),
+            named: [("host".to_owned(), format!("localhost:{node}"))].into(),
+        },
         profile: tercet_raft::Profile::Modern,
         guard: crate::security::Guard::default(),
     }

@@ -74,7 +74,9 @@ pub mod watch {
     pub use crate::net::watch::{Reports, answer, now, reports_of, watch_cluster};
 }
 
-pub use config::{ClassicOutput, KafkaOptions, Limits, ServerConfig, ServerOptions, Timing};
+pub use config::{
+    ClassicOutput, KafkaListener, KafkaOptions, Limits, ServerConfig, ServerOptions, Timing,
+};
 pub use embedded::Node;
 #[allow(deprecated, reason = "it is deprecated for its users")]
 pub use http::compat::request_id_of_key;

@@ -155,12 +155,12 @@ fn run_boxed(
     let owner_runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(internal)?;
 
-    let (client_listener, kafka_listener) = {
+    let (client_listener, kafka_sockets) = {
         let _inside = api_runtime.enter();
         let for_kafka = |address: SocketAddr| bind(&address.to_string(), "Kafka's clients");
         (
             bind(&config.listen.to_string(), "clients")?,
-            options.kafka_listen.map(for_kafka).transpose()?,
+            options.kafka_sockets().map(for_kafka).collect::<Result<Vec<_>, _>>()?,
         )
     };
     let peer_address = config
@@ -226,7 +226,7 @@ fn run_boxed(
     let (api_done_tx, api_done) = tokio::sync::oneshot::channel();
     let (api_stop_tx, api_stop) = tokio::sync::oneshot::channel::<()>();
     let (limits, unpacks_json) = (config.limits, desk.options.unpack_json);
-    let kafka = kafka_listener.map(|listener| (listener, desk.options.kafka.clone()));
+    let kafka = (!kafka_sockets.is_empty()).then(|| (kafka_sockets, desk.options.kafka.clone()));
     let origins = port::Origins::new(&config);
     // The API opens only when the directory is known to be this node's.
     let (api_start_tx, api_start) = tokio::sync::oneshot::channel::<()>();

@@ -22,6 +22,8 @@ use tercet_raft::{NodeId, NodeSet};
 use tercet_replica::{ClientName, Name, Request, Upgrade};
 use tokio::sync::oneshot;
 
+use crate::config::KafkaAddresses;
+
 pub(crate) use self::errors::{
     invalid, lost_state, of_stream, quoted, read_error, stopping, stream_error,
 };
@@ -90,6 +92,6 @@ pub(crate) struct Topology {
     pub(crate) voters: NodeSet,
     /// This node, and the peers that it is connected to.
     pub(crate) up: NodeSet,
-    /// The address of each node's port for Kafka; empty if it has none.
-    pub(crate) kafka_addresses: Vec<(NodeId, String)>,
+    /// The addresses of each node for Kafka's clients.
+    pub(crate) kafka_addresses: Vec<(NodeId, KafkaAddresses)>,
 }

@@ -1,15 +1,21 @@
 //! The settings for Kafka's clients: the table `[kafka]` of the configuration file.
 //!
-//! Nodes do not compare them. Each is used by one node for one decision, whose result is in the log.
+//! Nodes may differ in them. One node makes each decision, and the others learn its result from the log.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tercet_replica::{PARTITIONS_MAX, Retention};
 
-use super::{APPEND_BYTES_MIN, Mistake};
+use super::{APPEND_BYTES_MIN, Mistake, ServerConfig, ServerOptions, is_peer_address};
 
 /// The longest delay of a first rebalance. Clients give up on a `JoinGroup` after this time by default.
 const REBALANCE_DELAY_MAX: Duration = Duration::from_mins(5);
+/// The most further listeners, and the longest name and address of one in bytes. All must fit into a HELLO.
+const LISTENERS_MAX: usize = 8;
+const NAME_BYTES_MAX: usize = 32;
+const ADDRESS_BYTES_MAX: usize = 260;
 
 /// The settings for Kafka's clients. Begin with the default, and set its fields.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,6 +31,31 @@ pub struct KafkaOptions {
     pub initial_rebalance_delay: Duration,
     /// How long the offsets of a group without members are kept while this node leads; `None` for ever.
     pub offsets_retention: Option<Duration>,
+    /// The listeners besides [`ServerOptions::kafka_listen`].
+    pub listeners: Vec<KafkaListener>,
+}
+
+/// A further listener, for clients that reach the nodes at other addresses. A client that connects through
+/// it is given the addresses of the listeners with the same name on all nodes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct KafkaListener {
+    /// Its name: 1 to 32 letters, digits, `-` and `_`. The case does not matter.
+    pub name: String,
+    /// The address to listen on.
+    pub listen: SocketAddr,
+    /// The address that its clients are given for this node. The default is that of
+    /// [`ServerOptions::kafka_advertise`].
+    pub advertise: Option<String>,
+}
+
+/// The addresses that Kafka's clients are given for a node.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct KafkaAddresses {
+    /// That of the first listener; empty if the node serves no such clients.
+    pub(crate) first: String,
+    /// Those of the further listeners, by their names in lower case.
+    pub(crate) named: BTreeMap<String, String>,
 }
 
 impl Default for KafkaOptions {
@@ -35,12 +66,13 @@ impl Default for KafkaOptions {
             retention: Retention::default(),
             initial_rebalance_delay: Duration::from_millis(300),
             offsets_retention: None,
+            listeners: Vec::new(),
         }
     }
 }
 
 impl KafkaOptions {
-    pub(super) fn check(&self) -> Vec<Mistake> {
+    fn check(&self) -> Vec<Mistake> {
         let mut mistakes = Vec::new();
         let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
         if !(1..=PARTITIONS_MAX).contains(&self.partitions) {
@@ -70,5 +102,173 @@ impl KafkaOptions {
             found(&["kafka.initial_rebalance_delay"], why.to_owned());
         }
         mistakes
+    }
+}
+
+impl KafkaListener {
+    /// Returns a listener that advertises the default address.
+    pub fn new(name: impl Into<String>, listen: SocketAddr) -> Self {
+        Self { name: name.into(), listen, advertise: None }
+    }
+
+    /// Returns the address that its clients are given.
+    pub fn address(&self, config: &ServerConfig) -> String {
+        self.advertise.clone().unwrap_or_else(|| default_address(self.listen, config))
+    }
+
+    /// Returns the name by which the nodes match their listeners.
+    pub(crate) fn key(&self) -> String {
+        self.name.to_ascii_lowercase()
+    }
+
+    /// Returns what is wrong with it. `taken` are the addresses of the listeners before it.
+    fn fault(&self, taken: &[SocketAddr], config: &ServerConfig) -> Option<String> {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        let (listen, address) = (self.listen, self.address(config));
+        if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) || !self.name.bytes().all(is_plain) {
+            Some(format!("a name has 1 to {NAME_BYTES_MAX} letters, digits, - and _"))
+        } else if listen.port() != 0 && taken.contains(&listen) {
+            Some(format!("this node listens on {listen} already: choose another port"))
+        } else if !is_peer_address(&address) || address.len() > ADDRESS_BYTES_MAX {
+            Some(format!(
+                "no client can connect to {address}: choose a port, and say which address clients \
+                 use with advertise = \"HOST:PORT\""
+            ))
+        } else {
+            config.check_client_address(listen)
+        }
+    }
+}
+
+/// Returns the address of a listener that advertises none. It has the host of the client port if it listens
+/// there.
+fn default_address(listen: SocketAddr, config: &ServerConfig) -> String {
+    let is_shared = listen.ip().is_unspecified() || listen.ip() == config.listen.ip();
+    match config.client_address().rsplit_once(':') {
+        Some((host, _)) if is_shared => format!("{host}:{}", listen.port()),
+        _ => listen.to_string(),
+    }
+}
+
+impl KafkaAddresses {
+    /// Returns the address of the listener with this key, or of the first one.
+    pub(crate) fn of(&self, listener: Option<&str>) -> Option<&str> {
+        let address = listener.map_or(Some(&self.first), |key| self.named.get(key));
+        address.map(String::as_str).filter(|address| !address.is_empty())
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.first).chain(self.named.values())
+    }
+}
+
+impl ServerOptions {
+    /// Returns the address that the clients of the first listener are given for a node, if it has one.
+    pub fn kafka_address(&self, config: &ServerConfig) -> Option<String> {
+        let listen = self.kafka_listen?;
+        Some(self.kafka_advertise.clone().unwrap_or_else(|| default_address(listen, config)))
+    }
+
+    /// Returns all addresses on which a node listens for Kafka's clients.
+    pub fn kafka_sockets(&self) -> impl Iterator<Item = SocketAddr> {
+        self.kafka_listen.into_iter().chain(self.kafka.listeners.iter().map(|it| it.listen))
+    }
+
+    pub(crate) fn kafka_addresses(&self, config: &ServerConfig) -> KafkaAddresses {
+        let named = self.kafka.listeners.iter().map(|it| (it.key(), it.address(config)));
+        let first = self.kafka_address(config).unwrap_or_default();
+        KafkaAddresses { first, named: named.collect() }
+    }
+
+    pub(super) fn check_kafka(&self, config: &ServerConfig) -> Vec<Mistake> {
+        let mut mistakes = self.kafka.check();
+        let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
+        if let Some(why) = self.kafka_listen.and_then(|listen| config.check_client_address(listen))
+        {
+            found(&["node.kafka_listen", "node.insecure", "cluster.secret"], why);
+        }
+        let listeners = &self.kafka.listeners;
+        match self.kafka_address(config) {
+            Some(address) if !is_peer_address(&address) => found(
+                &["node.kafka_advertise", "node.kafka_listen"],
+                format!(
+                    "no client of Kafka can connect to {address}: choose a port, and say which address \
+                     clients use with kafka_advertise = \"HOST:PORT\" under [node], or --kafka-advertise"
+                ),
+            ),
+            None if self.kafka_advertise.is_some() => found(
+                &["node.kafka_advertise"],
+                "this node does not listen for Kafka's clients: add kafka_listen = \"HOST:PORT\" under \
+                 [node], or --kafka-listen"
+                    .to_owned(),
+            ),
+            None if !listeners.is_empty() => found(
+                &["kafka.listener", "node.kafka_listen"],
+                "further listeners need a first one: add kafka_listen = \"HOST:PORT\" under [node], \
+                 or --kafka-listen"
+                    .to_owned(),
+            ),
+            Some(_) | None => {}
+        }
+        if listeners.len() > LISTENERS_MAX {
+            let why = format!("there are at most {LISTENERS_MAX} further listeners: take some out");
+            found(&["kafka.listener"], why);
+            return mistakes;
+        }
+        let mut taken: Vec<SocketAddr> = self.kafka_listen.into_iter().collect();
+        for (number, listener) in listeners.iter().enumerate() {
+            let is_twice = listeners[..number].iter().any(|other| other.key() == listener.key());
+            let twice = is_twice.then(|| "another one has this name: rename one".to_owned());
+            if let Some(why) = twice.or_else(|| listener.fault(&taken, config)) {
+                let why = format!("the listener {:?}: {why}", listener.name);
+                found(&["kafka.listener", "node.insecure", "cluster.secret"], why);
+            }
+            taken.push(listener.listen);
+        }
+        mistakes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_of_kafka_get_the_host_of_the_client_port() {
+        let mut config = ServerConfig::new(1, [(1, "127.0.0.1:7201")], "", ([0, 0, 0, 0], 7101));
+        config.advertise = Some("log.example:7101".to_owned());
+        let on = |listen: &str| ServerOptions {
+            kafka_listen: listen.parse().ok(),
+            ..ServerOptions::default()
+        };
+        assert_eq!(on("[::]:9092").kafka_address(&config).unwrap(), "log.example:9092");
+        assert_eq!(on("127.0.0.1:9092").kafka_address(&config).unwrap(), "127.0.0.1:9092");
+        assert_eq!(on("127.0.0.1:9092").check(&config), []);
+        let unheard = ServerOptions { kafka_advertise: Some("a:1".to_owned()), ..on("") };
+        for (options, says) in
+            [(on("0.0.0.0:9092"), "anyone"), (on("127.0.0.1:0"), "a port"), (unheard, "not listen")]
+        {
+            assert!(options.check(&config)[0].why.contains(says), "{says}");
+        }
+    }
+
+    #[test]
+    fn each_listener_has_its_own_address() {
+        let mut config = ServerConfig::new(1, [(1, "127.0.0.1:7201")], "", ([0, 0, 0, 0], 7101));
+        (config.advertise, config.insecure) = (Some("log.example:7101".to_owned()), true);
+        let on = |name, port| KafkaListener::new(name, ([0, 0, 0, 0], port).into());
+        let mut options =
+            ServerOptions { kafka_listen: Some(on("", 9092).listen), ..ServerOptions::default() };
+        options.kafka.listeners = vec![
+            KafkaListener { advertise: Some("localhost:1".to_owned()), ..on("HOST", 9093) },
+            on("vpn", 9094),
+        ];
+        assert_eq!(options.check(&config), []);
+        let addresses = options.kafka_addresses(&config);
+        assert_eq!(
+            [None, Some("host"), Some("vpn"), Some("other")].map(|key| addresses.of(key)),
+            [Some("log.example:9092"), Some("localhost:1"), Some("log.example:9094"), None]
+        );
+        assert_eq!(KafkaAddresses::default().of(None), None);
     }
 }

@@ -19,7 +19,8 @@ use crate::security::{Security, Trust};
 #[cfg(feature = "lab")]
 use crate::lab::LabConfig;
 
-pub use self::kafka::KafkaOptions;
+pub(crate) use self::kafka::KafkaAddresses;
+pub use self::kafka::{KafkaListener, KafkaOptions};
 
 /// The configuration of a node. [`ServerOptions`] has further settings.
 // Programs may name all fields in a literal, so a new setting belongs into `ServerOptions`.
@@ -96,41 +97,9 @@ pub struct ServerOptions {
 }
 
 impl ServerOptions {
-    /// Returns the address that Kafka's clients are given for a node, if it serves them.
-    pub fn kafka_address(&self, config: &ServerConfig) -> Option<String> {
-        let (listen, client) = (self.kafka_listen?, config.client_address());
-        let is_shared = listen.ip().is_unspecified() || listen.ip() == config.listen.ip();
-        let host = client.rsplit_once(':').filter(|_| is_shared);
-        let own =
-            || host.map_or(listen.to_string(), |(host, _)| format!("{host}:{}", listen.port()));
-        Some(self.kafka_advertise.clone().unwrap_or_else(own))
-    }
-
     /// Does for these settings what [`ServerConfig::check`] does.
     pub fn check(&self, config: &ServerConfig) -> Vec<Mistake> {
-        let mut mistakes = self.kafka.check();
-        let mut found = |settings, why: String| mistakes.push(Mistake { settings, why });
-        if let Some(why) = self.kafka_listen.and_then(|listen| config.check_client_address(listen))
-        {
-            found(&["node.kafka_listen", "node.insecure", "cluster.secret"], why);
-        }
-        match self.kafka_address(config) {
-            Some(address) if !is_peer_address(&address) => found(
-                &["node.kafka_advertise", "node.kafka_listen"],
-                format!(
-                    "no client of Kafka can connect to {address}: choose a port, and say which address \
-                     clients use with kafka_advertise = \"HOST:PORT\" under [node], or --kafka-advertise"
-                ),
-            ),
-            None if self.kafka_advertise.is_some() => found(
-                &["node.kafka_advertise"],
-                "this node does not listen for Kafka's clients: add kafka_listen = \"HOST:PORT\" under \
-                 [node], or --kafka-listen"
-                    .to_owned(),
-            ),
-            Some(_) | None => {}
-        }
-        mistakes
+        self.check_kafka(config)
     }
 }
 
@@ -477,25 +446,6 @@ mod tests {
             frame::encode(Kind::Forward, &wire, &[], &mut Vec::new());
             config.limits.request_bytes_max += 1;
             assert!(config.check()[0].why.contains("does not fit"));
-        }
-    }
-
-    #[test]
-    fn clients_of_kafka_get_the_host_of_the_client_port() {
-        let mut config = ServerConfig::new(1, [(1, "127.0.0.1:7201")], "", ([0, 0, 0, 0], 7101));
-        config.advertise = Some("log.example:7101".to_owned());
-        let on = |listen: &str| ServerOptions {
-            kafka_listen: listen.parse().ok(),
-            ..ServerOptions::default()
-        };
-        assert_eq!(on("[::]:9092").kafka_address(&config).unwrap(), "log.example:9092");
-        assert_eq!(on("127.0.0.1:9092").kafka_address(&config).unwrap(), "127.0.0.1:9092");
-        assert_eq!(on("127.0.0.1:9092").check(&config), []);
-        let unheard = ServerOptions { kafka_advertise: Some("a:1".to_owned()), ..on("") };
-        for (options, says) in
-            [(on("0.0.0.0:9092"), "anyone"), (on("127.0.0.1:0"), "a port"), (unheard, "not listen")]
-        {
-            assert!(options.check(&config)[0].why.contains(says), "{says}");
         }
     }
 

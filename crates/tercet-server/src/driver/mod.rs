@@ -241,7 +241,7 @@ pub(crate) async fn run(
         has_cluster_id: desk.options.cluster_id.is_some(),
         version: Cell::new(replica.versions().cluster),
         client_address: config.client_address(),
-        kafka_address: desk.options.kafka_address(config).unwrap_or_default(),
+        kafka: desk.options.kafka_addresses(config),
         profile: replica.config().profile,
         guard: desk.guard.clone(),
     });

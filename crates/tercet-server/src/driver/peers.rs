@@ -12,6 +12,7 @@ use super::view::profile_name;
 use super::{Driver, ReplyTo};
 use crate::command::Answered;
 use crate::command::forward::{self, ForwardReply};
+use crate::config::KafkaAddresses;
 use crate::peer::frame::{Frame, Kind};
 use crate::peer::hello::{Caller, Channel};
 use crate::peer::link::{Body, LinkEvent, ReceivedMessage};
@@ -29,8 +30,8 @@ pub(super) struct PeerLink {
     pub(super) up: u32,
     /// The address at which the peer serves clients; empty until the peer has announced it.
     pub(super) client_address: String,
-    /// The same for Kafka's clients; empty if it serves none.
-    pub(super) kafka_address: String,
+    /// The same for Kafka's clients.
+    pub(super) kafka: KafkaAddresses,
     /// Why a link failed last; empty if all links are up.
     pub(super) error: String,
     /// The version of the protocol on the last link that came up.
@@ -212,7 +213,7 @@ impl Driver<'_> {
                 let link = self.peers.entry(remote.node).or_default();
                 link.up += 1;
                 link.client_address = remote.client_address;
-                link.kafka_address = remote.kafka_address;
+                link.kafka = remote.kafka;
                 (link.protocol, link.since) = (remote.protocol, Some(Instant::now()));
                 link.profile = remote.profile;
                 if link.is_up() {

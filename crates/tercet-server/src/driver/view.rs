@@ -21,8 +21,8 @@ impl Driver<'_> {
     pub(super) fn topology(&self) -> Topology {
         let me = self.local.node;
         let up = self.peers.iter().filter(|(_, link)| link.is_up()).map(|(node, _)| *node);
-        let peers = self.peers.iter().map(|(node, link)| (*node, link.kafka_address.clone()));
-        let own = std::iter::once((me, self.local.kafka_address.clone()));
+        let peers = self.peers.iter().map(|(node, link)| (*node, link.kafka.clone()));
+        let own = std::iter::once((me, self.local.kafka.clone()));
         Topology {
             origin: self.replica.origin(),
             leader: self.leader(),
@@ -247,7 +247,7 @@ impl Driver<'_> {
             commit_stalled_ms: self.commit_stalled_ms(),
             cluster_version: self.replica.versions().cluster,
             cluster_version_max: self.replica.versions().program,
-            kafka_address: self.local.kafka_address.clone(),
+            kafka_address: self.local.kafka.first.clone(),
             free_bytes: self.replica.free_bytes(),
             log_bytes: self.replica.log_bytes(),
             cautions: trust.cautions(),

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::select_all;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 
@@ -28,35 +29,73 @@ enum Socket {
     Closed(Option<TcpSocket>),
 }
 
+/// The way by which a client has come.
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint {
+    pub(super) port: Arc<Port>,
+    /// The key of a further listener, or `None` for the first one.
+    pub(super) listener: Option<Arc<str>>,
+}
+
+type Accepted = (io::Result<(TcpStream, SocketAddr)>, Endpoint);
+
+/// All listeners of a node. They share one [`Port`], and close and open together.
 #[derive(Debug)]
-pub(crate) struct Listener {
-    port: Arc<Port>,
+pub(crate) struct Listeners(Vec<Listener>);
+
+#[derive(Debug)]
+struct Listener {
+    endpoint: Endpoint,
     address: SocketAddr,
     socket: Socket,
     is_open: watch::Receiver<bool>,
     has_warned: bool,
 }
 
-impl Listener {
+impl Listeners {
+    /// Takes the socket of the first listener, and then one for each of the further ones in `options`.
     pub(crate) fn start(
-        listener: TcpListener,
+        sockets: Vec<TcpListener>,
         options: KafkaOptions,
         context: Context,
     ) -> io::Result<Self> {
-        let (address, (sender, is_open)) = (listener.local_addr()?, watch::channel(true));
+        assert_eq!(sockets.len(), 1 + options.listeners.len(), "each listener has a socket");
+        let (sender, is_open) = watch::channel(true);
         tokio::spawn(watch_node(context.node.clone(), sender));
         let port = Port::start(context, options, is_open.clone());
-        let socket = Socket::Open(listener);
-        Ok(Self { port, address, socket, is_open, has_warned: false })
+        let further = port.options.listeners.iter().map(|it| Some(it.key().into()));
+        let start = |(listener, socket): (_, TcpListener)| {
+            Ok(Listener {
+                endpoint: Endpoint { port: Arc::clone(&port), listener },
+                address: socket.local_addr()?,
+                socket: Socket::Open(socket),
+                is_open: is_open.clone(),
+                has_warned: false,
+            })
+        };
+        std::iter::once(None)
+            .chain(further)
+            .zip(sockets)
+            .map(start)
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     /// Returns the next connection. The call may be cancelled.
-    pub(crate) async fn accept(&mut self) -> (io::Result<(TcpStream, SocketAddr)>, Arc<Port>) {
+    pub(crate) async fn accept(&mut self) -> Accepted {
+        // The first one that is ready wins, so they take turns.
+        self.0.rotate_left(1);
+        select_all(self.0.iter_mut().map(|listener| Box::pin(listener.accept()))).await.0
+    }
+}
+
+impl Listener {
+    async fn accept(&mut self) -> Accepted {
         loop {
             let is_open = *self.is_open.borrow_and_update();
             match (&mut self.socket, is_open) {
                 (Socket::Open(listener), true) => tokio::select! {
-                    accepted = listener.accept() => return (accepted, Arc::clone(&self.port)),
+                    accepted = listener.accept() => return (accepted, self.endpoint.clone()),
                     Ok(()) = self.is_open.changed() => {}
                 },
                 (Socket::Open(_), false) => {
@@ -64,7 +103,8 @@ impl Listener {
                     self.socket = Socket::Closed(None);
                     self.socket = Socket::Closed(bound(self.address).ok());
                     tracing::warn!(
-                        "Kafka's clients are refused until this node keeps up with a leader: see tercet explain"
+                        "Kafka's clients are refused at {} until this node keeps up with a leader: see tercet explain",
+                        self.address
                     );
                 }
                 (Socket::Closed(socket), true) => {
@@ -84,7 +124,7 @@ impl Listener {
         match socket.and_then(|socket| socket.listen(BACKLOG)) {
             Ok(listener) => {
                 (self.socket, self.has_warned) = (Socket::Open(listener), false);
-                tracing::info!("Kafka's clients are accepted again");
+                tracing::info!("Kafka's clients are accepted again at {}", self.address);
             }
             Err(error) => {
                 if !std::mem::replace(&mut self.has_warned, true) {

@@ -39,13 +39,13 @@ use crate::config::KafkaOptions;
 use crate::security::{Principal, Right};
 use crate::service::{Context, NodeHandle, Subscription, rights};
 
-pub(crate) use self::listener::Listener;
+pub(crate) use self::listener::{Endpoint, Listeners};
 pub(crate) use self::serve::serve;
 
 /// How long a request waits for a leader to confirm a read. An election fits into it.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The state that all connections of the port share.
+/// The state that the connections of all listeners share.
 #[derive(Debug)]
 pub(crate) struct Port {
     context: Context,
@@ -76,6 +76,8 @@ impl Port {
 #[derive(Debug)]
 struct Client {
     port: Arc<Port>,
+    /// See [`Endpoint::listener`].
+    listener: Option<Arc<str>>,
     /// The context with the client's name and rights.
     context: Context,
     principal: Arc<Principal>,

@@ -1,4 +1,7 @@
 //! The nodes as a client sees them: the brokers of `Metadata` and `FindCoordinator`.
+//!
+//! A client gets the addresses of the listener through which it came. A node that lacks this listener is
+//! left out, as in Kafka: at its other addresses, the client may reach nothing, or another node.
 
 use tercet_client::ApiError;
 use tercet_kafka::cluster::{Broker, Metadata};
@@ -13,13 +16,20 @@ impl Client {
         let Topology { origin, leader, voters, up, kafka_addresses } =
             self.node().ask(self.deadline(), |reply| Command::Topology { reply }).await?;
         let (leader, id) = (leader.filter(|_| is_current), |node: NodeId| i32::from(node.slot()));
+        let listener = self.listener.as_deref();
         // Tools ask all nodes that are listed, and fail if one is down.
         let brokers: Vec<Broker> = (kafka_addresses.into_iter())
             .filter(|(node, _)| leader.is_none_or(|leader| leader == *node || up.contains(*node)))
-            .filter_map(|(node, address)| Broker::at(id(node), &address))
+            .filter_map(|(node, addresses)| Broker::at(id(node), addresses.of(listener)?))
             .collect();
+        let listed = leader.map(id).filter(|id| brokers.iter().any(|broker| broker.id == *id));
+        if let (Some(leader), None, Some(name)) = (leader, listed, listener) {
+            self.log(&format_args!(
+                "the leader {leader} has no listener {name}: see tercet explain"
+            ));
+        }
         Ok(Metadata {
-            leader: leader.map(id).filter(|id| brokers.iter().any(|broker| broker.id == *id)),
+            leader: listed,
             brokers,
             cluster_id: origin.map(|origin| format!("{origin:032x}")),
             replicas: voters.iter().map(id).collect(),

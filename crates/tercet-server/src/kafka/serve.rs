@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::frames::{self, Input, LOGIN_BYTES_MAX, Output};
 use super::produce::Pipeline;
-use super::{Client, Port, Reply};
+use super::{Client, Endpoint, Reply};
 use crate::budget::Reservation;
 use crate::net::{Arrival, Socket};
 use crate::security::Proof;
@@ -37,10 +37,11 @@ type Arrived = (Header, Request, Reservation);
 type Queued = Option<(Header, BoxFuture<'static, Reply>)>;
 
 /// Serves a client until it leaves, breaks the protocol or loses its right, or until the port closes.
-pub(crate) async fn serve(port: Arc<Port>, socket: Box<dyn Socket>, mut arrival: Arrival) {
+pub(crate) async fn serve(endpoint: Endpoint, socket: Box<dyn Socket>, mut arrival: Arrival) {
+    let port = &endpoint.port;
     let (mut input, mut output) = frames::split(socket, &arrival.connection);
     let served = async {
-        let (client, first) = log_in(&port, &mut arrival, &mut input, &mut output).await?;
+        let (client, first) = log_in(&endpoint, &mut arrival, &mut input, &mut output).await?;
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
         tokio::select! {
             biased;
@@ -75,7 +76,8 @@ async fn next_request(input: &mut Input, bytes_max: usize) -> io::Result<Arrived
 }
 
 /// Returns the client with the proof that the connection has now.
-fn admit(port: &Arc<Port>, arrival: &Arrival) -> Result<Arc<Client>, ApiError> {
+fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Arc<Client>, ApiError> {
+    let Endpoint { port, listener } = endpoint.clone();
     let principal = port.context.node.guard.principal(&arrival.proof).map_err(|mut error| {
         if matches!(arrival.proof, Proof::Plain | Proof::Missing) {
             error.message =
@@ -89,12 +91,12 @@ fn admit(port: &Arc<Port>, arrival: &Arrival) -> Result<Arc<Client>, ApiError> {
     arrival.connection.assign(&principal.name)?;
     let principal = Arc::new(principal);
     let context = port.context.for_principal(Arc::clone(&principal));
-    let (port, from) = (Arc::clone(port), arrival.from);
     Ok(Arc::new(Client {
         port,
+        listener,
         context,
         principal,
-        from,
+        from: arrival.from,
         lacks_topic: Once::new(),
         subscriptions: Default::default(),
     }))
@@ -102,12 +104,12 @@ fn admit(port: &Arc<Port>, arrival: &Arrival) -> Result<Arc<Client>, ApiError> {
 
 /// Answers the requests that need no proof, and returns the first that does.
 async fn log_in(
-    port: &Arc<Port>,
+    endpoint: &Endpoint,
     arrival: &mut Arrival,
     input: &mut Input,
     output: &mut Output,
 ) -> io::Result<(Arc<Client>, Arrived)> {
-    let mut client = admit(port, arrival);
+    let mut client = admit(endpoint, arrival);
     loop {
         let bytes_max = client.as_ref().map_or(LOGIN_BYTES_MAX, |client| client.frame_bytes_max());
         let (header, request, taken) = next_request(input, bytes_max).await?;
@@ -127,13 +129,13 @@ async fn log_in(
         let code = refusal.map_or(Code::None, |_| Code::UnsupportedSaslMechanism);
         output.send(&Response::SaslHandshake(code).encode(&header)).await?;
         refusal.map_or(Ok(()), |why| Err(invalid(why)))?;
-        client = Ok(authenticate(port, arrival, header.version, input, output).await?);
+        client = Ok(authenticate(endpoint, arrival, header.version, input, output).await?);
     }
 }
 
 /// Takes the token. After version 0 of the handshake, it comes in a bare frame, and an empty one accepts it.
 async fn authenticate(
-    port: &Arc<Port>,
+    endpoint: &Endpoint,
     arrival: &mut Arrival,
     handshake_version: i16,
     input: &mut Input,
@@ -156,7 +158,7 @@ async fn authenticate(
         let token = login.password().map(|password| Proof::Token(token_in(password)));
         arrival.proof = token.unwrap_or(Proof::Unreadable("this is no message of SASL PLAIN"));
     }
-    let client = admit(port, arrival);
+    let client = admit(endpoint, arrival);
     let response = match (header, &client) {
         (None, Ok(_)) => Bytes::from_static(&[0; 4]),
         // Clients give up after a failed login, and a lack of connections passes.

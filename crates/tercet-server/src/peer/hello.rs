@@ -11,6 +11,7 @@ use tercet_raft::{Incarnation, NodeId, NodeSet, Profile};
 use tercet_replica::{Introduction, VERSION_MAX, VERSION_MIN};
 
 use super::wire::{id_bytes, id_of};
+use crate::config::KafkaAddresses;
 use crate::security::Guard;
 
 /// The oldest version of the peer protocol that this program speaks.
@@ -91,6 +92,9 @@ pub(crate) struct Hello {
     /// The address at which the dialler serves Kafka's clients; empty if it does not.
     #[prost(string, tag = "16")]
     kafka_address: String,
+    /// The addresses of its further listeners for these clients, by name. Release 0.2.0 has none.
+    #[prost(btree_map = "string, string", tag = "17")]
+    kafka_listeners: BTreeMap<String, String>,
 }
 
 /// The answer to [`Hello`].
@@ -117,6 +121,9 @@ pub(crate) struct HelloReply {
     /// As in [`Hello`].
     #[prost(string, tag = "8")]
     kafka_address: String,
+    /// As in [`Hello`].
+    #[prost(btree_map = "string, string", tag = "9")]
+    kafka_listeners: BTreeMap<String, String>,
 }
 
 /// The other side of a link, as it described itself.
@@ -126,7 +133,7 @@ pub(crate) struct Remote {
     pub(crate) incarnation: Incarnation,
     pub(crate) channel: Channel,
     pub(crate) client_address: String,
-    pub(crate) kafka_address: String,
+    pub(crate) kafka: KafkaAddresses,
     /// The peer address at which it lives.
     pub(crate) home: String,
     /// The version of the protocol on this link.
@@ -172,7 +179,7 @@ pub(crate) struct Local {
     /// The version of the cluster.
     pub(crate) version: Cell<u32>,
     pub(crate) client_address: String,
-    pub(crate) kafka_address: String,
+    pub(crate) kafka: KafkaAddresses,
     pub(crate) profile: Profile,
     pub(crate) guard: Guard,
 }
@@ -213,7 +220,8 @@ impl Local {
             origin: self.origin_bytes(),
             channel: channel.to_wire(),
             client_address: self.client_address.clone(),
-            kafka_address: self.kafka_address.clone(),
+            kafka_address: self.kafka.first.clone(),
+            kafka_listeners: self.kafka.named.clone(),
             home: self.home(),
             logged_members: lines_of(&self.introduction.borrow().members),
             claimed: self.introduction.borrow().claimed.bits(),
@@ -237,7 +245,8 @@ impl Local {
             incarnation: id_bytes(self.incarnation.0),
             origin: self.origin_bytes(),
             client_address: self.client_address.clone(),
-            kafka_address: self.kafka_address.clone(),
+            kafka_address: self.kafka.first.clone(),
+            kafka_listeners: self.kafka.named.clone(),
             version_max: VERSION_MAX,
             is_paper: Some(self.profile == Profile::Paper),
         };
@@ -350,7 +359,10 @@ impl Local {
             incarnation: Incarnation(incarnation),
             channel,
             client_address: hello.client_address.clone(),
-            kafka_address: hello.kafka_address.clone(),
+            kafka: KafkaAddresses {
+                first: hello.kafka_address.clone(),
+                named: hello.kafka_listeners.clone(),
+            },
             home: hello.home.clone(),
             protocol: PROTOCOL_MAX.min(hello.protocol_max),
             version_max: hello.version_max.max(VERSION_MIN),
@@ -393,7 +405,10 @@ impl Local {
             incarnation: Incarnation(incarnation),
             channel,
             client_address: reply.client_address.clone(),
-            kafka_address: reply.kafka_address.clone(),
+            kafka: KafkaAddresses {
+                first: reply.kafka_address.clone(),
+                named: reply.kafka_listeners.clone(),
+            },
             home: address.to_owned(),
             protocol: reply.protocol,
             version_max: reply.version_max.max(VERSION_MIN),
@@ -417,7 +432,10 @@ pub(super) mod tests {
             has_cluster_id: false,
             version: Cell::new(VERSION_MIN),
             client_address: format!("h{slot}:8"),
-            kafka_address: format!("h{slot}:9"),
+            kafka: KafkaAddresses {
+                first: format!("h{slot}:9"),
+                named: [("host".to_owned(), format!("localhost:{slot}"))].into(),
+            },
             profile: Profile::Modern,
             guard: Guard::default(),
         }
@@ -460,11 +478,9 @@ pub(super) mod tests {
         let (reply, remote) = two.answer(&one.hello(two.node, Channel::Bulk), Some(one.node));
         let remote = remote.unwrap();
         assert_eq!((remote.node, remote.channel), (one.node, Channel::Bulk));
-        assert_eq!((&*remote.client_address, &*remote.kafka_address), ("h1:8", "h1:9"));
-        assert_eq!(
-            one.accept(two.node, Channel::Bulk, "h2:7", &reply).unwrap().incarnation,
-            two.incarnation
-        );
+        assert_eq!((&*remote.client_address, &remote.kafka), ("h1:8", &one.kafka));
+        let remote = one.accept(two.node, Channel::Bulk, "h2:7", &reply).unwrap();
+        assert_eq!((remote.incarnation, remote.kafka), (two.incarnation, two.kafka));
     }
 
     #[test]

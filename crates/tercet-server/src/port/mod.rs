@@ -1,4 +1,4 @@
-//! The listening ports. One has gRPC, HTTP/JSON, XML-RPC and the web UI; Kafka's protocol has its own.
+//! The listening ports. One has gRPC, HTTP/JSON, XML-RPC and the web UI; Kafka's protocol has others.
 //!
 //! ```text
 //!  accept ─► places ─► API thread ─► TLS? ─┬─► routes: origin ─► access ─► pin ─► grpc, http, xmlrpc
@@ -84,7 +84,7 @@ const DRAIN: Duration = Duration::from_secs(3);
 /// the `runtimes` in turn.
 pub(crate) async fn serve(
     listener: TcpListener,
-    kafka: Option<(TcpListener, KafkaOptions)>,
+    kafka: Option<(Vec<TcpListener>, KafkaOptions)>,
     context: Context,
     origins: Origins,
     connections_max: usize,
@@ -99,14 +99,14 @@ pub(crate) async fn serve(
     // Nothing is sent: the sender is dropped when the node stops accepting clients.
     let (accepting, _) = watch::channel(());
     let builder = builder();
-    let start = |(socket, options)| kafka::Listener::start(socket, options, context.clone());
+    let start = |(sockets, options)| kafka::Listeners::start(sockets, options, context.clone());
     let mut kafka = kafka.map(start).transpose()?;
     tokio::pin!(shutdown);
     for runtime in runtimes.iter().cycle() {
         let for_kafka = async { Some(kafka.as_mut()?.accept().await) };
-        let (accepted, kafka_port) = tokio::select! {
+        let (accepted, endpoint) = tokio::select! {
             accepted = listener.accept() => (accepted, None),
-            Some((accepted, port)) = for_kafka => (accepted, Some(port)),
+            Some((accepted, endpoint)) = for_kafka => (accepted, Some(endpoint)),
             () = &mut shutdown => break,
         };
         let stream = match accepted {
@@ -126,8 +126,8 @@ pub(crate) async fn serve(
         let guard = node.guard.clone();
         let of_strangers = guard.trust().clients.requires_tls.then(|| of_strangers.clone());
         let connection = Connection::new(node.budget.clone(), shares.clone(), of_strangers);
-        let served = match (kafka_port, places.admit(&connection)) {
-            (Some(port), true) => Served::Kafka(port),
+        let served = match (endpoint, places.admit(&connection)) {
+            (Some(endpoint), true) => Served::Kafka(endpoint),
             (Some(_), false) => continue,
             (None, has_place) => Served::Http(Box::new(Http {
                 builder: builder.clone(),
@@ -215,7 +215,7 @@ async fn greet(
 /// Everything that serves a client but its socket.
 enum Served {
     Http(Box<Http>),
-    Kafka(Arc<kafka::Port>),
+    Kafka(kafka::Endpoint),
 }
 
 struct Http {
@@ -228,8 +228,8 @@ impl Served {
     async fn serve(self, stream: Box<dyn Socket>, arrival: Arrival) -> Result<(), BoxError> {
         let Http { builder, router, stop } = match self {
             Self::Http(http) => *http,
-            Self::Kafka(port) => {
-                Box::pin(kafka::serve(port, stream, arrival)).await;
+            Self::Kafka(endpoint) => {
+                Box::pin(kafka::serve(endpoint, stream, arrival)).await;
                 return Ok(());
             }
         };

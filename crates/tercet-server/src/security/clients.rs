@@ -20,7 +20,7 @@ use super::certificate::{verifier, verify};
 use super::secret::fingerprint_in;
 use super::token::{MAKE_ONE, Tokens};
 use super::{Principal, Right, since_1970};
-use crate::config::ServerConfig;
+use crate::config::{KafkaAddresses, ServerConfig};
 
 /// The proof that comes with a request.
 #[derive(Clone)]
@@ -78,10 +78,7 @@ pub(crate) struct ClientTrust {
 }
 
 impl ClientTrust {
-    pub(super) fn new(
-        config: &ServerConfig,
-        kafka_address: Option<String>,
-    ) -> Result<Self, String> {
+    pub(super) fn new(config: &ServerConfig, kafka: &KafkaAddresses) -> Result<Self, String> {
         let security = &config.security;
         let mut trust = Self { tokens: Tokens::new(&security.secrets), ..Self::default() };
         if let Some(pki) = &security.client_pki {
@@ -92,10 +89,7 @@ impl ClientTrust {
             trust.tls.push((None, tls_config(pki, trust.verifier.clone())?));
         }
         for secret in &security.secrets {
-            let tls = tls_config(
-                &secret.issue(config.node, &names(config, kafka_address.as_ref())),
-                None,
-            )?;
+            let tls = tls_config(&secret.issue(config.node, &names(config, kafka)), None)?;
             trust.tls.push((Some(secret.fingerprint()), tls));
         }
         trust.requires_tls = trust.has_tls() && !security.accept_plain;
@@ -166,9 +160,9 @@ fn tls_config(
 }
 
 /// Returns the names and addresses under which clients reach a node.
-fn names(config: &ServerConfig, kafka_address: Option<&String>) -> Vec<String> {
+fn names(config: &ServerConfig, kafka: &KafkaAddresses) -> Vec<String> {
     let own =
-        config.members.get(&config.node).into_iter().chain(&config.advertise).chain(kafka_address);
+        config.members.get(&config.node).into_iter().chain(&config.advertise).chain(kafka.all());
     let hosts = own.filter_map(|address| Some(address.rsplit_once(':')?.0));
     let hosts = hosts.map(|host| host.trim_matches(['[', ']']).to_owned());
     let mut names: Vec<String> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
@@ -192,7 +186,10 @@ mod tests {
     fn a_certificate_has_the_names_that_clients_use() {
         let mut config = ServerConfig::new(1, [(1, "[fd00::1]:7201")], "", ([0, 0, 0, 0], 7101));
         config.advertise = Some("log1.example:7101".to_owned());
-        let expected = ["127.0.0.1", "::1", "fd00::1", "k.example", "localhost", "log1.example"];
-        assert_eq!(names(&config, Some(&"k.example:9092".to_owned())), expected);
+        let expected =
+            ["127.0.0.1", "::1", "fd00::1", "k.example", "l.example", "localhost", "log1.example"];
+        let named = [("host".to_owned(), "l.example:9092".to_owned())].into();
+        let kafka = KafkaAddresses { first: "k.example:9092".to_owned(), named };
+        assert_eq!(names(&config, &kafka), expected);
     }
 }

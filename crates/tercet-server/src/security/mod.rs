@@ -111,7 +111,7 @@ impl Trust {
             }
         }
         Ok(Self {
-            clients: ClientTrust::new(config, options.kafka_address(config))?,
+            clients: ClientTrust::new(config, &options.kafka_addresses(config))?,
             peers: PeerTrust::new(security, node)?,
             accesses: security.accesses("node", &[Right::Read]),
             is_open: config.insecure || security.accept_plain,
@@ -180,7 +180,7 @@ impl Guard {
         {
             return Err("to give up TLS, first set accept_plain = true on all nodes".to_owned());
         }
-        let mut ports = options.kafka_listen.into_iter().chain([config.listen]);
+        let mut ports = options.kafka_sockets().chain([config.listen]);
         config.insecure = !security.covers_clients() && ports.any(|port| !port.ip().is_loopback())
             || !security.covers_peers() && !config.has_local_peers();
         self.set_trust(Arc::new(Trust::new(&config, options)?));

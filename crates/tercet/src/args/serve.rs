@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use clap::Args as ClapArgs;
 use clap::builder::BoolishValueParser;
+use tercet_server::KafkaListener;
 use tercet_text::{parse_duration, parse_size};
 
 use crate::config::{
-    parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_offsets_retention,
-    parse_partitions, parse_range, parse_retention_age, parse_retention_records,
-    parse_retention_size,
+    parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_listener,
+    parse_offsets_retention, parse_partitions, parse_range, parse_retention_age,
+    parse_retention_records, parse_retention_size,
 };
 
 #[derive(ClapArgs, Clone, Debug, Default)]
@@ -53,6 +54,10 @@ pub(crate) struct ServeArgs {
     /// of --advertise if that stands for it]
     #[arg(long, env = "TERCET_KAFKA_ADVERTISE", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) kafka_advertise: Option<String>,
+    /// Further listeners for Kafka clients, each with its name, the address to listen on and the one that
+    /// its clients are given: host=0.0.0.0:19092/localhost:9092
+    #[arg(long, env = "TERCET_KAFKA_LISTENERS", value_delimiter = ',', value_name = "NAME=ADDR/ADDR,…", value_parser = parse_listener)]
+    pub(crate) kafka_listeners: Vec<KafkaListener>,
     /// Whether a topic is created when a Kafka client first uses it [default: true]
     #[arg(long, env = "TERCET_KAFKA_AUTO_CREATE_TOPICS", value_name = "BOOL", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
     pub(crate) kafka_auto_create_topics: Option<bool>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args as _;
 use serde_json::{Value, json};
-use tercet_server::{KafkaOptions, Retention};
+use tercet_server::{KafkaListener, KafkaOptions, Retention, ServerConfig};
 use tercet_text::{show_duration, show_size};
 
 use crate::args::{CheckArgs, ServeArgs};
@@ -36,7 +36,7 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
             "kafka_address": kafka,
             "accepts": accepted,
             "retention": retention_json(&config.retention),
-            "kafka": kafka_json(&options.kafka),
+            "kafka": kafka_json(&options.kafka, &config),
             "certificates": certificates,
             "warnings": warnings,
         });
@@ -60,6 +60,10 @@ pub(super) fn run(args: CheckArgs, json: bool) -> anyhow::Result<u8> {
     if kafka.is_some() || options.kafka != KafkaOptions::default() {
         output::line(kafka_in_words(&options.kafka))?;
     }
+    for listener @ KafkaListener { name, listen, .. } in &options.kafka.listeners {
+        let address = listener.address(&config);
+        output::line(format!("kafka: the listener {name} on {listen} advertises {address}"))?;
+    }
     certificates.iter().try_for_each(|certificate| output::line(certificate.to_string()))?;
     Ok(0)
 }
@@ -82,8 +86,10 @@ fn retention_json(retention: &Retention) -> Value {
     json!({"age_ms": age.map(millis), "bytes": bytes, "records": records})
 }
 
-fn kafka_json(options: &KafkaOptions) -> Value {
+fn kafka_json(options: &KafkaOptions, config: &ServerConfig) -> Value {
+    let listener = |it: &KafkaListener| json!({"name": it.name, "listen": it.listen.to_string(), "address": it.address(config)});
     json!({
+        "listeners": options.listeners.iter().map(listener).collect::<Vec<_>>(),
         "auto_create_topics": options.auto_create_topics,
         "partitions": options.partitions,
         "retention": retention_json(&options.retention),

@@ -26,6 +26,11 @@ offsets_retention = "7d"
 # retention_age = "7d"               # and these limits for each. Without them, all records are kept.
 # retention_size = "10GiB"
 # initial_rebalance_delay = "300ms"  # how long a new group waits for further members
+# Clients in another network need a further listener, with the address at which they reach this node:
+# [[kafka.listener]]
+# name = "outside"
+# listen = "0.0.0.0:19092"
+# advertise = "log1.example:19092"
 "#;
 
 pub(crate) fn run(args: &InitArgs, json: bool) -> anyhow::Result<u8> {

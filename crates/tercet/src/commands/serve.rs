@@ -48,6 +48,10 @@ pub(crate) fn run(
     if let Some(address) = options.kafka_address(&config) {
         tracing::info!("Kafka's clients find this node at {address}");
     }
+    for listener in &options.kafka.listeners {
+        let (name, address) = (&listener.name, listener.address(&config));
+        tracing::info!("Kafka's clients of the listener {name} find this node at {address}");
+    }
     let with_stdin = args.stop_with_stdin;
     let on_ready = move |listening: Listening| {
         let Listening { node, client, peer, data } = listening;
@@ -61,7 +65,7 @@ pub(crate) fn run(
         // The node works without a reader of its output, and with one that has stalled.
         std::thread::spawn(move || output::line(text));
     };
-    for address in std::iter::once(config.listen).chain(options.kafka_listen) {
+    for address in std::iter::once(config.listen).chain(options.kafka_sockets()) {
         if config.insecure && !address.ip().is_loopback() {
             tracing::warn!(
                 "this node is insecure: anyone who can reach {address} can read and append"
@@ -99,7 +103,7 @@ pub(crate) fn run(
 /// Waits until this machine has the addresses to listen on. DHCP or a VPN may assign them late.
 fn await_addresses(config: &ServerConfig, options: &ServerOptions) {
     let peer = config.peer_listen.or_else(|| config.members.get(&config.node)?.parse().ok());
-    for address in [peer, Some(config.listen), options.kafka_listen].into_iter().flatten() {
+    for address in peer.into_iter().chain([config.listen]).chain(options.kafka_sockets()) {
         let why = format!(
             "this machine does not have the address {}: waiting until it does. If it never will, check \
              the node's id and its addresses",

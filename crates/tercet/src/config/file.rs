@@ -163,6 +163,18 @@ pub(super) struct KafkaSection {
     pub(super) initial_rebalance_delay: Option<Duration>,
     #[serde(default, deserialize_with = "offsets_retention")]
     pub(super) offsets_retention: Option<Duration>,
+    #[serde(default)]
+    pub(super) listener: Vec<Listener>,
+}
+
+#[derive(Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Listener {
+    pub(super) name: String,
+    #[serde(deserialize_with = "socket")]
+    pub(super) listen: SocketAddr,
+    #[serde(default, deserialize_with = "optional_address")]
+    pub(super) advertise: Option<String>,
 }
 
 #[derive(Deserialize, Debug, Default)]
@@ -276,4 +288,8 @@ fn secrets<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Secret>, D::Error> 
 
 fn address<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     values::parse_address(&String::deserialize(from)?).map_err(de::Error::custom)
+}
+
+fn socket<'de, D: Deserializer<'de>>(from: D) -> Result<SocketAddr, D::Error> {
+    values::parse_listen(&String::deserialize(from)?).map_err(de::Error::custom)
 }

@@ -1,8 +1,8 @@
 //! The settings for Kafka's clients, from the flags and the table `[kafka]`.
 
-use tercet_server::KafkaOptions;
+use tercet_server::{KafkaListener, KafkaOptions};
 
-use super::file::KafkaSection;
+use super::file::{KafkaSection, Listener};
 use crate::args::ServeArgs;
 use crate::toml_file::Report;
 
@@ -28,7 +28,16 @@ pub(super) fn options(
     }
     let (flag, written) = (args.kafka_offsets_retention, file.offsets_retention);
     options.offsets_retention = report.pick("kafka.offsets_retention", flag, written);
+    let flag = (!args.kafka_listeners.is_empty()).then(|| args.kafka_listeners.clone());
+    let written = file.listener.iter().map(listener).collect();
+    options.listeners = report.pick("kafka.listener", flag, Some(written)).unwrap_or_default();
     options
+}
+
+fn listener(entry: &Listener) -> KafkaListener {
+    let mut listener = KafkaListener::new(&entry.name, entry.listen);
+    listener.advertise.clone_from(&entry.advertise);
+    listener
 }
 
 #[cfg(test)]
@@ -38,6 +47,7 @@ mod tests {
     use tercet_server::Retention;
 
     use super::super::tests::{FILE, all_of, errors};
+    use super::super::values::parse_listener;
     use super::*;
 
     fn read(table: &str, args: ServeArgs) -> KafkaOptions {
@@ -87,6 +97,59 @@ mod tests {
                 errors.len() == 1 && errors[0].starts_with(&format!("30: {why}")),
                 "{errors:?}"
             );
+        }
+    }
+
+    /// Returns a file with a first listener in line 15, and an entry that begins in line 30.
+    fn with_listener(name: &str, listen: &str) -> String {
+        FILE.replace("[node]\n", "[node]\nkafka_listen = \"127.0.0.1:9092\"\n")
+            + &format!("[[kafka.listener]]\nname = \"{name}\"\nlisten = \"{listen}\"\n")
+    }
+
+    #[test]
+    fn the_listeners_of_a_flag_replace_those_of_the_file() {
+        let file = with_listener("host", "127.0.0.1:9093") + "advertise = \"a.example:1\"\n";
+        let listeners = |kafka_listeners| {
+            let args = ServeArgs { kafka_listeners, ..ServeArgs::default() };
+            all_of(&file, args).unwrap().1.kafka.listeners
+        };
+        assert_eq!(listeners(vec![]), [parse_listener("host=127.0.0.1:9093/a.example:1").unwrap()]);
+        let other = KafkaListener::new("vpn", "[::1]:9094".parse().unwrap());
+        assert_eq!(listeners(vec![parse_listener(" vpn = [::1]:9094").unwrap()]), [other]);
+        for (text, why) in [
+            ("HOST://0.0.0.0:9093", "is not NAME=LISTEN/ADVERTISE"),
+            ("host=9093", "\"9093\" is not an address"),
+            ("host=127.0.0.1:9093/a.example", "\"a.example\" is not an address"),
+        ] {
+            assert!(parse_listener(text).unwrap_err().contains(why), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_listener_that_cannot_work_is_refused() {
+        let good = with_listener("host", "127.0.0.1:9093");
+        let entry = |name: &str, port: u16| {
+            format!("[[kafka.listener]]\nname = \"{name}\"\nlisten = \"127.0.0.1:{port}\"\n")
+        };
+        let many: String = (1..=8).map(|number| entry(&format!("l{number}"), number)).collect();
+        for (file, why) in [
+            (
+                with_listener("a b", "127.0.0.1:9093"),
+                "30: the listener \"a b\": a name has 1 to 32",
+            ),
+            (with_listener("", "127.0.0.1:9093"), "30: the listener \"\": a name has 1 to 32"),
+            (with_listener("a", "9093"), "32: \"9093\" is not an address"),
+            (with_listener("a", "127.0.0.1:9092"), "30: the listener \"a\": this node listens on"),
+            (with_listener("a", "127.0.0.1:0"), "30: the listener \"a\": no client can connect"),
+            (with_listener("a", "0.0.0.0:9093"), "30: the listener \"a\": listening on 0.0.0.0"),
+            (format!("{good}advertise = \"0.0.0.0:1\"\n"), "30: the listener \"host\": no client"),
+            (good.replace("name = \"host\"\n", ""), "30: missing field `name`"),
+            (good.replace("kafka_listen", "#"), "30: further listeners need a first one"),
+            (good.clone() + &entry("HOST", 9094), "30: the listener \"HOST\": another one has"),
+            (good.clone() + &many, "30: there are at most 8"),
+        ] {
+            let errors = errors(&file);
+            assert!(errors.len() == 1 && errors[0].starts_with(why), "{why}: {errors:?}");
         }
     }
 }

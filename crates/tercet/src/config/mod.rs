@@ -20,8 +20,8 @@ use crate::own_address::{instead_of, members_here};
 use crate::toml_file::{self, Report};
 use file::{ClusterSection, File, Member, Ports};
 pub(crate) use values::{
-    parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_node, parse_number,
-    parse_offsets_retention, parse_partitions, parse_range, parse_retention_age,
+    parse_address, parse_cluster, parse_cluster_id, parse_listen, parse_listener, parse_node,
+    parse_number, parse_offsets_retention, parse_partitions, parse_range, parse_retention_age,
     parse_retention_records, parse_retention_size, parse_timeout,
 };
 

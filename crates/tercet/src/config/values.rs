@@ -5,6 +5,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use axum::http::uri::Authority;
+use tercet_server::KafkaListener;
 use tercet_text::{parse_duration, parse_size, show_size};
 
 /// Parses an address to listen on. A host name stands for its first IPv4 address, or else for its
@@ -52,6 +53,20 @@ pub(crate) fn parse_cluster(text: &str) -> Result<BTreeMap<u8, String>, String> 
         }
     }
     Ok(members)
+}
+
+/// Parses a listener such as `host=0.0.0.0:19092/localhost:9092`. The advertised address is optional.
+pub(crate) fn parse_listener(text: &str) -> Result<KafkaListener, String> {
+    let (name, addresses) = text.split_once('=').ok_or_else(|| {
+        format!(
+            "\"{text}\" is not NAME=LISTEN/ADVERTISE, such as host=0.0.0.0:19092/localhost:9092"
+        )
+    })?;
+    let (listen, advertise) =
+        addresses.split_once('/').map_or((addresses, None), |(listen, rest)| (listen, Some(rest)));
+    let mut listener = KafkaListener::new(name.trim(), parse_listen(listen.trim())?);
+    listener.advertise = advertise.map(|address| parse_address(address.trim())).transpose()?;
+    Ok(listener)
 }
 
 /// Checks an address to connect to: a host and a port, and nothing else.
