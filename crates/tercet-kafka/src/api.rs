@@ -4,9 +4,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use crate::code::{Code, Refusal};
-use crate::records::encode_batch;
-use crate::wire::{ELEMENTS_MAX, Reader, Topics, Writer, length};
+use crate::code::{Code, Refusal, code_of};
+use crate::wire::{ELEMENTS_MAX, Reader, Topic, Topics, Writer, length};
 use crate::{admin, cluster, data, groups};
 
 /// A kind of request, with its key.
@@ -35,42 +34,85 @@ pub enum Api {
     InitProducerId = 22,
     DescribeConfigs = 32,
     AlterConfigs = 33,
+    DescribeLogDirs = 35,
     SaslAuthenticate = 36,
     CreatePartitions = 37,
     DeleteGroups = 42,
+    ElectLeaders = 43,
     IncrementalAlterConfigs = 44,
+    ListPartitionReassignments = 46,
+    OffsetDelete = 47,
+    DescribeCluster = 60,
 }
 
 impl Api {
     /// All kinds with their versions. Clients infer features from the lower ends: librdkafka compresses only
     /// if `Produce` begins at 0. The batches of versions before 3 are refused.
-    pub const ALL: [(Self, RangeInclusive<i16>); 25] = [
-        (Self::Produce, 0..=8),
-        (Self::Fetch, 4..=11),
-        (Self::ListOffsets, 1..=5),
-        (Self::Metadata, 0..=8),
-        (Self::OffsetCommit, 2..=7),
-        (Self::OffsetFetch, 1..=5),
-        (Self::FindCoordinator, 0..=2),
-        (Self::JoinGroup, 0..=5),
-        (Self::Heartbeat, 0..=3),
-        (Self::LeaveGroup, 0..=3),
-        (Self::SyncGroup, 0..=3),
-        (Self::DescribeGroups, 0..=4),
-        (Self::ListGroups, 0..=2),
+    pub const ALL: [(Self, RangeInclusive<i16>); 30] = [
+        (Self::Produce, 0..=11),
+        (Self::Fetch, 4..=17),
+        (Self::ListOffsets, 0..=9),
+        (Self::Metadata, 0..=12),
+        (Self::OffsetCommit, 1..=9),
+        (Self::OffsetFetch, 1..=9),
+        (Self::FindCoordinator, 0..=6),
+        (Self::JoinGroup, 0..=9),
+        (Self::Heartbeat, 0..=4),
+        (Self::LeaveGroup, 0..=5),
+        (Self::SyncGroup, 0..=5),
+        (Self::DescribeGroups, 0..=5),
+        (Self::ListGroups, 0..=5),
         (Self::SaslHandshake, 0..=1),
-        (Self::ApiVersions, 0..=3),
-        (Self::CreateTopics, 2..=4),
-        (Self::DeleteTopics, 1..=3),
-        (Self::DeleteRecords, 0..=1),
-        (Self::InitProducerId, 0..=1),
-        (Self::DescribeConfigs, 1..=3),
-        (Self::AlterConfigs, 0..=1),
-        (Self::SaslAuthenticate, 0..=1),
-        (Self::CreatePartitions, 0..=1),
-        (Self::DeleteGroups, 0..=1),
-        (Self::IncrementalAlterConfigs, 0..=0),
+        (Self::ApiVersions, 0..=4),
+        (Self::CreateTopics, 0..=7),
+        (Self::DeleteTopics, 0..=6),
+        (Self::DeleteRecords, 0..=2),
+        (Self::InitProducerId, 0..=5),
+        (Self::DescribeConfigs, 0..=4),
+        (Self::AlterConfigs, 0..=2),
+        (Self::DescribeLogDirs, 0..=4),
+        (Self::SaslAuthenticate, 0..=2),
+        (Self::CreatePartitions, 0..=3),
+        (Self::DeleteGroups, 0..=2),
+        (Self::ElectLeaders, 0..=2),
+        (Self::IncrementalAlterConfigs, 0..=1),
+        (Self::ListPartitionReassignments, 0..=0),
+        (Self::OffsetDelete, 0..=0),
+        (Self::DescribeCluster, 0..=1),
     ];
+
+    pub(crate) fn has(self, version: i16) -> bool {
+        Self::ALL.iter().any(|(api, versions)| *api == self && versions.contains(&version))
+    }
+
+    /// Returns whether a version has the flexible encoding. An unknown one is treated like version 0.
+    fn is_flexible(self, version: i16) -> bool {
+        let first = match self {
+            Self::SaslHandshake | Self::OffsetDelete => return false,
+            Self::ListPartitionReassignments | Self::DescribeCluster => 0,
+            Self::IncrementalAlterConfigs => 1,
+            Self::DeleteRecords
+            | Self::InitProducerId
+            | Self::AlterConfigs
+            | Self::DescribeLogDirs
+            | Self::SaslAuthenticate
+            | Self::CreatePartitions
+            | Self::DeleteGroups
+            | Self::ElectLeaders => 2,
+            Self::FindCoordinator | Self::ListGroups | Self::ApiVersions => 3,
+            Self::Heartbeat
+            | Self::LeaveGroup
+            | Self::SyncGroup
+            | Self::DeleteTopics
+            | Self::DescribeConfigs => 4,
+            Self::DescribeGroups | Self::CreateTopics => 5,
+            Self::ListOffsets | Self::OffsetFetch | Self::JoinGroup => 6,
+            Self::OffsetCommit => 8,
+            Self::Produce | Self::Metadata => 9,
+            Self::Fetch => 12,
+        };
+        version >= first && self.has(version)
+    }
 }
 
 /// The header of a request.
@@ -118,11 +160,10 @@ pub enum Request {
     SaslAuthenticate(cluster::Login),
     /// Asks for the nodes and the topics.
     Metadata(cluster::MetadataRequest),
-    /// Asks for the coordinator of a group, or of a transaction.
-    FindCoordinator {
-        /// Whether it is for a transaction.
-        is_transactional: bool,
-    },
+    /// Asks for the nodes.
+    DescribeCluster(cluster::DescribeCluster),
+    /// Asks for the coordinator of groups, or of transactions.
+    FindCoordinator(cluster::FindCoordinator),
     /// Asks for the id of an idempotent producer.
     InitProducerId {
         /// Whether the producer wants transactions.
@@ -136,20 +177,27 @@ pub enum Request {
     ListOffsets(Topics<data::Seek>),
     /// Joins a group, or joins its next generation.
     JoinGroup(groups::Join),
-    /// Asks for a member's assignment. The leader of the group sends those of all members, by their ids.
-    SyncGroup(groups::Membership, Vec<(String, Bytes)>),
+    /// Asks for a member's assignment.
+    SyncGroup(groups::SyncRequest),
     /// Keeps a member in its group.
     Heartbeat(groups::Membership),
     /// Removes members from a group.
     LeaveGroup(String, Vec<groups::MemberId>),
     /// Stores offsets of a group.
     OffsetCommit(groups::Membership, Topics<groups::Committed>),
-    /// Asks for offsets of a group: for all of them, if no topics are named.
-    OffsetFetch(String, Option<Topics<()>>),
+    /// Asks for offsets of groups: for all of a group's, if it has no list of topics.
+    OffsetFetch(Vec<(String, Option<Topics<()>>)>),
+    /// Deletes some offsets of a group.
+    OffsetDelete(String, Topics<()>),
     /// Asks for the names of the groups.
-    ListGroups,
+    ListGroups(groups::Filter),
     /// Asks for the members of groups.
-    DescribeGroups(Vec<String>),
+    DescribeGroups {
+        /// The groups.
+        names: Vec<String>,
+        /// Whether the client asks what it may do with each.
+        with_operations: bool,
+    },
     /// Deletes the offsets of groups.
     DeleteGroups(Vec<String>),
     /// Creates topics.
@@ -157,13 +205,19 @@ pub enum Request {
     /// Adds partitions.
     CreatePartitions(admin::Changes<admin::NewPartitions>),
     /// Deletes topics.
-    DeleteTopics(Vec<String>),
+    DeleteTopics(Vec<admin::Deletion>),
     /// Deletes the records before an offset, or all with -1.
     DeleteRecords(Topics<i64>),
-    /// Asks for the settings with these names, or for all.
-    DescribeConfigs(Vec<(admin::Resource, Option<Vec<String>>)>),
+    /// Asks for settings.
+    DescribeConfigs(admin::DescribeConfigs),
     /// Changes settings, in either of the two ways.
     AlterConfigs(admin::Changes<admin::Alteration>),
+    /// Asks for the sizes of these partitions, or of all.
+    DescribeLogDirs(Option<Topics<()>>),
+    /// Asks for an election in these partitions, or in all that need one.
+    ElectLeaders(Option<Topics<()>>),
+    /// Asks for the partitions that are being moved to other nodes.
+    ListPartitionReassignments,
 }
 
 /// The body of a response.
@@ -177,44 +231,56 @@ pub enum Response {
     SaslAuthenticate(Result<(), Refusal>),
     /// The nodes and the topics.
     Metadata(cluster::Metadata),
-    /// The coordinator.
-    FindCoordinator(Result<cluster::Broker, Refusal>),
+    /// The nodes. The topics are left out.
+    DescribeCluster(Result<cluster::Metadata, Refusal>),
+    /// The keys of the request, and the coordinator of all of them.
+    FindCoordinator(Vec<String>, Result<cluster::Broker, Refusal>),
     /// The id of the producer.
     InitProducerId(Result<u64, Refusal>),
-    /// The offset of the first record of each batch.
-    Produce(Topics<Result<u64, Refusal>>),
-    /// The records.
-    Fetch(Topics<Result<data::Fetched, Refusal>>),
-    /// The same, as consecutive batches that [`encode_batch`] has made.
-    FetchEncoded(Topics<Result<data::Fetched<Vec<Bytes>>, Refusal>>),
+    /// The result for each batch.
+    Produce(Topics<Result<data::Produced, Refusal>>),
+    /// The records, by the topics as the request names them, or an error of its session.
+    Fetch(Result<Topics<Result<data::Fetched, Refusal>, Topic>, Code>),
     /// The offsets.
     ListOffsets(Topics<Result<data::Found, Refusal>>),
     /// The new generation.
-    JoinGroup(Result<groups::Joined, Code>),
+    JoinGroup(Result<groups::Joined, groups::NotJoined>),
     /// The member's assignment.
-    SyncGroup(Result<Bytes, Code>),
+    SyncGroup(Result<groups::Synced, Code>),
     /// Whether the member must join again.
     Heartbeat(Code),
     /// The result for each member.
     LeaveGroup(Result<Vec<(groups::MemberId, Code)>, Code>),
     /// The result for each offset.
     OffsetCommit(Topics<Code>),
-    /// The result for the group, and the offsets.
-    OffsetFetch(Code, Topics<Result<Option<groups::Committed>, Code>>),
-    /// The groups, each with the type of its protocol.
-    ListGroups(Result<Vec<(String, String)>, Code>),
+    /// The offsets of each group of the request.
+    OffsetFetch(Vec<groups::Offsets>),
+    /// The result for each offset.
+    OffsetDelete(Result<Topics<Code>, Code>),
+    /// The groups.
+    ListGroups(Result<Vec<groups::Listed>, Code>),
     /// The groups.
     DescribeGroups(Vec<(String, Result<groups::Description, Code>)>),
-    /// The result for each topic or group of `DeleteTopics` or `DeleteGroups`.
-    Deleted(Vec<(String, Code)>),
-    /// The result for each topic of `CreateTopics` or `CreatePartitions`.
-    Created(Vec<(String, Result<(), Refusal>)>),
+    /// The result for each group.
+    DeleteGroups(Vec<(String, Code)>),
+    /// The result for each topic.
+    CreateTopics(Vec<(String, Result<admin::Created, Refusal>)>),
+    /// The result for each topic.
+    CreatePartitions(Vec<(String, Result<(), Refusal>)>),
+    /// The result for each topic.
+    DeleteTopics(Vec<(admin::Deletion, Result<(), Refusal>)>),
     /// The first offset that is left in each partition.
     DeleteRecords(Topics<Result<u64, Refusal>>),
     /// The settings.
     DescribeConfigs(Vec<(admin::Resource, Result<Vec<admin::Setting>, Refusal>)>),
     /// The result for each resource.
     AlterConfigs(Vec<(admin::Resource, Result<(), Refusal>)>),
+    /// The one directory of the node.
+    DescribeLogDirs(Result<admin::LogDir, Code>),
+    /// The result for the request, and why each partition has had no election.
+    ElectLeaders(Code, Topics<Refusal>),
+    /// Whether the client may know that no partition is being moved.
+    ListPartitionReassignments(Result<(), Refusal>),
 }
 
 /// Decodes a frame without its length.
@@ -231,7 +297,8 @@ pub fn decode(frame: Bytes) -> Result<(Header, Request), DecodeError> {
     };
     let (api, _) =
         Api::ALL.into_iter().find(is_it).ok_or(DecodeError::Unsupported { key, version })?;
-    r.version = version;
+    (r.version, r.is_flexible) = (version, api.is_flexible(version));
+    r.tags().ok_or(DecodeError::Header)?;
     let request = decode_body(api, r).ok_or(DecodeError::Body(api))?;
     Ok((Header { api, version, correlation_id, client_id }, request))
 }
@@ -243,10 +310,8 @@ fn decode_body(api: Api, r: &mut Reader) -> Option<Request> {
         Api::SaslHandshake => Request::SaslHandshake(r.string()?),
         Api::SaslAuthenticate => Request::SaslAuthenticate(cluster::Login(r.bytes()?)),
         Api::Metadata => Request::Metadata(cluster::MetadataRequest::decode(r)?),
-        Api::FindCoordinator => {
-            r.string()?;
-            Request::FindCoordinator { is_transactional: r.since(1, Reader::bool)? }
-        }
+        Api::DescribeCluster => Request::DescribeCluster(cluster::DescribeCluster::decode(r)?),
+        Api::FindCoordinator => Request::FindCoordinator(cluster::FindCoordinator::decode(r)?),
         Api::InitProducerId => {
             Request::InitProducerId { is_transactional: !r.string()?.is_empty() }
         }
@@ -254,27 +319,31 @@ fn decode_body(api: Api, r: &mut Reader) -> Option<Request> {
         Api::Fetch => Request::Fetch(data::Fetch::decode(r)?),
         Api::ListOffsets => Request::ListOffsets(data::decode_seeks(r)?),
         Api::JoinGroup => Request::JoinGroup(groups::Join::decode(r)?),
-        Api::SyncGroup => {
-            Request::SyncGroup(groups::Membership::decode(r, 3)?, groups::named_bytes(r)?)
-        }
+        Api::SyncGroup => Request::SyncGroup(groups::SyncRequest::decode(r)?),
         Api::Heartbeat => Request::Heartbeat(groups::Membership::decode(r, 3)?),
         Api::LeaveGroup => Request::LeaveGroup(r.string()?, groups::decode_leavers(r)?),
         Api::OffsetCommit => {
             Request::OffsetCommit(groups::Membership::decode(r, 7)?, groups::decode_commits(r)?)
         }
-        Api::OffsetFetch => Request::OffsetFetch(r.string()?, r.nullable_topics(|_| Some(()))?),
-        Api::ListGroups => Request::ListGroups,
-        Api::DescribeGroups => Request::DescribeGroups(r.array(Reader::string)?),
+        Api::OffsetFetch => Request::OffsetFetch(groups::decode_offset_fetch(r)?),
+        Api::OffsetDelete => Request::OffsetDelete(r.string()?, r.topics(|_| Some(()))?),
+        Api::ListGroups => Request::ListGroups(groups::Filter::decode(r)?),
+        Api::DescribeGroups => Request::DescribeGroups {
+            names: r.array(Reader::string)?,
+            with_operations: r.since(3, Reader::bool)?,
+        },
         Api::DeleteGroups => Request::DeleteGroups(r.array(Reader::string)?),
         Api::CreateTopics => Request::CreateTopics(admin::decode_new_topics(r)?),
         Api::CreatePartitions => Request::CreatePartitions(admin::decode_new_partitions(r)?),
-        Api::DeleteTopics => Request::DeleteTopics(r.array(Reader::string)?),
+        Api::DeleteTopics => Request::DeleteTopics(admin::decode_deletions(r)?),
         Api::DeleteRecords => Request::DeleteRecords(r.topics(Reader::i64)?),
-        Api::DescribeConfigs => {
-            Request::DescribeConfigs(r.array(|r| {
-                Some((admin::Resource::decode(r)?, r.nullable_array(Reader::string)?))
-            })?)
+        Api::DescribeLogDirs => Request::DescribeLogDirs(r.selection()?),
+        Api::ElectLeaders => {
+            let _kind = r.since(1, Reader::i8)?;
+            Request::ElectLeaders(r.selection()?)
         }
+        Api::ListPartitionReassignments => Request::ListPartitionReassignments,
+        Api::DescribeConfigs => Request::DescribeConfigs(admin::DescribeConfigs::decode(r)?),
         Api::AlterConfigs => Request::AlterConfigs(admin::decode_alterations(r, false)?),
         Api::IncrementalAlterConfigs => Request::AlterConfigs(admin::decode_alterations(r, true)?),
     })
@@ -283,8 +352,15 @@ fn decode_body(api: Api, r: &mut Reader) -> Option<Request> {
 impl Response {
     /// Returns the frame that answers the request with this header, with its length.
     pub fn encode(&self, to: &Header) -> Vec<u8> {
-        let mut w = Writer { version: to.version, out: Vec::with_capacity(128) };
-        self.encode_body(w.i32(0).i32(to.correlation_id));
+        let Header { api, version, correlation_id, .. } = *to;
+        let is_flexible = api.is_flexible(version);
+        let mut w = Writer { api, version, is_flexible, out: Vec::with_capacity(128) };
+        w.i32(0).i32(correlation_id);
+        // A client reads this header before it knows which versions the node has.
+        if api != Api::ApiVersions {
+            w.tags();
+        }
+        self.encode_body(&mut w).tags();
         let size = length(w.out.len() - 4);
         w.out[..4].copy_from_slice(&size.to_be_bytes());
         w.out
@@ -298,43 +374,54 @@ impl Response {
                 w.code_of(result).message_of(result).bytes(&[]).since(1, |w| w.i64(0))
             }
             Self::Metadata(metadata) => metadata.encode(w),
-            Self::FindCoordinator(result) => cluster::encode_coordinator(w, result),
+            Self::DescribeCluster(result) => cluster::encode_cluster(w, result),
+            Self::FindCoordinator(keys, result) => cluster::encode_coordinator(w, keys, result),
             Self::InitProducerId(result) => {
                 let epoch = if result.is_ok() { 0 } else { -1 };
                 w.throttle(0).code_of(result).number(result.as_ref().ok().copied()).i16(epoch)
             }
             Self::Produce(topics) => data::encode_produced(w, topics),
-            Self::Fetch(topics) => data::encode_fetched(w, topics, |out, it| encode_batch(out, it)),
-            Self::FetchEncoded(topics) => data::encode_fetched(w, topics, |out, batches| {
-                batches.iter().for_each(|batch| out.extend_from_slice(batch));
-            }),
+            Self::Fetch(result) => data::encode_fetched(w, result),
             Self::ListOffsets(topics) => data::encode_found(w, topics),
             Self::JoinGroup(result) => groups::encode_joined(w, result),
-            Self::SyncGroup(Ok(assignment)) => w.throttle(1).code(Code::None).bytes(assignment),
-            Self::SyncGroup(Err(code)) => w.throttle(1).code(*code).bytes(&[]),
+            Self::SyncGroup(result) => groups::encode_synced(w, result),
             Self::Heartbeat(code) => w.throttle(1).code(*code),
             Self::LeaveGroup(result) => groups::encode_left(w, result),
             Self::OffsetCommit(topics) => w.throttle(3).topics(topics, |w, code| w.code(*code)),
-            Self::OffsetFetch(code, topics) => groups::encode_offsets(w, *code, topics),
-            Self::ListGroups(Ok(groups)) => w
-                .throttle(1)
-                .code(Code::None)
-                .array(groups, |w, (name, kind)| w.string(name).string(kind)),
-            Self::ListGroups(Err(code)) => w.throttle(1).code(*code).i32(0),
+            Self::OffsetFetch(groups) => groups::encode_offsets(w, groups),
+            Self::OffsetDelete(result) => w
+                .code(code_of(result))
+                .throttle(0)
+                .topics(result.as_ref().unwrap_or(&Vec::new()), |w, code| w.code(*code)),
+            Self::ListGroups(result) => groups::encode_listed(w, result),
             Self::DescribeGroups(groups) => groups::encode_descriptions(w, groups),
-            Self::Deleted(results) => {
-                w.throttle(0).array(results, |w, (name, code)| w.string(name).code(*code))
+            Self::DeleteGroups(results) => {
+                w.throttle(0).structs(results, |w, (name, code)| w.string(name).code(*code))
             }
-            Self::Created(results) => w.throttle(0).array(results, |w, (name, result)| {
-                w.string(name).code_of(result).message_of(result)
-            }),
+            Self::CreateTopics(results) => admin::encode_created(w, results),
+            Self::DeleteTopics(results) => admin::encode_deleted(w, results),
+            Self::CreatePartitions(results) => {
+                w.throttle(0).structs(results, |w, (name, result)| {
+                    w.string(name).code_of(result).message_of(result)
+                })
+            }
             Self::DeleteRecords(topics) => w.throttle(0).topics(topics, |w, result| {
                 w.number(result.as_ref().ok().copied()).code_of(result)
             }),
+            Self::DescribeLogDirs(result) => admin::encode_log_dir(w, result),
+            Self::ElectLeaders(code, topics) => w
+                .throttle(0)
+                .since(1, |w| w.code(*code))
+                .topics(topics, |w, refusal| w.code(refusal.code).string(&refusal.message)),
+            Self::ListPartitionReassignments(result) => {
+                w.throttle(0).code_of(result).message_of(result).empty_array()
+            }
             Self::DescribeConfigs(results) => admin::encode_settings(w, results),
-            Self::AlterConfigs(results) => w.throttle(0).array(results, |w, (resource, result)| {
-                resource.encode(w.code_of(result).message_of(result))
-            }),
+            Self::AlterConfigs(results) => {
+                w.throttle(0).structs(results, |w, (resource, result)| {
+                    resource.encode(w.code_of(result).message_of(result))
+                })
+            }
         }
     }
 }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use crate::api::Response;
 use crate::code::Code;
-use crate::groups::{Description, Join, Joined, MemberDescription, MemberId, Membership};
+use crate::groups::{Description, Join, Joined, MemberDescription, MemberId, Membership, Synced};
 
 /// The session timeouts that a member may choose.
 const SESSION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_mins(30);
@@ -104,7 +104,7 @@ impl<W, M> Coordinator<W, M> {
             None
         };
         if let Some(code) = refusal {
-            return self.responses.push((waiter, Response::JoinGroup(Err(code))));
+            return self.responses.push((waiter, Response::JoinGroup(Err(code.into()))));
         }
         let (name, earliest) = (name.clone(), now + FIRST_DELAY);
         let group = self.groups.entry(name.clone()).or_insert_with(|| Group {
@@ -147,7 +147,11 @@ impl<W, M> Coordinator<W, M> {
         }
         if group.state == State::Stable {
             for member in group.members.values_mut() {
-                let response = Response::SyncGroup(Ok(member.assignment.clone()));
+                let response = Response::SyncGroup(Ok(Synced {
+                    protocol_type: member.joiner.request.protocol_type.clone(),
+                    protocol: group.protocol.clone(),
+                    assignment: member.assignment.clone(),
+                }));
                 member.answer(now, response, &mut self.responses);
             }
         }
@@ -241,6 +245,7 @@ impl<W, M> Coordinator<W, M> {
             assignment: member.assignment.clone(),
         };
         Some(Description {
+            operations: None,
             state: match group.state {
                 State::Joining { .. } => "PreparingRebalance",
                 State::Syncing { .. } => "CompletingRebalance",
@@ -273,9 +278,9 @@ impl<W, M> Coordinator<W, M> {
 
 impl State {
     /// Returns the refusal of the request with which a member waits in this state.
-    const fn refusal(self, code: Code) -> Response {
+    fn refusal(self, code: Code) -> Response {
         match self {
-            Self::Joining { .. } => Response::JoinGroup(Err(code)),
+            Self::Joining { .. } => Response::JoinGroup(Err(code.into())),
             Self::Syncing { .. } | Self::Stable => Response::SyncGroup(Err(code)),
         }
     }
@@ -335,7 +340,7 @@ impl<W, M> Group<W, M> {
         });
         let old_id = match found {
             Ok(old_id) => old_id,
-            Err(code) => return out.push((waiter, Response::JoinGroup(Err(code)))),
+            Err(code) => return out.push((waiter, Response::JoinGroup(Err(code.into())))),
         };
         let is_new = joiner.request.member.id.is_empty();
         let id = if is_new { &joiner.new_id } else { &joiner.request.member.id }.clone();
@@ -433,6 +438,8 @@ impl<W, M> Group<W, M> {
         };
         Joined {
             generation: self.generation,
+            protocol_type: self.protocol_type().to_owned(),
+            skips_assignment: false,
             protocol: self.protocol.clone(),
             leader: self.leader.clone(),
             id: id.to_owned(),

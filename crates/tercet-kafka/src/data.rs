@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_streams::StreamRecord;
 
-use crate::code::{Code, Refusal};
-use crate::wire::{Reader, Topics, Writer};
+use crate::code::{Code, Refusal, code_of};
+use crate::wire::{Reader, Topic, Topics, Writer};
 
 /// A request to append one batch to each of some partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,17 +36,28 @@ pub(crate) fn millis(count: i32) -> Duration {
     Duration::from_millis(count.try_into().unwrap_or(0))
 }
 
+/// A batch that was appended.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Produced {
+    /// The offset of its first record.
+    pub offset: u64,
+    /// The time of its records, if they got the leader's (`LogAppendTime`).
+    pub time_ms: Option<u64>,
+    /// The first offset that the partition keeps, if it is known.
+    pub first_offset: Option<u64>,
+}
+
 pub(crate) fn encode_produced<'w>(
     w: &'w mut Writer,
-    topics: &Topics<Result<u64, Refusal>>,
+    topics: &Topics<Result<Produced, Refusal>>,
 ) -> &'w mut Writer {
     w.topics(topics, |w, result| {
+        let produced = result.as_ref().ok();
         w.code_of(result)
-            .number(result.as_ref().ok().copied())
-            // The records keep their own times, and the first offset of the partition is not said.
-            .since(2, |w| w.number(None))
-            .since(5, |w| w.number(None))
-            .since(8, |w| w.i32(0).message_of(result))
+            .number(produced.map(|it| it.offset))
+            .since(2, |w| w.number(produced.and_then(|it| it.time_ms)))
+            .since(5, |w| w.number(produced.and_then(|it| it.first_offset)))
+            .since(8, |w| w.empty_array().message_of(result))
     })
     .throttle(1)
 }
@@ -55,12 +65,19 @@ pub(crate) fn encode_produced<'w>(
 /// A request to read records.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetch {
-    /// How long to wait for the first record.
+    /// How long to wait for `bytes_min`.
     pub wait: Duration,
+    /// The size of all records for which the client waits. With 0 it does not wait.
+    pub bytes_min: usize,
     /// The size of all records.
     pub bytes_max: usize,
-    /// The first offset to read in each partition, and the size of its records.
-    pub from: Topics<(i64, usize)>,
+    /// The fetch session that the client continues or closes, or 0. No response opens one.
+    pub session_id: i32,
+    /// 0 or -1 if the request names all its partitions. Otherwise it names only those that changed.
+    pub session_epoch: i32,
+    /// The first offset to read in each partition, and the size of its records. Topics are named by
+    /// their ids from version 13 on.
+    pub from: Topics<(i64, usize), Topic>,
 }
 
 impl Fetch {
@@ -68,69 +85,95 @@ impl Fetch {
         fn size(r: &mut Reader) -> Option<usize> {
             r.i32().map(|size| size.try_into().unwrap_or(0))
         }
-        let (_replica, wait_ms, bytes_min, bytes_max) = (r.i32()?, r.i32()?, size(r)?, size(r)?);
-        let (_isolation, _session_and_epoch) = (r.i8()?, r.since(7, Reader::i64)?);
-        let from = r.topics(|r| {
-            let (_leader_epoch, offset) = (r.since(9, Reader::i32)?, r.i64()?);
-            let _first_offset = r.since(5, Reader::i64)?;
-            Some((offset, size(r)?))
+        if r.version < 15 {
+            let _replica = r.i32()?;
+        }
+        let (wait, bytes_min, bytes_max) = (millis(r.i32()?), size(r)?, size(r)?);
+        let _isolation = r.i8()?;
+        let (session_id, session_epoch) =
+            if r.version >= 7 { (r.i32()?, r.i32()?) } else { (0, -1) };
+        let from = r.structs(|r| {
+            let topic =
+                if r.version >= 13 { Topic::Id(r.topic_id()?) } else { Topic::Name(r.string()?) };
+            let partitions = r.partitions(|r| {
+                let (_leader_epoch, offset) = (r.since(9, Reader::i32)?, r.i64()?);
+                let (_last_epoch, _first_offset) =
+                    (r.since(12, Reader::i32)?, r.since(5, Reader::i64)?);
+                Some((offset, size(r)?))
+            })?;
+            Some((topic, partitions))
         })?;
-        Some(Self { wait: millis(if bytes_min > 0 { wait_ms } else { 0 }), bytes_max, from })
+        Some(Self { wait, bytes_min, bytes_max, session_id, session_epoch, from })
     }
 }
 
 /// Records of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Fetched<R = Vec<StreamRecord>> {
+pub struct Fetched {
     /// The first offset that the partition keeps.
     pub first_offset: u64,
     /// The offset after its last record.
     pub end_offset: u64,
-    /// Consecutive records.
-    pub records: R,
+    /// Consecutive batches that [`encode_batch`](crate::encode_batch) has made.
+    pub records: Vec<Bytes>,
 }
 
 /// Session 0 tells the client to name all partitions in each request.
-pub(crate) fn encode_fetched<'w, R>(
+pub(crate) fn encode_fetched<'w>(
     w: &'w mut Writer,
-    topics: &Topics<Result<Fetched<R>, Refusal>>,
-    put: impl Fn(&mut Vec<u8>, &R),
+    result: &Result<Topics<Result<Fetched, Refusal>, Topic>, Code>,
 ) -> &'w mut Writer {
-    w.throttle(1).since(7, |w| w.code(Code::None).i32(0)).topics(topics, |w, result| {
-        let fetched = result.as_ref().ok();
-        // Without transactions all records are stable, and none is aborted.
-        let end = fetched.map(|fetched| fetched.end_offset);
-        w.code_of(result)
-            .number(end)
-            .number(end)
-            .since(5, |w| w.number(fetched.map(|fetched| fetched.first_offset)))
-            .i32(0)
-            .since(11, |w| w.i32(-1))
-            .sized(|out| fetched.iter().for_each(|fetched| put(out, &fetched.records)))
+    let w = w.throttle(1).since(7, |w| w.code(code_of(result)).i32(0));
+    w.structs(result.as_deref().unwrap_or_default(), |w, (topic, partitions)| {
+        let w = match topic {
+            Topic::Name(name) => w.string(name),
+            Topic::Id(id) => w.topic_id(*id),
+        };
+        w.partitions(partitions, |w, result| {
+            let fetched = result.as_ref().ok();
+            // Without transactions all records are stable, and none is aborted.
+            let end = fetched.map(|fetched| fetched.end_offset);
+            w.code_of(result)
+                .number(end)
+                .number(end)
+                .since(5, |w| w.number(fetched.map(|fetched| fetched.first_offset)))
+                .empty_array()
+                .since(11, |w| w.i32(-1))
+                .joined(fetched.map_or(&[][..], |fetched| &fetched.records))
+        })
     })
 }
 
 /// The place in a partition whose offset is wanted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Seek {
-    /// The first record.
+    /// The first record. No record is in remote storage, so it is also the first local one.
     First,
     /// The end.
     End,
     /// The first record with this time or a later one, in milliseconds since 1970.
     Since(u64),
-    /// A place that only later versions have.
+    /// The first of the records with the greatest time.
+    GreatestTime,
+    /// The last record in remote storage. There is none.
+    LastTiered,
+    /// A place that the version of the request does not have.
     Unknown,
 }
 
 pub(crate) fn decode_seeks(r: &mut Reader) -> Option<Topics<Seek>> {
     let (_replica, _isolation) = (r.i32()?, r.since(2, Reader::i8)?);
     r.topics(|r| {
-        let _leader_epoch = r.since(4, Reader::i32)?;
-        Some(match r.i64()? {
-            -2 => Seek::First,
-            -1 => Seek::End,
-            time_ms => time_ms.try_into().map_or(Seek::Unknown, Seek::Since),
+        let (_leader_epoch, time_ms) = (r.since(4, Reader::i32)?, r.i64()?);
+        if r.version == 0 {
+            let _offsets_max = r.i32()?;
+        }
+        Some(match (time_ms, r.version) {
+            (-1, _) => Seek::End,
+            (-2, _) | (-4, 8..) => Seek::First,
+            (-3, 7..) => Seek::GreatestTime,
+            (-5, 9..) => Seek::LastTiered,
+            _ => time_ms.try_into().map_or(Seek::Unknown, Seek::Since),
         })
     })
 }
@@ -150,6 +193,9 @@ pub(crate) fn encode_found<'w>(
 ) -> &'w mut Writer {
     w.throttle(2).topics(topics, |w, result| {
         let Found { offset, time_ms } = result.as_ref().copied().unwrap_or_default();
+        if w.version == 0 {
+            return w.code_of(result).array(offset.as_slice(), |w, it| w.number(Some(*it)));
+        }
         w.code_of(result).number(time_ms).number(offset).since(4, |w| w.i32(-1))
     })
 }

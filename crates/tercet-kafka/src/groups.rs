@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::NO_OPERATIONS;
-use crate::code::Code;
+use crate::cluster::Operations;
+use crate::code::{Code, code_of};
 use crate::data::millis;
 use crate::wire::{Reader, Topics, Writer};
 
@@ -51,8 +51,8 @@ impl Membership {
 }
 
 /// Takes an array of names with bytes. They are copied, because a group keeps them.
-pub(crate) fn named_bytes(r: &mut Reader) -> Option<Vec<(String, Bytes)>> {
-    r.array(|r| Some((r.string()?, Bytes::copy_from_slice(&r.bytes()?))))
+fn named_bytes(r: &mut Reader) -> Option<Vec<(String, Bytes)>> {
+    r.structs(|r| Some((r.string()?, Bytes::copy_from_slice(&r.bytes()?))))
 }
 
 /// A request to join a group.
@@ -70,6 +70,10 @@ pub struct Join {
     pub protocol_type: String,
     /// The ways to assign partitions that the member knows, the best first, each with its subscription.
     pub protocols: Vec<(String, Bytes)>,
+    /// Whether a new dynamic member is first refused with its id, and then joins with it (KIP-394).
+    pub requires_known_id: bool,
+    /// Whether the client understands [`Joined::skips_assignment`] (KIP-814).
+    pub may_skip_assignment: bool,
 }
 
 impl Join {
@@ -82,6 +86,8 @@ impl Join {
             member: MemberId::decode(r, 5)?,
             protocol_type: r.string()?,
             protocols: named_bytes(r)?,
+            requires_known_id: r.version >= 4,
+            may_skip_assignment: r.version >= 9,
         })
     }
 
@@ -103,38 +109,112 @@ impl Join {
 pub struct Joined {
     /// The number of the generation.
     pub generation: i32,
+    /// The type of the protocol.
+    pub protocol_type: String,
     /// The chosen protocol.
     pub protocol: String,
     /// The id of the member that assigns the partitions.
     pub leader: String,
+    /// Whether the leader is to send no assignments, because those of the group stay.
+    pub skips_assignment: bool,
     /// The id of this member.
     pub id: String,
     /// For the leader: all members with their subscriptions.
     pub members: Vec<(MemberId, Bytes)>,
 }
 
-pub(crate) fn encode_joined<'w>(
-    w: &'w mut Writer,
-    result: &Result<Joined, Code>,
-) -> &'w mut Writer {
-    let none = Joined { generation: -1, ..Joined::default() };
-    let Joined { generation, protocol, leader, id, members } = result.as_ref().unwrap_or(&none);
-    w.throttle(2)
-        .code(code_of(result))
-        .i32(*generation)
-        .string(protocol)
-        .string(leader)
-        .string(id)
-        .array(members, |w, (member, subscription)| member.encode(w, 5).bytes(subscription))
+/// The refusal of a [`Join`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NotJoined {
+    /// The reason.
+    pub code: Code,
+    /// The id of the member, or empty. With [`Code::MemberIdRequired`] it is the one to join with.
+    pub id: String,
 }
 
-fn code_of<T>(result: &Result<T, Code>) -> Code {
-    result.as_ref().err().copied().unwrap_or(Code::None)
+impl From<Code> for NotJoined {
+    fn from(code: Code) -> Self {
+        Self { code, id: String::new() }
+    }
+}
+
+pub(crate) fn encode_joined<'w>(
+    w: &'w mut Writer,
+    result: &Result<Joined, NotJoined>,
+) -> &'w mut Writer {
+    let (code, id) = match result {
+        Ok(joined) => (Code::None, &joined.id),
+        Err(refusal) => (refusal.code, &refusal.id),
+    };
+    let joined = result.as_ref().ok();
+    w.throttle(2)
+        .code(code)
+        .i32(joined.map_or(-1, |it| it.generation))
+        .since(7, |w| w.nullable_string(joined.map(|it| it.protocol_type.as_str())))
+        .nullable_since(7, joined.map(|it| it.protocol.as_str()))
+        .string(joined.map_or("", |it| &it.leader))
+        .since(9, |w| w.bool(joined.is_some_and(|it| it.skips_assignment)))
+        .string(id)
+        .structs(joined.map_or(&[][..], |it| &it.members), |w, (member, subscription)| {
+            member.encode(w, 5).bytes(subscription)
+        })
+}
+
+/// A member's request for its assignment.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SyncRequest {
+    /// The member.
+    pub of: Membership,
+    /// The type of the protocol that the member takes the group to have, if it says so.
+    pub protocol_type: Option<String>,
+    /// The same for the chosen protocol.
+    pub protocol: Option<String>,
+    /// From the leader of the group: the assignments of all members, by their ids.
+    pub assignments: Vec<(String, Bytes)>,
+}
+
+impl SyncRequest {
+    pub(crate) fn decode(r: &mut Reader) -> Option<Self> {
+        Some(Self {
+            of: Membership::decode(r, 3)?,
+            protocol_type: r.since(5, Reader::nullable_string)?,
+            protocol: r.since(5, Reader::nullable_string)?,
+            assignments: named_bytes(r)?,
+        })
+    }
+}
+
+/// The answer to a [`SyncRequest`].
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Synced {
+    /// The type of the protocol.
+    pub protocol_type: String,
+    /// The chosen protocol.
+    pub protocol: String,
+    /// The member's assignment.
+    pub assignment: Bytes,
+}
+
+pub(crate) fn encode_synced<'w>(
+    w: &'w mut Writer,
+    result: &Result<Synced, Code>,
+) -> &'w mut Writer {
+    let synced = result.as_ref().ok();
+    w.throttle(1)
+        .code(code_of(result))
+        .since(5, |w| {
+            w.nullable_string(synced.map(|it| it.protocol_type.as_str()))
+                .nullable_string(synced.map(|it| it.protocol.as_str()))
+        })
+        .bytes(synced.map_or(&[][..], |it| &it.assignment))
 }
 
 pub(crate) fn decode_leavers(r: &mut Reader) -> Option<Vec<MemberId>> {
-    let member = |r: &mut Reader| MemberId::decode(r, 3);
-    if r.version >= 3 { r.array(member) } else { Some(vec![member(r)?]) }
+    let member = |r: &mut Reader| {
+        let (member, _reason) = (MemberId::decode(r, 3)?, r.since(5, Reader::nullable_string)?);
+        Some(member)
+    };
+    if r.version >= 3 { r.structs(member) } else { Some(vec![member(r)?]) }
 }
 
 pub(crate) fn encode_left<'w>(
@@ -148,7 +228,7 @@ pub(crate) fn encode_left<'w>(
     };
     w.throttle(1)
         .code(code)
-        .since(3, |w| w.array(members, |w, (member, code)| member.encode(w, 3).code(*code)))
+        .since(3, |w| w.structs(members, |w, (member, code)| member.encode(w, 3).code(*code)))
 }
 
 /// The offset of a group in a partition.
@@ -161,29 +241,110 @@ pub struct Committed {
 }
 
 pub(crate) fn decode_commits(r: &mut Reader) -> Option<Topics<Committed>> {
-    if r.version <= 4 {
+    if (2..=4).contains(&r.version) {
         let _retention = r.i64()?;
     }
     r.topics(|r| {
         let (offset, _leader_epoch) = (r.i64()?.try_into().ok(), r.since(6, Reader::i32)?);
+        if r.version == 1 {
+            let _time = r.i64()?;
+        }
         Some(Committed { offset, note: r.string()? })
     })
 }
 
-pub(crate) fn encode_offsets<'w>(
-    w: &'w mut Writer,
-    code: Code,
-    topics: &Topics<Result<Option<Committed>, Code>>,
-) -> &'w mut Writer {
-    w.throttle(3)
-        .topics(topics, |w, result| {
+/// Takes the groups whose offsets are wanted. Before version 8 there is one.
+pub(crate) fn decode_offset_fetch(r: &mut Reader) -> Option<Vec<(String, Option<Topics<()>>)>> {
+    let group = |r: &mut Reader| {
+        let name = r.string()?;
+        // Only members of the new group protocol (KIP-848) name themselves.
+        let (_member, _epoch) = (r.since(9, Reader::nullable_string)?, r.since(9, Reader::i32)?);
+        Some((name, r.selection()?))
+    };
+    if r.version >= 8 { r.structs(group) } else { Some(vec![group(r)?]) }
+}
+
+/// The offsets of a group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Offsets {
+    /// The group.
+    pub group: String,
+    /// The result for the group. Version 1 repeats an error in each of `topics`.
+    pub code: Code,
+    /// The offsets.
+    pub topics: Topics<Result<Option<Committed>, Code>>,
+}
+
+impl Offsets {
+    fn encode<'w>(&self, w: &'w mut Writer) -> &'w mut Writer {
+        w.topics(&self.topics, |w, result| {
             let found = result.as_ref().ok().and_then(Option::as_ref);
+            let code =
+                if w.version < 2 && self.code != Code::None { self.code } else { code_of(result) };
             w.number(found.and_then(|found| found.offset))
                 .since(5, |w| w.i32(-1))
                 .string(found.map_or("", |found| &found.note))
-                .code(code_of(result))
+                .code(code)
         })
-        .since(2, |w| w.code(code))
+        .since(2, |w| w.code(self.code))
+    }
+}
+
+pub(crate) fn encode_offsets<'w>(w: &'w mut Writer, groups: &[Offsets]) -> &'w mut Writer {
+    if w.version >= 8 {
+        return w.throttle(3).structs(groups, |w, it| it.encode(w.string(&it.group)));
+    }
+    groups.first().expect("such a request names one group").encode(w.throttle(3))
+}
+
+/// The type of all groups: they do not speak the new group protocol (KIP-848).
+const CLASSIC: &str = "classic";
+
+/// The groups that a client wants listed. An empty list allows all.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Filter {
+    /// Their states.
+    pub states: Vec<String>,
+    /// Their types.
+    pub types: Vec<String>,
+}
+
+impl Filter {
+    pub(crate) fn decode(r: &mut Reader) -> Option<Self> {
+        let words = |r: &mut Reader| r.array(Reader::string);
+        Some(Self { states: r.since(4, words)?, types: r.since(5, words)? })
+    }
+
+    /// Returns whether a group in this state is wanted.
+    pub fn allows(&self, state: &str) -> bool {
+        let has = |words: &[String], word| {
+            words.is_empty() || words.iter().any(|it| it.trim().eq_ignore_ascii_case(word))
+        };
+        has(&self.states, state) && has(&self.types, CLASSIC)
+    }
+}
+
+/// A group in a list.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listed {
+    /// Its name.
+    pub group: String,
+    /// The type of its protocol.
+    pub protocol_type: String,
+    /// Kafka's word for its state, such as `Stable`.
+    pub state: &'static str,
+}
+
+pub(crate) fn encode_listed<'w>(
+    w: &'w mut Writer,
+    result: &Result<Vec<Listed>, Code>,
+) -> &'w mut Writer {
+    w.throttle(1).code(code_of(result)).structs(result.as_deref().unwrap_or_default(), |w, it| {
+        w.string(&it.group)
+            .string(&it.protocol_type)
+            .since(4, |w| w.string(it.state))
+            .since(5, |w| w.string(CLASSIC))
+    })
 }
 
 /// A group, for people and tools.
@@ -197,6 +358,8 @@ pub struct Description {
     pub protocol: String,
     /// The members.
     pub members: Vec<MemberDescription>,
+    /// What the client may do with the group, if it has asked.
+    pub operations: Option<Operations>,
 }
 
 /// A member in a [`Description`].
@@ -219,18 +382,18 @@ pub(crate) fn encode_descriptions<'w>(
     groups: &[(String, Result<Description, Code>)],
 ) -> &'w mut Writer {
     let none = Description::default();
-    w.throttle(1).array(groups, |w, (name, result)| {
-        let Description { state, protocol_type, protocol, members } =
+    w.throttle(1).structs(groups, |w, (name, result)| {
+        let Description { state, protocol_type, protocol, members, operations } =
             result.as_ref().unwrap_or(&none);
         w.code(code_of(result))
             .string(name)
             .string(state)
             .string(protocol_type)
             .string(protocol)
-            .array(members, |w, it| {
+            .structs(members, |w, it| {
                 let w = it.member.encode(w, 4).string(&it.client_id).string(&it.host);
                 w.bytes(&it.subscription).bytes(&it.assignment)
             })
-            .since(3, |w| w.i32(NO_OPERATIONS))
+            .since(3, |w| w.operations(*operations))
     })
 }

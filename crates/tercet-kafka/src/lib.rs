@@ -7,8 +7,8 @@
 //! Nothing here trusts a length: memory is taken only for bytes that have arrived, and the number of
 //! elements in a request and the size of a decompressed batch are limited.
 //!
-//! [`Api::ALL`] lists the versions. None of them has the "flexible" encoding, except the answer to
-//! `ApiVersions` 3. docs/reference/kafka.md says how Kafka's terms map to streams.
+//! [`Api::ALL`] lists the versions, and [`Api::codes`] the error codes that a response may have.
+//! docs/reference/kafka.md says how Kafka's terms map to streams.
 
 pub mod admin;
 mod api;
@@ -17,6 +17,7 @@ mod code;
 mod coordinator;
 pub mod data;
 mod decompress;
+mod expected;
 pub mod groups;
 mod records;
 mod wire;
@@ -25,4 +26,4 @@ pub use api::{Api, DecodeError, Header, Request, Response, decode};
 pub use code::{Code, Refusal};
 pub use coordinator::{Coordinator, Joiner};
 pub use records::{Batch, BatchLimits, RawBatch, encode_batch};
-pub use wire::{ELEMENTS_MAX, Topics};
+pub use wire::{ELEMENTS_MAX, Topic, TopicId, Topics};

@@ -1,26 +1,52 @@
 //! The primitive types: big-endian integers, strings, bytes and arrays.
+//!
+//! From some version on, each message has the flexible encoding (KIP-482). There a length is a varint of the
+//! length plus one, and each structure ends with tagged fields. These are skipped, and none is written.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
+use crate::api::Api;
 use crate::code::{Code, Refusal};
 
 /// The most elements in all arrays of a request. An element takes more memory than bytes on the wire.
 pub const ELEMENTS_MAX: usize = 1 << 16;
 
 /// Something for each partition, by topic and by the number of the partition.
-pub type Topics<T> = Vec<(String, Vec<(i32, T)>)>;
+pub type Topics<T, N = String> = Vec<(N, Vec<(i32, T)>)>;
+
+/// The longest string, in bytes.
+const STRING_BYTES_MAX: usize = i16::MAX as usize;
+
+/// The id of a topic. A topic that is created again gets another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub struct TopicId(pub u128);
+
+impl TopicId {
+    /// Stands for no topic.
+    pub const NONE: Self = Self(0);
+}
+
+/// A topic, as a client names it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Topic {
+    /// By its name.
+    Name(String),
+    /// By its id.
+    Id(TopicId),
+}
 
 /// Takes values from a request. Each method returns `None` if the bytes are not such a value.
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) version: i16,
+    pub(crate) is_flexible: bool,
     rest: Bytes,
     elements_left: usize,
 }
 
 impl Reader {
     pub(crate) const fn new(rest: Bytes) -> Self {
-        Self { version: 0, rest, elements_left: ELEMENTS_MAX }
+        Self { version: 0, is_flexible: false, rest, elements_left: ELEMENTS_MAX }
     }
 
     pub(crate) fn i8(&mut self) -> Option<i8> {
@@ -43,6 +69,40 @@ impl Reader {
         self.rest.try_get_i64().ok()
     }
 
+    pub(crate) fn topic_id(&mut self) -> Option<TopicId> {
+        self.rest.try_get_u128().ok().map(TopicId)
+    }
+
+    fn varint(&mut self) -> Option<usize> {
+        let mut value = 0_u64;
+        for shift in [0, 7, 14, 21, 28] {
+            let byte = self.rest.try_get_u8().ok()?;
+            value |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return u32::try_from(value).ok()?.try_into().ok();
+            }
+        }
+        None
+    }
+
+    /// Takes a length, which is `None` for null. `fixed` takes it in the older encoding.
+    fn length(&mut self, fixed: fn(&mut Self) -> Option<i32>) -> Option<Option<usize>> {
+        Some(if self.is_flexible {
+            self.varint()?.checked_sub(1)
+        } else {
+            fixed(self)?.try_into().ok()
+        })
+    }
+
+    /// Skips the tagged fields at the end of a structure.
+    pub(crate) fn tags(&mut self) -> Option<()> {
+        for _ in 0..if self.is_flexible { self.varint()? } else { 0 } {
+            let (_tag, size) = (self.varint()?, self.varint()?);
+            self.take(size)?;
+        }
+        Some(())
+    }
+
     /// Takes a field that exists from a version on. Before, it has its default value.
     pub(crate) fn since<T: Default>(
         &mut self,
@@ -52,21 +112,19 @@ impl Reader {
         if self.version >= version { take(self) } else { Some(T::default()) }
     }
 
-    /// Takes so many bytes. A negative length stands for null.
-    fn take(&mut self, length: i32) -> Option<Option<Bytes>> {
-        let Ok(length) = usize::try_from(length) else { return Some(None) };
-        (length <= self.rest.len()).then(|| Some(self.rest.split_to(length)))
+    fn take(&mut self, length: usize) -> Option<Bytes> {
+        (length <= self.rest.len()).then(|| self.rest.split_to(length))
     }
 
     /// Takes bytes, which share the memory of the request. Null counts as empty.
     pub(crate) fn bytes(&mut self) -> Option<Bytes> {
-        let length = self.i32()?;
-        self.take(length).map(Option::unwrap_or_default)
+        let length = self.length(Self::i32)?;
+        self.take(length.unwrap_or(0))
     }
 
     pub(crate) fn nullable_string(&mut self) -> Option<Option<String>> {
-        let length = self.i16()?;
-        let Some(bytes) = self.take(length.into())? else { return Some(None) };
+        let Some(length) = self.length(|r| r.i16().map(i32::from))? else { return Some(None) };
+        let bytes = self.take(length).filter(|_| length <= STRING_BYTES_MAX)?;
         std::str::from_utf8(&bytes).ok().map(|text| Some(text.to_owned()))
     }
 
@@ -79,7 +137,7 @@ impl Reader {
         &mut self,
         mut element: impl FnMut(&mut Self) -> Option<T>,
     ) -> Option<Option<Vec<T>>> {
-        let Ok(count) = usize::try_from(self.i32()?) else { return Some(None) };
+        let Some(count) = self.length(Self::i32)? else { return Some(None) };
         self.elements_left = self.elements_left.checked_sub(count)?;
         let mut elements = Vec::new();
         for _ in 0..count {
@@ -88,7 +146,7 @@ impl Reader {
         Some(Some(elements))
     }
 
-    /// Takes an array. Null counts as empty.
+    /// Takes an array of primitive values. Null counts as empty.
     pub(crate) fn array<T>(
         &mut self,
         element: impl FnMut(&mut Self) -> Option<T>,
@@ -96,22 +154,45 @@ impl Reader {
         self.nullable_array(element).map(Option::unwrap_or_default)
     }
 
-    pub(crate) fn nullable_topics<T>(
+    pub(crate) fn nullable_structs<T>(
         &mut self,
-        partition: fn(&mut Self) -> Option<T>,
-    ) -> Option<Option<Topics<T>>> {
-        self.nullable_array(|r| Some((r.string()?, r.array(|r| Some((r.i32()?, partition(r)?)))?)))
+        mut fields: impl FnMut(&mut Self) -> Option<T>,
+    ) -> Option<Option<Vec<T>>> {
+        self.nullable_array(|r| fields(r).filter(|_| r.tags().is_some()))
     }
 
-    pub(crate) fn topics<T>(&mut self, partition: fn(&mut Self) -> Option<T>) -> Option<Topics<T>> {
-        self.nullable_topics(partition).map(Option::unwrap_or_default)
+    /// Takes an array of structures. Null counts as empty.
+    pub(crate) fn structs<T>(
+        &mut self,
+        fields: impl FnMut(&mut Self) -> Option<T>,
+    ) -> Option<Vec<T>> {
+        self.nullable_structs(fields).map(Option::unwrap_or_default)
+    }
+
+    /// Takes a structure for each partition. `fields` takes what follows its number.
+    pub(crate) fn partitions<T>(
+        &mut self,
+        fields: fn(&mut Self) -> Option<T>,
+    ) -> Option<Vec<(i32, T)>> {
+        self.structs(|r| Some((r.i32()?, fields(r)?)))
+    }
+
+    pub(crate) fn topics<T>(&mut self, fields: fn(&mut Self) -> Option<T>) -> Option<Topics<T>> {
+        self.structs(|r| Some((r.string()?, r.partitions(fields)?)))
+    }
+
+    /// Takes topics with the bare numbers of partitions. Null stands for all.
+    pub(crate) fn selection(&mut self) -> Option<Option<Topics<()>>> {
+        self.nullable_structs(|r| Some((r.string()?, r.array(|r| Some((r.i32()?, ())))?)))
     }
 }
 
 /// Appends values to a response.
 #[derive(Debug)]
 pub(crate) struct Writer {
+    pub(crate) api: Api,
     pub(crate) version: i16,
+    pub(crate) is_flexible: bool,
     pub(crate) out: Vec<u8>,
 }
 
@@ -140,6 +221,30 @@ impl Writer {
         self
     }
 
+    pub(crate) fn topic_id(&mut self, id: TopicId) -> &mut Self {
+        self.out.put_u128(id.0);
+        self
+    }
+
+    /// Appends the length of bytes or of an array. `None` stands for null.
+    pub(crate) fn length(&mut self, count: Option<usize>) -> &mut Self {
+        if !self.is_flexible {
+            return self.i32(count.map_or(-1, length));
+        }
+        let mut rest = count.map_or(0, |count| count + 1);
+        while rest >= 0x80 {
+            self.out.put_u8(rest.to_le_bytes()[0] | 0x80);
+            rest >>= 7;
+        }
+        self.out.put_u8(rest.to_le_bytes()[0]);
+        self
+    }
+
+    /// Ends a structure.
+    pub(crate) fn tags(&mut self) -> &mut Self {
+        if self.is_flexible { self.i8(0) } else { self }
+    }
+
     /// Appends an offset or a time, or -1 for none.
     pub(crate) fn number(&mut self, value: Option<u64>) -> &mut Self {
         self.i64(value.map_or(-1, signed))
@@ -159,8 +264,9 @@ impl Writer {
         self.since(version, |w| w.i32(0))
     }
 
+    /// Appends a code, or its substitute if clients do not expect it here. All codes pass through this.
     pub(crate) fn code(&mut self, code: Code) -> &mut Self {
-        self.i16(code as i16)
+        self.i16(self.api.expected(self.version, code) as i16)
     }
 
     /// Appends the code of a result.
@@ -174,37 +280,67 @@ impl Writer {
     }
 
     pub(crate) fn string(&mut self, text: &str) -> &mut Self {
-        let text = &text[..text.floor_char_boundary(i16::MAX as usize)];
-        self.i16(i16::try_from(text.len()).expect("it was cut")).out.put_slice(text.as_bytes());
-        self
+        self.nullable_string(Some(text))
     }
 
     pub(crate) fn nullable_string(&mut self, text: Option<&str>) -> &mut Self {
-        match text {
-            Some(text) => self.string(text),
-            None => self.i16(-1),
+        let text = text.map(|text| &text[..text.floor_char_boundary(STRING_BYTES_MAX)]);
+        if self.is_flexible {
+            self.length(text.map(str::len));
+        } else {
+            self.i16(text.map_or(-1, |text| text.len().try_into().expect("it was cut")));
         }
-    }
-
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
-        self.sized(|out| out.put_slice(bytes))
-    }
-
-    /// Appends the bytes that `put` appends, with their length before them.
-    pub(crate) fn sized(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> &mut Self {
-        let start = self.i32(0).out.len();
-        put(&mut self.out);
-        let size = length(self.out.len() - start);
-        self.out[start - 4..start].copy_from_slice(&size.to_be_bytes());
+        self.out.put_slice(text.unwrap_or_default().as_bytes());
         self
     }
 
+    /// Appends a string that may be null from a version on. Before, it is empty instead.
+    pub(crate) fn nullable_since(&mut self, version: i16, text: Option<&str>) -> &mut Self {
+        self.nullable_string(text.or_else(|| (self.version < version).then_some("")))
+    }
+
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.joined(&[bytes])
+    }
+
+    /// Appends these parts as one field of bytes.
+    pub(crate) fn joined(&mut self, parts: &[impl AsRef<[u8]>]) -> &mut Self {
+        let size = parts.iter().map(|part| part.as_ref().len()).sum();
+        // The fields that follow a large one must not cause a copy of it.
+        self.length(Some(size)).out.reserve(size + 16);
+        parts.iter().for_each(|part| self.out.put_slice(part.as_ref()));
+        self
+    }
+
+    /// Appends an array of primitive values.
     pub(crate) fn array<T>(
         &mut self,
         elements: &[T],
         put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
     ) -> &mut Self {
-        elements.iter().fold(self.i32(length(elements.len())), put)
+        elements.iter().fold(self.length(Some(elements.len())), put)
+    }
+
+    pub(crate) fn empty_array(&mut self) -> &mut Self {
+        self.length(Some(0))
+    }
+
+    /// Appends an array of structures.
+    pub(crate) fn structs<T>(
+        &mut self,
+        elements: &[T],
+        put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
+    ) -> &mut Self {
+        self.array(elements, |w, element| put(w, element).tags())
+    }
+
+    /// Appends a structure for each partition. `put` appends what follows its number.
+    pub(crate) fn partitions<T>(
+        &mut self,
+        partitions: &[(i32, T)],
+        put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
+    ) -> &mut Self {
+        self.structs(partitions, |w, (number, value)| put(w.i32(*number), value))
     }
 
     pub(crate) fn topics<T>(
@@ -212,9 +348,7 @@ impl Writer {
         topics: &Topics<T>,
         put: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
     ) -> &mut Self {
-        self.array(topics, |w, (name, partitions)| {
-            w.string(name).array(partitions, |w, (number, value)| put(w.i32(*number), value))
-        })
+        self.structs(topics, |w, (name, partitions)| w.string(name).partitions(partitions, &put))
     }
 }
 

@@ -53,6 +53,8 @@ fn request(member: MemberId, protocols: &[&str]) -> Join {
         session_timeout: SESSION,
         rebalance_timeout: REBALANCE,
         member,
+        requires_known_id: false,
+        may_skip_assignment: false,
         protocol_type: CONSUMER.to_owned(),
         protocols: protocols.iter().map(|name| ((*name).to_owned(), subscription("t"))).collect(),
     }
@@ -169,14 +171,14 @@ impl World {
         let Some(Response::JoinGroup(result)) = self.responses.get(&waiter) else {
             panic!("request {waiter} has not joined");
         };
-        result.clone()
+        result.clone().map_err(|refusal| refusal.code)
     }
 
     fn synced(&self, waiter: usize) -> Result<Bytes, Code> {
         let Some(Response::SyncGroup(result)) = self.responses.get(&waiter) else {
             panic!("request {waiter} has no assignment");
         };
-        result.clone()
+        result.clone().map(|synced| synced.assignment)
     }
 
     fn state(&self) -> Option<&'static str> {
@@ -203,6 +205,8 @@ fn three_members_join_one_generation_and_get_their_assignments() {
     for (id, waiter) in joins {
         let all = ["a", "b", "c"].map(|id| (named(id), subscription("t")));
         let expected = Joined {
+            protocol_type: CONSUMER.to_owned(),
+            skips_assignment: false,
             generation: 1,
             protocol: "range".to_owned(),
             leader: "a".to_owned(),

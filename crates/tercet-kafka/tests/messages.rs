@@ -1,6 +1,9 @@
 //! Requests and responses in all versions, compared with those of another codec.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::str::FromStr;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
@@ -8,41 +11,79 @@ use kafka_protocol::messages::{self as k, BrokerId};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use proptest::prelude::*;
 use proptest::sample::Index;
-use tercet_kafka::admin::{Alteration, Changes, NewPartitions, NewTopic, Resource, Setting};
-use tercet_kafka::cluster::{Broker, Login, Metadata, MetadataRequest};
-use tercet_kafka::data::{Fetch, Fetched, Found, Produce, Seek};
+use tercet_kafka::admin::{
+    Alteration, Changes, Created, Deletion, DescribeConfigs, Edit, LogDir, NewPartitions, NewTopic,
+    Resource, Setting, Source, ValueType,
+};
+use tercet_kafka::cluster::{
+    Broker, DescribeCluster, FindCoordinator, Login, Metadata, MetadataRequest, Operations,
+    TopicMetadata,
+};
+use tercet_kafka::data::{Fetch, Fetched, Found, Produce, Produced, Seek};
 use tercet_kafka::groups::{
-    Committed, Description, Join, Joined, MemberDescription, MemberId, Membership,
+    Committed, Description, Filter, Join, Joined, Listed, MemberDescription, MemberId, Membership,
+    NotJoined, Offsets, SyncRequest, Synced,
 };
 use tercet_kafka::{
-    Api, Code, DecodeError, ELEMENTS_MAX, Header, Refusal, Request, Response, Topics, decode,
-    encode_batch,
+    Api, Code, DecodeError, ELEMENTS_MAX, Header, Refusal, Request, Response, Topic, TopicId,
+    Topics, decode,
 };
-use tercet_streams::StreamRecord;
 
 use crate::seeded;
 
 const CORRELATION: i32 = 0x0102_0304;
 /// The number of the code of [`refusal`].
-const REFUSED: i16 = 42;
+const REFUSED: i16 = -1;
+const ID: TopicId = TopicId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
+
+thread_local! {
+    /// The tagged fields that [`make`] adds to each structure.
+    static TAGS: RefCell<BTreeMap<i32, Bytes>> = RefCell::default();
+}
 
 /// Makes a structure of the other codec, which allows no literals. The other fields have their defaults.
-macro_rules! make {
+macro_rules! plain {
     (@value $field:ident) => { $field };
     (@value $field:ident $value:expr) => { $value };
     ($($path:ident)::+ { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
         let mut it = k::$($path)::+::default();
-        $(it.$field = make!(@value $field $($value)?);)*
+        $(it.$field = plain!(@value $field $($value)?);)*
         it
     }};
+}
+
+/// The same for a structure that can have tagged fields.
+macro_rules! make {
+    ($($structure:tt)*) => { plain!($($structure)*).with_unknown_tagged_fields(TAGS.with_borrow(Clone::clone)) };
 }
 
 fn text<T: From<StrBytes>>(text: &'static str) -> T {
     StrBytes::from_static_str(text).into()
 }
 
+/// Returns an id in the type of the other codec.
+fn uuid<T: FromStr<Err: Debug>>(id: TopicId) -> T {
+    format!("{:032x}", id.0).parse().unwrap()
+}
+
+fn set() -> Edit {
+    Edit { name: "k".into(), operation: Edit::SET, value: Some("v".into()) }
+}
+
+fn setting(is_read_only: bool, source: Source) -> Setting {
+    let synonyms = vec![("s", "w".into(), Source::Node)];
+    Setting {
+        name: "k",
+        value: "v".into(),
+        value_type: ValueType::Long,
+        source,
+        is_read_only,
+        synonyms,
+    }
+}
+
 fn refusal() -> Refusal {
-    Code::InvalidRequest.because("why")
+    Code::UnknownServerError.because("why")
 }
 
 /// Returns something for the partitions of topic `t`, from 3 on.
@@ -52,6 +93,15 @@ fn topic<T>(partitions: impl IntoIterator<Item = T>) -> Topics<T> {
 
 fn resource() -> Resource {
     Resource { kind: Resource::TOPIC, name: "t".into() }
+}
+
+/// The partition, the offset, the note and the code of each of [`offsets`].
+const OFFSETS: [(i32, i64, &str, i16); 3] = [(3, 70, "note", 0), (4, -1, "", 0), (5, -1, "", 29)];
+
+fn offsets(code: Code) -> Offsets {
+    let found = Committed { offset: Some(70), note: "note".into() };
+    let topics = topic([Ok(Some(found)), Ok(None), Err(Code::TopicAuthorizationFailed)]);
+    Offsets { group: "g".into(), code, topics }
 }
 
 /// One version of one kind of request.
@@ -119,8 +169,13 @@ impl Case {
 
     #[track_caller]
     fn writes<T: Decodable + HeaderVersion + PartialEq + Debug>(&self, ours: Response, theirs: T) {
+        if TAGS.with_borrow(|tags| !tags.is_empty()) {
+            return;
+        }
         let (mut body, header) = (self.body_of(&ours), self.header());
-        assert_eq!(T::header_version(self.version), 0, "{header:?} needs tagged fields");
+        if T::header_version(self.version) == 1 {
+            assert_eq!(body.get_u8(), 0, "{header:?} has no tagged fields");
+        }
         assert_eq!(T::decode(&mut body, self.version).ok(), Some(theirs), "{header:?}");
         assert!(body.is_empty(), "{header:?} leaves {body:?}");
     }
@@ -132,6 +187,7 @@ impl Case {
             Api::ListOffsets => self.list_offsets(),
             Api::Metadata => self.metadata(),
             Api::OffsetCommit => self.offset_commit(),
+            Api::OffsetFetch if self.version >= 8 => self.offset_fetch_of_groups(),
             Api::OffsetFetch => self.offset_fetch(),
             Api::FindCoordinator => self.find_coordinator(),
             Api::JoinGroup => self.join_group(),
@@ -152,6 +208,11 @@ impl Case {
             Api::CreatePartitions => self.create_partitions(),
             Api::DeleteGroups => self.delete_groups(),
             Api::IncrementalAlterConfigs => self.incremental_alter_configs(),
+            Api::DescribeLogDirs => self.describe_log_dirs(),
+            Api::ElectLeaders => self.elect_leaders(),
+            Api::ListPartitionReassignments => self.list_reassignments(),
+            Api::OffsetDelete => self.offset_delete(),
+            Api::DescribeCluster => self.describe_cluster(),
         }
     }
 
@@ -180,7 +241,12 @@ impl Case {
             self.reads(theirs, Request::Produce(ours));
         }
         let partitions = vec![
-            make!(produce_response::PartitionProduceResponse { index: 3, base_offset: 70 }),
+            make!(produce_response::PartitionProduceResponse {
+                index: 3,
+                base_offset: 70,
+                log_append_time_ms: 5,
+                log_start_offset: self.since(5, 60, -1)
+            }),
             make!(produce_response::PartitionProduceResponse {
                 index: 4,
                 error_code: REFUSED,
@@ -193,47 +259,59 @@ impl Case {
             partition_responses: partitions
         });
         self.writes(
-            Response::Produce(topic([Ok(70), Err(refusal())])),
+            Response::Produce(topic([
+                Ok(Produced { offset: 70, time_ms: Some(5), first_offset: Some(60) }),
+                Err(refusal()),
+            ])),
             make!(ProduceResponse { responses: vec![data] }),
         );
     }
 
     fn fetch(&mut self) {
-        for (min_bytes, wait) in [(1, Duration::from_millis(500)), (0, Duration::ZERO)] {
-            let partition = make!(fetch_request::FetchPartition {
-                partition: 3,
-                fetch_offset: 70,
-                partition_max_bytes: 100
-            });
-            let data =
-                make!(fetch_request::FetchTopic { topic: text("t"), partitions: vec![partition] });
-            let theirs = make!(FetchRequest {
-                max_wait_ms: 500,
-                min_bytes,
-                max_bytes: 900,
-                topics: vec![data]
-            });
-            self.reads(
-                theirs,
-                Request::Fetch(Fetch { wait, bytes_max: 900, from: topic([(70, 100)]) }),
-            );
-        }
-        let records = vec![StreamRecord {
-            seq: 71,
-            time_ms: 5,
-            value: Some("v".into()),
-            key: None,
-            headers: Vec::new(),
-        }];
-        let mut batch = Vec::new();
-        encode_batch(&mut batch, &records);
+        let named = self.since(13, Topic::Id(ID), Topic::Name("t".into()));
+        let (name, id) = self.since(13, ("", ID), ("t", TopicId::NONE));
+        let (session_id, session_epoch) = self.since(7, (8, 2), (0, -1));
+        let partition = make!(fetch_request::FetchPartition {
+            partition: 3,
+            fetch_offset: 70,
+            partition_max_bytes: 100
+        });
+        let data = make!(fetch_request::FetchTopic {
+            topic: text(name),
+            topic_id: uuid(id),
+            partitions: vec![partition; 2]
+        });
+        let theirs = make!(FetchRequest {
+            max_wait_ms: 500,
+            min_bytes: 7,
+            max_bytes: 900,
+            session_id,
+            session_epoch,
+            topics: vec![data; 2]
+        });
+        let (wait, from) =
+            (Duration::from_millis(500), vec![(named.clone(), vec![(3, (70, 100)); 2]); 2]);
+        self.reads(
+            theirs,
+            Request::Fetch(Fetch {
+                wait,
+                bytes_min: 7,
+                bytes_max: 900,
+                session_id,
+                session_epoch,
+                from,
+            }),
+        );
+
+        // Their length takes three bytes as a varint.
+        let records = vec![Bytes::from(vec![1; 20_000]), "batch".into()];
         let partitions = vec![
             make!(fetch_response::PartitionData {
                 partition_index: 3,
                 high_watermark: 80,
                 last_stable_offset: 80,
                 log_start_offset: self.since(5, 60, -1),
-                records: Some(batch.into())
+                records: Some(records.concat().into())
             }),
             make!(fetch_response::PartitionData {
                 partition_index: 4,
@@ -241,10 +319,23 @@ impl Case {
                 high_watermark: -1
             }),
         ];
-        let data = make!(fetch_response::FetchableTopicResponse { topic: text("t"), partitions });
-        let ours =
-            topic([Ok(Fetched { first_offset: 60, end_offset: 80, records }), Err(refusal())]);
-        self.writes(Response::Fetch(ours), make!(FetchResponse { responses: vec![data] }));
+        let data = make!(fetch_response::FetchableTopicResponse {
+            topic: text(name),
+            topic_id: uuid(id),
+            partitions
+        });
+        let ours = vec![
+            (3, Ok(Fetched { first_offset: 60, end_offset: 80, records })),
+            (4, Err(refusal())),
+        ];
+        self.writes(
+            Response::Fetch(Ok(vec![(named, ours)])),
+            make!(FetchResponse { responses: vec![data] }),
+        );
+        self.writes(
+            Response::Fetch(Err(Code::FetchSessionIdNotFound)),
+            make!(FetchResponse { error_code: self.since(7, 70, 0) }),
+        );
     }
 
     fn list_offsets(&mut self) {
@@ -254,9 +345,17 @@ impl Case {
                 timestamp: time
             })
         };
-        let partitions = (3..).zip([-2, -1, 500, -3]).map(partition).collect();
+        let partitions = (3..).zip([-2, -1, 500, -3, -4, -5, -6]).map(partition).collect();
         let data = make!(list_offsets_request::ListOffsetsTopic { name: text("t"), partitions });
-        let ours = topic([Seek::First, Seek::End, Seek::Since(500), Seek::Unknown]);
+        let ours = topic([
+            Seek::First,
+            Seek::End,
+            Seek::Since(500),
+            self.since(7, Seek::GreatestTime, Seek::Unknown),
+            self.since(8, Seek::First, Seek::Unknown),
+            self.since(9, Seek::LastTiered, Seek::Unknown),
+            Seek::Unknown,
+        ]);
         self.reads(make!(ListOffsetsRequest { topics: vec![data] }), Request::ListOffsets(ours));
 
         let partitions = vec![
@@ -278,15 +377,36 @@ impl Case {
 
     fn metadata(&mut self) {
         let named = make!(metadata_request::MetadataRequestTopic { name: Some(text("t")) });
+        let by_id =
+            make!(metadata_request::MetadataRequestTopic { name: None, topic_id: uuid(ID) });
+        let (with_cluster_operations, with_topic_operations) =
+            ((8..=10).contains(&self.version), self.version >= 8);
         // Version 0 has no null, and asks for all topics with an empty array.
         for (theirs, topics, creates) in [
-            (Some(vec![named]), Some(vec!["t".into()]), self.version < 4),
+            (Some(vec![named]), Some(vec![Topic::Name("t".into())]), self.version < 4),
+            self.since(
+                12,
+                (Some(vec![by_id]), Some(vec![Topic::Id(ID)]), true),
+                (Some(Vec::new()), self.since(1, Some(Vec::new()), None), true),
+            ),
             (Some(Vec::new()), self.since(1, Some(Vec::new()), None), true),
             (self.since(1, None, Some(Vec::new())), None, true),
         ] {
-            let theirs =
-                make!(MetadataRequest { topics: theirs, allow_auto_topic_creation: creates });
-            self.reads(theirs, Request::Metadata(MetadataRequest { topics, creates }));
+            let theirs = make!(MetadataRequest {
+                topics: theirs,
+                allow_auto_topic_creation: creates,
+                include_cluster_authorized_operations: with_cluster_operations,
+                include_topic_authorized_operations: with_topic_operations
+            });
+            self.reads(
+                theirs,
+                Request::Metadata(MetadataRequest {
+                    topics,
+                    creates,
+                    with_cluster_operations,
+                    with_topic_operations,
+                }),
+            );
         }
         for (leader, id, code) in [(Some(2), BrokerId(2), 0), (None, BrokerId(-1), 5)] {
             let ours = Metadata {
@@ -295,7 +415,21 @@ impl Case {
                 leader,
                 replicas: vec![1, 2],
                 in_sync: vec![2],
-                topics: vec![("t".into(), Ok(2)), ("u".into(), Err(Code::InvalidTopic))],
+                topics: vec![
+                    TopicMetadata {
+                        name: Some("t".into()),
+                        id: ID,
+                        partitions: Ok(2),
+                        operations: Some(Operations::READ | Operations::WRITE),
+                    },
+                    TopicMetadata {
+                        name: None,
+                        id: TopicId::NONE,
+                        partitions: Err(Code::UnknownTopicId),
+                        operations: None,
+                    },
+                ],
+                operations: Some(Operations::DESCRIBE),
             };
             let partition = |index| {
                 make!(metadata_response::MetadataResponsePartition {
@@ -309,11 +443,13 @@ impl Case {
             let topics = vec![
                 make!(metadata_response::MetadataResponseTopic {
                     name: Some(text("t")),
-                    partitions: vec![partition(0), partition(1)]
+                    topic_id: uuid(self.since(10, ID, TopicId::NONE)),
+                    partitions: vec![partition(0), partition(1)],
+                    topic_authorized_operations: self.since(8, 24, i32::MIN)
                 }),
                 make!(metadata_response::MetadataResponseTopic {
-                    name: Some(text("u")),
-                    error_code: 17
+                    name: self.since(12, None, Some(text(""))),
+                    error_code: 100
                 }),
             ];
             let broker = make!(metadata_response::MetadataResponseBroker {
@@ -325,6 +461,7 @@ impl Case {
                 brokers: vec![broker],
                 cluster_id: self.since(2, Some(text("c")), None),
                 controller_id: self.since(1, id, BrokerId(-1)),
+                cluster_authorized_operations: if with_cluster_operations { 256 } else { i32::MIN },
                 topics
             });
             self.writes(Response::Metadata(ours), theirs);
@@ -375,49 +512,260 @@ impl Case {
         for (theirs, ours) in [(Some(vec![data]), Some(topic([(), ()]))), (None, None)] {
             self.reads(
                 make!(OffsetFetchRequest { group_id: text("g"), topics: theirs }),
-                Request::OffsetFetch("g".into(), ours),
+                Request::OffsetFetch(vec![("g".into(), ours)]),
             );
         }
-        let partition = |index, offset, note, code| {
-            make!(offset_fetch_response::OffsetFetchResponsePartition {
+        for (code, number) in [(Code::None, 0), (Code::NotCoordinator, 16)] {
+            let partition = |(index, offset, note, own)| {
+                make!(offset_fetch_response::OffsetFetchResponsePartition {
+                    partition_index: index,
+                    committed_offset: offset,
+                    metadata: Some(text(note)),
+                    error_code: if self.version < 2 && number != 0 { number } else { own }
+                })
+            };
+            let partitions = OFFSETS.map(partition).into();
+            let data = make!(offset_fetch_response::OffsetFetchResponseTopic {
+                name: text("t"),
+                partitions
+            });
+            let theirs = make!(OffsetFetchResponse {
+                topics: vec![data],
+                error_code: self.since(2, number, 0)
+            });
+            self.writes(Response::OffsetFetch(vec![offsets(code)]), theirs);
+        }
+    }
+
+    fn offset_fetch_of_groups(&mut self) {
+        let data = make!(offset_fetch_request::OffsetFetchRequestTopics {
+            name: text("t"),
+            partition_indexes: vec![3, 4]
+        });
+        let group = |name, topics| {
+            make!(offset_fetch_request::OffsetFetchRequestGroup {
+                group_id: text(name),
+                member_id: self.instance(9),
+                topics
+            })
+        };
+        let groups = vec![group("g", Some(vec![data])), group("h", None)];
+        let ours = vec![("g".into(), Some(topic([(), ()]))), ("h".into(), None)];
+        self.reads(make!(OffsetFetchRequest { groups }), Request::OffsetFetch(ours));
+
+        let partition = |(index, offset, note, code)| {
+            make!(offset_fetch_response::OffsetFetchResponsePartitions {
                 partition_index: index,
                 committed_offset: offset,
                 metadata: Some(text(note)),
                 error_code: code
             })
         };
-        let partitions =
-            vec![partition(3, 70, "note", 0), partition(4, -1, "", 0), partition(5, -1, "", 17)];
-        let data =
-            make!(offset_fetch_response::OffsetFetchResponseTopic { name: text("t"), partitions });
-        let found = Committed { offset: Some(70), note: "note".into() };
-        let ours = topic([Ok(Some(found)), Ok(None), Err(Code::InvalidTopic)]);
-        let theirs =
-            make!(OffsetFetchResponse { topics: vec![data], error_code: self.since(2, 16, 0) });
-        self.writes(Response::OffsetFetch(Code::NotCoordinator, ours), theirs);
+        let data = make!(offset_fetch_response::OffsetFetchResponseTopics {
+            name: text("t"),
+            partitions: OFFSETS.map(partition).into()
+        });
+        let group = |error_code| {
+            make!(offset_fetch_response::OffsetFetchResponseGroup {
+                group_id: text("g"),
+                topics: vec![data.clone()],
+                error_code
+            })
+        };
+        self.writes(
+            Response::OffsetFetch(vec![offsets(Code::None), offsets(Code::NotCoordinator)]),
+            make!(OffsetFetchResponse { groups: vec![group(0), group(16)] }),
+        );
+    }
+
+    fn offset_delete(&mut self) {
+        let partition =
+            plain!(offset_delete_request::OffsetDeleteRequestPartition { partition_index: 3 });
+        let data = plain!(offset_delete_request::OffsetDeleteRequestTopic {
+            name: text("t"),
+            partitions: vec![partition]
+        });
+        self.reads(
+            plain!(OffsetDeleteRequest { group_id: text("g"), topics: vec![data] }),
+            Request::OffsetDelete("g".into(), topic([()])),
+        );
+        let partition = plain!(offset_delete_response::OffsetDeleteResponsePartition {
+            partition_index: 3,
+            error_code: 86
+        });
+        let data = plain!(offset_delete_response::OffsetDeleteResponseTopic {
+            name: text("t"),
+            partitions: vec![partition]
+        });
+        self.writes(
+            Response::OffsetDelete(Ok(topic([Code::GroupSubscribedToTopic]))),
+            plain!(OffsetDeleteResponse { topics: vec![data] }),
+        );
+        self.writes(
+            Response::OffsetDelete(Err(Code::GroupIdNotFound)),
+            plain!(OffsetDeleteResponse { error_code: 69 }),
+        );
     }
 
     fn find_coordinator(&mut self) {
-        for is_transactional in [false, self.version >= 1] {
-            let theirs =
-                make!(FindCoordinatorRequest { key: text("g"), key_type: is_transactional.into() });
-            self.reads(theirs, Request::FindCoordinator { is_transactional });
+        let keys: Vec<String> = self.since(4, vec!["g".into(), "h".into()], vec!["g".into()]);
+        for kind in [0, self.since(1, 1, 0)] {
+            let theirs = self.since(
+                4,
+                make!(FindCoordinatorRequest {
+                    coordinator_keys: vec![text("g"), text("h")],
+                    key_type: kind
+                }),
+                make!(FindCoordinatorRequest { key: text("g"), key_type: kind }),
+            );
+            self.reads(
+                theirs,
+                Request::FindCoordinator(FindCoordinator { kind, keys: keys.clone() }),
+            );
         }
-        let message = |message| self.since(1, message, Some(text("")));
-        let theirs = make!(FindCoordinatorResponse {
-            error_message: message(None),
-            node_id: BrokerId(2),
+        for (ours, error_code, message, (id, host, port)) in [
+            (Ok(Broker::at(2, "h:9").unwrap()), 0, None, (2, "h", 9)),
+            (Err(refusal()), REFUSED, Some(text("why")), (-1, "", -1)),
+        ] {
+            let (node_id, error_message) = (BrokerId(id), self.since(1, message, Some(text(""))));
+            let of_key = |key| {
+                make!(find_coordinator_response::Coordinator {
+                    key: text(key),
+                    error_code,
+                    error_message: error_message.clone(),
+                    node_id,
+                    host: text(host),
+                    port
+                })
+            };
+            let theirs = self.since(
+                4,
+                make!(FindCoordinatorResponse { coordinators: vec![of_key("g"), of_key("h")] }),
+                make!(FindCoordinatorResponse {
+                    error_code,
+                    error_message,
+                    node_id,
+                    host: text(host),
+                    port
+                }),
+            );
+            self.writes(Response::FindCoordinator(keys.clone(), ours), theirs);
+        }
+    }
+
+    fn describe_cluster(&mut self) {
+        let endpoint_type = self.since(1, 2, 1);
+        self.reads(
+            make!(DescribeClusterRequest {
+                include_cluster_authorized_operations: true,
+                endpoint_type
+            }),
+            Request::DescribeCluster(DescribeCluster { with_operations: true, endpoint_type }),
+        );
+        let ours = Metadata {
+            brokers: vec![Broker::at(2, "h:9").unwrap()],
+            cluster_id: Some("c".into()),
+            leader: Some(2),
+            operations: Some(Operations::IDEMPOTENT_WRITE),
+            ..Metadata::default()
+        };
+        let broker = make!(describe_cluster_response::DescribeClusterBroker {
+            broker_id: BrokerId(2),
             host: text("h"),
             port: 9
         });
-        self.writes(Response::FindCoordinator(Ok(Broker::at(2, "h:9").unwrap())), theirs);
-        let theirs = make!(FindCoordinatorResponse {
-            error_code: REFUSED,
-            error_message: message(Some(text("why"))),
-            node_id: BrokerId(-1),
-            port: -1
+        let theirs = make!(DescribeClusterResponse {
+            cluster_id: text("c"),
+            controller_id: BrokerId(2),
+            brokers: vec![broker],
+            cluster_authorized_operations: 4096
         });
-        self.writes(Response::FindCoordinator(Err(refusal())), theirs);
+        self.writes(Response::DescribeCluster(Ok(ours)), theirs);
+        self.writes(
+            Response::DescribeCluster(Err(refusal())),
+            make!(DescribeClusterResponse {
+                error_code: REFUSED,
+                error_message: Some(text("why"))
+            }),
+        );
+    }
+
+    fn describe_log_dirs(&mut self) {
+        let data = make!(describe_log_dirs_request::DescribableLogDirTopic {
+            topic: text("t"),
+            partitions: vec![3]
+        });
+        for (topics, ours) in [(Some(vec![data]), Some(topic([()]))), (None, None)] {
+            self.reads(make!(DescribeLogDirsRequest { topics }), Request::DescribeLogDirs(ours));
+        }
+        let partition = make!(describe_log_dirs_response::DescribeLogDirsPartition {
+            partition_index: 3,
+            partition_size: 70
+        });
+        let data = make!(describe_log_dirs_response::DescribeLogDirsTopic {
+            name: text("t"),
+            partitions: vec![partition]
+        });
+        let result = make!(describe_log_dirs_response::DescribeLogDirsResult {
+            log_dir: text("/d"),
+            topics: vec![data],
+            usable_bytes: self.since(4, 9, -1)
+        });
+        let ours = LogDir {
+            path: "/d".into(),
+            sizes: topic([70]),
+            total_bytes: None,
+            usable_bytes: Some(9),
+        };
+        self.writes(
+            Response::DescribeLogDirs(Ok(ours)),
+            make!(DescribeLogDirsResponse { results: vec![result] }),
+        );
+        self.writes(
+            Response::DescribeLogDirs(Err(Code::ClusterAuthorizationFailed)),
+            make!(DescribeLogDirsResponse { error_code: self.since(3, 31, 0) }),
+        );
+    }
+
+    fn elect_leaders(&mut self) {
+        let data =
+            make!(elect_leaders_request::TopicPartitions { topic: text("t"), partitions: vec![3] });
+        for (topic_partitions, ours) in [(Some(vec![data]), Some(topic([()]))), (None, None)] {
+            self.reads(
+                make!(ElectLeadersRequest { topic_partitions }),
+                Request::ElectLeaders(ours),
+            );
+        }
+        let partition = make!(elect_leaders_response::PartitionResult {
+            partition_id: 3,
+            error_code: 84,
+            error_message: Some(text("why"))
+        });
+        let data = make!(elect_leaders_response::ReplicaElectionResult {
+            topic: text("t"),
+            partition_result: vec![partition]
+        });
+        self.writes(
+            Response::ElectLeaders(
+                Code::NotController,
+                topic([Code::ElectionNotNeeded.because("why")]),
+            ),
+            make!(ElectLeadersResponse {
+                error_code: self.since(1, 41, 0),
+                replica_election_results: vec![data]
+            }),
+        );
+    }
+
+    fn list_reassignments(&mut self) {
+        self.reads(
+            make!(ListPartitionReassignmentsRequest { timeout_ms: 9 }),
+            Request::ListPartitionReassignments,
+        );
+        self.writes(
+            Response::ListPartitionReassignments(Ok(())),
+            make!(ListPartitionReassignmentsResponse { error_message: None }),
+        );
     }
 
     fn join_group(&mut self) {
@@ -441,6 +789,8 @@ impl Case {
             member: self.member(5),
             protocol_type: "consumer".into(),
             protocols: vec![("range".into(), "s".into())],
+            requires_known_id: self.version >= 4,
+            may_skip_assignment: self.version >= 9,
         };
         self.reads(theirs, Request::JoinGroup(ours));
 
@@ -448,6 +798,8 @@ impl Case {
         let ours = Joined {
             generation: 9,
             protocol: "range".into(),
+            protocol_type: "consumer".into(),
+            skips_assignment: true,
             leader: "l".into(),
             id: "own".into(),
             members,
@@ -460,14 +812,21 @@ impl Case {
         let theirs = make!(JoinGroupResponse {
             generation_id: 9,
             protocol_name: Some(text("range")),
+            protocol_type: self.since(7, Some(text("consumer")), None),
+            skip_assignment: self.version >= 9,
             leader: text("l"),
             member_id: text("own"),
             members: vec![member]
         });
         self.writes(Response::JoinGroup(Ok(ours)), theirs);
         self.writes(
-            Response::JoinGroup(Err(Code::UnknownMemberId)),
-            make!(JoinGroupResponse { error_code: 25, generation_id: -1 }),
+            Response::JoinGroup(Err(NotJoined { code: Code::MemberIdRequired, id: "new".into() })),
+            make!(JoinGroupResponse {
+                error_code: 79,
+                generation_id: -1,
+                member_id: text("new"),
+                protocol_name: self.since(7, None, Some(text("")))
+            }),
         );
     }
 
@@ -488,14 +847,18 @@ impl Case {
     fn leave_group(&mut self) {
         let member = make!(leave_group_request::MemberIdentity {
             member_id: text("m"),
-            group_instance_id: self.instance(3)
+            group_instance_id: self.instance(3),
+            reason: self.instance(5)
         });
         let theirs = self.since(
             3,
-            make!(LeaveGroupRequest { group_id: text("g"), members: vec![member] }),
+            make!(LeaveGroupRequest { group_id: text("g"), members: vec![member; 2] }),
             make!(LeaveGroupRequest { group_id: text("g"), member_id: text("m") }),
         );
-        self.reads(theirs, Request::LeaveGroup("g".into(), vec![self.member(3)]));
+        self.reads(
+            theirs,
+            Request::LeaveGroup("g".into(), vec![self.member(3); self.since(3, 2, 1)]),
+        );
 
         let member = make!(leave_group_response::MemberResponse {
             member_id: text("m"),
@@ -527,13 +890,28 @@ impl Case {
             generation_id: 9,
             member_id: text("m"),
             group_instance_id: self.instance(3),
+            protocol_type: self.since(5, Some(text("consumer")), None),
+            protocol_name: self.since(5, Some(text("range")), None),
             assignments: vec![share]
         });
-        self.reads(theirs, Request::SyncGroup(self.membership(3), vec![("n".into(), "a".into())]));
-        self.writes(
-            Response::SyncGroup(Ok("a".into())),
-            make!(SyncGroupResponse { assignment: "a".into() }),
-        );
+        let ours = SyncRequest {
+            of: self.membership(3),
+            protocol_type: self.since(5, Some("consumer".into()), None),
+            protocol: self.since(5, Some("range".into()), None),
+            assignments: vec![("n".into(), "a".into())],
+        };
+        self.reads(theirs, Request::SyncGroup(ours));
+        let ours = Synced {
+            protocol_type: "consumer".into(),
+            protocol: "range".into(),
+            assignment: "a".into(),
+        };
+        let theirs = make!(SyncGroupResponse {
+            protocol_type: self.since(5, Some(text("consumer")), None),
+            protocol_name: self.since(5, Some(text("range")), None),
+            assignment: "a".into()
+        });
+        self.writes(Response::SyncGroup(Ok(ours)), theirs);
         self.writes(
             Response::SyncGroup(Err(Code::NotCoordinator)),
             make!(SyncGroupResponse { error_code: 16 }),
@@ -542,8 +920,11 @@ impl Case {
 
     fn describe_groups(&mut self) {
         self.reads(
-            make!(DescribeGroupsRequest { groups: vec![text("g")] }),
-            Request::DescribeGroups(vec!["g".into()]),
+            make!(DescribeGroupsRequest {
+                groups: vec![text("g")],
+                include_authorized_operations: self.version >= 3
+            }),
+            Request::DescribeGroups { names: vec!["g".into()], with_operations: self.version >= 3 },
         );
         let member = MemberDescription {
             member: self.member(0),
@@ -557,6 +938,7 @@ impl Case {
             protocol_type: "consumer".into(),
             protocol: "range".into(),
             members: vec![member],
+            operations: Some(Operations::OF_GROUP),
         };
         let member = make!(describe_groups_response::DescribedGroupMember {
             member_id: text("m"),
@@ -572,6 +954,7 @@ impl Case {
                 group_state: text("Stable"),
                 protocol_type: text("consumer"),
                 protocol_data: text("range"),
+                authorized_operations: self.since(3, 328, i32::MIN),
                 members: vec![member]
             }),
             make!(describe_groups_response::DescribedGroup { group_id: text("h"), error_code: 24 }),
@@ -581,18 +964,29 @@ impl Case {
     }
 
     fn list_groups(&mut self) {
-        self.reads(k::ListGroupsRequest::default(), Request::ListGroups);
+        let theirs = make!(ListGroupsRequest {
+            states_filter: self.since(4, vec![text("Empty")], Vec::new()),
+            types_filter: self.since(5, vec![text("Classic")], Vec::new())
+        });
+        let ours = Filter {
+            states: self.since(4, vec!["Empty".into()], Vec::new()),
+            types: self.since(5, vec!["Classic".into()], Vec::new()),
+        };
+        self.reads(theirs, Request::ListGroups(ours));
         let group = make!(list_groups_response::ListedGroup {
             group_id: text("g"),
-            protocol_type: text("consumer")
+            protocol_type: text("consumer"),
+            group_state: text(self.since(4, "Empty", "")),
+            group_type: text(self.since(5, "classic", ""))
         });
+        let ours = Listed { group: "g".into(), protocol_type: "consumer".into(), state: "Empty" };
         self.writes(
-            Response::ListGroups(Ok(vec![("g".into(), "consumer".into())])),
+            Response::ListGroups(Ok(vec![ours])),
             make!(ListGroupsResponse { groups: vec![group] }),
         );
         self.writes(
-            Response::ListGroups(Err(Code::NotCoordinator)),
-            make!(ListGroupsResponse { error_code: 16 }),
+            Response::ListGroups(Err(Code::CoordinatorNotAvailable)),
+            make!(ListGroupsResponse { error_code: 15 }),
         );
     }
 
@@ -606,18 +1000,18 @@ impl Case {
             error_code: 68
         });
         self.writes(
-            Response::Deleted(vec![("g".into(), Code::NonEmptyGroup)]),
+            Response::DeleteGroups(vec![("g".into(), Code::NonEmptyGroup)]),
             make!(DeleteGroupsResponse { results: vec![result] }),
         );
     }
 
     fn sasl_handshake(&mut self) {
         self.reads(
-            make!(SaslHandshakeRequest { mechanism: text("GSSAPI") }),
+            plain!(SaslHandshakeRequest { mechanism: text("GSSAPI") }),
             Request::SaslHandshake("GSSAPI".into()),
         );
         let theirs =
-            make!(SaslHandshakeResponse { error_code: 33, mechanisms: vec![text("PLAIN")] });
+            plain!(SaslHandshakeResponse { error_code: 33, mechanisms: vec![text("PLAIN")] });
         self.writes(Response::SaslHandshake(Code::UnsupportedSaslMechanism), theirs);
     }
 
@@ -669,8 +1063,8 @@ impl Case {
                 name: "t".into(),
                 partitions: 6,
                 replicas: 3,
-                assigns_replicas: !assignments.is_empty(),
-                configs: vec![("k".into(), Some("v".into()))],
+                assignments: vec![(0, vec![1]); assignments.len()],
+                configs: vec![set()],
             };
             let config = make!(create_topics_request::CreatableTopicConfig {
                 name: text("k"),
@@ -686,14 +1080,35 @@ impl Case {
             let theirs = make!(CreateTopicsRequest { topics: vec![new], validate_only });
             self.reads(theirs, Request::CreateTopics(Changes { each: vec![ours], validate_only }));
         }
-        let result = make!(create_topics_response::CreatableTopicResult {
-            name: text("t"),
-            error_code: REFUSED,
-            error_message: Some(text("why"))
+        let config = make!(create_topics_response::CreatableTopicConfigs {
+            name: text("k"),
+            value: Some(text("v")),
+            config_source: 1
         });
+        let topics = vec![
+            make!(create_topics_response::CreatableTopicResult {
+                name: text("t"),
+                topic_id: uuid(self.since(7, ID, TopicId::NONE)),
+                error_message: None,
+                num_partitions: self.since(5, 6, -1),
+                replication_factor: self.since(5, 3, -1),
+                configs: Some(self.since(5, vec![config], Vec::new()))
+            }),
+            make!(create_topics_response::CreatableTopicResult {
+                name: text("u"),
+                error_code: REFUSED,
+                error_message: Some(text("why"))
+            }),
+        ];
+        let created = Created {
+            id: ID,
+            partitions: 6,
+            replicas: 3,
+            settings: vec![setting(false, Source::Topic)],
+        };
         self.writes(
-            Response::Created(vec![("t".into(), Err(refusal()))]),
-            make!(CreateTopicsResponse { topics: vec![result] }),
+            Response::CreateTopics(vec![("t".into(), Ok(created)), ("u".into(), Err(refusal()))]),
+            make!(CreateTopicsResponse { topics }),
         );
     }
 
@@ -705,7 +1120,7 @@ impl Case {
             let ours = NewPartitions {
                 name: "t".into(),
                 partitions: 6,
-                assigns_replicas: assignments.is_some(),
+                assignments: assignments.as_ref().map(|_| vec![vec![1]]),
             };
             let new = make!(create_partitions_request::CreatePartitionsTopic {
                 name: text("t"),
@@ -723,22 +1138,36 @@ impl Case {
             error_message: None
         });
         self.writes(
-            Response::Created(vec![("t".into(), Ok(()))]),
+            Response::CreatePartitions(vec![("t".into(), Ok(()))]),
             make!(CreatePartitionsResponse { results: vec![result] }),
         );
     }
 
     fn delete_topics(&mut self) {
-        self.reads(
+        let by_name = Deletion { name: Some("t".into()), id: TopicId::NONE };
+        let ours =
+            self.since(6, vec![by_name.clone(), Deletion { name: None, id: ID }], vec![by_name]);
+        let topics = vec![
+            make!(delete_topics_request::DeleteTopicState { name: Some(text("t")) }),
+            make!(delete_topics_request::DeleteTopicState { topic_id: uuid(ID) }),
+        ];
+        let theirs = self.since(
+            6,
+            make!(DeleteTopicsRequest { topics }),
             make!(DeleteTopicsRequest { topic_names: vec![text("t")] }),
-            Request::DeleteTopics(vec!["t".into()]),
         );
+        self.reads(theirs, Request::DeleteTopics(ours));
         let result = make!(delete_topics_response::DeletableTopicResult {
             name: Some(text("t")),
-            error_code: 17
+            topic_id: uuid(self.since(6, ID, TopicId::NONE)),
+            error_code: REFUSED,
+            error_message: self.since(5, Some(text("why")), None)
         });
         self.writes(
-            Response::Deleted(vec![("t".into(), Code::InvalidTopic)]),
+            Response::DeleteTopics(vec![(
+                Deletion { name: Some("t".into()), id: ID },
+                Err(refusal()),
+            )]),
             make!(DeleteTopicsResponse { responses: vec![result] }),
         );
     }
@@ -776,23 +1205,34 @@ impl Case {
     }
 
     fn describe_configs(&mut self) {
-        for (theirs, ours) in [(None, None), (Some(vec![text("k")]), Some(vec!["k".into()]))] {
+        for (theirs, ours) in [(None, Vec::new()), (Some(vec![text("k")]), vec!["k".into()])] {
             let asked = make!(describe_configs_request::DescribeConfigsResource {
                 resource_type: 2,
                 resource_name: text("t"),
                 configuration_keys: theirs
             });
             self.reads(
-                make!(DescribeConfigsRequest { resources: vec![asked] }),
-                Request::DescribeConfigs(vec![(resource(), ours)]),
+                make!(DescribeConfigsRequest { resources: vec![asked], include_synonyms: true }),
+                Request::DescribeConfigs(DescribeConfigs {
+                    resources: vec![(resource(), ours)],
+                    with_synonyms: true,
+                }),
             );
         }
-        for (is_read_only, is_default, source) in [(true, false, 1), (false, true, 5)] {
+        for (is_read_only, ours, source) in [(true, Source::Topic, 1), (false, Source::Default, 5)]
+        {
+            let synonym = make!(describe_configs_response::DescribeConfigsSynonym {
+                name: text("s"),
+                value: Some(text("w")),
+                source: 4
+            });
             let config = make!(describe_configs_response::DescribeConfigsResourceResult {
                 name: text("k"),
                 value: Some(text("v")),
                 read_only: is_read_only,
                 config_source: source,
+                synonyms: vec![synonym],
+                config_type: self.since(3, 5, 0),
                 documentation: self.since(3, None, Some(text("")))
             });
             let result = make!(describe_configs_response::DescribeConfigsResult {
@@ -801,7 +1241,7 @@ impl Case {
                 resource_name: text("t"),
                 configs: vec![config]
             });
-            let ours = Setting { name: "k", value: "v".into(), is_read_only, is_default };
+            let ours = setting(is_read_only, ours);
             self.writes(
                 Response::DescribeConfigs(vec![(resource(), Ok(vec![ours]))]),
                 make!(DescribeConfigsResponse { results: vec![result] }),
@@ -819,13 +1259,8 @@ impl Case {
             resource_name: text("t"),
             configs: vec![config]
         });
-        let configs = vec![("k".into(), Some("v".into()))];
-        let each = vec![Alteration {
-            resource: resource(),
-            configs,
-            is_incremental: false,
-            edits_list: false,
-        }];
+        let each =
+            vec![Alteration { resource: resource(), edits: vec![set()], is_incremental: false }];
         self.reads(
             make!(AlterConfigsRequest { resources: vec![change], validate_only: true }),
             Request::AlterConfigs(Changes { each, validate_only: true }),
@@ -844,9 +1279,7 @@ impl Case {
     }
 
     fn incremental_alter_configs(&mut self) {
-        for (operation, value, edits_list) in
-            [(0, Some("v"), false), (1, None, false), (2, Some("v"), true)]
-        {
+        for operation in [Edit::SET, Edit::DELETE, Edit::APPEND, Edit::SUBTRACT] {
             let config = make!(incremental_alter_configs_request::AlterableConfig {
                 name: text("k"),
                 config_operation: operation,
@@ -857,13 +1290,8 @@ impl Case {
                 resource_name: text("t"),
                 configs: vec![config]
             });
-            let configs = vec![("k".into(), value.map(String::from))];
-            let each = vec![Alteration {
-                resource: resource(),
-                configs,
-                is_incremental: true,
-                edits_list,
-            }];
+            let edits = vec![Edit { operation, ..set() }];
+            let each = vec![Alteration { resource: resource(), edits, is_incremental: true }];
             self.reads(
                 make!(IncrementalAlterConfigsRequest { resources: vec![change] }),
                 Request::AlterConfigs(Changes { each, validate_only: false }),
@@ -896,8 +1324,10 @@ fn all_versions(code: i16) -> k::ApiVersionsResponse {
 fn checked_cases() -> Vec<Case> {
     let all =
         Api::ALL.into_iter().flat_map(|(api, versions)| versions.map(move |it| Case::new(api, it)));
-    let mut cases: Vec<_> =
-        all.filter(|case| case.api != Api::Produce || case.version >= 3).collect();
+    let is_shared = |case: &Case| {
+        k::ApiKey::try_from(case.api as i16).unwrap().valid_versions().min <= case.version
+    };
+    let mut cases: Vec<_> = all.filter(is_shared).collect();
     cases.iter_mut().for_each(Case::check);
     cases
 }
@@ -915,7 +1345,103 @@ fn another_codec_agrees_on_each_version_of_each_message() {
     }
 }
 
-/// The other codec lacks these versions.
+#[test]
+fn unknown_tagged_fields_are_skipped_in_each_structure() {
+    let size = |cases: Vec<Case>| {
+        cases.iter().flat_map(|case| &case.frames).map(Bytes::len).sum::<usize>()
+    };
+    let without = size(checked_cases());
+    TAGS.set([(90, Bytes::new()), (1000, vec![0xff; 200].into())].into());
+    let with = size(checked_cases());
+    TAGS.take();
+    assert!(with > without);
+}
+
+/// The other codec lacks the versions in this test and the next.
+#[test]
+fn the_oldest_versions_have_other_fields() {
+    const ONE: &[u8] = b"\0\0\0\x01";
+    const NONE: &[u8] = &[0; 4];
+    const T: &[u8] = b"\0\x01t";
+    const SEVENTY: &[u8] = b"\0\0\0\0\0\0\0\x46";
+    const KEY_VALUE: &[u8] = b"\0\x01k\0\x01v";
+    let partition = &[ONE, T, ONE, b"\0\0\0\x03"].concat()[..];
+    let check = |api,
+                 version,
+                 (request, ours): (&[&[u8]], Request),
+                 (response, bytes): (Response, &[&[u8]])| {
+        assert_eq!(decode_body(api, version, &request.concat()), Ok(ours));
+        assert_eq!(Case::new(api, version).body_of(&response), bytes.concat(), "{api:?} {version}");
+    };
+    check(
+        Api::ListOffsets,
+        0,
+        (&[NONE, partition, &[0xff; 8], ONE], Request::ListOffsets(topic([Seek::End]))),
+        (
+            Response::ListOffsets(topic([Ok(Found { offset: Some(70), time_ms: None })])),
+            &[partition, &[0; 2], ONE, SEVENTY],
+        ),
+    );
+    let of = Membership { generation: 1, ..Case::new(Api::OffsetCommit, 1).membership(7) };
+    let committed = topic([Committed { offset: Some(70), note: "t".into() }]);
+    check(
+        Api::OffsetCommit,
+        1,
+        (
+            &[b"\0\x01g", ONE, b"\0\x01m", partition, SEVENTY, &[0xff; 8], T],
+            Request::OffsetCommit(of, committed),
+        ),
+        (Response::OffsetCommit(topic([Code::None])), &[partition, &[0; 2]]),
+    );
+    for (version, validate, message) in [(0, &[][..], &[][..]), (1, &[1], b"\0\x03why")] {
+        let new = NewTopic {
+            name: "t".into(),
+            partitions: 1,
+            replicas: 3,
+            assignments: Vec::new(),
+            configs: vec![set()],
+        };
+        let ours = Request::CreateTopics(Changes { each: vec![new], validate_only: version == 1 });
+        check(
+            Api::CreateTopics,
+            version,
+            (&[ONE, T, ONE, &[0, 3], NONE, ONE, KEY_VALUE, NONE, validate], ours),
+            (
+                Response::CreateTopics(vec![("t".into(), Err(refusal()))]),
+                &[ONE, T, &[0xff; 2], message],
+            ),
+        );
+    }
+    let deletion = Deletion { name: Some("t".into()), id: TopicId::NONE };
+    check(
+        Api::DeleteTopics,
+        0,
+        (&[ONE, T, NONE], Request::DeleteTopics(vec![deletion.clone()])),
+        (Response::DeleteTopics(vec![(deletion, Ok(()))]), &[ONE, T, &[0; 2]]),
+    );
+    let asked = DescribeConfigs { resources: vec![(resource(), Vec::new())], with_synonyms: false };
+    check(
+        Api::DescribeConfigs,
+        0,
+        (&[ONE, &[2], T, &[0xff; 4]], Request::DescribeConfigs(asked)),
+        (
+            Response::DescribeConfigs(vec![(
+                resource(),
+                Ok(vec![setting(false, Source::Default)]),
+            )]),
+            &[NONE, ONE, &[0, 0, 0xff, 0xff, 2], T, ONE, KEY_VALUE, &[0, 1, 0]],
+        ),
+    );
+    let dir =
+        LogDir { path: "t".into(), sizes: topic([70]), total_bytes: None, usable_bytes: None };
+    check(
+        Api::DescribeLogDirs,
+        0,
+        (&[partition], Request::DescribeLogDirs(Some(topic([()])))),
+        (Response::DescribeLogDirs(Ok(dir)), &[NONE, ONE, &[0; 2], T, partition, SEVENTY, &[0; 9]]),
+    );
+}
+
 #[test]
 fn produce_before_version_3_has_fewer_fields() {
     let partition = b"\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x03";
@@ -933,9 +1459,8 @@ fn produce_before_version_3_has_fewer_fields() {
 
 #[test]
 fn a_later_version_of_api_versions_is_refused_in_version_0() {
-    let mut case = Case::new(Api::ApiVersions, 4);
-    case.reads(k::ApiVersionsRequest::default(), Request::ApiVersions);
-    let mut body = case.body_of(&Response::ApiVersions);
+    assert_eq!(decode_body(Api::ApiVersions, 5, &[0xff]), Ok(Request::ApiVersions));
+    let mut body = Case::new(Api::ApiVersions, 5).body_of(&Response::ApiVersions);
     assert_eq!(k::ApiVersionsResponse::decode(&mut body, 0).unwrap(), all_versions(35));
     assert!(body.is_empty());
 }
@@ -960,6 +1485,79 @@ fn the_count_of_an_array_is_not_trusted() {
 }
 
 #[test]
+fn a_compact_length_is_not_trusted() {
+    let group = |length: &[u8], bytes| {
+        decode_body(Api::DeleteGroups, 2, &[&[0, 2], length, &vec![b'g'; bytes]].concat()).is_ok()
+    };
+    assert!(group(&[0x80, 0x80, 2], 32_767));
+    assert!(!group(&[0x80, 0x80, 2], 32_766));
+    assert!(!group(&[0x81, 0x80, 2], 32_768), "no response could repeat it");
+    assert!(!group(&[0x81, 0x80, 0x80, 0x80, 0x10], 9), "it has 33 bits");
+    assert!(!group(&[0x81, 0x80, 0x80, 0x80, 0x80, 0], 9), "it has six bytes");
+}
+
+#[test]
+fn a_filter_of_groups_ignores_case() {
+    let filter = |states: &[&str], types: &[&str]| {
+        let words = |words: &[&str]| words.iter().map(ToString::to_string).collect();
+        Filter { states: words(states), types: words(types) }.allows("Stable")
+    };
+    assert!(filter(&[], &[]) && filter(&["Empty", "STABLE"], &["Classic"]));
+    assert!(!filter(&["Empty"], &[]) && !filter(&[], &["consumer"]));
+}
+
+#[test]
+fn only_codes_that_clients_expect_are_sent() {
+    let codes: Vec<Code> = Api::ALL.iter().flat_map(|(api, _)| api.codes()).copied().collect();
+    for (api, versions) in Api::ALL {
+        for (version, &code) in versions.flat_map(|it| codes.iter().map(move |code| (it, code))) {
+            let sent = api.expected(version, code);
+            assert!(
+                api.codes().contains(&sent) || sent == Code::UnknownServerError,
+                "{api:?} {code:?}"
+            );
+            assert!(
+                sent == code || !api.codes().contains(&code) || code == Code::KafkaStorageError
+            );
+        }
+    }
+    for (api, version, code, sent) in [
+        (Api::Fetch, 11, Code::RequestTimedOut, Code::NotLeaderOrFollower),
+        (Api::Fetch, 11, Code::InvalidTopic, Code::UnknownTopicOrPartition),
+        (Api::Fetch, 11, Code::InvalidRequest, Code::UnknownServerError),
+        (Api::Fetch, 5, Code::KafkaStorageError, Code::NotLeaderOrFollower),
+        (Api::Fetch, 6, Code::KafkaStorageError, Code::KafkaStorageError),
+        (Api::Produce, 3, Code::KafkaStorageError, Code::NotLeaderOrFollower),
+        (Api::Produce, 3, Code::RequestTimedOut, Code::RequestTimedOut),
+        (Api::Metadata, 1, Code::KafkaStorageError, Code::LeaderNotAvailable),
+        (Api::Heartbeat, 3, Code::CoordinatorLoadInProgress, Code::CoordinatorNotAvailable),
+        (Api::OffsetCommit, 7, Code::NotLeaderOrFollower, Code::NotCoordinator),
+        (Api::OffsetCommit, 7, Code::RequestTimedOut, Code::CoordinatorNotAvailable),
+        (Api::OffsetCommit, 7, Code::PolicyViolation, Code::InvalidCommitOffsetSize),
+        (Api::OffsetFetch, 5, Code::CoordinatorNotAvailable, Code::NotCoordinator),
+        (Api::JoinGroup, 5, Code::TopicAuthorizationFailed, Code::GroupAuthorizationFailed),
+        (Api::InitProducerId, 1, Code::NotLeaderOrFollower, Code::CoordinatorLoadInProgress),
+        (Api::CreateTopics, 4, Code::NotLeaderOrFollower, Code::NotController),
+    ] {
+        assert_eq!(api.expected(version, code), sent, "{api:?} {version} {code:?}");
+    }
+    let timed_out =
+        vec![(Topic::Name("t".into()), vec![(3, Err(Code::RequestTimedOut.because("")))])];
+    let mut body = Case::new(Api::Fetch, 11).body_of(&Response::Fetch(Ok(timed_out)));
+    let theirs = k::FetchResponse::decode(&mut body, 11).unwrap();
+    assert_eq!(theirs.responses[0].partitions[0].error_code, 6);
+}
+
+#[test]
+fn each_code_has_the_number_that_the_other_codec_knows() {
+    for &code in Api::ALL.iter().flat_map(|(api, _)| api.codes()) {
+        let theirs =
+            format!("{:?}", kafka_protocol::ResponseError::try_from_code(code as i16).unwrap());
+        assert_eq!(theirs.trim_end_matches("Exception"), format!("{code:?}"));
+    }
+}
+
+#[test]
 fn all_arrays_of_a_request_share_one_limit() {
     let with = |partitions: usize| {
         let mut body = b"\0\x01g\0\0\0\x01\0\x01t".to_vec();
@@ -974,7 +1572,7 @@ fn all_arrays_of_a_request_share_one_limit() {
 #[test]
 fn a_long_message_is_cut_between_characters() {
     let response =
-        Response::SaslAuthenticate(Err(Code::InvalidRequest.because("é".repeat(20_000))));
+        Response::SaslAuthenticate(Err(Code::UnknownServerError.because("é".repeat(20_000))));
     let theirs = make!(SaslAuthenticateResponse {
         error_code: REFUSED,
         error_message: Some("é".repeat(16_383).into())
@@ -992,7 +1590,8 @@ fn a_login_has_a_password_that_logs_do_not_show() {
 #[test]
 fn a_truncated_frame_is_refused_unless_it_lacks_only_unused_fields() {
     for case in checked_cases() {
-        let head = case.head(1).len();
+        let key = k::ApiKey::try_from(case.api as i16).unwrap();
+        let head = case.head(key.request_header_version(case.version)).len();
         for frame in &case.frames {
             let whole = decode(frame.clone());
             for size in 0..frame.len() {

@@ -86,7 +86,7 @@ fn seeds() -> Vec<Vec<u8>> {
         assert_eq!(records_of(&seed).is_some(), codec > 1, "the seed of codec {codec}");
         seeds.push(seed);
     }
-    // Zeros are empty strings and arrays, and so make a valid body.
+    // Zeros are empty strings and arrays, or null in the flexible encoding, and so make a valid body.
     for (api, versions) in Api::ALL {
         let header = |version: i16| [(api as i16).to_be_bytes(), version.to_be_bytes()].concat();
         seeds.extend(

@@ -2,12 +2,15 @@
 
 use std::time::Instant;
 
-use tercet_kafka::admin::{Alteration, Changes, NewPartitions, NewTopic, Resource, Setting};
-use tercet_kafka::{Code, Refusal, Topics};
+use tercet_kafka::admin::{
+    Alteration, Changes, Created, Deletion, DescribeConfigs, NewPartitions, NewTopic, Resource,
+    Setting,
+};
+use tercet_kafka::{Code, Refusal, TopicId, Topics};
 use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, Request, StreamInfo, TrimTo};
 
 use super::errors::refusal_of;
-use super::{Client, distinct, no_such_partition, partitions, settings, with_values};
+use super::{Client, no_such_partition, partitions, settings, with_values};
 use crate::command::{Query, Submission};
 use crate::security::Right;
 
@@ -68,7 +71,7 @@ impl Client {
     pub(super) async fn create_topics(
         &self,
         topics: Changes<NewTopic>,
-    ) -> Vec<(String, Result<(), Refusal>)> {
+    ) -> Vec<(String, Result<Created, Refusal>)> {
         let (deadline, mut results) = (self.deadline(), Vec::new());
         for topic in topics.each {
             let result = self.create_topic(&topic, topics.validate_only, deadline).await;
@@ -82,10 +85,10 @@ impl Client {
         topic: &NewTopic,
         validate_only: bool,
         deadline: Instant,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Created, Refusal> {
         let name = self.stream(Right::Operate, &topic.name, 0)?;
         let count = if topic.partitions == -1 { 1 } else { topic.partitions };
-        let count = check_partitions(count, topic.assigns_replicas)?;
+        let count = check_partitions(count, !topic.assignments.is_empty())?;
         let (exists, voters) = (!self.partitions_of(&name).await?.is_empty(), self.voters().await?);
         if topic.replicas != -1
             && !usize::try_from(topic.replicas).is_ok_and(|it| (1..=voters).contains(&it))
@@ -105,7 +108,12 @@ impl Client {
         if !validate_only {
             self.change(name, Action::Partition { count, create }, deadline).await?;
         }
-        Ok(())
+        Ok(Created {
+            id: TopicId::NONE,
+            partitions: count.cast_signed(),
+            replicas: topic.replicas,
+            settings: Vec::new(),
+        })
     }
 
     pub(super) async fn add_partitions(
@@ -127,7 +135,10 @@ impl Client {
         deadline: Instant,
     ) -> Result<(), Refusal> {
         let name = self.stream(Right::Operate, &topic.name, 0)?;
-        let count = check_partitions(topic.partitions, topic.assigns_replicas)?;
+        let count = check_partitions(
+            topic.partitions,
+            topic.assignments.as_ref().is_some_and(|it| !it.is_empty()),
+        )?;
         match self.partitions_of(&name).await?.len() {
             0 => Err(no_such_partition()),
             present if present >= count as usize => {
@@ -143,14 +154,18 @@ impl Client {
         }
     }
 
-    pub(super) async fn delete_topics(&self, names: Vec<String>) -> Vec<(String, Code)> {
+    pub(super) async fn delete_topics(
+        &self,
+        topics: Vec<Deletion>,
+    ) -> Vec<(Deletion, Result<(), Refusal>)> {
         let (deadline, mut results) = (self.deadline(), Vec::new());
-        for topic in distinct(names) {
-            let deleted = match self.stream(Right::Operate, &topic, 0) {
-                Ok(name) => self.change(name, Action::Delete, deadline).await,
-                Err(refusal) => Err(refusal),
-            };
-            results.push((topic, deleted.map_or_else(|refusal| refusal.code, |_| Code::None)));
+        for topic in topics {
+            let deleted =
+                match self.stream(Right::Operate, topic.name.as_deref().unwrap_or_default(), 0) {
+                    Ok(name) => self.change(name, Action::Delete, deadline).await,
+                    Err(refusal) => Err(refusal),
+                };
+            results.push((topic, deleted.map(drop)));
         }
         results
     }
@@ -177,10 +192,10 @@ impl Client {
 
     pub(super) async fn describe_configs(
         &self,
-        resources: Vec<(Resource, Option<Vec<String>>)>,
+        request: DescribeConfigs,
     ) -> Vec<(Resource, Result<Vec<Setting>, Refusal>)> {
         let (barrier, mut results) = (self.barrier().await.map_err(refusal_of), Vec::new());
-        for (resource, names) in resources {
+        for (resource, names) in request.resources {
             let mut found = match &barrier {
                 _ if results.len() >= RESOURCES_MAX => {
                     Err(Code::InvalidRequest.because("ask for fewer topics"))
@@ -188,7 +203,7 @@ impl Client {
                 Ok(()) => self.settings_of(&resource).await,
                 Err(refusal) => Err(refusal.clone()),
             };
-            if let (Ok(found), Some(names @ [_, ..])) = (&mut found, names.as_deref()) {
+            if let (Ok(found), [_, ..]) = (&mut found, &names[..]) {
                 found.retain(|setting| names.iter().any(|name| name == setting.name));
             }
             results.push((resource, found));
@@ -239,13 +254,8 @@ impl Client {
             return Err(only_topics());
         }
         let name = self.stream(Right::Operate, &change.resource.name, 0)?;
-        if change.edits_list {
-            return Err(Code::InvalidConfig
-                .because("no setting of a topic is a list here: set or delete it"));
-        }
         let (voters, of_node) = (self.voters().await?, &self.context.intake.limits);
-        let limits =
-            settings::retention_of(&change.configs, change.is_incremental, voters, of_node)?;
+        let limits = settings::retention_of(&change.edits, change.is_incremental, voters, of_node)?;
         if validate_only {
             return self
                 .partitions_of(&name)

@@ -6,13 +6,13 @@
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures_util::future::select_all;
 use tercet_kafka::data::{Fetch, Fetched, Found, Seek};
-use tercet_kafka::{Code, Refusal, Topics, encode_batch};
+use tercet_kafka::{Code, Refusal, Topic, Topics, encode_batch};
 use tercet_replica::{Name, Start};
 
 use super::errors::refusal_of;
+use super::topic_id::TopicIds;
 use super::{Client, no_such_partition, partitions, with_values};
 use crate::budget::{self, Reservation};
 use crate::command::{Bounds, Source};
@@ -55,9 +55,22 @@ impl Client {
     pub(super) async fn fetch(
         &self,
         request: Fetch,
-    ) -> Topics<Result<Fetched<Vec<Bytes>>, Refusal>> {
-        let until = Instant::now() + request.wait.min(WAIT_MAX);
-        let wanted = self.streams(Right::Read, request.from);
+    ) -> Result<Topics<Result<Fetched, Refusal>, Topic>, Code> {
+        let wait = if request.bytes_min > 0 { request.wait } else { Duration::ZERO };
+        let until = Instant::now() + wait.min(WAIT_MAX);
+        let (topics, from): (Vec<_>, Vec<_>) = request.from.into_iter().unzip();
+        let mut streams = Vec::new();
+        if matches!(topics.first(), Some(Topic::Id(_))) {
+            let all = self.node().describe(self.all_streams(), false, self.deadline()).await;
+            streams = all.map_err(|_| Code::FetchSessionIdNotFound)?;
+        }
+        let ids = TopicIds::of(self.node());
+        let name = |topic: &Topic| match topic {
+            Topic::Name(name) => name.clone(),
+            Topic::Id(id) => (streams.iter().find(|it| Some(it.id) == ids.stream_id(*id)))
+                .map_or(String::new(), |it| it.name.to_string()),
+        };
+        let wanted = self.streams(Right::Read, topics.iter().map(name).zip(from).collect());
         let located = self.await_records(&wanted, until).await;
         let bytes = request.bytes_max.clamp(1, RESPONSE_BYTES_MAX) as u64;
         let mut room = Room { bytes, records: RECORDS_MAX, taken: Vec::new(), lacks_memory: false };
@@ -72,7 +85,10 @@ impl Client {
                 (_, Err(refusal)) => Err(refusal),
             });
         }
-        with_values(wanted, results)
+        Ok(topics
+            .into_iter()
+            .zip(with_values(wanted, results).into_iter().map(|it| it.1))
+            .collect())
     }
 
     /// Waits until a partition has records or an error, at most until `until`.
@@ -151,7 +167,7 @@ impl Client {
         subscription: Option<Arc<Subscription>>,
         bytes_max: usize,
         room: &mut Room,
-    ) -> Result<Fetched<Vec<Bytes>>, Refusal> {
+    ) -> Result<Fetched, Refusal> {
         let (end, mut bytes) = (bounds.seqs.end, (bytes_max.max(1) as u64).min(room.bytes));
         let (first_offset, end_offset) = (bounds.seqs.start - 1, end - 1);
         let mut fetched = Fetched { first_offset, end_offset, records: Vec::new() };
@@ -197,7 +213,10 @@ impl Client {
             Seek::First => (Start::First, 0),
             Seek::End => (Start::Last(0), 0),
             Seek::Since(time_ms) => (Start::Since(time_ms), 1),
-            Seek::Unknown => return Err(Code::UnsupportedVersion.because("no such place is known")),
+            Seek::LastTiered => return Ok(Found::default()),
+            Seek::GreatestTime | Seek::Unknown => {
+                return Err(Code::UnsupportedVersion.because("no such place is known"));
+            }
         };
         let cursor =
             Cursor::new(self.node().clone(), Source { name: name.clone(), id: None }, start);

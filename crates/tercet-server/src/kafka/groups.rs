@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prometheus_client::metrics::gauge::Gauge;
-use tercet_kafka::groups::{CONSUMER, Description, Join, MemberId, Membership};
+use tercet_kafka::cluster::Operations;
+use tercet_kafka::groups::{CONSUMER, Description, Filter, Join, Listed, MemberId, Membership};
 use tercet_kafka::{Code, Joiner, Response};
 use tercet_replica::Name;
 use tokio::sync::oneshot;
@@ -176,9 +177,10 @@ impl Client {
                 Joiner { request, new_id, client_id, host: format!("/{}", self.from), memory };
             self.with_group(&group, |groups| groups.join(Instant::now(), joiner, waiter))
         });
-        response
-            .await
-            .unwrap_or(Response::JoinGroup(Err(joined.err().unwrap_or(Code::NotCoordinator))))
+        response.await.unwrap_or(Response::JoinGroup(Err(joined
+            .err()
+            .unwrap_or(Code::NotCoordinator)
+            .into())))
     }
 
     /// This and a heartbeat need no check of rights: only a member knows its id.
@@ -224,24 +226,35 @@ impl Client {
     }
 
     /// Lists the groups with members or offsets. Clients ask all nodes, so only the leader lists any.
-    pub(super) async fn list_groups(&self) -> Result<Vec<(String, String)>, Code> {
+    pub(super) async fn list_groups(&self, filter: &Filter) -> Result<Vec<Listed>, Code> {
         self.principal
             .check(Right::Read, Scope::Any)
             .map_err(|_| Code::GroupAuthorizationFailed)?;
         let stored = self.all_positions().await?.into_keys();
         let mut all: BTreeMap<_, _> =
-            stored.map(|name| (name.to_string(), CONSUMER.to_owned())).collect();
+            stored.map(|name| (name.to_string(), (CONSUMER.to_owned(), "Empty"))).collect();
         let listed = self.port.groups.with(self.node(), |groups, _| {
             let visible =
                 groups.groups().filter(|(name, _)| self.check_topics(groups.topics(name)).is_ok());
-            all.extend(visible.map(|(name, kind)| (name.to_owned(), kind.to_owned())));
+            all.extend(visible.map(|(name, kind)| {
+                (
+                    name.to_owned(),
+                    (kind.to_owned(), groups.describe(name).unwrap_or_default().state),
+                )
+            }));
         });
-        Ok(listed.map_or(Vec::new(), |()| all.into_iter().collect()))
+        let all = all.into_iter().map(|(group, (protocol_type, state))| Listed {
+            group,
+            protocol_type,
+            state,
+        });
+        Ok(listed.map_or(Vec::new(), |()| all.filter(|it| filter.allows(it.state)).collect()))
     }
 
     pub(super) async fn describe_groups(
         &self,
         names: Vec<String>,
+        with_operations: bool,
     ) -> Vec<(String, Result<Description, Code>)> {
         let stored = self.all_positions().await;
         let describe = |name: &str| {
@@ -252,6 +265,10 @@ impl Client {
             let (state, kind) = if has_offsets { ("Empty", CONSUMER) } else { ("Dead", "") };
             Ok(Description { state, protocol_type: kind.to_owned(), ..Description::default() })
         };
-        distinct(names).into_iter().map(|name| (name.clone(), describe(&name))).collect()
+        let operations = with_operations.then_some(Operations::OF_GROUP);
+        distinct(names)
+            .into_iter()
+            .map(|name| (name.clone(), describe(&name).map(|it| Description { operations, ..it })))
+            .collect()
     }
 }

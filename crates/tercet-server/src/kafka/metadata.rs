@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use tercet_client::Reason;
-use tercet_kafka::cluster::MetadataRequest;
-use tercet_kafka::{Code, Response};
+use tercet_kafka::cluster::{MetadataRequest, TopicMetadata};
+use tercet_kafka::{Code, Response, Topic, TopicId};
 use tercet_replica::{Action, Name, Operation, Request, StreamInfo};
 
 use super::errors::refusal_of;
+use super::topic_id::TopicIds;
 use super::{Client, Reply, distinct, topic_name};
 use crate::command::{Query, Submission};
 use crate::security::{Right, Scope};
@@ -28,16 +29,10 @@ fn counts_of(streams: &[StreamInfo]) -> Counts {
 }
 
 impl Client {
-    pub(super) async fn find_coordinator(&self) -> Response {
-        let nodes = self.nodes(self.barrier().await.is_ok()).await.unwrap_or_default();
-        let leader = nodes.brokers.into_iter().find(|broker| Some(broker.id) == nodes.leader);
-        let why = "this node knows no leader with a Kafka address: see tercet explain";
-        let result = leader.ok_or_else(|| Code::CoordinatorNotAvailable.because(why));
-        Response::FindCoordinator(result)
-    }
-
     pub(super) async fn metadata(&self, request: MetadataRequest) -> Reply {
         let named = request.topics.map(|topics| {
+            let name = |topic| if let Topic::Name(name) = topic { Some(name) } else { None };
+            let topics = topics.into_iter().filter_map(name).collect();
             let checked = distinct(topics).into_iter().map(|topic| (self.visible(&topic), topic));
             checked.collect::<Vec<_>>()
         });
@@ -55,10 +50,16 @@ impl Client {
             Ok(streams) => Ok(streams),
             Err(_) => self.node().describe(query, false, self.deadline()).await,
         };
+        let (ids, first) = (TopicIds::of(self.node()), streams.clone().unwrap_or_default());
+        let described = |name: String, partitions| {
+            let first = first.iter().find(|it| it.name.as_str() == name);
+            let id = first.map_or(TopicId::NONE, |it| ids.topic_id(it.id));
+            TopicMetadata { name: Some(name), id, partitions, operations: None }
+        };
         match (named, streams.map(|streams| counts_of(&streams))) {
             (None, Ok(counts)) => {
                 metadata.topics =
-                    counts.into_iter().map(|(name, count)| (name, Ok(count))).collect();
+                    counts.into_iter().map(|(name, count)| described(name, Ok(count))).collect();
             }
             // An empty list would make consumers of a pattern give up their topics.
             (None, Err(_)) => return Reply::HANG_UP,
@@ -76,7 +77,7 @@ impl Client {
                         }
                         (Ok(_), None) => Err(Code::UnknownTopicOrPartition),
                     };
-                    metadata.topics.push((topic, count));
+                    metadata.topics.push(described(topic, count));
                 }
             }
         }

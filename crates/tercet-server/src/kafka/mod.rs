@@ -7,6 +7,7 @@
 //! A client shares the budget, the places and the rights with those of the client port.
 
 mod admin;
+mod cluster;
 mod errors;
 mod fetch;
 mod frames;
@@ -19,6 +20,7 @@ mod offsets;
 mod produce;
 mod serve;
 mod settings;
+mod topic_id;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -36,7 +38,7 @@ use self::groups::Groups;
 use crate::command::Query;
 use crate::command::steps::name_of;
 use crate::config::KafkaOptions;
-use crate::security::{Principal, Right};
+use crate::security::{Principal, Right, Scope};
 use crate::service::{Context, NodeHandle, Subscription, rights};
 
 pub(crate) use self::listener::{Endpoint, Listeners};
@@ -121,18 +123,16 @@ impl Client {
             )),
             Request::Produce(_) => unreachable!("the connection submits it when it arrives"),
             Request::Metadata(request) => return self.metadata(request).await,
-            Request::FindCoordinator { is_transactional: true } => {
-                Response::FindCoordinator(Err(self.logged(Refusal::of_transactions())))
-            }
-            Request::FindCoordinator { .. } => self.find_coordinator().await,
+            Request::DescribeCluster(request) => return self.describe_cluster(request).await,
+            Request::FindCoordinator(request) => self.find_coordinator(request).await,
             Request::InitProducerId { is_transactional: true } => {
                 Response::InitProducerId(Err(self.logged(Refusal::of_transactions())))
             }
             Request::InitProducerId { .. } => return self.register_producer().await,
-            Request::Fetch(request) => Response::FetchEncoded(self.fetch(request).await),
+            Request::Fetch(request) => Response::Fetch(self.fetch(request).await),
             Request::ListOffsets(seeks) => Response::ListOffsets(self.list_offsets(seeks).await),
             Request::JoinGroup(request) => self.join(&header.client_id, request).await,
-            Request::SyncGroup(of, assignments) => self.sync(&of, assignments).await,
+            Request::SyncGroup(request) => self.sync(&request.of, request.assignments).await,
             Request::Heartbeat(of) => Response::Heartbeat(self.heartbeat(&of)),
             Request::LeaveGroup(group, members) => {
                 Response::LeaveGroup(self.leave(&group, members))
@@ -140,17 +140,37 @@ impl Client {
             Request::OffsetCommit(of, offsets) => {
                 Response::OffsetCommit(self.commit(&of, offsets).await)
             }
-            Request::OffsetFetch(group, topics) => self.committed(&group, topics).await,
-            Request::ListGroups => Response::ListGroups(self.list_groups().await),
-            Request::DescribeGroups(names) => {
-                Response::DescribeGroups(self.describe_groups(names).await)
+            Request::OffsetFetch(groups) => {
+                let mut all = Vec::new();
+                for (group, topics) in groups {
+                    all.push(self.committed(group, topics).await);
+                }
+                Response::OffsetFetch(all)
             }
-            Request::DeleteGroups(names) => Response::Deleted(self.delete_groups(names).await),
-            Request::CreateTopics(topics) => Response::Created(self.create_topics(topics).await),
+            Request::OffsetDelete(group, topics) => {
+                Response::OffsetDelete(self.delete_offsets(group, topics).await)
+            }
+            Request::ListGroups(filter) => Response::ListGroups(self.list_groups(&filter).await),
+            Request::DescribeGroups { names, with_operations } => {
+                Response::DescribeGroups(self.describe_groups(names, with_operations).await)
+            }
+            Request::DeleteGroups(names) => Response::DeleteGroups(self.delete_groups(names).await),
+            Request::CreateTopics(topics) => {
+                Response::CreateTopics(self.create_topics(topics).await)
+            }
             Request::CreatePartitions(topics) => {
-                Response::Created(self.add_partitions(topics).await)
+                Response::CreatePartitions(self.add_partitions(topics).await)
             }
-            Request::DeleteTopics(names) => Response::Deleted(self.delete_topics(names).await),
+            Request::DeleteTopics(topics) => {
+                Response::DeleteTopics(self.delete_topics(topics).await)
+            }
+            Request::DescribeLogDirs(of) => {
+                Response::DescribeLogDirs(self.describe_log_dirs(of).await)
+            }
+            Request::ElectLeaders(of) => self.elect_leaders(of).await,
+            Request::ListPartitionReassignments => {
+                Response::ListPartitionReassignments(self.allow(Right::Read, Scope::Any))
+            }
             Request::DeleteRecords(cuts) => {
                 Response::DeleteRecords(self.delete_records(cuts).await)
             }

@@ -35,6 +35,7 @@ impl Client {
             replicas: voters.iter().map(id).collect(),
             in_sync: voters.iter().filter(|node| up.contains(*node)).map(id).collect(),
             topics: Vec::new(),
+            operations: None,
         })
     }
 }

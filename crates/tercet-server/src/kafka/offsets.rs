@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use tercet_client::Reason;
-use tercet_kafka::groups::{Committed, MemberId, Membership};
-use tercet_kafka::{Code, Response, Topics};
+use tercet_kafka::groups::{Committed, MemberId, Membership, Offsets};
+use tercet_kafka::{Code, Topics};
 use tercet_replica::{
     Action, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, Order, Position, Request, StreamInfo,
 };
@@ -106,7 +106,7 @@ impl Client {
         failed
     }
 
-    pub(super) async fn committed(&self, group: &str, topics: Option<Topics<()>>) -> Response {
+    pub(super) async fn committed(&self, group: String, topics: Option<Topics<()>>) -> Offsets {
         let wanted = topics.map(|topics| self.streams(Right::Read, topics));
         let query = wanted.as_ref().map_or_else(
             || self.all_streams(),
@@ -116,7 +116,7 @@ impl Client {
                 Query::Named { names: names.into_iter().cloned().collect(), with_partitions: false }
             },
         );
-        let stored = self.offsets_of(group, query).await;
+        let stored = self.offsets_of(&group, query).await;
         let topics = match (wanted, &stored) {
             (Some(wanted), _) => map_partitions(wanted, |_, _, wanted| {
                 let stored = stored.as_ref().map_err(|code| *code)?;
@@ -132,7 +132,19 @@ impl Client {
                 topics.into_iter().collect()
             }
         };
-        Response::OffsetFetch(stored.err().unwrap_or(Code::None), topics)
+        Offsets { group, code: stored.err().unwrap_or(Code::None), topics }
+    }
+
+    pub(super) async fn delete_offsets(
+        &self,
+        group: String,
+        topics: Topics<()>,
+    ) -> Result<Topics<Code>, Code> {
+        let nobody = Membership { group, generation: -1, member: MemberId::default() };
+        let codes =
+            self.commit(&nobody, map_partitions(topics, |_, _, ()| Committed::default())).await;
+        let has_members = partitions(&codes).any(|code| *code == Code::UnknownMemberId);
+        if has_members { Err(Code::NonEmptyGroup) } else { Ok(codes) }
     }
 
     async fn offsets_of(

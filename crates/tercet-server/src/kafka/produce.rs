@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tercet_client::{ApiError, Reason, random_u64};
-use tercet_kafka::data::Produce;
+use tercet_kafka::data::{Produce, Produced};
 use tercet_kafka::{BatchLimits, Code, RawBatch, Refusal, Response, Topics};
 use tercet_replica::{Action, Command, Name, Operation, Order, Request, RequestName};
 use tokio::sync::Semaphore;
@@ -109,7 +109,9 @@ impl Pipeline {
             for answer in answers {
                 offsets.push(match answer {
                     Ok((attempt, sent)) => match sent.answer(deadline).await {
-                        Ok(done) => Ok(done.results[0] - 1),
+                        Ok(done) => {
+                            Ok(Produced { offset: done.results[0] - 1, ..Produced::default() })
+                        }
                         Err(error) => {
                             has_failed.store(true, Ordering::Relaxed);
                             is_last = true;
@@ -182,7 +184,7 @@ fn attempt_of(request: &Request, term: u64) -> Option<Attempt> {
 }
 
 /// A client that wants no response learns of an error only by the end of its connection.
-fn reply(acks: i16, offsets: Topics<Result<u64, Refusal>>, is_last: bool) -> Reply {
+fn reply(acks: i16, offsets: Topics<Result<Produced, Refusal>>, is_last: bool) -> Reply {
     if acks == 0 {
         return Reply { response: None, is_last: partitions(&offsets).any(Result::is_err) };
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tercet_kafka::admin::{Configs, Setting};
+use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
 use tercet_kafka::{Code, Refusal};
 use tercet_raft::quorum;
 use tercet_replica::Retention;
@@ -27,15 +27,19 @@ const FIXED: [(&str, &[&str]); 4] = [
 /// Returns the limits for `Action::Configure`, in which 0 removes one. Unless the change is incremental, the
 /// limits that it does not name are removed.
 pub(super) fn retention_of(
-    configs: &Configs,
+    configs: &[Edit],
     is_incremental: bool,
     voters: usize,
     limits: &Limits,
 ) -> Result<Retention, Refusal> {
     let unnamed = (!is_incremental).then_some(0);
     let (mut age_ms, mut bytes) = (unnamed, unnamed);
-    for (name, value) in configs {
-        let value = value.as_deref().map(str::trim);
+    for Edit { name, operation, value } in configs {
+        if !matches!(*operation, Edit::SET | Edit::DELETE) {
+            return Err(Code::InvalidConfig
+                .because("no setting of a topic is a list here: set or delete it"));
+        }
+        let value = value.as_deref().filter(|_| *operation == Edit::SET).map(str::trim);
         let refuse = |why: &str| {
             let (name, value) = (quoted(name), quoted(value.unwrap_or_default()));
             Code::InvalidConfig.because(format!("{name} = {value}: {why}"))
@@ -85,9 +89,18 @@ pub(super) fn of_topic(retention: Retention, voters: usize, limits: &Limits) -> 
         name,
         value: limit.map_or("-1".to_owned(), |limit| limit.to_string()),
         is_read_only: false,
-        is_default: limit.is_none(),
+        source: if limit.is_none() { Source::Default } else { Source::Topic },
+        value_type: ValueType::Long,
+        synonyms: Vec::new(),
     };
-    let fixed = |name, value: String| Setting { name, value, is_read_only: true, is_default: true };
+    let fixed = |name, value: String| Setting {
+        name,
+        value,
+        is_read_only: true,
+        source: Source::Default,
+        value_type: ValueType::String,
+        synonyms: Vec::new(),
+    };
     let mut settings = vec![
         limit(RETENTION_MS, retention.age.map(millis)),
         limit(RETENTION_BYTES, retention.bytes),
@@ -104,7 +117,11 @@ mod tests {
 
     fn change(name: &str, value: Option<&str>, is_incremental: bool) -> Result<Retention, Refusal> {
         retention_of(
-            &vec![(name.to_owned(), value.map(str::to_owned))],
+            &[Edit {
+                name: name.to_owned(),
+                operation: Edit::SET,
+                value: value.map(str::to_owned),
+            }],
             is_incremental,
             3,
             &Limits::default(),

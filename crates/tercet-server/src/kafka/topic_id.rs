@@ -1,0 +1,51 @@
+//! The ids of topics: eight bytes of the generation's cluster id, and then the id of the stream of
+//! partition 0. So clients notice a topic that was created again, restored or recovered.
+
+use tercet_kafka::TopicId;
+
+use crate::service::NodeHandle;
+
+/// The ids of the topics of one generation.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TopicIds(u128);
+
+impl TopicIds {
+    /// Returns those of the node's present generation.
+    pub(super) fn of(node: &NodeHandle) -> Self {
+        Self::of_cluster(node.condition.borrow().origin.unwrap_or_default())
+    }
+
+    /// Kafka reserves the ids 0 and 1, so one bit is always set. The first bit is always clear, because
+    /// Kafka's tools would take an id whose Base64 begins with `-` for an option.
+    const fn of_cluster(cluster_id: u128) -> Self {
+        Self((cluster_id >> 65 | 1) << 64)
+    }
+
+    /// Returns the id of the topic whose partition 0 is the stream with this id.
+    pub(super) fn topic_id(self, stream_id: u64) -> TopicId {
+        TopicId(self.0 | u128::from(stream_id))
+    }
+
+    /// Returns the id of the stream of partition 0, or `None` if the topic is not of this generation.
+    pub(super) fn stream_id(self, id: TopicId) -> Option<u64> {
+        (id.0 ^ self.0).try_into().ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_not_reserved_and_names_a_stream_of_one_generation() {
+        let other = TopicIds::of_cluster(7 << 100);
+        for ids in [0, 1, u128::MAX].map(TopicIds::of_cluster) {
+            for stream_id in [0, 1, u64::MAX] {
+                let id = ids.topic_id(stream_id);
+                assert!((2..1 << 127).contains(&id.0), "{id:?}");
+                assert_eq!((ids.stream_id(id), other.stream_id(id)), (Some(stream_id), None));
+            }
+            assert_eq!(ids.stream_id(TopicId::NONE), None);
+        }
+    }
+}
