@@ -61,6 +61,8 @@ pub struct ReplicaConfig {
     pub slow_disk_hand_over: bool,
     /// How much of the log this node keeps when it leads.
     pub retention: Retention,
+    /// How long this node keeps the offsets of a group without members when it leads; `None` for ever.
+    pub group_retention: Option<Duration>,
     /// The options of the write-ahead log.
     pub wal: WalOptions,
     /// The newest version of a cluster that this node speaks. Tests lower it to play an older program.
@@ -93,6 +95,7 @@ impl ReplicaConfig {
             scrub_bytes_per_second: 1 << 20,
             slow_disk_hand_over: true,
             retention: Retention::default(),
+            group_retention: None,
             wal: WalOptions::default(),
             version_max: crate::VERSION_MAX,
         }

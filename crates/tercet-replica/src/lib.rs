@@ -88,11 +88,15 @@ pub use revocations::Revoked;
 pub use roster::Roster;
 pub use tercet_streams::format::{plain, time_of_day_ms};
 pub use tercet_streams::{
-    Action, CleaningStatus, ClientName, DEFAULT_STREAM, EntryEffects, FoundRecords, Header,
-    Headers, InconsistentEntry, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, OPERATIONS_MAX,
-    Operation, PARTITIONS_MAX, PendingRecords, Position, ReadError, Reading, RecordPage,
-    RecordsError, Retention, Sequence, Start, StreamError, StreamInfo, StreamLoss, StreamRecord,
-    StreamRefusal, TrimTo, Unsupported, batches_of, copied_values,
+    Action, CONSUMER_BYTES_MAX, Catalog, CleaningStatus, ClientName, ConsumerInfo, ConsumerName,
+    DEFAULT_STREAM, EntryEffects, FoundRecords, GROUP_NOTE_BYTES_MAX, GroupChange, GroupInfo,
+    Header, Headers, InconsistentEntry, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord,
+    OPERATIONS_MAX, OffsetInfo, Operation, PARTITIONS_MAX, PartitionInfo, PendingRecords, Position,
+    ReadError, Reading, RecordPage, RecordsError, Retention, Room, Sequence, Start, StreamError,
+    StreamInfo, StreamLoss, StreamRecord, StreamRefusal, Table, TopicInfo, TrimTo, Unsupported,
+    batches_of, copied_values,
 };
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
-pub use version::{Upgrade, UpgradeError, VERSION_MAX, VERSION_MIN, VERSION_STREAMS, Versions};
+pub use version::{
+    Upgrade, UpgradeError, VERSION_GROUPS, VERSION_MAX, VERSION_MIN, VERSION_STREAMS, Versions,
+};

@@ -17,8 +17,10 @@ use tercet_raft::{NodeId, NodeSet, Time};
 pub const VERSION_MIN: u32 = 1;
 /// The first version whose logs may have named streams.
 pub const VERSION_STREAMS: u32 = 3;
+/// The first version that stores the groups of Kafka's clients, and the settings of their topics.
+pub const VERSION_GROUPS: u32 = 4;
 /// The newest version that this program speaks. docs/operate/upgrading.md lists what each one adds.
-pub const VERSION_MAX: u32 = 3;
+pub const VERSION_MAX: u32 = 4;
 
 /// A member's announcement counts for this long. A paused process still has its connections.
 const ANNOUNCEMENT_HOLDS: Duration = Duration::from_secs(2);

@@ -209,6 +209,9 @@ pub(crate) fn answer(command: Command) {
                 consumers: vec![("c".parse().expect("it is a name"), position)],
             }]));
         }
+        Command::Inspect { look, .. } => {
+            look.0(Ok((&tercet_replica::Catalog::plain(0, NEXT_SEQ), 0)))
+        }
         Command::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
         Command::Status { reply } => {
             let status = v1::StatusResponse {

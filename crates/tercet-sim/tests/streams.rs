@@ -389,7 +389,7 @@ fn a_full_cluster_accepts_records_after_a_deletion() {
             assert!(cluster.world.disk(id).free_bytes().unwrap() > needed, "the reserve of {id}");
         }
         cluster.check("goes", 1);
-        let (consumer, note) = (name("reader"), String::new());
+        let (consumer, note) = ("reader".parse().unwrap(), String::new());
         let position = Action::Position { consumer, next_seq: Some(2), expect_seq: None, note };
         assert!(cluster.ask(vec![on("kept", position)]).is_ok(), "a position may use the reserve");
         cluster.delete("goes");
@@ -419,7 +419,7 @@ fn a_position_on_default_needs_no_reserve() {
     for id in cluster.world.node_ids() {
         cluster.world.disk(id).limit_free_bytes(reserve + 3 * SEGMENT_BYTES);
     }
-    let (consumer, note) = (name("reader"), String::new());
+    let (consumer, note) = ("reader".parse().unwrap(), String::new());
     let position = Action::Position { consumer, next_seq: Some(1), expect_seq: None, note };
     cluster.ask(vec![on("default", position)]).unwrap();
     cluster.settle();
@@ -447,7 +447,7 @@ fn recover_from_a_node_that_is_filled(seed: u64) -> bool {
     cluster.world.crash(survivor, CrashSurvival::All);
     cluster.churn(20 + count(10), &KEPT);
     let next_seq = Some(cluster.written["quiet"].len() as u64 + 1);
-    let (consumer, note) = (name("reader"), String::new());
+    let (consumer, note) = ("reader".parse().unwrap(), String::new());
     let position = Action::Position { consumer, next_seq, expect_seq: None, note };
     cluster.ask(vec![on("quiet", position)]).unwrap();
     cluster.churn(10, &[]);
@@ -513,7 +513,7 @@ fn streams_and_positions_are_limited() {
     let long = |number: usize| format!("{number:0249}");
     let create = |number| on(&long(number), Action::Create(Retention::default()));
     let position = |number, next_seq| {
-        let (consumer, note) = (name(&long(number)), "n".repeat(NOTE_BYTES_MAX));
+        let (consumer, note) = (long(number).parse().unwrap(), "n".repeat(NOTE_BYTES_MAX));
         on("default", Action::Position { consumer, next_seq, expect_seq: None, note })
     };
     let mut fill = |operation: &dyn Fn(usize) -> Operation| {

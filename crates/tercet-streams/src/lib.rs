@@ -52,7 +52,10 @@ mod runs;
 #[cfg(test)]
 mod tests;
 
-pub use catalog::{Catalog, InconsistentEntry};
+pub use catalog::{
+    Catalog, ConsumerInfo, GroupInfo, InconsistentEntry, OffsetInfo, PartitionInfo, Room, Table,
+    TopicInfo,
+};
 pub use format::{RecordsError, Unsupported};
 pub use index::remove_files;
 pub use jobs::Job;

@@ -338,11 +338,16 @@ impl<F: DiskFile> Streams<F> {
         Ok(found.map_err(|_| ReadError::Repairing)?.map_or(seqs.end, |span| span.first_seq))
     }
 
-    /// Returns the shortest limit of age among the streams that hold records.
-    pub fn shortest_age(&self, of_default: Option<Duration>) -> Option<Duration> {
+    /// Returns the shortest limit of age among the streams that hold records, and the groups.
+    pub fn shortest_age(
+        &self,
+        of_default: Option<Duration>,
+        of_groups: Option<Duration>,
+    ) -> Option<Duration> {
+        let of_groups = of_groups.filter(|_| !self.catalog.consumers.rows.is_empty());
         let named = self.catalog.by_id(DEFAULT_ID + 1).map(|(_, stream)| stream.extent);
         let named = named.filter(|it| !it.seqs().is_empty()).filter_map(|it| it.retention.age);
-        named.chain(of_default.filter(|_| !self.default_seqs().is_empty())).min()
+        named.chain(of_default.filter(|_| !self.default_seqs().is_empty())).chain(of_groups).min()
     }
 
     /// Returns a sentence if this node cannot serve all of its streams, or cannot store their index.

@@ -17,6 +17,7 @@ use super::{Host, Log, Replica};
 use crate::dedup::KEPT_MS;
 use crate::error::Fatal;
 use crate::io::Effect;
+use crate::version::VERSION_GROUPS;
 
 /// How long a leader may read its log before it lets another node try.
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,6 +61,7 @@ impl<D: Disk> Log<D> {
             next_seq: self.encoder.next_seq,
             log_ms: self.encoder.log_time_ms,
             time_of_day_ms: self.encoder.time_of_day_ms,
+            may_extend: self.versions.cluster >= VERSION_GROUPS,
         })
     }
 
@@ -89,7 +91,11 @@ impl<D: Disk> Log<D> {
             return self.step_aside(host);
         }
         self.timers.transfer_at = None;
-        let proposals = self.streams.plan(&self.wal, self.view(host));
+        let view = self.view(host);
+        let proposals = match self.lead().and_then(|lead| self.streams.sweep(&lead, &view)) {
+            Some(sweep) => vec![sweep],
+            None => self.streams.plan(&self.wal, view),
+        };
         self.propose_all(host, proposals)
     }
 
@@ -101,6 +107,7 @@ impl<D: Disk> Log<D> {
             now: elapsed(host.now),
             log_ms: self.log_clock.read(host.now),
             retention: host.config.retention,
+            group_retention: host.config.group_retention,
             slowest: awaited.map(|(_, stored)| stored.0).min().unwrap_or(u64::MAX),
             request_bytes: self.derived.requests.table().bytes(),
             request_ms: KEPT_MS,
@@ -185,7 +192,7 @@ impl<D: Disk> Log<D> {
             return Ok(());
         }
         self.timers.stamp_at = host.now.after(shortest);
-        let age = self.streams.shortest_age(host.config.retention.age);
+        let age = self.streams.shortest_age(host.config.retention.age, host.config.group_retention);
         let is_due = age.is_some_and(|age| unlogged >= (age / STAMPS_PER_AGE).min(longest));
         // The last bytes of a full disk are for votes and trims.
         if is_due && self.wal.has_space_for(1, 0, true) {

@@ -161,6 +161,22 @@ impl<D: Disk> Replica<D> {
         self.log().map_or(without_log, |log| log.streams.bounds_of(name.as_str()))
     }
 
+    /// Calls `look` with the applied catalog.
+    ///
+    /// # Errors
+    /// Returns [`ReadError::Repairing`] if this node is incomplete.
+    pub fn inspect<T>(&self, look: impl FnOnce(&Catalog) -> T) -> Result<T, ReadError> {
+        match self.log() {
+            Some(log) => log.streams.complete_catalog().map(look),
+            None => Ok(look(&Catalog::plain(0, 1))),
+        }
+    }
+
+    /// Returns the log time in milliseconds. It is paused while no node runs.
+    pub fn log_ms(&self, now: Time) -> u64 {
+        self.log().map_or(0, |log| log.log_clock.read(now))
+    }
+
     /// Describes a stream.
     ///
     /// # Errors

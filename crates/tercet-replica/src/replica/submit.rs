@@ -130,6 +130,7 @@ fn write_of<'a>(request: &'a Request, label: &'a [u8], none: &'a Arc<[Operation]
         label,
         is_remembered: matches!(request.name, RequestName::Key(_) | RequestName::Session(_)),
         producer,
+        group: if let Command::Group(it) = &request.command { Some(it) } else { None },
         operations: if let Command::Operations(it) = &request.command { it } else { none },
     }
 }
@@ -147,7 +148,8 @@ impl<D: Disk> Log<D> {
         encoded.clear();
         label.encode(&mut encoded);
         let write = write_of(request, &encoded, &none);
-        let is_for_streams = write.producer.is_some() || !write.operations.is_empty();
+        let is_for_streams =
+            write.producer.is_some() || write.group.is_some() || !write.operations.is_empty();
         // A repetition, a trim and the beginning of the catalog look into the log, so all before must be there.
         if group.labels.contains(&label)
             || write.operations.iter().any(|step| matches!(step.action, Action::Trim(_)))
@@ -237,6 +239,7 @@ impl<D: Disk> Log<D> {
             // It needs neither the table of requests nor space, so it works when they fail.
             _ if write.plain_trim().is_some() => return self.decide(write),
             Command::Operations(_)
+            | Command::Group(_)
             | Command::Recall
             | Command::OpenSession { .. }
             | Command::Register { .. } => {}

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tercet_streams::format::plain;
-use tercet_streams::{ClientName, Operation, Sequence, TrimTo};
+use tercet_streams::{Action, ClientName, GroupChange, Operation, Sequence, TrimTo};
 
 pub use self::label::{KEY_BYTES_MAX, RequestId, Unlisted};
 pub use self::member::{ADDRESS_BYTES_MAX, MemberRequest};
@@ -57,6 +57,8 @@ pub enum Command {
         /// Its id.
         producer: u64,
     },
+    /// Stores or deletes a group of Kafka's clients.
+    Group(GroupChange),
 }
 
 /// The name of a request. As long as the log remembers it, no other request with that name is appended.
@@ -128,6 +130,13 @@ impl Request {
     /// Returns the number of records for all streams.
     pub fn record_count(&self) -> usize {
         self.operations().iter().map(|operation| operation.records().len()).sum()
+    }
+
+    /// Returns whether the request cannot be forwarded. Kafka's clients send such ones to the leader themselves.
+    pub fn is_local(&self) -> bool {
+        let is_local =
+            |it: &Operation| matches!(it.action, Action::Produce { .. } | Action::Commit { .. });
+        matches!(self.command, Command::Group(_)) || self.operations().iter().any(is_local)
     }
 
     /// Returns the label under which the log and the peers know the request.

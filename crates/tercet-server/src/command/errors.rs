@@ -38,7 +38,11 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
         StreamRefusal::OutOfOrder { .. } => (Reason::Conflict, None, None),
         StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
         StreamRefusal::TooManyProducers => (Reason::Overloaded, None, None),
-        StreamRefusal::TooLarge { .. } => (Reason::TooLarge, None, None),
+        StreamRefusal::OtherGeneration => (Reason::Conflict, None, None),
+        StreamRefusal::UpgradeNeeded => (Reason::UpgradeNeeded, None, None),
+        StreamRefusal::TooLarge { .. } | StreamRefusal::BatchTooLarge { .. } => {
+            (Reason::TooLarge, None, None)
+        }
         StreamRefusal::Invalid(_) => (Reason::Invalid, None, None),
     };
     let mut answer = ApiError::new(reason, error.to_string()).with_outcome(Outcome::NotAppended);

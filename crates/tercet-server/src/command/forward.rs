@@ -9,7 +9,10 @@ use tercet_client::v1::SubmitResponse;
 use tercet_client::v1::submit_stream_response::Result as Answer;
 use tercet_client::{ApiError, from_detail, to_detail};
 use tercet_raft::NodeId;
-use tercet_replica::{ClientName, OPERATIONS_MAX, Operation, Request, RequestId, Submitted, plain};
+use tercet_replica::{
+    Action, ClientName, OPERATIONS_MAX, Operation, Request, RequestId, StreamError, StreamRefusal,
+    Submitted, VERSION_GROUPS, plain,
+};
 
 use super::steps::Step;
 
@@ -41,7 +44,7 @@ pub(crate) struct WireSubmit {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WireOperation {
-    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5, 6")]
     step: Option<Step>,
 }
 
@@ -69,6 +72,22 @@ impl WireSubmit {
         !self.operations.is_empty()
             || matches!(RequestId::from_bytes(&self.request), Some(RequestId::Unlisted(_)))
     }
+}
+
+/// Returns the refusal of a request that the leader of a cluster with this version may not understand.
+pub(crate) fn beyond_version(request: &Request, version: u32) -> Option<ApiError> {
+    let is_new = |it: &&Operation| {
+        matches!(&it.action, Action::Position { consumer, .. } if !consumer.is_simple() || consumer.as_str().contains(':'))
+            || matches!(it.action, Action::Settings { .. })
+    };
+    let stream = request
+        .operations()
+        .iter()
+        .find(is_new)
+        .filter(|_| version < VERSION_GROUPS)?
+        .stream
+        .clone();
+    Some(super::stream_error(&StreamError { stream, why: StreamRefusal::UpgradeNeeded }))
 }
 
 /// Plain values and trims of `default` go in the form that leaders of all releases understand.

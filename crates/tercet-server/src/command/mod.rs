@@ -29,7 +29,7 @@ pub(crate) use self::errors::{
 };
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
 pub(crate) use self::read::{
-    Bounds, DescribeReply, EntriesPage, Found, Page, Query, Range, ReadReply, Source,
+    Bounds, DescribeReply, EntriesPage, Found, Inspection, Page, Query, Range, ReadReply, Source,
 };
 pub(crate) use self::state::Condition;
 pub use self::state::Progress;
@@ -54,6 +54,8 @@ pub(crate) enum Command {
     Read { range: Range, linearizable: bool, reply: ReadReply },
     /// Describe streams, after a read barrier if the answer is to be linearizable.
     Describe { query: Query, linearizable: bool, reply: DescribeReply },
+    /// Look at the catalog, after a read barrier if the answer is to be linearizable.
+    Inspect { look: Inspection, linearizable: bool },
     /// Find the bounds of streams as this node has applied them. `None` stands for an unknown one.
     Bounds { streams: Vec<Name>, reply: oneshot::Sender<Result<Vec<Option<Bounds>>, ApiError>> },
     /// Say which nodes there are, and where they listen.

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{
-    CommittedEntries, Name, Reading, RecordPage, Start, StreamInfo, StreamRecord,
+    Catalog, CommittedEntries, Name, Reading, RecordPage, Start, StreamInfo, StreamRecord,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -139,6 +139,17 @@ pub(crate) enum Query {
 
 /// The channel on which a caller waits for the streams that it asked about.
 pub(crate) type DescribeReply = oneshot::Sender<Result<Vec<StreamInfo>, ApiError>>;
+
+/// A function that the driver calls once: with its catalog and the log time, or with the reason why it cannot.
+pub(crate) struct Inspection(pub(crate) Box<Look>);
+
+type Look = dyn FnOnce(Result<(&Catalog, u64), ApiError>) + Send;
+
+impl std::fmt::Debug for Inspection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Inspection(..)")
+    }
+}
 
 /// The entries that the driver finds for one message.
 #[derive(Debug)]

@@ -35,6 +35,10 @@ pub(crate) struct Condition {
     pub(crate) origin: Option<u128>,
     /// The generation of the node's log; 0 while it has none.
     pub(crate) generation: u64,
+    /// The id of that generation.
+    pub(crate) cluster_id: Option<u128>,
+    /// The version of the cluster.
+    pub(crate) version: u32,
     /// Why the node serves nothing.
     pub(crate) fenced: Option<String>,
     /// Whether its disk is full or takes no writes.
@@ -52,6 +56,8 @@ impl Condition {
             unready: Some("this node is starting".to_owned()),
             origin: None,
             generation: 0,
+            cluster_id: None,
+            version: tercet_replica::VERSION_MIN,
             fenced: None,
             has_disk_trouble: false,
             knows_revocations: false,

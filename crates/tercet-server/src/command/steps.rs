@@ -9,7 +9,8 @@ use tercet_client::v1::change_stream_request::Change;
 use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
-    Action, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, Operation, Retention, TrimTo,
+    Action, ConsumerName, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, Operation,
+    Retention, TrimTo,
 };
 use tercet_text::suspect_age_millis;
 
@@ -29,6 +30,8 @@ pub(crate) enum Step {
     Change(v1::ChangeStreamRequest),
     #[prost(message, tag = "5")]
     Partition(Partitioning),
+    #[prost(message, tag = "6")]
+    Settings(Setting),
 }
 
 /// A `StreamAppend` whose records are encoded, so that only one at a time has its headers as a list.
@@ -91,6 +94,27 @@ pub(crate) struct Partitioning {
     create: Option<v1::Retention>,
 }
 
+/// An [`Action::Settings`], which only peers send, too.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Setting {
+    #[prost(string, tag = "1")]
+    stream: String,
+    #[prost(uint64, optional, tag = "2")]
+    stream_id: Option<u64>,
+    #[prost(message, repeated, tag = "3")]
+    changes: Vec<NamedValue>,
+    #[prost(bool, tag = "4")]
+    replaces: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct NamedValue {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, optional, tag = "2")]
+    value: Option<String>,
+}
+
 impl Step {
     /// Checks the step of a client.
     ///
@@ -114,6 +138,7 @@ impl Step {
             Self::Trim(trim) => (&trim.stream, trim.stream_id),
             Self::Change(change) => (&change.stream, change.stream_id),
             Self::Partition(partition) => (&partition.stream, partition.stream_id),
+            Self::Settings(setting) => (&setting.stream, setting.stream_id),
         };
         let stream = stream_name(stream)?;
         let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
@@ -134,12 +159,7 @@ impl Step {
                         format!("a note of {} bytes; {NOTE_BYTES_MAX} are allowed", note.len());
                     return Err(ApiError::new(Reason::TooLarge, why));
                 }
-                Action::Position {
-                    consumer: name_of("consumer", &consumer)?,
-                    next_seq,
-                    expect_seq,
-                    note,
-                }
+                Action::Position { consumer: consumer_name(&consumer)?, next_seq, expect_seq, note }
             }
             Self::Trim(trim) => Action::Trim(match trim.what {
                 Some(What::Before(seq)) => TrimTo::Before(seq),
@@ -151,6 +171,10 @@ impl Step {
             }),
             Self::Partition(Partitioning { count, create, .. }) => {
                 Action::Partition { count, create: create.map(retention_of) }
+            }
+            Self::Settings(Setting { changes, replaces, .. }) => {
+                let changes = changes.into_iter().map(|it| (it.name, it.value)).collect();
+                Action::Settings { changes, replaces }
             }
             Self::Change(request) => match request.change {
                 Some(Change::Create(limits)) => {
@@ -208,6 +232,13 @@ impl From<&Operation> for Step {
                 let (count, create) = (*count, create.map(retention_message));
                 return Self::Partition(Partitioning { stream, stream_id, count, create });
             }
+            Action::Settings { changes, replaces } => {
+                let changes =
+                    changes.iter().cloned().map(|(name, value)| NamedValue { name, value });
+                let (changes, replaces) = (changes.collect(), *replaces);
+                return Self::Settings(Setting { stream, stream_id, changes, replaces });
+            }
+            Action::Produce { .. } | Action::Commit { .. } => unreachable!("it is not forwarded"),
             Action::Create(limits) => Change::Create(retention_message(*limits)),
             Action::Configure(limits) => Change::Configure(retention_message(*limits)),
             Action::Delete => Change::Delete(true),
@@ -234,6 +265,9 @@ pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
         | Action::Partition { create: Some(limits), .. } => (limits.age, limits.bytes),
         Action::Trim(TrimTo::OlderThan(age)) => (Some(*age), None),
         Action::Append { .. }
+        | Action::Produce { .. }
+        | Action::Commit { .. }
+        | Action::Settings { .. }
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Partition { .. }
@@ -254,7 +288,13 @@ pub(crate) fn stream_name(text: &str) -> Result<Name, ApiError> {
         .map_err(|error| error.with_stream(&text[..text.floor_char_boundary(NAME_BYTES_MAX)], None))
 }
 
-/// Checks the name of a stream, a consumer, a topic or a group, as `kind` says.
+/// Checks the name of a consumer. It is any text, but an empty one is more likely a mistake.
+pub(crate) fn consumer_name(text: &str) -> Result<ConsumerName, ApiError> {
+    let name = if text.is_empty() { Err("a name is not empty".to_owned()) } else { text.parse() };
+    name.map_err(|why| super::invalid(format!("consumer {}: {why}", super::quoted(text))))
+}
+
+/// Checks the name of a stream or a topic, as `kind` says.
 pub(crate) fn name_of(kind: &str, text: &str) -> Result<Name, ApiError> {
     let bad = |why| format!("{kind} {}: {why}", crate::command::quoted(text));
     // Only a stream has partitions. The parser's message lists the characters, without the colon.
@@ -293,7 +333,7 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
     let full =
         NewRecord { value: bytes(""), key: bytes("k"), headers: headers.into(), time_ms: Some(0) };
     let age = Duration::from_millis(1500);
-    let (consumer, note) = (name.clone(), "ä".to_owned());
+    let (consumer, note) = ("a.b".parse().expect("it is a name"), "ä".to_owned());
     [
         Action::Trim(TrimTo::Before(2)),
         Action::Trim(TrimTo::Keep(0)),
@@ -303,6 +343,10 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
         Action::Create(Retention { age: Some(age), bytes: None, records: Some(5) }),
         Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
         Action::Delete,
+        Action::Settings {
+            changes: vec![("a".to_owned(), Some(String::new())), ("b".to_owned(), None)],
+            replaces: true,
+        },
         Action::Partition {
             count: 7,
             create: Some(Retention { bytes: Some(0), ..Retention::default() }),

@@ -95,6 +95,8 @@ impl Driver<'_> {
             unready,
             origin: raft.and(self.replica.origin()),
             generation: raft.map_or(0, |_| generation),
+            cluster_id: raft.and(self.replica.identity().cluster_id),
+            version: self.replica.versions().cluster,
             fenced: self.replica.fenced().map(str::to_owned),
             has_disk_trouble: is_stalled || self.replica.alarms().disk_full,
             knows_revocations,

@@ -542,6 +542,12 @@ impl Driver<'_> {
             Command::Describe { query, linearizable: false, reply } => {
                 drop(reply.send(self.describe(&query)));
             }
+            Command::Inspect { look, linearizable: true } => {
+                self.read_barrier(BarrierWaiter::Inspect(look))?;
+            }
+            Command::Inspect { look, linearizable: false } => {
+                self.serve_waiter(BarrierWaiter::Inspect(look));
+            }
             Command::Bounds { streams, reply } => {
                 let _ = reply.send(streams.into_iter().map(|name| self.bounds(name)).collect());
             }

@@ -141,11 +141,20 @@ impl Driver<'_> {
             let _ = reply.send(Err(self.no_leader()).into());
             return;
         };
+        if request.is_local() {
+            let _ =
+                reply.send(Err(self.submit_error(tercet_replica::SubmitError::NotLeader)).into());
+            return;
+        }
         let id = self.tag();
         let message = forward::encode_submit(id, request, deadline);
         // The leader may run a program that knows no operations.
         if !self.has_streams() && message.needs_streams() {
             let _ = reply.send(Err(upgrade_needed()).into());
+            return;
+        }
+        if let Some(error) = forward::beyond_version(request, self.replica.versions().cluster) {
+            let _ = reply.send(Err(error).into());
             return;
         }
         // Forwarded submits do not pass the lab's gate, so a cut link must be checked here.

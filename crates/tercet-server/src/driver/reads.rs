@@ -7,7 +7,9 @@ use tercet_replica::{Fatal, FoundRecords, PendingRecords, ReadError, Reading};
 use tokio::sync::oneshot;
 
 use super::Driver;
-use crate::command::{DescribeReply, EntriesPage, Page, Query, Range, ReadReply, read_error};
+use crate::command::{
+    DescribeReply, EntriesPage, Inspection, Page, Query, Range, ReadReply, read_error,
+};
 
 /// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
 /// are likely to be in the page cache, and reading them takes no longer than handing the read over.
@@ -24,6 +26,8 @@ pub(super) enum BarrierWaiter {
     Read(Range, ReadReply),
     /// A caller that asked about streams.
     Describe(Query, DescribeReply),
+    /// A caller that looks at the catalog.
+    Inspect(Inspection),
 }
 
 impl BarrierWaiter {
@@ -31,7 +35,7 @@ impl BarrierWaiter {
         match self {
             Self::Barrier(_) => false,
             Self::Read(range, _) => !range.source.name.is_default(),
-            Self::Describe(..) => true,
+            Self::Describe(..) | Self::Inspect(_) => true,
         }
     }
 
@@ -40,6 +44,7 @@ impl BarrierWaiter {
             Self::Barrier(reply) => drop(reply.send(Err(error))),
             Self::Read(_, reply) => reply.send(Err(error)),
             Self::Describe(_, reply) => drop(reply.send(Err(error))),
+            Self::Inspect(Inspection(look)) => look(Err(error)),
         }
     }
 }
@@ -85,6 +90,13 @@ impl Driver<'_> {
             BarrierWaiter::Barrier(reply) => drop(reply.send(Ok(()))),
             BarrierWaiter::Read(range, reply) => self.read(range, reply),
             BarrierWaiter::Describe(query, reply) => drop(reply.send(self.describe(&query))),
+            BarrierWaiter::Inspect(Inspection(look)) => match self.replica.inspect(|_| ()) {
+                Ok(()) => {
+                    let log_ms = self.replica.log_ms(self.now());
+                    let _ = self.replica.inspect(|catalog| look(Ok((catalog, log_ms))));
+                }
+                Err(error) => look(Err(read_error(error))),
+            },
         }
     }
 

@@ -7,7 +7,8 @@ use percent_encoding::percent_decode_str;
 use tercet_client::ApiError;
 use tercet_replica::Name;
 
-use crate::command::steps::{name_of, stream_name};
+use crate::command::invalid;
+use crate::command::steps::{consumer_name, stream_name};
 use crate::net::Problem;
 
 /// The beginning of the paths that name a stream.
@@ -46,12 +47,14 @@ impl<S: Sync> FromRequestParts<S> for StreamName {
 }
 
 /// Extracts `{consumer}`, which ends its path.
-pub(crate) struct ConsumerName(pub(super) Name);
+pub(crate) struct ConsumerName(pub(super) tercet_replica::ConsumerName);
 
 impl<S: Sync> FromRequestParts<S> for ConsumerName {
     type Rejection = Problem;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
-        Ok(Self(name_of("consumer", request.uri.path().rsplit('/').next().unwrap_or(""))?))
+        let part = percent_decode_str(request.uri.path().rsplit('/').next().unwrap_or(""));
+        let why = "the name of the consumer is not UTF-8: escape its bytes as %XX";
+        Ok(Self(consumer_name(&part.decode_utf8().map_err(|_| invalid(why))?)?))
     }
 }

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
-use tercet_replica::{Name, StreamInfo};
+use tercet_replica::{ConsumerName, Name, StreamInfo};
 
 use crate::command::Query;
 use crate::service::NodeHandle;
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct StreamMetrics {
     streams: Vec<StreamInfo>,
     /// Each has the lag, the stream and the consumer.
-    lags: Vec<(u64, Name, Name)>,
+    lags: Vec<(u64, Name, ConsumerName)>,
     count: u64,
     bytes: u64,
     consumers: u64,
@@ -62,7 +62,7 @@ impl StreamMetrics {
     }
 
     /// Returns the metrics in the OpenMetrics text format. The library would leave out a metric that has
-    /// no series. Names need no escapes.
+    /// no series.
     pub(crate) fn encode(&self) -> String {
         let total = |value| vec![(String::new(), value)];
         let by_stream = |value: fn(&StreamInfo) -> u64| {
@@ -70,6 +70,8 @@ impl StreamMetrics {
             self.streams.iter().map(series).collect()
         };
         let lags = self.lags.iter().map(|(lag, stream, consumer)| {
+            let consumer =
+                consumer.as_str().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
             (format!("{{stream=\"{stream}\",consumer=\"{consumer}\"}}"), *lag)
         });
         let lag_max = self.lags.first().map_or(0, |(lag, ..)| *lag);

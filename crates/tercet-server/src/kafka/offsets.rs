@@ -18,7 +18,7 @@ use crate::service::submit::hand_over;
 
 fn committed_in(stream: &StreamInfo, group: &Name) -> Option<Committed> {
     let (_, Position { next_seq, note }) =
-        stream.consumers.iter().find(|(name, _)| name == group)?;
+        stream.consumers.iter().find(|(name, _)| name.as_str() == group.as_str())?;
     Some(Committed { offset: Some(next_seq - 1), note: note.clone() })
 }
 
@@ -26,7 +26,12 @@ fn store(stream: Name, group: &Name, Committed { offset, note }: Committed) -> O
     let next_seq = offset.map(|offset| offset + 1);
     Operation::new(
         stream,
-        Action::Position { consumer: group.clone(), next_seq, expect_seq: None, note },
+        Action::Position {
+            consumer: group.as_str().parse().expect("it is short"),
+            next_seq,
+            expect_seq: None,
+            note,
+        },
     )
 }
 
@@ -167,7 +172,9 @@ impl Client {
             self.describe(self.all_streams()).await.map_err(|_| Code::CoordinatorNotAvailable)?
         {
             for (consumer, _) in stream.consumers {
-                positions.entry(consumer).or_default().push(stream.name.clone());
+                if let Ok(name) = consumer.as_str().parse() {
+                    positions.entry(name).or_default().push(stream.name.clone());
+                }
             }
         }
         Ok(positions)

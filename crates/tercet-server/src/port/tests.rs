@@ -129,6 +129,7 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         Command::Describe { reply, .. } => drop(reply.send(Ok(Vec::new()))),
         Command::Forward { .. }
         | Command::Members { .. }
+        | Command::Inspect { .. }
         | Command::Topology { .. }
         | Command::FirstSince { .. }
         | Command::Look { .. }

@@ -4,7 +4,9 @@
 use std::time::Instant;
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{Action, Name, Operation, Position, StreamInfo, Submitted, TrimTo, plain};
+use tercet_replica::{
+    Action, ConsumerName, Name, Operation, Position, StreamInfo, Submitted, TrimTo, plain,
+};
 
 use super::Context;
 use super::admin::which_records;
@@ -166,11 +168,12 @@ impl Context {
 
 const fn right_for(action: &Action) -> Right {
     match action {
-        Action::Append { .. } => Right::Append,
-        Action::Position { .. } => Right::Read,
+        Action::Append { .. } | Action::Produce { .. } => Right::Append,
+        Action::Position { .. } | Action::Commit { .. } => Right::Read,
         Action::Trim(_)
         | Action::Create(_)
         | Action::Configure(_)
+        | Action::Settings { .. }
         | Action::Delete
         | Action::Partition { .. } => Right::Operate,
     }
@@ -179,7 +182,11 @@ const fn right_for(action: &Action) -> Right {
 /// Returns the words for the audit event of an operator's action.
 fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
     Some(match action {
-        Action::Append { .. } | Action::Position { .. } => return None,
+        Action::Append { .. }
+        | Action::Position { .. }
+        | Action::Produce { .. }
+        | Action::Commit { .. } => return None,
+        Action::Settings { .. } => format!("change the settings of the topic {stream}"),
         Action::Trim(to) => {
             format!("delete {} in the stream {stream}", which_records(trim_of(*to)))
         }
@@ -202,12 +209,13 @@ pub(crate) fn trim_of(to: TrimTo) -> v1::Trim {
 
 fn info_message(info: StreamInfo) -> v1::StreamInfo {
     let StreamInfo { name, id, first_seq, next_seq: end, bytes, retention, consumers } = info;
-    let consumer = |(name, Position { next_seq, note }): (Name, Position)| v1::ConsumerInfo {
-        name: name.to_string(),
-        next_seq,
-        lag: end.saturating_sub(next_seq),
-        note,
-    };
+    let consumer =
+        |(name, Position { next_seq, note }): (ConsumerName, Position)| v1::ConsumerInfo {
+            name: name.to_string(),
+            next_seq,
+            lag: end.saturating_sub(next_seq),
+            note,
+        };
     v1::StreamInfo {
         name: name.to_string(),
         id,

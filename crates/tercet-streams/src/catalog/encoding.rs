@@ -1,25 +1,41 @@
 //! The bytes of a catalog, in a head and in a checkpoint. docs/internals/data-format.md specifies them. They may come
 //! from a peer or a backup, so a decoded catalog must pass [`Catalog::check`].
+//!
+//! An [extended](Catalog::is_extended) catalog has the name of a consumer once, with all its offsets. Any other
+//! has it with each stream.
+
+use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _};
 
+use super::consumers::{Consumer, Offset, Row};
 use super::{Catalog, Cut, Edit, Extent, Producers, Stream};
 use crate::format::{
-    get_name, get_number, get_position, get_retention, put_position, put_retention, put_text,
+    get_client, get_long_text, get_name, get_number, get_position, get_retention, get_settings,
+    get_varint, put_long_text, put_position, put_retention, put_settings, put_text, put_varint,
 };
-use crate::{Name, Position};
+use crate::{ConsumerName, Name};
 
-/// The bit in the encoded number of streams which says that producers follow them.
+/// The bits in the encoded number of streams which say that producers follow, and that the catalog is extended.
 const HAS_PRODUCERS: u64 = 1 << 32;
+const IS_EXTENDED: u64 = 1 << 33;
 
-/// Returns the size of a stream without its positions in an encoded catalog.
-pub(crate) fn stream_bytes(name: &Name) -> usize {
-    8 + 1 + name.as_str().len() + 6 * 8 + 3 * 8 + 4
+fn put_count(out: &mut Vec<u8>, count: usize) {
+    out.put_u32_le(u32::try_from(count).expect("the tables are limited"));
 }
 
-/// Returns the size of a position in an encoded catalog.
-pub(crate) fn position_bytes(consumer: &Name, position: &Position) -> usize {
-    1 + consumer.as_str().len() + 8 + 1 + position.note.len()
+impl Stream {
+    /// Returns its size without its offsets in an encoded catalog.
+    pub(super) fn bytes(&self, is_extended: bool) -> usize {
+        let settings = self.settings.iter().map(|(name, value)| 1 + name.len() + 2 + value.len());
+        let extension = 1 + self.owner.as_str().len() + 1 + settings.sum::<usize>();
+        8 + 1 + self.stored_name().len() + 6 * 8 + 3 * 8 + if is_extended { extension } else { 4 }
+    }
+
+    /// The name of an internal stream follows from its id.
+    fn stored_name(&self) -> &str {
+        if self.name.is_internal() { "" } else { self.name.as_str() }
+    }
 }
 
 impl Catalog {
@@ -31,28 +47,54 @@ impl Catalog {
         assert_eq!(self.check(), Ok(()), "the catalog at entry {} is sound", self.index);
         let Self { term, index, plain_bytes, cleaned, changed, next_id, .. } = *self;
         let since = self.since.filter(|_| !self.is_plain()).expect("a plain log stores no catalog");
-        let has_producers = self.producers.bytes() > 0;
-        let count = self.streams.len() as u64 | if has_producers { HAS_PRODUCERS } else { 0 };
-        out.reserve(72 + self.bytes());
-        for number in [term, index, since, plain_bytes, cleaned, changed, next_id, count] {
-            out.put_u64_le(number);
-        }
-        for (id, Stream { name, extent, consumers }) in &self.streams {
+        let has_producers = self.producers.usage.bytes() > 0;
+        let count = self.streams.len() as u64
+            | if has_producers { HAS_PRODUCERS } else { 0 }
+            | if self.is_extended() { IS_EXTENDED } else { 0 };
+        out.reserve(84 + self.bytes());
+        let numbers = [term, index, since, plain_bytes, cleaned, changed, next_id, count];
+        numbers.into_iter().chain(self.extended_ms).for_each(|number| out.put_u64_le(number));
+        for (id, stream @ Stream { extent, offsets, .. }) in &self.streams {
             out.put_u64_le(*id);
-            put_text(out, name.as_str());
+            put_text(out, stream.stored_name());
             extent.cut.encode(out);
             for number in [extent.next_seq, extent.total_bytes, extent.greatest_ms] {
                 out.put_u64_le(number);
             }
             put_retention(out, &extent.retention);
-            out.put_u32_le(u32::try_from(consumers.len()).expect("positions are limited"));
-            for (consumer, position) in consumers {
+            if self.is_extended() {
+                put_text(out, stream.owner.as_str());
+                put_settings(out, &stream.settings);
+                continue;
+            }
+            put_count(out, offsets.len());
+            for (consumer, offset) in offsets {
                 put_text(out, consumer.as_str());
-                put_position(out, position);
+                put_position(out, offset);
             }
         }
+        if self.is_extended() {
+            self.encode_consumers(out);
+        }
         if has_producers {
-            self.producers.encode(out);
+            self.producers.encode(out, |id| &self.streams[&id].name);
+        }
+    }
+
+    /// The offsets of each stream are in the order of the consumers, so none has to be searched.
+    fn encode_consumers(&self, out: &mut Vec<u8>) {
+        let mut left: BTreeMap<_, _> =
+            self.by_id(0).map(|(id, stream)| (id, stream.offsets.iter())).collect();
+        put_count(out, self.consumers.rows.len());
+        for (name, Row { consumer, streams, .. }) in &self.consumers.rows {
+            put_long_text(out, name.as_str());
+            consumer.encode(out);
+            put_count(out, streams.len());
+            for id in streams {
+                let next = left.get_mut(id).and_then(Iterator::next).filter(|it| it.0 == *name);
+                put_varint(out, *id);
+                next.expect("a listed stream has the offset").1.encode(out);
+            }
         }
     }
 
@@ -70,27 +112,70 @@ impl Catalog {
             ..Self::EMPTY
         };
         let count = get_number(rest)?;
-        for _ in 0..count & !HAS_PRODUCERS {
-            let (id, name) = (get_number(rest)?, get_name(rest)?);
-            let extent = Extent {
-                cut: Cut::decode(rest)?,
-                next_seq: get_number(rest)?,
-                total_bytes: get_number(rest)?,
-                greatest_ms: rest.try_get_u64_le().ok()?,
-                retention: get_retention(rest)?,
-            };
-            let count = rest.try_get_u32_le().ok()?;
-            let consumers = (0..count).map(|_| Some((get_name(rest)?, get_position(rest)?)));
-            let consumers = consumers.collect::<Option<_>>()?;
-            if catalog.get(id).is_some() || catalog.ids.contains_key(&name) {
-                return None;
-            }
-            catalog.edit(Edit::Insert(id, Box::new(Stream { name, extent, consumers })));
+        if count & IS_EXTENDED != 0 {
+            catalog.edit(Edit::Extend(Some(get_number(rest)?)));
+        }
+        for _ in 0..count & !(HAS_PRODUCERS | IS_EXTENDED) {
+            catalog.decode_stream(rest)?;
+        }
+        if catalog.is_extended() {
+            catalog.decode_consumers(rest)?;
         }
         if count & HAS_PRODUCERS != 0 {
-            let next_seq = |name: &Name| Some(catalog.find(name.as_str())?.1.extent.next_seq);
-            catalog.producers = Producers::decode(rest, next_seq)?;
+            catalog.producers = Producers::decode(rest, &catalog)?;
         }
         catalog.check().is_ok().then_some(catalog)
+    }
+
+    fn decode_stream(&mut self, rest: &mut &[u8]) -> Option<()> {
+        let id = get_number(rest)?;
+        let name = match rest.strip_prefix(&[0]).filter(|_| self.is_extended()) {
+            Some(after) => {
+                *rest = after;
+                Name::internal(id)
+            }
+            None => get_name(rest)?,
+        };
+        let extent = Extent {
+            cut: Cut::decode(rest)?,
+            next_seq: get_number(rest)?,
+            total_bytes: get_number(rest)?,
+            greatest_ms: rest.try_get_u64_le().ok()?,
+            retention: get_retention(rest)?,
+        };
+        if self.get(id).is_some() || self.ids.contains_key(&name) {
+            return None;
+        }
+        let mut stream = Stream { extent, ..Stream::new(name, extent.retention) };
+        if self.is_extended() {
+            (stream.owner, stream.settings) = (get_client(rest)?, get_settings(rest)?);
+        }
+        self.edit(Edit::Insert(id, Box::new(stream)));
+        for _ in 0..if self.is_extended() { 0 } else { rest.try_get_u32_le().ok()? } {
+            let (name, offset) = (get_name(rest)?.as_str().parse().ok()?, get_position(rest)?);
+            self.edit(self.edit_for_offset(id, name, Some(offset)).ok()?);
+        }
+        Some(())
+    }
+
+    fn decode_consumers(&mut self, rest: &mut &[u8]) -> Option<()> {
+        for _ in 0..rest.try_get_u32_le().ok()? {
+            let name: ConsumerName = get_long_text(rest)?.parse().ok()?;
+            if self.consumers.rows.last_key_value().is_some_and(|(last, _)| *last >= name) {
+                return None;
+            }
+            let mut row = Row { consumer: Consumer::decode(rest)?, ..Row::default() };
+            for _ in 0..rest.try_get_u32_le().ok()? {
+                let (id, offset) = (get_varint(rest)?, Offset::decode(rest)?);
+                row.offset_bytes += self.consumers.offset_bytes(id, &name, &offset);
+                row.streams.push(id);
+                let stream = self.streams.get_mut(&id).filter(|it| !it.name.is_internal())?;
+                stream.offsets.push((name.clone(), offset));
+            }
+            let bytes = self.consumers.row_bytes(&name, &row);
+            self.consumers.usage.note(&row.consumer.owner, 0, bytes);
+            self.consumers.rows.insert(name, row);
+        }
+        Some(())
     }
 }

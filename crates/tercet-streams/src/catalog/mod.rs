@@ -12,21 +12,33 @@
 //! fits, and return the [`Edit`] that takes it back. A leader calls them to try a request out, and every node
 //! calls them to [apply](Catalog::apply) the entry. So what a leader can write, every node can apply.
 
+mod consumers;
 mod encoding;
 mod extent;
 mod producers;
+mod queries;
+mod usage;
+mod window;
 
 use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
+use std::ops::Range;
 
 use tercet_wal::{Entry, EntryHeader};
 
-pub(crate) use self::encoding::{position_bytes, stream_bytes};
+use self::consumers::Consumers;
+pub(crate) use self::consumers::{Consumer, Group, Offset};
 pub(crate) use self::extent::{Cut, Extent};
 use self::producers::ProducerEdit;
-pub(crate) use self::producers::{ProducerChange, ProducerKey, Producers, Written};
+pub(crate) use self::producers::{ProducerChange, ProducerKey, Producers};
+pub use self::queries::{ConsumerInfo, GroupInfo, OffsetInfo, PartitionInfo, TopicInfo};
+use self::usage::Usage;
+pub use self::usage::{Room, Table};
+pub(crate) use self::window::Written;
 use crate::format::{Beginning, Body, Change, KIND_CATALOG, Span};
-use crate::{DEFAULT_ID, DEFAULT_STREAM, Name, Position, Retention, StreamInfo};
+use crate::{ClientName, ConsumerName, DEFAULT_ID, DEFAULT_STREAM, Name, Retention};
+
+const EXISTS: &str = "an edit is for a stream that exists";
+const NOT_EXTENDED: &str = "no entry before it extends the catalog";
 
 /// An entry contradicts the entries before it. To skip it would lose records or give them other numbers, so
 /// the node stops.
@@ -50,7 +62,19 @@ const fn require(holds: bool, otherwise: &'static str) -> Checked {
 pub(crate) struct Stream {
     pub(crate) name: Name,
     pub(crate) extent: Extent,
-    pub(crate) consumers: BTreeMap<Name, Position>,
+    /// The offsets of its consumers, in the order of their names.
+    pub(crate) offsets: Vec<(ConsumerName, Offset)>,
+    /// The client in whose share it counts.
+    pub(crate) owner: ClientName,
+    /// The settings of the topic, if this is its partition 0.
+    pub(crate) settings: BTreeMap<String, String>,
+}
+
+impl Stream {
+    const fn new(name: Name, retention: Retention) -> Self {
+        let (extent, owner) = (Extent::empty(retention), ClientName::ANONYMOUS);
+        Self { name, extent, offsets: Vec::new(), owner, settings: BTreeMap::new() }
+    }
 }
 
 /// The smallest step by which a catalog changes. Each one has an inverse.
@@ -59,9 +83,13 @@ pub(crate) enum Edit {
     Insert(u64, Box<Stream>),
     Remove(u64),
     Extent(u64, Extent),
-    Position(u64, Name, Option<Position>),
+    Owner(u64, ClientName),
+    Settings(u64, BTreeMap<String, String>),
+    Offset(u64, ConsumerName, Option<Offset>),
+    Consumer(ConsumerName, Option<Consumer>),
+    Extend(Option<u64>),
     Producer(Box<ProducerEdit>),
-    /// Edits that do not depend on each other.
+    /// Several edits, in order.
     All(Vec<Self>),
 }
 
@@ -81,12 +109,13 @@ pub struct Catalog {
     pub(crate) changed: u64,
     /// The id of the next new stream. No id is used twice, or old batches would come to life.
     pub(crate) next_id: u64,
+    /// The log time since which the catalog [is extended](Self::is_extended).
+    extended_ms: Option<u64>,
     pub(crate) producers: Producers,
+    pub(crate) consumers: Consumers,
     streams: BTreeMap<u64, Stream>,
     ids: BTreeMap<Name, u64>,
-    /// The bytes that the streams and the positions take when the catalog is encoded.
-    pub(crate) stream_bytes: usize,
-    pub(crate) position_bytes: usize,
+    pub(crate) stream_usage: Usage,
 }
 
 impl Catalog {
@@ -98,17 +127,19 @@ impl Catalog {
         cleaned: 0,
         changed: 0,
         next_id: DEFAULT_ID + 1,
-        producers: Producers::NONE,
+        extended_ms: None,
+        producers: Producers::new(false),
+        consumers: Consumers::new(false),
         streams: BTreeMap::new(),
         ids: BTreeMap::new(),
-        stream_bytes: 0,
-        position_bytes: 0,
+        stream_usage: Usage::new(Table::Streams, false),
     };
 
     /// Returns the catalog of a plain log that is trimmed up to an entry, and goes on with `next_seq`.
     pub fn plain(index: u64, next_seq: u64) -> Self {
         let mut catalog = Self { index, ..Self::EMPTY };
-        catalog.create(DEFAULT_ID, Name::default_stream(), Retention::default());
+        let default = Stream::new(Name::default_stream(), Retention::default());
+        catalog.edit(Edit::Insert(DEFAULT_ID, Box::new(default)));
         catalog.skip_plain(index, next_seq..next_seq);
         catalog
     }
@@ -116,6 +147,12 @@ impl Catalog {
     /// Returns whether all entries that the catalog has seen are plain.
     pub fn is_plain(&self) -> bool {
         !crate::IS_COMPLETE || self.since.is_none_or(|since| self.index < since)
+    }
+
+    /// Returns whether an entry has extended the catalog to cluster version 4. It then has groups, settings and
+    /// owners, any text as the name of a consumer, a denser encoding, and more room.
+    pub const fn is_extended(&self) -> bool {
+        crate::IS_COMPLETE && self.extended_ms.is_some()
     }
 
     /// Returns whether a named stream was ever created. The records of a deleted one may still be in the log.
@@ -162,22 +199,6 @@ impl Catalog {
         self.streams.range(from..).map(|(id, stream)| (*id, stream))
     }
 
-    /// Describes the streams from this name on, in the order of their names.
-    pub fn list(&self, from: &str) -> impl Iterator<Item = StreamInfo> + use<'_> {
-        self.ids.range::<str, _>((Bound::Included(from), Bound::Unbounded)).map(|(_, &id)| {
-            let Stream { name, extent, consumers } = &self.streams[&id];
-            StreamInfo {
-                name: name.clone(),
-                id,
-                first_seq: extent.cut.first_seq,
-                next_seq: extent.next_seq,
-                bytes: extent.live_bytes(),
-                retention: extent.retention,
-                consumers: consumers.clone().into_iter().collect(),
-            }
-        })
-    }
-
     /// Returns whether a batch has a record that its stream still holds.
     pub(crate) fn is_live(&self, span: &Span) -> bool {
         self.get(span.stream).is_some_and(|stream| span.next_seq() > stream.extent.cut.first_seq)
@@ -193,7 +214,7 @@ impl Catalog {
         if self.is_plain() {
             0
         } else {
-            self.stream_bytes + self.position_bytes + self.producers.bytes()
+            self.stream_usage.bytes() + self.consumers.usage.bytes() + self.producers.usage.bytes()
         }
     }
 
@@ -201,15 +222,15 @@ impl Catalog {
     pub(crate) fn check(&self) -> Checked {
         require(self.ids.get(DEFAULT_STREAM) == Some(&DEFAULT_ID), "default is missing")?;
         require(self.cleaned.max(self.changed) <= self.index, "it knows of later entries")?;
-        let (mut streams, mut positions) = (0, 0);
-        for (id, Stream { name, extent, consumers }) in self.by_id(0) {
+        let mut bytes = 0;
+        for (id, stream @ Stream { name, extent, .. }) in self.by_id(0) {
             require(self.ids.get(name) == Some(&id) && id < self.next_id, "an id is not unique")?;
             require(extent.is_sound(), "a stream begins after its end")?;
-            streams += stream_bytes(name);
-            positions += consumers.iter().map(|(name, at)| position_bytes(name, at)).sum::<usize>();
+            bytes += stream.bytes(self.is_extended());
         }
-        let counted = (self.ids.len(), self.stream_bytes, self.position_bytes);
-        require(counted == (self.streams.len(), streams, positions), "its size is miscounted")
+        let counted = (self.ids.len(), self.stream_usage.bytes());
+        require(counted == (self.streams.len(), bytes), "its size is miscounted")?;
+        self.check_consumers()
     }
 
     /// Moves past plain entries, after which `default` holds these records. Their headers say all, so nobody
@@ -288,7 +309,7 @@ impl Catalog {
             Change::Create(name, retention) => {
                 require(id >= self.next_id, "it uses the id of an earlier stream")?;
                 require(!self.ids.contains_key(&name), "it creates a stream that exists")?;
-                return Ok(self.create(id, name, retention));
+                Edit::Insert(id, Box::new(Stream::new(name, retention)))
             }
             Change::Configure(retention) => {
                 Edit::Extent(id, Extent { retention, ..stream?.extent })
@@ -299,24 +320,28 @@ impl Catalog {
                 require(new.is_sound(), "it trims beyond the end of a stream")?;
                 Edit::Extent(id, new)
             }
-            Change::Position(consumer, position) => {
-                // A tolerance: it may be beyond the end, because the batches of its entry are applied later.
-                let fits = stream.map(|_| position.as_ref().is_none_or(|it| it.next_seq > 0))?;
-                require(fits, "it stores a position before the first record")?;
-                Edit::Position(id, consumer, position)
-            }
+            Change::Offset(consumer, offset) => self.edit_for_offset(id, consumer, offset)?,
+            Change::Consumer(name, consumer) => self.edit_for_consumer(name, consumer)?,
             Change::Delete => {
-                let windows = self.producers.forget_stream(&stream?.name);
-                Edit::All(windows.map(Edit::Producer).chain([Edit::Remove(id)]).collect())
+                require(!stream?.name.is_internal(), "it deletes a stream of a group")?;
+                let windows = self.producers.forget_stream(id).map(Edit::Producer);
+                let consumers = stream?.offsets.iter().filter_map(|it| self.after_removal(&it.0));
+                Edit::All(windows.chain([Edit::Remove(id)]).chain(consumers).collect())
             }
-            Change::Producer(key, change) => Edit::Producer(self.producers.edit_for(key, change)?),
+            Change::Producer(key, change) => {
+                Edit::Producer(self.producers.edit_for(key, change, |name| self.id_of(name))?)
+            }
+            Change::Extend(log_ms) => {
+                require(!self.is_extended(), "it extends the catalog again")?;
+                Edit::Extend(Some(log_ms))
+            }
+            Change::Owner(_) | Change::Settings(_) if !self.is_extended() => {
+                return Err(NOT_EXTENDED);
+            }
+            Change::Owner(client) => stream.map(|_| Edit::Owner(id, client))?,
+            Change::Settings(settings) => stream.map(|_| Edit::Settings(id, settings))?,
         };
         Ok(self.edit(edit))
-    }
-
-    fn create(&mut self, id: u64, name: Name, retention: Retention) -> Edit {
-        let stream = Stream { name, extent: Extent::empty(retention), consumers: BTreeMap::new() };
-        self.edit(Edit::Insert(id, Box::new(stream)))
     }
 
     /// Applies a new batch of this size if it fits, and returns the edit that takes it back.
@@ -344,15 +369,14 @@ impl Catalog {
 
     /// Makes an edit, and returns its inverse.
     pub(crate) fn edit(&mut self, edit: Edit) -> Edit {
-        const EXISTS: &str = "an edit is for a stream that exists";
-        let of_positions = |stream: &Stream| -> usize {
-            stream.consumers.iter().map(|(name, position)| position_bytes(name, position)).sum()
-        };
+        let is_extended = self.is_extended();
         match edit {
             Edit::Insert(id, stream) => {
                 self.next_id = self.next_id.max(id + 1);
-                self.stream_bytes += stream_bytes(&stream.name);
-                self.position_bytes += of_positions(&stream);
+                self.stream_usage.note(&stream.owner, 0, stream.bytes(is_extended));
+                for (name, offset) in &stream.offsets {
+                    self.consumers.note(id, name, [None, Some(offset)]);
+                }
                 let replaced =
                     (self.ids.insert(stream.name.clone(), id), self.streams.insert(id, *stream));
                 assert!(matches!(replaced, (None, None)), "stream {id} has its own name and id");
@@ -361,8 +385,10 @@ impl Catalog {
             Edit::Remove(id) => {
                 let stream = self.streams.remove(&id).expect(EXISTS);
                 self.ids.remove(&stream.name);
-                self.stream_bytes -= stream_bytes(&stream.name);
-                self.position_bytes -= of_positions(&stream);
+                self.stream_usage.note(&stream.owner, stream.bytes(is_extended), 0);
+                for (name, offset) in &stream.offsets {
+                    self.consumers.note(id, name, [Some(offset), None]);
+                }
                 Edit::Insert(id, Box::new(stream))
             }
             Edit::Extent(id, extent) => {
@@ -370,19 +396,55 @@ impl Catalog {
                 assert!(own.is_sound() && extent.is_sound(), "stream {id} has sound numbers");
                 Edit::Extent(id, std::mem::replace(own, extent))
             }
-            Edit::Position(id, consumer, position) => {
-                let consumers = &mut self.streams.get_mut(&id).expect(EXISTS).consumers;
-                let before = consumers.remove(&consumer);
-                self.position_bytes -=
-                    before.as_ref().map_or(0, |old| position_bytes(&consumer, old));
-                if let Some(position) = position {
-                    self.position_bytes += position_bytes(&consumer, &position);
-                    consumers.insert(consumer.clone(), position);
-                }
-                Edit::Position(id, consumer, before)
+            Edit::Owner(id, new) => {
+                Edit::Owner(id, self.resize(id, |it| std::mem::replace(&mut it.owner, new)))
             }
-            Edit::All(edits) => Edit::All(edits.into_iter().map(|it| self.edit(it)).collect()),
+            Edit::Settings(id, new) => {
+                Edit::Settings(id, self.resize(id, |it| std::mem::replace(&mut it.settings, new)))
+            }
+            Edit::Offset(id, name, new) => {
+                let old = self.set_offset(id, &name, new);
+                Edit::Offset(id, name, old)
+            }
+            Edit::Consumer(name, new) => {
+                let old = self.consumers.set(&name, new);
+                Edit::Consumer(name, old)
+            }
+            Edit::Extend(new) => {
+                let old = std::mem::replace(&mut self.extended_ms, new);
+                self.recount();
+                Edit::Extend(old)
+            }
+            Edit::All(edits) => {
+                let mut inverses: Vec<_> = edits.into_iter().map(|it| self.edit(it)).collect();
+                inverses.reverse();
+                Edit::All(inverses)
+            }
             Edit::Producer(edit) => Edit::Producer(Box::new(self.producers.edit(*edit))),
         }
+    }
+
+    /// Changes a part of a stream that counts for its size.
+    fn resize<T>(&mut self, id: u64, change: impl FnOnce(&mut Stream) -> T) -> T {
+        let (is_extended, stream) = (self.is_extended(), self.streams.get_mut(&id).expect(EXISTS));
+        self.stream_usage.note(&stream.owner, stream.bytes(is_extended), 0);
+        let result = change(stream);
+        self.stream_usage.note(&stream.owner, 0, stream.bytes(is_extended));
+        result
+    }
+
+    /// Counts all sizes again, because the encoding has changed.
+    fn recount(&mut self) {
+        let is_extended = self.is_extended();
+        self.stream_usage = Usage::new(Table::Streams, is_extended);
+        for (name, row) in std::mem::replace(&mut self.consumers, Consumers::new(is_extended)).rows
+        {
+            self.consumers.set(&name, Some(row.consumer));
+        }
+        self.ids.clear();
+        for (id, stream) in std::mem::take(&mut self.streams) {
+            self.edit(Edit::Insert(id, Box::new(stream)));
+        }
+        self.producers.recount(is_extended);
     }
 }

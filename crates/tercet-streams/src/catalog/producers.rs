@@ -12,54 +12,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf as _, BufMut as _};
 
-use super::{Checked, require};
-use crate::format::{get_name, get_number, get_text, put_text};
+use super::usage::{Table, Usage};
+use super::window::{Window, Written};
+use super::{Catalog, Checked, require};
+use crate::format::{get_client, get_name, get_number, put_text};
 use crate::{ClientName, Name, Sequence, StreamRefusal};
 
-/// The most bytes that the producers take in an encoded catalog.
-const BYTES_MAX: usize = 2 << 20;
-/// The number of batches that are remembered. A client has no more in flight.
-const BATCHES_KEPT: usize = 5;
 /// The log time for which an unused producer is remembered, in milliseconds.
 const KEPT_MS: u64 = 24 * 60 * 60 * 1000;
-/// The same, when another one needs its room.
+/// The same, when the room is short.
 const KEPT_WHEN_FULL_MS: u64 = 10 * 60 * 1000;
-/// Sequences wrap at 2³¹.
-const SEQUENCE_MASK: u32 = u32::MAX >> 1;
+/// The same in an extended catalog, when its own client needs the room. Clients retry a batch within this time,
+/// and the retry of a forgotten producer would be appended again.
+const KEPT_FOR_RETRIES_MS: u64 = 30 * 1000;
 
 /// Each client has its own producers, so that it cannot disturb those of another.
 pub(crate) type ProducerKey = (ClientName, u64);
-
-/// A batch that is in the log.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Written {
-    /// The producer's number for the first record.
-    pub(crate) first: u32,
-    /// The number of records; 0 in an unused slot of a window.
-    pub(crate) count: u32,
-    /// The sequence number of the first record in its stream.
-    pub(crate) first_seq: u64,
-}
-
-impl Written {
-    fn encode(self, out: &mut Vec<u8>) {
-        out.put_u32_le(self.first);
-        out.put_u32_le(self.count);
-        out.put_u64_le(self.first_seq);
-    }
-
-    fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let (first, count) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
-        Some(Self { first, count, first_seq: get_number(rest)? })
-    }
-}
-
-/// The last batches of a producer in one stream, the newest first.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Window {
-    epoch: u16,
-    batches: [Written; BATCHES_KEPT],
-}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Producer {
@@ -68,8 +36,18 @@ pub(crate) struct Producer {
     /// Whether `windows` has each stream that it has ever written to. Otherwise its first batch for a
     /// stream may have any sequence.
     is_registered: bool,
-    /// Only streams that exist have a window.
-    windows: BTreeMap<Name, Window>,
+    /// They are in the order of their streams' ids. Only streams that exist have one.
+    windows: Vec<Window>,
+}
+
+impl Producer {
+    fn place_of(&self, stream: u64) -> Result<usize, usize> {
+        self.windows.binary_search_by_key(&stream, |window| window.stream)
+    }
+
+    fn window(&self, stream: u64) -> Option<&Window> {
+        self.place_of(stream).ok().map(|at| &self.windows[at])
+    }
 }
 
 /// A change of one producer, as an entry states it.
@@ -122,18 +100,14 @@ fn put_key(out: &mut Vec<u8>, (client, id): &ProducerKey) {
 }
 
 fn get_key(rest: &mut &[u8]) -> Option<ProducerKey> {
-    let client = match get_text(rest)? {
-        "" => ClientName::ANONYMOUS,
-        name => ClientName::new(name)?,
-    };
-    Some((client, rest.try_get_u64_le().ok()?))
+    Some((get_client(rest)?, rest.try_get_u64_le().ok()?))
 }
 
 /// The smallest step by which the producers change. Each one has an inverse.
 #[derive(Debug)]
 pub(crate) enum ProducerEdit {
     Whole(ProducerKey, Option<Producer>),
-    Window { key: ProducerKey, used_ms: u64, stream: Name, window: Option<Window> },
+    Window { key: ProducerKey, used_ms: u64, stream: u64, window: Option<Window> },
     Registered(ProducerKey, bool),
 }
 
@@ -142,114 +116,90 @@ fn producer_bytes((client, _): &ProducerKey) -> usize {
     1 + client.as_str().len() + 8 + 8 + 1 + 4
 }
 
-/// Returns the size of a window there.
-fn window_bytes(stream: &Name) -> usize {
-    1 + stream.as_str().len() + 2 + 16 * BATCHES_KEPT
-}
-
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Producers {
     by_key: BTreeMap<ProducerKey, Producer>,
     by_age: BTreeSet<(u64, ProducerKey)>,
-    /// The encoded size of the producers of each client that has some.
-    shares: BTreeMap<ClientName, usize>,
-    bytes: usize,
+    pub(crate) usage: Usage,
 }
 
 impl Producers {
-    pub(crate) const NONE: Self = Self {
-        by_key: BTreeMap::new(),
-        by_age: BTreeSet::new(),
-        shares: BTreeMap::new(),
-        bytes: 0,
-    };
-
-    /// Returns the size of the producers in an encoded catalog.
-    pub(crate) const fn bytes(&self) -> usize {
-        self.bytes
+    pub(crate) const fn new(is_extended: bool) -> Self {
+        let usage = Usage::new(Table::Producers, is_extended);
+        Self { by_key: BTreeMap::new(), by_age: BTreeSet::new(), usage }
     }
 
     pub(crate) fn knows(&self, key: &ProducerKey) -> bool {
         self.by_key.contains_key(key)
     }
 
-    /// Returns the sequence number that a batch got before, or `None` if it is the next one.
+    /// Returns the sequence number that a batch got before, or `None` if it is the next one. `stream` is the id
+    /// of its stream, if that exists.
     pub(crate) fn check(
         &self,
         key: &ProducerKey,
-        stream: &Name,
-        Sequence { epoch, first, .. }: Sequence,
+        stream: Option<u64>,
+        batch: Sequence,
         count: u32,
     ) -> Result<Option<u64>, StreamRefusal> {
         let Some(producer) = self.by_key.get(key) else { return Ok(None) };
-        let expected = match producer.windows.get(stream) {
-            None if !producer.is_registered => first,
-            Some(window) if epoch < window.epoch => return Err(StreamRefusal::StaleEpoch),
-            Some(Window { epoch: own, batches }) if epoch == *own => {
-                if let Some(old) =
-                    batches.iter().find(|old| (old.first, old.count) == (first, count))
-                {
-                    return Ok(Some(old.first_seq));
-                }
-                batches[0].first.wrapping_add(batches[0].count) & SEQUENCE_MASK
-            }
+        match stream.and_then(|stream| producer.window(stream)) {
+            Some(window) => window.check(batch, count),
+            None if !producer.is_registered || batch.first == 0 => Ok(None),
             // Otherwise the second batch could overtake the first, which would then be lost.
-            Some(_) | None => 0,
+            None => Err(StreamRefusal::OutOfOrder { expected: 0 }),
+        }
+    }
+
+    /// Returns a producer that may be forgotten at this log time, now that `key` has grown.
+    pub(crate) fn next_to_forget(&self, key: &ProducerKey, log_ms: u64) -> Option<ProducerKey> {
+        let older_than = |kept_ms: u64| {
+            let older =
+                self.by_age.iter().take_while(move |(used_ms, _)| used_ms + kept_ms < log_ms);
+            older.map(|(_, other)| other).filter(move |other| *other != key)
         };
-        if first == expected { Ok(None) } else { Err(StreamRefusal::OutOfOrder { expected }) }
+        if self.usage.has_room(&key.0, 0) {
+            return older_than(KEPT_MS).next().cloned();
+        }
+        let mut own = older_than(KEPT_FOR_RETRIES_MS).filter(|other| other.0 == key.0);
+        older_than(KEPT_WHEN_FULL_MS)
+            .next()
+            .or_else(|| own.find(|_| self.usage.is_extended))
+            .cloned()
     }
 
-    /// Returns the size that a producer adds by its registration, or by a batch for this stream.
-    pub(crate) fn growth(&self, key: &ProducerKey, stream: Option<&Name>) -> usize {
-        let known = self.by_key.get(key);
-        let is_new = |name: &&Name| known.is_none_or(|known| !known.windows.contains_key(*name));
-        known.map_or(producer_bytes(key), |_| 0) + stream.filter(is_new).map_or(0, window_bytes)
+    /// Returns a producer that may be forgotten at this log time, so that idle ones never make the table look full.
+    pub(crate) fn next_to_sweep(&self, log_ms: u64) -> Option<ProducerKey> {
+        let (used_ms, oldest) = self.by_age.first()?;
+        let is_short = self.usage.bytes() > self.usage.limit() / 4 * 3;
+        (is_short && used_ms + KEPT_WHEN_FULL_MS < log_ms).then(|| oldest.clone())
     }
 
-    /// Returns whether a client may add so many bytes. One with a name gets at most half of the room that
-    /// the others leave.
-    pub(crate) fn has_room(&self, client: &ClientName, bytes: usize) -> bool {
-        let own = self.shares.get(client).map_or(0, |own| own + bytes);
-        self.bytes + bytes + if client.is_anonymous() { 0 } else { own } <= BYTES_MAX
-    }
-
-    /// Returns the producer that is forgotten next at this log time, when `key` is to add `bytes`.
-    pub(crate) fn next_to_forget(
-        &self,
-        key: &ProducerKey,
-        bytes: usize,
-        log_ms: u64,
-    ) -> Option<ProducerKey> {
-        let (used_ms, oldest) = self.by_age.iter().find(|(_, other)| other != key)?;
-        let kept_ms = if self.has_room(&key.0, bytes) { KEPT_MS } else { KEPT_WHEN_FULL_MS };
-        (used_ms + kept_ms < log_ms).then(|| oldest.clone())
-    }
-
-    /// Returns the edit that makes a change, if the change fits.
+    /// Returns the edit that makes a change, if the change fits. `id_of` finds a stream.
     pub(super) fn edit_for(
         &self,
         key: ProducerKey,
         change: ProducerChange,
+        id_of: impl Fn(&str) -> Option<u64>,
     ) -> Checked<Box<ProducerEdit>> {
         let (known, is_new) = (self.by_key.get(&key), matches!(change, ProducerChange::Add { .. }));
         require(known.is_none() == is_new, "it adds a known producer, or changes an unknown one")?;
         Ok(Box::new(match change {
             ProducerChange::Forget => ProducerEdit::Whole(key, None),
             ProducerChange::Add { log_ms: used_ms, is_registered } => {
-                let windows = BTreeMap::new();
+                let windows = Vec::new();
                 ProducerEdit::Whole(key, Some(Producer { used_ms, is_registered, windows }))
             }
-            ProducerChange::Write { log_ms: used_ms, stream, epoch, batch } => {
-                let old = known.and_then(|producer| producer.windows.get(&stream));
-                let old = old.filter(|old| old.epoch == epoch);
-                let mut batches = old.map(|old| old.batches).unwrap_or_default();
-                batches.rotate_right(1);
-                batches[0] = batch;
+            ProducerChange::Write { log_ms: used_ms, stream: name, epoch, batch } => {
+                let stream = id_of(name.as_str()).filter(|_| batch.count > 0);
+                let stream = stream.ok_or("its producer writes nothing, or to no stream")?;
+                let old = known.and_then(|producer| producer.window(stream)).copied();
+                let window = old.unwrap_or_else(|| Window::empty(stream, &name, epoch));
                 ProducerEdit::Window {
                     key,
                     used_ms,
                     stream,
-                    window: Some(Window { epoch, batches }),
+                    window: Some(window.with(epoch, batch)),
                 }
             }
         }))
@@ -257,14 +207,12 @@ impl Producers {
 
     /// Returns the edits that forget the batches of a deleted stream. In a new stream of that name, some
     /// clients count on and others begin at 0.
-    pub(super) fn forget_stream(&self, stream: &Name) -> impl Iterator<Item = Box<ProducerEdit>> {
-        let writers =
-            self.by_key.iter().filter(|(_, producer)| producer.windows.contains_key(stream));
-        let forget = |(key, &Producer { used_ms, .. }): (&ProducerKey, &Producer)| {
-            let (key, stream) = (key.clone(), stream.clone());
+    pub(super) fn forget_stream(&self, stream: u64) -> impl Iterator<Item = Box<ProducerEdit>> {
+        let writers = self.by_key.iter().filter(move |(_, it)| it.window(stream).is_some());
+        let forget = move |(key, &Producer { used_ms, .. }): (&ProducerKey, &Producer)| {
             [
                 ProducerEdit::Registered(key.clone(), false),
-                ProducerEdit::Window { key, used_ms, stream, window: None },
+                ProducerEdit::Window { key: key.clone(), used_ms, stream, window: None },
             ]
         };
         writers.flat_map(forget).map(Box::new)
@@ -273,6 +221,8 @@ impl Producers {
     /// Makes an edit, and returns its inverse.
     pub(super) fn edit(&mut self, edit: ProducerEdit) -> ProducerEdit {
         const KNOWN: &str = "an edit is for a producer that is known";
+        let is_extended = self.usage.is_extended;
+        let window_bytes = |window: &Window| window.bytes(is_extended);
         match edit {
             ProducerEdit::Registered(key, new) => {
                 let old = std::mem::replace(
@@ -284,26 +234,30 @@ impl Producers {
             ProducerEdit::Whole(key, new) => {
                 let size = |producer: Option<&Producer>| {
                     let windows =
-                        |of: &Producer| of.windows.keys().map(window_bytes).sum::<usize>();
+                        |of: &Producer| of.windows.iter().map(window_bytes).sum::<usize>();
                     producer.map_or(0, |producer| producer_bytes(&key) + windows(producer))
                 };
                 let old = self.by_key.remove(&key);
                 let used_ms = |of: &Option<Producer>| of.as_ref().map(|producer| producer.used_ms);
                 self.note_use(&key, used_ms(&old), used_ms(&new));
-                self.note_size(&key.0, size(old.as_ref()), size(new.as_ref()));
+                self.usage.note(&key.0, size(old.as_ref()), size(new.as_ref()));
                 self.by_key.extend(new.map(|new| (key.clone(), new)));
                 ProducerEdit::Whole(key, old)
             }
             ProducerEdit::Window { key, used_ms, stream, window } => {
                 let producer = self.by_key.get_mut(&key).expect(KNOWN);
                 let old_ms = std::mem::replace(&mut producer.used_ms, used_ms);
-                let old = match window {
-                    Some(window) => producer.windows.insert(stream.clone(), window),
-                    None => producer.windows.remove(&stream),
+                let old = match (producer.place_of(stream), window) {
+                    (Ok(at), Some(new)) => Some(std::mem::replace(&mut producer.windows[at], new)),
+                    (Ok(at), None) => Some(producer.windows.remove(at)),
+                    (Err(at), new) => {
+                        producer.windows.splice(at..at, new);
+                        None
+                    }
                 };
-                let size = |window: Option<Window>| window.map_or(0, |_| window_bytes(&stream));
+                let size = |window: Option<Window>| window.as_ref().map_or(0, window_bytes);
                 self.note_use(&key, Some(old_ms), Some(used_ms));
-                self.note_size(&key.0, size(old), size(window));
+                self.usage.note(&key.0, size(old), size(window));
                 ProducerEdit::Window { key, used_ms: old_ms, stream, window: old }
             }
         }
@@ -316,51 +270,55 @@ impl Producers {
         }
     }
 
-    fn note_size(&mut self, client: &ClientName, old: usize, new: usize) {
-        if old != new {
-            self.bytes = self.bytes - old + new;
-            let share = self.shares.remove(client).unwrap_or(0) - old + new;
-            self.shares.extend((share > 0).then(|| (client.clone(), share)));
+    /// Counts the sizes for another encoding.
+    pub(super) fn recount(&mut self, is_extended: bool) {
+        for (key, producer) in std::mem::replace(self, Self::new(is_extended)).by_key {
+            self.edit(ProducerEdit::Whole(key, Some(producer)));
         }
     }
 
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    /// Appends the producers to `out`. `name_of` finds the stream with an id.
+    pub(super) fn encode<'a>(&self, out: &mut Vec<u8>, name_of: impl Fn(u64) -> &'a Name) {
         out.put_u64_le(self.by_key.len() as u64);
         for (key, Producer { used_ms, is_registered, windows }) in &self.by_key {
             put_key(out, key);
             out.put_u64_le(*used_ms);
             out.put_u8(u8::from(*is_registered));
             out.put_u32_le(u32::try_from(windows.len()).expect("windows are limited"));
-            for (stream, Window { epoch, batches }) in windows {
-                put_text(out, stream.as_str());
-                out.put_u16_le(*epoch);
-                batches.iter().for_each(|batch| batch.encode(out));
+            for window in windows {
+                if self.usage.is_extended {
+                    window.encode_extended(out);
+                } else {
+                    put_text(out, name_of(window.stream).as_str());
+                    window.encode(out);
+                }
             }
         }
     }
 
-    /// Takes the producers from the beginning of `rest`. `next_seq` returns the end of a stream.
-    pub(crate) fn decode(
-        rest: &mut &[u8],
-        next_seq: impl Fn(&Name) -> Option<u64>,
-    ) -> Option<Self> {
-        let mut producers = Self::NONE;
+    /// Takes the producers of a catalog from the beginning of `rest`.
+    pub(super) fn decode(rest: &mut &[u8], catalog: &Catalog) -> Option<Self> {
+        let mut producers = Self::new(catalog.is_extended());
         for _ in 0..get_number(rest)? {
             let (key, used_ms) = (get_key(rest)?, get_number(rest)?);
-            let (mut is_registered, mut windows) = (rest.try_get_u8().ok()? == 1, BTreeMap::new());
+            let (mut is_registered, mut windows) = (rest.try_get_u8().ok()? == 1, Vec::new());
             for _ in 0..rest.try_get_u32_le().ok()? {
-                let (stream, epoch) = (get_name(rest)?, rest.try_get_u16_le().ok()?);
-                let mut batches = [Written::default(); BATCHES_KEPT];
-                for batch in &mut batches {
-                    *batch = Written::decode(rest)?;
+                if catalog.is_extended() {
+                    windows.push(Window::decode_extended(rest, |id| Some(&catalog.get(id)?.name))?);
+                    continue;
                 }
+                let name = get_name(rest)?;
+                let found = catalog.find(name.as_str());
+                let window = Window::decode(rest, found.map_or(0, |(id, _)| id), &name)?;
                 // A tolerance for release 0.2.0, which kept the windows of deleted streams.
-                if next_seq(&stream).is_some_and(|end| batches[0].first_seq < end) {
-                    windows.insert(stream, Window { epoch, batches });
+                if found.is_some_and(|(_, stream)| window.last_seq() < stream.extent.next_seq) {
+                    windows.push(window);
                 } else {
                     is_registered = false;
                 }
             }
+            windows.sort_by_key(|window| window.stream);
+            windows.dedup_by_key(|window| window.stream);
             let producer = Producer { used_ms, is_registered, windows };
             producers.edit(ProducerEdit::Whole(key, Some(producer)));
         }

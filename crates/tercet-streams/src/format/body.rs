@@ -7,15 +7,18 @@
 //! ```
 //! A [`Body`] only borrows the parts of an entry, and decodes each when it is asked for.
 
+use std::collections::BTreeMap;
+
 use bytes::{Buf as _, BufMut as _};
 use tercet_wal::{Entry, KIND_APPEND, KIND_RELOCATE};
 
 use super::{
-    Batch, KIND_CATALOG, Receipt, get_name, get_number, get_position, get_retention, put_position,
-    put_retention, put_text,
+    Batch, KIND_CATALOG, Receipt, get_client, get_long_text, get_name, get_number, get_position,
+    get_retention, get_settings, get_text, put_long_text, put_position, put_retention,
+    put_settings, put_text,
 };
-use crate::catalog::{Cut, ProducerChange, ProducerKey};
-use crate::{DEFAULT_ID, IS_COMPLETE, Name, Position, Retention};
+use crate::catalog::{Consumer, Cut, Offset, ProducerChange, ProducerKey};
+use crate::{ClientName, ConsumerName, DEFAULT_ID, IS_COMPLETE, Name, Retention};
 
 /// The body of the entry that begins the catalog. It describes the plain records before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,10 +55,17 @@ pub(crate) enum Change {
     Create(Name, Retention),
     Configure(Retention),
     Trim(Cut),
-    Position(Name, Option<Position>),
+    Offset(ConsumerName, Option<Offset>),
     Delete,
-    /// It belongs to no stream, and has the id of `default`.
+    /// The client in whose share the stream counts.
+    Owner(ClientName),
+    Settings(BTreeMap<String, String>),
+    /// This and the following belong to no stream, and have the id of `default`.
     Producer(ProducerKey, ProducerChange),
+    /// The catalog [is extended](crate::Catalog::is_extended) from this log time on.
+    Extend(u64),
+    /// `None` removes the consumer with its offsets.
+    Consumer(ConsumerName, Option<Consumer>),
 }
 
 const CREATE: u8 = 1;
@@ -65,6 +75,14 @@ const POSITION: u8 = 4;
 const NO_POSITION: u8 = 5;
 const DELETE: u8 = 6;
 const PRODUCER: u8 = 7;
+/// The tags from here on need cluster version 4.
+const EXTEND: u8 = 8;
+const OWNER: u8 = 9;
+const SETTINGS: u8 = 10;
+const OFFSET: u8 = 11;
+const NO_OFFSET: u8 = 12;
+const CONSUMER: u8 = 13;
+const NO_CONSUMER: u8 = 14;
 
 impl Change {
     pub(crate) fn encode(&self, id: u64, out: &mut Vec<u8>) {
@@ -83,10 +101,34 @@ impl Change {
                 out.put_u8(TRIM);
                 cut.encode(out);
             }
-            Self::Position(consumer, position) => {
-                out.put_u8(if position.is_some() { POSITION } else { NO_POSITION });
-                put_text(out, consumer.as_str());
-                position.iter().for_each(|position| put_position(out, position));
+            Self::Offset(name, offset)
+                if name.is_simple() && offset.iter().all(Offset::is_simple) =>
+            {
+                out.put_u8(if offset.is_some() { POSITION } else { NO_POSITION });
+                put_text(out, name.as_str());
+                offset.iter().for_each(|offset| put_position(out, offset));
+            }
+            Self::Offset(name, offset) => {
+                out.put_u8(if offset.is_some() { OFFSET } else { NO_OFFSET });
+                put_long_text(out, name.as_str());
+                offset.iter().for_each(|offset| offset.encode(out));
+            }
+            Self::Consumer(name, consumer) => {
+                out.put_u8(if consumer.is_some() { CONSUMER } else { NO_CONSUMER });
+                put_long_text(out, name.as_str());
+                consumer.iter().for_each(|consumer| consumer.encode(out));
+            }
+            Self::Extend(log_ms) => {
+                out.put_u8(EXTEND);
+                out.put_u64_le(*log_ms);
+            }
+            Self::Owner(client) => {
+                out.put_u8(OWNER);
+                put_text(out, client.as_str());
+            }
+            Self::Settings(settings) => {
+                out.put_u8(SETTINGS);
+                put_settings(out, settings);
             }
             Self::Delete => out.put_u8(DELETE),
             Self::Producer(key, change) => {
@@ -98,12 +140,22 @@ impl Change {
 
     fn decode(rest: &mut &[u8]) -> Option<(u64, Self)> {
         let id = get_number(rest)?;
+        let simple =
+            |rest: &mut &[u8]| get_text(rest)?.parse().ok().filter(ConsumerName::is_simple);
+        let any = |rest: &mut &[u8]| get_long_text(rest)?.parse().ok();
         let change = match rest.try_get_u8().ok()? {
             CREATE if id != DEFAULT_ID => Self::Create(get_name(rest)?, get_retention(rest)?),
             CONFIGURE if id != DEFAULT_ID => Self::Configure(get_retention(rest)?),
             TRIM => Self::Trim(Cut::decode(rest)?),
-            POSITION => Self::Position(get_name(rest)?, Some(get_position(rest)?)),
-            NO_POSITION => Self::Position(get_name(rest)?, None),
+            POSITION => Self::Offset(simple(rest)?, Some(get_position(rest)?)),
+            NO_POSITION => Self::Offset(simple(rest)?, None),
+            OFFSET => Self::Offset(any(rest)?, Some(Offset::decode(rest)?)),
+            NO_OFFSET => Self::Offset(any(rest)?, None),
+            CONSUMER => Self::Consumer(any(rest)?, Some(Consumer::decode(rest)?)),
+            NO_CONSUMER => Self::Consumer(any(rest)?, None),
+            EXTEND => Self::Extend(get_number(rest)?),
+            OWNER => Self::Owner(get_client(rest)?),
+            SETTINGS => Self::Settings(get_settings(rest)?),
             DELETE if id != DEFAULT_ID => Self::Delete,
             PRODUCER => ProducerChange::decode(rest).map(|(key, it)| Self::Producer(key, it))?,
             _ => return None,

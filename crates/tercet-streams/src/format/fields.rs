@@ -2,11 +2,13 @@
 //! then UTF-8: `03 61 62 63` is "abc". A `get_` function takes its field from the beginning of a slice, and
 //! returns `None` if there is none.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _};
 
-use crate::{Name, Position, Retention};
+use crate::catalog::Offset;
+use crate::{ClientName, Name, Retention};
 
 /// Appends a text of at most 255 bytes.
 pub fn put_text(out: &mut Vec<u8>, text: &str) {
@@ -17,7 +19,55 @@ pub fn put_text(out: &mut Vec<u8>, text: &str) {
 /// Takes a text from the beginning of `rest`.
 pub fn get_text<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
     let length = usize::from(rest.try_get_u8().ok()?);
+    get_utf8(rest, length)
+}
+
+pub(crate) fn get_utf8<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a str> {
     std::str::from_utf8(rest.split_off(..length)?).ok()
+}
+
+/// Appends a text whose length takes two bytes.
+pub(crate) fn put_long_text(out: &mut Vec<u8>, text: &str) {
+    out.put_u16_le(u16::try_from(text.len()).expect("its length was checked"));
+    out.put_slice(text.as_bytes());
+}
+
+pub(crate) fn get_long_text<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
+    let length = usize::from(rest.try_get_u16_le().ok()?);
+    get_utf8(rest, length)
+}
+
+/// Takes the name of a client that is stored as a text. An empty one is anonymous.
+pub(crate) fn get_client(rest: &mut &[u8]) -> Option<ClientName> {
+    match get_text(rest)? {
+        "" => Some(ClientName::ANONYMOUS),
+        name => ClientName::new(name),
+    }
+}
+
+/// Appends a number in groups of seven bits, the lowest first. All bytes but the last have their top bit set.
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number.to_le_bytes()[0] | 0x80);
+        number >>= 7;
+    }
+    out.push(number.to_le_bytes()[0]);
+}
+
+pub(crate) const fn varint_bytes(number: u64) -> usize {
+    (number | 1).ilog2() as usize / 7 + 1
+}
+
+pub(crate) fn get_varint(rest: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = *rest.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
 }
 
 /// Takes an id, a sequence number, an index, a size or a log time. No log gets near the largest number,
@@ -46,11 +96,27 @@ pub(crate) fn get_retention(rest: &mut &[u8]) -> Option<Retention> {
     Some(Retention { age: limit()?.map(Duration::from_millis), bytes: limit()?, records: limit()? })
 }
 
-pub(crate) fn put_position(out: &mut Vec<u8>, position: &Position) {
-    out.put_u64_le(position.next_seq);
-    put_text(out, &position.note);
+/// Appends an offset that [is simple](Offset::is_simple), as cluster version 3 has it.
+pub(crate) fn put_position(out: &mut Vec<u8>, offset: &Offset) {
+    out.put_u64_le(offset.next_seq);
+    put_text(out, offset.note());
 }
 
-pub(crate) fn get_position(rest: &mut &[u8]) -> Option<Position> {
-    Some(Position { next_seq: get_number(rest)?, note: get_text(rest)?.to_owned() })
+pub(crate) fn get_position(rest: &mut &[u8]) -> Option<Offset> {
+    Some(Offset::new(get_number(rest)?, get_text(rest)?, true))
+}
+
+pub(crate) fn put_settings(out: &mut Vec<u8>, settings: &BTreeMap<String, String>) {
+    out.put_u8(u8::try_from(settings.len()).expect("their number was checked"));
+    for (name, value) in settings {
+        put_text(out, name);
+        put_long_text(out, value);
+    }
+}
+
+pub(crate) fn get_settings(rest: &mut &[u8]) -> Option<BTreeMap<String, String>> {
+    let count = rest.try_get_u8().ok()?;
+    (0..count)
+        .map(|_| Some((get_text(rest)?.to_owned(), get_long_text(rest)?.to_owned())))
+        .collect()
 }

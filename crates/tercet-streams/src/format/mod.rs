@@ -26,7 +26,9 @@ pub(crate) use self::batch::{BATCH_BYTES_MIN, Batch, OVERHEAD_BYTES, RecordRef, 
 pub(crate) use self::body::{Beginning, Body, Change};
 pub use self::body::{begins_at, without_limits, without_trims};
 pub(crate) use self::fields::{
-    get_name, get_number, get_position, get_retention, millis, put_position, put_retention,
+    get_client, get_long_text, get_name, get_number, get_position, get_retention, get_settings,
+    get_utf8, get_varint, millis, put_long_text, put_position, put_retention, put_settings,
+    put_varint, varint_bytes,
 };
 pub use self::fields::{get_text, put_text};
 pub use self::receipt::{Receipt, digest_of};
@@ -102,9 +104,10 @@ pub fn is_valid(entry: &Entry) -> bool {
     }
 }
 
-/// Returns whether an entry has new records for any stream.
+/// Returns whether an entry has new records of a client. Those of a group come without an operation.
 pub fn has_new_records(entry: &Entry) -> bool {
-    entry.header.record_count > 0 || Body::of(entry).is_some_and(|it| it.new_batches().count() > 0)
+    entry.header.record_count > 0
+        || Receipt::of(entry).is_some_and(|it| it.record_count > 0 && it.results().len() > 0)
 }
 
 /// Returns the new values of `default` in an entry with records, as slices of the entry's bytes.

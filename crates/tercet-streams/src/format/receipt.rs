@@ -111,11 +111,23 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
         put_text(&mut small, stream.as_str());
         let limits = |limits: &Retention| [limits.age.map(millis), limits.bytes, limits.records];
         let (tag, numbers) = match action {
-            Action::Append { records, .. } => (0, [Some(records.len() as u64), None, None]),
-            Action::Position { consumer, next_seq, note, .. } => {
-                put_text(&mut small, consumer.as_str());
+            Action::Append { records, .. } | Action::Produce { records, .. } => {
+                (0, [Some(records.len() as u64), None, None])
+            }
+            Action::Position { consumer, next_seq, note, .. }
+            | Action::Commit { group: consumer, next_seq, note, .. } => {
+                // A name that fits into a text has the digest that it has in release 0.2.0.
+                small.put_u8(u8::try_from(consumer.as_str().len()).unwrap_or(0));
+                small.put_slice(consumer.as_str().as_bytes());
                 small.put_slice(note.as_bytes());
                 (1, [*next_seq, None, None])
+            }
+            Action::Settings { changes, replaces } => {
+                for text in changes.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]) {
+                    small.put_u64_le(text.map_or(u64::MAX, |text| text.len() as u64));
+                    small.put_slice(text.map_or(&[], |text| text.as_bytes()));
+                }
+                (10, [Some(u64::from(*replaces)), None, None])
             }
             Action::Trim(TrimTo::Before(seq)) => (2, [Some(*seq), None, None]),
             Action::Trim(TrimTo::Keep(count)) => (3, [Some(*count), None, None]),

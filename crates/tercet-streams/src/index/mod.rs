@@ -259,7 +259,7 @@ impl<F: DiskFile> Index<F> {
     ) {
         self.recent.add(entry, place);
         // The checkpoints must not take more writing than the log does.
-        let checkpoint_bytes = (catalog.stream_bytes + catalog.position_bytes) as u64;
+        let checkpoint_bytes = (catalog.bytes()) as u64;
         if self.recent.is_full(entry_bytes_max.max(checkpoint_bytes)) {
             self.request_checkpoint(catalog);
         }

@@ -11,25 +11,25 @@
 //! ```
 //! The encoding is chosen last, by [`Draft::finish`] or [`Draft::finish_plain`].
 
+mod consumers;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tercet_wal::{KIND_APPEND, KIND_RECORDS};
 
-use super::{NewEntry, Refusal};
-use crate::catalog::{
-    Catalog, Cut, Edit, Extent, ProducerChange, ProducerKey, Written, position_bytes, stream_bytes,
-};
+use super::{Lead, NewEntry, Refusal};
+use crate::catalog::{Catalog, Cut, Edit, Extent, ProducerChange, ProducerKey, Written};
 use crate::cuts::Unknown;
 use crate::format::{Batch, Body, Change, OVERHEAD_BYTES, Receipt, Span, millis, plain};
 use crate::{
-    Action, DEFAULT_ID, NOTE_BYTES_MAX, Name, NewRecord, OPERATIONS_MAX, Operation, PARTITIONS_MAX,
-    Position, Retention, Sequence, StreamError, StreamRefusal, TrimTo,
+    Action, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, OPERATIONS_MAX,
+    Operation, PARTITIONS_MAX, Retention, Sequence, StreamError, StreamRefusal, TrimTo,
 };
 
-/// The most bytes that the streams take in an encoded catalog.
-const STREAM_BYTES_MAX: usize = 4 << 20;
-/// The most bytes that the positions take there.
-const POSITION_BYTES_MAX: usize = 2 << 20;
+/// The most settings of a topic, and the most bytes in the name and in the value of one.
+const SETTINGS_MAX: (usize, usize, usize) = (100, 255, 4096);
 /// The maximum length of the body of an entry. A peer receives it in one message.
 const BODY_BYTES_MAX: usize = (16 << 20) - (32 << 10);
 /// The most producers that one entry forgets.
@@ -75,7 +75,7 @@ pub(crate) struct Draft<'a> {
     results: Vec<u64>,
     changes: Vec<u8>,
     /// Each new batch, with the latest time in its stream.
-    batches: Vec<(Span, u64, &'a [NewRecord])>,
+    batches: Vec<(Span, u64, Cow<'a, [NewRecord]>)>,
     batch_bytes: usize,
 }
 
@@ -90,9 +90,20 @@ fn refuse(stream: &Name) -> impl Fn(StreamRefusal) -> Refusal {
 }
 
 impl<'a> Draft<'a> {
-    pub(crate) fn new(tip: &'a mut Tip, receipt: Receipt<'a>, log_ms: u64) -> Self {
+    pub(crate) fn new(tip: &'a mut Tip, receipt: Receipt<'a>, lead: &Lead) -> Self {
         let (savepoint, (results, changes, batches)) = (Some(tip.undo.len()), Default::default());
-        Self { tip, savepoint, receipt, log_ms, results, changes, batches, batch_bytes: 0 }
+        let log_ms = lead.log_ms;
+        let mut draft =
+            Self { tip, savepoint, receipt, log_ms, results, changes, batches, batch_bytes: 0 };
+        if lead.may_extend && !draft.catalog().is_plain() && !draft.catalog().is_extended() {
+            draft.change(DEFAULT_ID, Change::Extend(log_ms));
+        }
+        draft
+    }
+
+    /// Returns whether the entry would change nothing.
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.changes.is_empty() && self.batches.is_empty()
     }
 
     /// Encodes the draft as an entry of the kind Append.
@@ -153,7 +164,7 @@ impl<'a> Draft<'a> {
                 (None, _) if stream.split().1 > 0 => Err(StreamRefusal::NotFound),
                 (None, Action::Append { records, expect_next }) if stream_id.is_none() => self
                     .create(stream, Retention::default())
-                    .and_then(|id| self.append(id, records, *expect_next)),
+                    .and_then(|id| self.append_if(id, records, *expect_next)),
                 (None, Action::Create(limits)) if stream_id.is_none() => {
                     self.create(stream, merged(Retention::default(), limits))
                 }
@@ -165,12 +176,19 @@ impl<'a> Draft<'a> {
                 }
                 (None, _) => Err(StreamRefusal::NotFound),
                 (Some((id, _)), Action::Append { records, expect_next }) => {
-                    self.append(id, records, *expect_next)
+                    self.append_if(id, records, *expect_next)
+                }
+                (Some((id, _)), Action::Produce { records, sent_bytes }) => {
+                    self.produce((id, stream), records, *sent_bytes)
+                }
+                (Some((id, _)), Action::Commit { group, generation, next_seq, note }) => {
+                    self.commit(id, (group, *generation), next_seq.map(|seq| (seq, &**note)))
+                }
+                (Some((id, _)), Action::Settings { changes, replaces }) => {
+                    self.settings(id, changes, *replaces)
                 }
                 (Some((id, _)), Action::Position { consumer, next_seq, expect_seq, note }) => {
-                    let position =
-                        next_seq.map(|next_seq| Position { next_seq, note: note.clone() });
-                    self.position(id, consumer, position, *expect_seq)
+                    self.position(id, consumer, next_seq.map(|seq| (seq, &**note)), *expect_seq)
                 }
                 (Some((_, Extent { next_seq, .. })), Action::Trim(TrimTo::Before(before)))
                     if *before > next_seq =>
@@ -205,6 +223,9 @@ impl<'a> Draft<'a> {
                 }
             };
             self.results.push(result.map_err(refuse)?);
+            if matches!(action, Action::Produce { .. }) && self.has_append_time(stream) {
+                self.results.push(self.receipt.time_of_day_ms);
+            }
         }
         Ok(())
     }
@@ -227,40 +248,43 @@ impl<'a> Draft<'a> {
         let refuse = &refuse(stream);
         let key = (self.receipt.client.clone(), sequence.producer);
         let count = u32::try_from(append.records().len()).expect("far below 4 billion");
-        let known = self.catalog().producers.check(&key, stream, sequence, count);
+        let id = self.catalog().id_of(stream.as_str());
+        if id.is_none() && matches!(append.action, Action::Produce { .. }) {
+            return Err(refuse(StreamRefusal::NotFound));
+        }
+        let known = self.catalog().producers.check(&key, id, sequence, count);
         if let Some(first_seq) = known.map_err(refuse)? {
             self.results.push(first_seq);
             return Ok(());
         }
-        self.admit(&key, Some(stream)).map_err(refuse)?;
         self.add_all(std::slice::from_ref(append), find_cut)?;
         let batch = Written { first: sequence.first, count, first_seq: self.results[0] };
         let (log_ms, stream, epoch) = (self.log_ms, stream.clone(), sequence.epoch);
         let write = ProducerChange::Write { log_ms, stream, epoch, batch };
-        self.change(DEFAULT_ID, Change::Producer(key, write));
-        Ok(())
+        self.admit(&key, Some(write)).map_err(refuse)
     }
 
-    /// Makes room for a producer that registers or writes to a stream, and adds it if it is unknown.
-    fn admit(&mut self, key: &ProducerKey, stream: Option<&Name>) -> Result<(), StreamRefusal> {
-        let bytes = self.catalog().producers.growth(key, stream);
-        if bytes == 0 {
+    /// Adds a producer if it is unknown, and then its batch. If it has grown, idle ones must make room.
+    fn admit(
+        &mut self,
+        key: &ProducerKey,
+        write: Option<ProducerChange>,
+    ) -> Result<(), StreamRefusal> {
+        let (before, log_ms) = (self.catalog().producers.usage.bytes(), self.log_ms);
+        let add = ProducerChange::Add { log_ms, is_registered: write.is_none() };
+        for change in (!self.catalog().producers.knows(key)).then_some(add).into_iter().chain(write)
+        {
+            self.change(DEFAULT_ID, Change::Producer(key.clone(), change));
+        }
+        if self.catalog().producers.usage.bytes() <= before {
             return Ok(());
         }
         for _ in 0..FORGOTTEN_MAX {
-            let Some(old) = self.catalog().producers.next_to_forget(key, bytes, self.log_ms) else {
-                break;
-            };
+            let Some(old) = self.catalog().producers.next_to_forget(key, log_ms) else { break };
             self.change(DEFAULT_ID, Change::Producer(old, ProducerChange::Forget));
         }
-        if !self.catalog().producers.has_room(&key.0, bytes) {
-            return Err(StreamRefusal::TooManyProducers);
-        }
-        if !self.catalog().producers.knows(key) {
-            let add = ProducerChange::Add { log_ms: self.log_ms, is_registered: stream.is_none() };
-            self.change(DEFAULT_ID, Change::Producer(key.clone(), add));
-        }
-        Ok(())
+        let fits = self.catalog().producers.usage.has_room(&key.0, 0);
+        fits.then_some(()).ok_or(StreamRefusal::TooManyProducers)
     }
 
     /// Trims a stream, unless it begins later already. Returns its first record.
@@ -272,7 +296,7 @@ impl<'a> Draft<'a> {
         cut.first_seq.max(own.first_seq)
     }
 
-    fn change(&mut self, id: u64, change: Change) -> u64 {
+    pub(super) fn change(&mut self, id: u64, change: Change) -> u64 {
         change.encode(id, &mut self.changes);
         self.tip.undo.push(self.tip.catalog.change(id, change).expect("the change was checked"));
         id
@@ -295,23 +319,99 @@ impl<'a> Draft<'a> {
     }
 
     fn create(&mut self, name: &Name, retention: Retention) -> Result<u64, StreamRefusal> {
-        if self.catalog().stream_bytes + stream_bytes(name) > STREAM_BYTES_MAX {
-            return Err(StreamRefusal::TooManyStreams);
+        let id = self.change(self.catalog().next_id, Change::Create(name.clone(), retention));
+        if self.catalog().is_extended() && !self.receipt.client.is_anonymous() {
+            self.change(id, Change::Owner(self.receipt.client.clone()));
         }
-        Ok(self.change(self.catalog().next_id, Change::Create(name.clone(), retention)))
+        self.check_room_of(id)
     }
 
-    fn append(
+    /// Checks that a stream that is new or has grown fits into the share of its owner.
+    fn check_room_of(&self, id: u64) -> Result<u64, StreamRefusal> {
+        let owner = &self.catalog().get(id).expect("the stream was looked up").owner;
+        self.catalog()
+            .stream_usage
+            .has_room(owner, 0)
+            .then_some(id)
+            .ok_or(StreamRefusal::TooManyStreams)
+    }
+
+    fn settings(
         &mut self,
-        stream: u64,
+        id: u64,
+        changes: &[(String, Option<String>)],
+        replaces: bool,
+    ) -> Result<u64, StreamRefusal> {
+        let old = &self.catalog().get(id).expect("the stream was looked up").settings;
+        let mut new = if replaces { BTreeMap::new() } else { old.clone() };
+        for (name, value) in changes {
+            new.remove(name);
+            new.extend(value.clone().map(|value| (name.clone(), value)));
+        }
+        let (count_max, name_max, value_max) = SETTINGS_MAX;
+        let fits =
+            |(name, value): (&String, &String)| name.len() <= name_max && value.len() <= value_max;
+        if new == *old {
+            return Ok(id);
+        } else if !self.catalog().is_extended() {
+            return Err(StreamRefusal::UpgradeNeeded);
+        } else if new.len() > count_max || !new.iter().all(fits) {
+            return Err(StreamRefusal::Invalid(
+                "a topic has up to 100 settings of 4096 bytes each",
+            ));
+        }
+        let before = self.catalog().stream_usage.bytes();
+        self.change(id, Change::Settings(new));
+        if self.catalog().stream_usage.bytes() > before { self.check_room_of(id) } else { Ok(id) }
+    }
+
+    fn has_append_time(&self, stream: &Name) -> bool {
+        self.catalog().setting(stream, "message.timestamp.type") == Some("LogAppendTime")
+    }
+
+    /// Appends a batch of a Kafka client.
+    fn produce(
+        &mut self,
+        (id, stream): (u64, &Name),
+        records: &'a [NewRecord],
+        bytes: usize,
+    ) -> Result<u64, StreamRefusal> {
+        let limit = self.catalog().setting(stream, "max.message.bytes");
+        if let Some(limit) = limit.and_then(|it| it.parse().ok()).filter(|limit| bytes > *limit) {
+            return Err(StreamRefusal::BatchTooLarge { bytes, limit });
+        }
+        // In Kafka, retention never refuses. With this setting, expiry keeps the newest batch whatever its size.
+        let is_kept = self.catalog().setting(stream, "retention.bytes").is_some();
+        let limit = self.catalog().extent(id).retention.bytes.filter(|_| !is_kept);
+        let without_time = |record: &NewRecord| NewRecord { time_ms: None, ..record.clone() };
+        let records = match self.has_append_time(stream) {
+            true => records.iter().map(without_time).collect(),
+            false => records.into(),
+        };
+        self.append(id, records, limit)
+    }
+
+    fn append_if(
+        &mut self,
+        id: u64,
         records: &'a [NewRecord],
         expect_next: Option<u64>,
     ) -> Result<u64, StreamRefusal> {
-        let Extent { next_seq, total_bytes, greatest_ms, retention, .. } =
-            self.catalog().extent(stream);
+        let Extent { next_seq, retention, .. } = self.catalog().extent(id);
         if expect_next.is_some_and(|expected| expected != next_seq) {
             return Err(StreamRefusal::Conflict { next_seq });
         }
+        self.append(id, records.into(), retention.bytes)
+    }
+
+    /// Appends records, unless they take more than `limit` bytes in the log.
+    fn append(
+        &mut self,
+        stream: u64,
+        records: Cow<'a, [NewRecord]>,
+        limit: Option<u64>,
+    ) -> Result<u64, StreamRefusal> {
+        let Extent { next_seq, total_bytes, greatest_ms, .. } = self.catalog().extent(stream);
         let count = u32::try_from(records.len()).expect("far below 4 billion");
         let span = Span {
             stream,
@@ -320,9 +420,9 @@ impl<'a> Draft<'a> {
             log_ms: self.log_ms,
             bytes_before: total_bytes,
         };
-        let length = Batch::length_of(&self.receipt.client, records);
+        let length = Batch::length_of(&self.receipt.client, &records);
         let bytes = length as u64 + OVERHEAD_BYTES;
-        if let Some(limit) = retention.bytes.filter(|limit| bytes > *limit) {
+        if let Some(limit) = limit.filter(|limit| bytes > *limit) {
             return Err(StreamRefusal::TooLarge { bytes, limit });
         }
         let times = records.iter().map(|it| it.time_ms.unwrap_or(self.receipt.time_of_day_ms));
@@ -333,31 +433,6 @@ impl<'a> Draft<'a> {
         self.batch_bytes += length;
         Ok(next_seq)
     }
-
-    fn position(
-        &mut self,
-        id: u64,
-        consumer: &Name,
-        new: Option<Position>,
-        expect_seq: Option<u64>,
-    ) -> Result<u64, StreamRefusal> {
-        let stream = self.catalog().get(id).expect("the stream was looked up");
-        let old = stream.consumers.get(consumer);
-        let position = old.map_or(0, |old| old.next_seq);
-        if expect_seq.is_some_and(|expected| expected != position) {
-            return Err(StreamRefusal::Moved { consumer: consumer.clone(), position });
-        }
-        let next_seq = stream.extent.next_seq;
-        if new.as_ref().is_some_and(|new| new.next_seq > next_seq) {
-            return Err(StreamRefusal::Future { next_seq });
-        }
-        let bytes =
-            |position: Option<&Position>| position.map_or(0, |at| position_bytes(consumer, at));
-        if self.catalog().position_bytes - bytes(old) + bytes(new.as_ref()) > POSITION_BYTES_MAX {
-            return Err(StreamRefusal::TooManyPositions);
-        }
-        Ok(self.change(id, Change::Position(consumer.clone(), new)))
-    }
 }
 
 /// Checks what does not depend on the catalog. `earlier` are the operations before this one.
@@ -366,13 +441,22 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         |other: &Operation| other.stream == operation.stream && !other.records().is_empty();
     Err(match &operation.action {
         _ if earlier.len() >= OPERATIONS_MAX => "the request has too many parts: split it",
-        Action::Append { records, .. } if records.is_empty() => "an append has one record at least",
-        Action::Position { next_seq: Some(0), .. } => "a position is 1 at least",
+        Action::Append { records, .. } | Action::Produce { records, .. } if records.is_empty() => {
+            "an append has one record at least"
+        }
+        Action::Position { next_seq: Some(0), .. } | Action::Commit { next_seq: Some(0), .. } => {
+            "a position is 1 at least"
+        }
         Action::Position { note, .. } if note.len() > NOTE_BYTES_MAX => {
             "a note has at most 255 bytes"
         }
+        Action::Commit { note, .. } if note.len() > GROUP_NOTE_BYTES_MAX => {
+            "the metadata of an offset has at most 4096 bytes"
+        }
         Action::Trim(_) if earlier.iter().any(appends) => "a trim must come before the appends",
-        Action::Create(_) | Action::Configure(_) if operation.stream.is_default() => {
+        Action::Create(_) | Action::Configure(_) | Action::Settings { .. }
+            if operation.stream.is_default() =>
+        {
             "it always exists, and its limits are in [retention] of the nodes' configuration"
         }
         Action::Delete if operation.stream.is_default() => "it cannot be deleted: trim it instead",
@@ -382,13 +466,19 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         Action::Partition { count, .. } if !(1..=PARTITIONS_MAX).contains(count) => {
             "a stream has 1 to 100 partitions"
         }
-        Action::Configure(_) | Action::Delete | Action::Partition { .. }
+        Action::Configure(_)
+        | Action::Settings { .. }
+        | Action::Delete
+        | Action::Partition { .. }
             if operation.stream.split().1 > 0 =>
         {
             "it is a partition: name the stream without its number, which changes all partitions"
         }
         Action::Partition { .. }
         | Action::Append { .. }
+        | Action::Produce { .. }
+        | Action::Commit { .. }
+        | Action::Settings { .. }
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Create(_)

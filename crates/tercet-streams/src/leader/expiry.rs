@@ -63,12 +63,16 @@ impl<F: DiskFile> Expiry<F> {
             let limits = if id == DEFAULT_ID { &of_default } else { &extent.retention };
             let bounds = bounds_of(id, &extent, limits, node.log_ms)?;
             // With a gap, the search could miss a batch, and cut too much.
-            let lookup = index.filter(|index| index.is_complete())?.lookup(bounds, 1);
+            let index = index.filter(|index| index.is_complete())?;
+            let of_newest =
+                Bounds { seq: bounds.seq.max(extent.next_seq - 1), bytes_before: 0, ..bounds };
+            let keeps_newest = catalog.setting(&stream.name, "retention.bytes").is_some();
             Some(Search {
                 bounds,
                 extent,
                 plain: find_plain(catalog, view.log, bounds).ok()?,
-                lookup,
+                lookup: index.lookup(bounds, 1),
+                newest: keeps_newest.then(|| index.lookup(of_newest, 1)),
             })
         });
         let searches: Vec<_> = searches.take(STREAMS_MAX).collect();
@@ -119,12 +123,18 @@ struct Search<F> {
     extent: Extent,
     plain: Option<Span>,
     lookup: Lookup<F>,
+    /// Finds the newest batch, if that stays whatever its size.
+    newest: Option<Lookup<F>>,
 }
 
 impl<F: DiskFile> ExpiryJob<F> {
     pub(crate) fn run(&mut self) {
-        for Search { bounds, extent, plain, lookup } in self.searches.drain(..) {
-            let Ok(rows) = lookup.run() else { return };
+        for Search { bounds, extent, plain, lookup, newest } in self.searches.drain(..) {
+            let rows = match (lookup.run(), newest) {
+                (Ok(rows), Some(newest)) if rows.is_empty() => newest.run(),
+                (rows, _) => rows,
+            };
+            let Ok(rows) = rows else { return };
             let cut = cut_at(earliest(plain, rows.first().map(|row| row.span)), bounds, &extent);
             if cut.is_after(extent.cut) {
                 self.cuts.push((bounds.stream, extent.retention, cut));

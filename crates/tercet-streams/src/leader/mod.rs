@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  decide(request) ──► draft.rs         an entry with its records and changes, or a refusal
+//!  sweep(view)     ──► sweep.rs         an entry that removes idle groups and producers
 //!  plan(view)      ──► expiry.rs        an entry that trims the streams which exceed their limits
 //!                  ──► cleaner.rs       entries with copies of old records, and trims of the log
 //!                  ──► plain_trims.rs   in the place of these two, while the log is plain
@@ -16,9 +17,11 @@ pub(crate) mod expiry;
 mod plain_sizes;
 pub(crate) mod plain_trims;
 mod proposal;
+pub(crate) mod sweep;
 pub(crate) mod view;
 
 use std::ops::Range;
+use std::time::Duration;
 
 use tercet_wal::{Disk, DiskFile, Entry, KIND_RELOCATE, Wal, WalError};
 
@@ -46,6 +49,8 @@ pub struct Lead {
     pub log_ms: u64,
     /// The time of day in milliseconds since 1970. It is a label on records.
     pub time_of_day_ms: u64,
+    /// Whether the version of the cluster allows an [extended](crate::Catalog::is_extended) catalog.
+    pub may_extend: bool,
 }
 
 /// The sizes by which a leader decides on cleaning, in bytes.
@@ -77,6 +82,7 @@ pub(crate) struct Leader<F> {
     pub(crate) cleaner: Cleaner,
     pub(crate) expiry: Expiry<F>,
     pub(crate) census: Census<F>,
+    sweep_at: Duration,
 }
 
 impl<F> Leader<F> {
@@ -101,7 +107,7 @@ impl<F: DiskFile> Streams<F> {
         self.keep_leader(Some(term));
         let leader = self.leader.get_or_insert_with(|| {
             let (cleaner, expiry, census) = (Cleaner::new(last), Expiry::new(), Census::new());
-            Leader { term, tip: None, cleaner, expiry, census }
+            Leader { term, tip: None, cleaner, expiry, census, sweep_at: Duration::ZERO }
         });
         if leader.tip.as_ref().is_some_and(|tip| tip.catalog.index == last) {
             return Ok(true);
@@ -220,6 +226,18 @@ impl<F: DiskFile> Streams<F> {
         self.leader.iter_mut().flat_map(|leader| &mut leader.tip).for_each(Tip::release);
     }
 
+    /// Returns the entry that removes idle groups and producers, if one is due. Call it after a
+    /// [tick](Self::tick) that was ready.
+    pub fn sweep(&mut self, lead: &Lead, node: &NodeView) -> Option<Proposal> {
+        let is_due = |it: &&mut Leader<F>| it.sweep_at <= node.now && crate::IS_COMPLETE;
+        let Leader { tip, census, sweep_at, .. } = self.leader.as_mut().filter(is_due)?;
+        *sweep_at = node.now + sweep::INTERVAL;
+        let lead = Lead { log_ms: node.log_ms, ..*lead };
+        let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), &lead);
+        sweep::sweep(&mut draft, node, &census.tally.lost);
+        (!draft.is_empty()).then(|| draft.finish().ok().map(Proposal::Entry))?
+    }
+
     /// Returns what retention and cleaning propose now. Call it after a [tick](Self::tick) that was ready.
     pub fn plan<D: Disk>(&mut self, wal: &Wal<D>, node: NodeView) -> Vec<Proposal> {
         let has_catalog = self.has_catalog();
@@ -265,7 +283,7 @@ impl<F: DiskFile> Streams<F> {
             return None;
         }
         let Leader { tip, expiry, .. } = self.leader.as_mut()?;
-        let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), lead.log_ms);
+        let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), lead);
         expiry.add_cuts(job, &mut draft);
         draft.finish().ok().map(Proposal::Entry)
     }
@@ -333,7 +351,7 @@ impl<F: DiskFile> Streams<F> {
         }
         // The records may have been deleted since the census.
         let still_live = |(id, lost): (&u64, &Range<u64>)| {
-            let stream = self.catalog.get(*id)?;
+            let stream = self.catalog.get(*id).filter(|stream| !stream.name.is_internal())?;
             let first = lost.start.max(stream.extent.cut.first_seq);
             (first < lost.end).then(|| (stream.name.clone(), first..lost.end))
         };
@@ -353,7 +371,11 @@ pub(crate) fn draft<'a>(
     let digest = if has_digest { digest_of(write.operations) } else { 0 };
     let receipt =
         Receipt { digest, ..Receipt::new(lead.time_of_day_ms, write.client.clone(), write.label) };
-    let mut draft = Draft::new(tip, receipt, lead.log_ms);
+    let mut draft = Draft::new(tip, receipt, lead);
+    if let Some(change) = write.group.filter(|_| crate::IS_COMPLETE) {
+        let refuse = |why| Refusal::Stream(StreamError { stream: Name::default_stream(), why });
+        draft.change_group(change).map_err(refuse)?;
+    }
     match (write.producer.filter(|_| crate::IS_COMPLETE), &write.operations[..]) {
         (Some(Producer::Register(id)), []) => draft.register(id),
         (Some(Producer::Batch(sequence)), [append]) if !append.records().is_empty() => {

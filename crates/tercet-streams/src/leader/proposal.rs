@@ -7,7 +7,7 @@ use tercet_wal::ENTRY_HEADER_BYTES;
 
 use crate::cuts::Unknown;
 use crate::format::plain;
-use crate::{Action, ClientName, Operation, Sequence, StreamError, TrimTo};
+use crate::{Action, ClientName, GroupChange, Operation, Sequence, StreamError, TrimTo};
 
 /// The part of a client's request that the streams decide on.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +20,8 @@ pub struct Write<'a> {
     pub is_remembered: bool,
     /// What the request does for an idempotent producer.
     pub producer: Option<Producer>,
+    /// What it does for the coordinator of groups. It has no operations then.
+    pub group: Option<&'a GroupChange>,
     /// The steps, of which all happen or none.
     pub operations: &'a Arc<[Operation]>,
 }
@@ -43,14 +45,15 @@ impl Write<'_> {
     /// Returns whether a step creates its stream, if that does not exist.
     pub(super) fn may_create_stream(&self) -> bool {
         let mut named = self.operations.iter().filter(|step| !step.stream.is_default());
-        named.any(|step| {
-            matches!(
-                step.action,
-                Action::Append { .. }
-                    | Action::Create(_)
-                    | Action::Partition { create: Some(_), .. }
-            )
-        })
+        matches!(self.group, Some(GroupChange::Store { members: Some(_), .. }))
+            || named.any(|step| {
+                matches!(
+                    step.action,
+                    Action::Append { .. }
+                        | Action::Create(_)
+                        | Action::Partition { create: Some(_), .. }
+                )
+            })
     }
 
     /// Returns the first record to keep, if a trim of the log can stand for the request. That has no receipt.

@@ -34,6 +34,8 @@ pub struct NodeView {
     pub log_ms: u64,
     /// The limits of `default`.
     pub retention: Retention,
+    /// How long the offsets of a group without members are kept; `None` for ever.
+    pub group_retention: Option<Duration>,
     /// The last index on the disk of the member that is furthest behind, among those worth waiting for.
     pub slowest: u64,
     /// The size of the remembered requests in bytes. Each head holds them.

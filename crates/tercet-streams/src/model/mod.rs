@@ -10,17 +10,19 @@
 //! Each operation has one number as its result, or the request fails with a [`StreamError`].
 
 mod client;
+mod consumer;
 mod name;
 mod operation;
 mod record;
 mod refusal;
 
 pub use self::client::ClientName;
+pub use self::consumer::{CONSUMER_BYTES_MAX, ConsumerName, GroupChange};
 pub(crate) use self::name::DEFAULT_NAME;
 pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX};
 pub use self::operation::{
-    Action, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation, Position, Retention, Sequence, StreamInfo,
-    TrimTo,
+    Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation, Position, Retention,
+    Sequence, StreamInfo, TrimTo,
 };
 pub use self::record::{Header, Headers, NewRecord, StreamRecord};
 pub use self::refusal::{StreamError, StreamRefusal};

@@ -1,18 +1,18 @@
-//! The names of streams and consumers. A partition is a stream of its own, whose name ends in its number:
+//! The names of streams. A partition is a stream of its own, whose name ends in its number:
 //! the Kafka topic `orders` with three partitions is the streams `orders`, `orders:1` and `orders:2`.
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, LazyLock};
 
-/// The maximum length of the name of a stream or a consumer, in bytes.
+/// The maximum length of the name of a stream, in bytes.
 pub const NAME_BYTES_MAX: usize = 249;
 /// The maximum number of partitions of a stream.
 pub const PARTITIONS_MAX: u32 = 100;
 /// The name of the stream that a request without a name is for.
 pub const DEFAULT_STREAM: &str = "default";
 
-/// The valid name of a stream or a consumer. Partition 3 of the stream `orders` is the stream `orders:3`, and
+/// The valid name of a stream. Partition 3 of the stream `orders` is the stream `orders:3`, and
 /// partition 0 is `orders` itself.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Name(Arc<str>);
@@ -23,6 +23,16 @@ impl Name {
     /// Returns [`DEFAULT_STREAM`].
     pub fn default_stream() -> Self {
         DEFAULT_NAME.clone()
+    }
+
+    /// Returns the name of the internal stream with an id. No client can write it, and it sorts after all others.
+    pub(crate) fn internal(id: u64) -> Self {
+        Self(format!("~{id}").into())
+    }
+
+    /// Returns whether the stream belongs to a group, and not to clients.
+    pub(crate) fn is_internal(&self) -> bool {
+        self.0.starts_with('~')
     }
 
     /// Returns whether this is [`DEFAULT_STREAM`].
@@ -58,14 +68,18 @@ fn split_partition(text: &str) -> (&str, u32) {
     found.filter(|(_, number)| *number < PARTITIONS_MAX).unwrap_or((text, 0))
 }
 
+pub(super) fn is_valid(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    let (first, _) = split_partition(text);
+    let fits = (1..=NAME_BYTES_MAX).contains(&first.len());
+    fits && first.bytes().all(is_allowed) && first != "." && first != ".."
+}
+
 impl FromStr for Name {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-        let (first, _) = split_partition(text);
-        let fits = (1..=NAME_BYTES_MAX).contains(&first.len());
-        if fits && first.bytes().all(is_allowed) && first != "." && first != ".." {
+        if is_valid(text) {
             return Ok(Self(text.into()));
         }
         let hint = if text.contains(':') {

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Name, NewRecord};
+use super::{ConsumerName, Name, NewRecord};
 
 /// The maximum length of the note of a position, in bytes.
 pub const NOTE_BYTES_MAX: usize = 255;
+/// The same for the note of a group's offset, as in Kafka.
+pub const GROUP_NOTE_BYTES_MAX: usize = 4096;
 /// The maximum number of operations in a request: 100 each of appends, positions and trims.
 pub const OPERATIONS_MAX: usize = 300;
 
@@ -32,10 +34,30 @@ pub enum Action {
         /// If set, the first record must get this sequence number.
         expect_next: Option<u64>,
     },
+    /// Appends a batch of a Kafka client to a stream that exists, under the settings of its topic. The result is
+    /// the number of the first record. If the records get the leader's time, that is a second result.
+    Produce {
+        /// The records, at least one.
+        records: Vec<NewRecord>,
+        /// The size of the batch as the client has sent it.
+        sent_bytes: usize,
+    },
+    /// Stores or deletes the offset of a group, which may be beyond the end. The result is the id of the stream.
+    /// Before cluster version 4, this is a [`Self::Position`] without a condition.
+    Commit {
+        /// The group.
+        group: ConsumerName,
+        /// The generation that must be stored. With `None`, the group must have no members.
+        generation: Option<i32>,
+        /// The next record that the group reads. `None` deletes the offset.
+        next_seq: Option<u64>,
+        /// A text of at most [`GROUP_NOTE_BYTES_MAX`] bytes.
+        note: String,
+    },
     /// Stores or deletes the position of a consumer. The result is the id of the stream.
     Position {
         /// The consumer.
-        consumer: Name,
+        consumer: ConsumerName,
         /// The next record that the consumer reads. `None` deletes the position.
         next_seq: Option<u64>,
         /// If set, this position must be stored now. 0 stands for none.
@@ -51,6 +73,13 @@ pub enum Action {
     /// Changes the limits that are set here, and removes those that are 0, for all partitions. The result is
     /// the id.
     Configure(Retention),
+    /// Stores settings of a topic, which need cluster version 4. The result is the id.
+    Settings {
+        /// The new values by name. `None` removes one.
+        changes: Vec<(String, Option<String>)>,
+        /// Whether all other settings are removed.
+        replaces: bool,
+    },
     /// Deletes the stream with its positions and its partitions. The result is its id.
     Delete,
     /// Adds partitions with the limits of the stream. The result is its id.
@@ -92,7 +121,11 @@ impl Operation {
 
     /// Returns the records that the operation appends.
     pub fn records(&self) -> &[NewRecord] {
-        if let Action::Append { records, .. } = &self.action { records } else { &[] }
+        let (Action::Append { records, .. } | Action::Produce { records, .. }) = &self.action
+        else {
+            return &[];
+        };
+        records
     }
 }
 
@@ -135,7 +168,7 @@ pub struct StreamInfo {
     /// The limits. For `default` they are in the configuration, and not here.
     pub retention: Retention,
     /// The stored positions, by the names of their consumers.
-    pub consumers: Vec<(Name, Position)>,
+    pub consumers: Vec<(ConsumerName, Position)>,
 }
 
 /// The stored position of a consumer.

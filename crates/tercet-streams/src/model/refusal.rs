@@ -1,7 +1,7 @@
 //! Why a stream says no. A refusal is a fact about the stream, such as "the next sequence number is 7", so
 //! the same request would get it again. It has changed nothing.
 
-use super::Name;
+use super::{ConsumerName, Name};
 
 /// The reason why a stream refuses a request or a read. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -37,7 +37,7 @@ pub enum StreamRefusal {
     #[error("{}", describe_position(.consumer, *.position))]
     Moved {
         /// The consumer.
-        consumer: Name,
+        consumer: ConsumerName,
         /// Its position, or 0 if it has none.
         position: u64,
     },
@@ -54,10 +54,16 @@ pub enum StreamRefusal {
         first_seq: u64,
     },
     /// The catalog has no room for another stream.
-    #[error("the cluster has as many streams as it may have: delete some (tercet stream delete)")]
+    #[error(
+        "the cluster has as many streams as it may have, or as this client may create: delete some \
+         (tercet stream delete)"
+    )]
     TooManyStreams,
     /// The catalog has no room for another position.
-    #[error("the cluster has as many consumer positions as it may have: delete some")]
+    #[error(
+        "the cluster has as many consumer offsets as it may have, or as this client may store: delete \
+         those of idle consumers (tercet consumer prune)"
+    )]
     TooManyPositions,
     /// Retention would delete the records at once.
     #[error(
@@ -70,6 +76,25 @@ pub enum StreamRefusal {
         /// The size that the stream keeps.
         limit: u64,
     },
+    /// A batch of a Kafka client exceeds the setting `max.message.bytes` of its topic.
+    #[error(
+        "the batch has {bytes} bytes, and max.message.bytes is {limit}: send smaller ones, or raise it"
+    )]
+    BatchTooLarge {
+        /// The size of the batch as it was sent.
+        bytes: usize,
+        /// The setting.
+        limit: usize,
+    },
+    /// The group has another generation than a commit names, or has members where it must have none.
+    #[error("the group has other members by now")]
+    OtherGeneration,
+    /// The request needs cluster version 4.
+    #[error(
+        "the version of this cluster cannot store such a name, note or setting: install this program on \
+         all nodes, and run tercet upgrade"
+    )]
+    UpgradeNeeded,
     /// A producer's batch is neither its next one nor one of its last five.
     #[error("the producer's next record has the number {expected}: an earlier batch is missing")]
     OutOfOrder {
@@ -81,7 +106,7 @@ pub enum StreamRefusal {
     StaleEpoch,
     /// The catalog has no room for another producer, or for another stream of this one.
     #[error(
-        "the idempotent producers of the last ten minutes fill the memory that is meant for them, or this \
+        "the idempotent producers that were used lately fill the memory that is meant for them, or this \
          client's share of it: try again later, and keep producers open instead of making new ones"
     )]
     TooManyProducers,
@@ -90,7 +115,7 @@ pub enum StreamRefusal {
     Invalid(&'static str),
 }
 
-fn describe_position(consumer: &Name, position: u64) -> String {
+fn describe_position(consumer: &ConsumerName, position: u64) -> String {
     match position {
         0 => format!("the consumer {consumer} has no position"),
         _ => format!("the consumer {consumer} is at record {position}"),

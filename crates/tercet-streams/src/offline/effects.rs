@@ -6,7 +6,7 @@ use std::ops::Range;
 use tercet_wal::Entry;
 
 use super::Replay;
-use crate::format::{Body, Change, Receipt};
+use crate::format::{Body, Change, Receipt, has_new_records};
 
 /// The effects of one entry on the streams.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -44,13 +44,18 @@ impl Replay {
             Change::Trim(cut) => Some(format!("trims {} before {}", name(id), cut.first_seq)),
             Change::Configure(_) => Some(format!("sets the limits of {}", name(id))),
             Change::Create(name, _) => all.then(|| format!("creates {name}")),
-            Change::Position(consumer, position) => all.then(|| {
+            Change::Settings(_) => Some(format!("changes the settings of {}", name(id))),
+            Change::Consumer(consumer, None) => Some(format!("deletes the offsets of {consumer}")),
+            Change::Offset(consumer, position) => all.then(|| {
                 let to = position.map_or("none".to_owned(), |it| it.next_seq.to_string());
                 format!("sets the position of {consumer} in {} to {to}", name(id))
             }),
-            Change::Producer(..) => None,
+            Change::Producer(..) | Change::Consumer(..) | Change::Owner(_) | Change::Extend(_) => {
+                None
+            }
         });
-        let spans = body.batches().take_while(|_| all).map(|batch| batch.span);
+        let has_records = all && has_new_records(entry);
+        let spans = body.batches().take_while(|_| has_records).map(|batch| batch.span);
         let batches = spans.map(|span| appends(&name(span.stream), span.seqs()));
         EntryEffects {
             time_ms: Some(receipt.time_of_day_ms).filter(|time| *time > 0),

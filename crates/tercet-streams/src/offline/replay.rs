@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use tercet_wal::{Entry, EntryHeader};
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Stream};
 use crate::format::{Body, KIND_CATALOG};
 use crate::runs::Runs;
 use crate::{DEFAULT_ID, InconsistentEntry, Name, StreamInfo};
@@ -73,11 +73,14 @@ impl Replay {
 
     /// Returns the first record of each stream that the catalog names, and that no entry holds.
     pub fn missing(&self) -> Vec<(Name, u64)> {
-        let missing = |StreamInfo { name, id, first_seq, next_seq, .. }| {
-            let seq = self.runs.first_missing(id, first_seq);
-            (seq < next_seq).then_some((name, seq))
+        let missing = |(id, stream): (u64, &Stream)| {
+            let seq = self.runs.first_missing(id, stream.extent.cut.first_seq);
+            (seq < stream.extent.next_seq).then(|| (stream.name.clone(), seq))
         };
-        self.streams().into_iter().filter_map(missing).collect()
+        let streams = self.catalog().into_iter().flat_map(|catalog| catalog.by_id(0));
+        let mut all: Vec<_> = streams.filter_map(missing).collect();
+        all.sort();
+        all
     }
 
     /// Returns the records of named streams that came after an earlier state, and that this one has trimmed.

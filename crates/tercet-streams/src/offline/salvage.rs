@@ -70,7 +70,20 @@ impl Salvage {
     fn note(&mut self, entry: &Entry) {
         self.runs.note(entry, self.catalog.plain_bytes, |span| self.catalog.is_live(span));
         for (id, change) in Body::of(entry).into_iter().flat_map(Body::changes) {
-            if let Change::Create(name, _) = change {
+            let created = match change {
+                Change::Create(name, _) => Some((id, name)),
+                Change::Consumer(_, Some(new)) => new.members().map(|id| (id, Name::internal(id))),
+                Change::Configure(_)
+                | Change::Trim(_)
+                | Change::Offset(..)
+                | Change::Delete
+                | Change::Owner(_)
+                | Change::Settings(_)
+                | Change::Producer(..)
+                | Change::Extend(_)
+                | Change::Consumer(_, None) => None,
+            };
+            if let Some((id, name)) = created {
                 self.catalog.next_id = self.catalog.next_id.max(id + 1);
                 self.confused
                     .extend(self.catalog.get(id).filter(|own| own.name != name).map(|_| id));
@@ -81,6 +94,17 @@ impl Salvage {
     /// Returns the catalog as of the last entry of the log, and the streams that lose records. `next_seq` is
     /// the next record of `default`, which the headers of the entries fix.
     fn finish(mut self, (term, index): (u64, u64), next_seq: u64) -> (Catalog, Vec<StreamLoss>) {
+        // A repetition of a lost batch must not pass for written.
+        self.catalog.producers = Producers::new(self.catalog.is_extended());
+        // A recovered cluster begins without members.
+        for (name, row) in self.catalog.consumers.rows.clone() {
+            if row.consumer.members().is_some() {
+                let change = Change::Consumer(name, Some(row.consumer.without_members()));
+                self.catalog
+                    .change(DEFAULT_ID, change)
+                    .expect("a group can always lose its members");
+            }
+        }
         let mut losses = Vec::new();
         let streams: Vec<_> =
             self.catalog.by_id(0).map(|(id, stream)| (id, stream.clone())).collect();
@@ -103,10 +127,9 @@ impl Salvage {
                 }
             };
             let Extent { cut, next_seq, .. } = stream.extent;
-            stream
-                .consumers
-                .values_mut()
-                .for_each(|position| position.next_seq = position.next_seq.min(next_seq));
+            for (_, offset) in &mut stream.offsets {
+                offset.next_seq = offset.next_seq.min(next_seq);
+            }
             let (had, kept) = (had.cut.first_seq..had.next_seq, cut.first_seq..next_seq);
             if !had.is_empty() && (kept.start > had.start || kept.end < had.end) {
                 losses.push(StreamLoss { stream: stream.name.clone(), had, kept });
@@ -118,8 +141,6 @@ impl Salvage {
         let catalog = &mut self.catalog;
         (catalog.term, catalog.index, catalog.cleaned, catalog.changed) = (term, index, 0, index);
         catalog.since = catalog.since.min(Some(index));
-        // A repetition of a lost batch must not pass for written.
-        catalog.producers = Producers::NONE;
         (self.catalog, losses)
     }
 }

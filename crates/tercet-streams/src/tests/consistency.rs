@@ -3,7 +3,7 @@
 use tercet_wal::{KIND_APPEND, KIND_RECORDS, KIND_RELOCATE};
 
 use super::*;
-use crate::catalog::{Cut, ProducerChange, Written};
+use crate::catalog::{Consumer, Cut, Group, Offset, ProducerChange, Written};
 use crate::format::{Batch, Body, Change, Receipt, Span, plain};
 
 /// Returns a catalog as of entry 5. The stream with id 1 is deleted, and `a` has id 2 and the records 3..5.
@@ -51,8 +51,21 @@ fn an_entry_that_does_not_fit_is_an_error() {
     let (extent, name) = (catalog().extent(2), |text: &str| text.parse::<Name>().unwrap());
     let (total, none) = (extent.total_bytes, Retention::default());
     let trim = |first_seq| Change::Trim(Cut { first_seq, ..extent.cut });
-    let at =
-        |next_seq| Change::Position(name("c"), Some(Position { next_seq, note: String::new() }));
+    let offset = |name: &str, next_seq| {
+        Change::Offset(name.parse().unwrap(), Some(Offset::new(next_seq, "", true)))
+    };
+    let at = |next_seq| offset("c", next_seq);
+    let group = |members| {
+        let group = Some(Group { members, ..Group::default() });
+        Change::Consumer("g".parse().unwrap(), Some(Consumer { group, ..Consumer::default() }))
+    };
+    let extended = |changes: &[(u64, Change)]| {
+        let mut bytes = Vec::new();
+        Change::Extend(1).encode(0, &mut bytes);
+        changes.iter().for_each(|(id, change)| change.encode(*id, &mut bytes));
+        with(&bytes, &[])
+    };
+    let bare = Change::Consumer("g".parse().unwrap(), Some(Consumer::default()));
     let producer = |change| Change::Producer((ClientName::ANONYMOUS, 7), change);
     let write =
         ProducerChange::Write { log_ms: 1, stream: name("a"), epoch: 0, batch: Written::default() };
@@ -73,7 +86,16 @@ fn an_entry_that_does_not_fit_is_an_error() {
         (change(2, &trim(2)), Some("back")),
         (change(2, &at(5)), None),
         (change(2, &at(0)), Some("before the first")),
-        (change(2, &Change::Position(name("nobody"), None)), None),
+        (change(2, &Change::Offset("nobody".parse().unwrap(), None)), None),
+        (change(2, &offset("any text", 1)), Some("extends the catalog")),
+        (change(0, &group(None)), Some("extends the catalog")),
+        (change(2, &Change::Owner(ClientName::ANONYMOUS)), Some("extends the catalog")),
+        (extended(&[(2, offset("any text", 1)), (0, group(Some(3)))]), None),
+        (extended(&[(0, Change::Extend(2))]), Some("again")),
+        (extended(&[(0, group(Some(2)))]), Some("id of an earlier")),
+        (extended(&[(0, group(Some(3))), (3, Change::Delete)]), Some("of a group")),
+        (extended(&[(0, group(Some(3))), (3, at(1))]), Some("does not exist")),
+        (extended(&[(0, bare)]), Some("has nothing")),
         (change(0, &producer(write)), Some("unknown")),
         (change(0, &producer(ProducerChange::Forget)), Some("unknown")),
         // A copy may be overtaken by a trim or a deletion.

@@ -24,12 +24,20 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
         prop::sample::select(vec!["a", "a:1", "b", "default"])
             .prop_map(|name| name.parse::<Name>().unwrap())
     };
+    let consumer = || "[ab ]".prop_map(|name| name.parse::<ConsumerName>().unwrap());
     let number = || prop::option::of(0..4_u64);
     let limits = || number().prop_map(|records| Retention { records, ..Retention::default() });
     let action = prop_oneof![
         4 => (records(), number()).prop_map(|(records, expect_next)| Action::Append { records, expect_next }),
-        2 => (name(), number(), number(), ".{0,2}").prop_map(|(consumer, next_seq, expect_seq, note)| {
+        2 => (consumer(), number(), number(), ".{0,2}").prop_map(|(consumer, next_seq, expect_seq, note)| {
             Action::Position { consumer, next_seq, expect_seq, note }
+        }),
+        2 => (consumer(), number(), ".{0,2}").prop_map(|(group, next_seq, note)| {
+            Action::Commit { group, generation: None, next_seq, note }
+        }),
+        1 => (records(), 0..4_usize).prop_map(|(records, sent_bytes)| Action::Produce { records, sent_bytes }),
+        1 => (prop::option::of("[0-3]"), any::<bool>()).prop_map(|(value, replaces)| {
+            Action::Settings { changes: vec![("max.message.bytes".to_owned(), value)], replaces }
         }),
         1 => Just(Action::Trim(TrimTo::Keep(0))),
         1 => limits().prop_map(Action::Create),
@@ -65,17 +73,19 @@ proptest! {
 
     /// A refused request leaves no trace, and the entry of another one has all that the leader decided.
     #[test]
-    fn a_follower_has_the_catalog_of_the_leader(requests in prop::collection::vec(operations(), 1..20)) {
+    fn a_follower_has_the_catalog_of_the_leader(requests in prop::collection::vec(operations(), 1..20), upgrade_at in 0..30_usize) {
         let mut pair = Pair::new();
-        for operations in requests {
+        for (at, operations) in requests.into_iter().enumerate() {
+            pair.may_extend = at >= upgrade_at / 2;
+            pair.client = ClientName::new(&"c".repeat(at % 3)).unwrap_or_default();
             let _ = pair.decide(None, &operations);
             pair.check();
         }
     }
 
     #[test]
-    fn no_change_of_an_entry_causes_a_panic(operations in operations(), at: prop::sample::Index, byte: u8) {
-        let Ok(whole) = Pair::new().decide(None, &operations) else { return Ok(()) };
+    fn no_change_of_an_entry_causes_a_panic(operations in operations(), at: prop::sample::Index, byte: u8, may_extend: bool) {
+        let Ok(whole) = Pair { may_extend, ..Pair::new() }.decide(None, &operations) else { return Ok(()) };
         let mut body = whole.body().to_vec();
         let at = at.index(body.len());
         body[at] = byte;
@@ -159,9 +169,15 @@ fn the_digest_covers_the_stream_and_not_the_condition() {
 fn the_same_draft_is_a_plain_entry_or_a_batch() {
     let operations = &Arc::from([Operation::of_values(vec!["a".into(), "".into()], Some(1))]);
     let client = &ClientName::new("shop").unwrap();
-    let write =
-        Write { client, label: b"\x02\x01k", is_remembered: true, producer: None, operations };
-    let lead = Lead { term: 1, next_seq: 1, log_ms: 1, time_of_day_ms: 5 };
+    let write = Write {
+        client,
+        label: b"\x02\x01k",
+        is_remembered: true,
+        producer: None,
+        group: None,
+        operations,
+    };
+    let lead = Lead { term: 1, next_seq: 1, log_ms: 1, time_of_day_ms: 5, may_extend: false };
     for catalog in [Catalog::plain(1, 1), begun()] {
         let (mut tip, mut follower) = (Tip::new(catalog.clone()), catalog);
         let draft = leader::draft(&mut tip, &lead, &write, &|_, it, _| Ok(it.cut)).unwrap();

@@ -3,6 +3,7 @@
 mod cleaning;
 mod consistency;
 mod decisions;
+mod groups;
 mod index;
 mod producers;
 mod retention;
@@ -56,11 +57,24 @@ struct Pair {
     follower: Catalog,
     client: ClientName,
     log_ms: u64,
+    may_extend: bool,
 }
 
 impl Pair {
     fn new() -> Self {
-        Self { tip: Tip::new(begun()), follower: begun(), client: ClientName::ANONYMOUS, log_ms: 1 }
+        let (tip, client) = (Tip::new(begun()), ClientName::ANONYMOUS);
+        Self { tip, follower: begun(), client, log_ms: 1, may_extend: false }
+    }
+
+    /// Returns a pair of cluster version 4.
+    fn extended() -> Self {
+        Self { may_extend: true, ..Self::new() }
+    }
+
+    fn lead(&self) -> Lead {
+        let Self { log_ms, may_extend, .. } = *self;
+        let next_seq = self.follower.default_seqs().end;
+        Lead { term: 1, next_seq, log_ms, time_of_day_ms: 5, may_extend }
     }
 
     /// Decides on a request, whose trims remove all records. Returns its entry.
@@ -69,35 +83,50 @@ impl Pair {
         producer: Option<Producer>,
         operations: &[Operation],
     ) -> Result<Entry, StreamRefusal> {
-        let (index, next_seq) = (self.follower.index + 1, self.follower.default_seqs().end);
-        let lead = Lead { term: 1, next_seq, log_ms: self.log_ms, time_of_day_ms: 5 };
-        let (client, operations) = (&self.client, &Arc::from(operations));
+        self.decide_on(producer, None, operations)
+    }
+
+    fn decide_on(
+        &mut self,
+        producer: Option<Producer>,
+        group: Option<&GroupChange>,
+        operations: &[Operation],
+    ) -> Result<Entry, StreamRefusal> {
+        let (lead, client, operations) = (self.lead(), &self.client, &Arc::from(operations));
         let write =
-            Write { client, label: b"\x02\x01k", is_remembered: true, producer, operations };
+            Write { client, label: b"\x02\x01k", is_remembered: true, producer, group, operations };
         let new = match leader::draft(&mut self.tip, &lead, &write, &|_, it, _| Ok(it.end())) {
             Ok(draft) => draft.finish()?,
             Err(Refusal::Stream(error)) => return Err(error.why),
             Err(Refusal::NotReady) => unreachable!("each cut is known"),
         };
+        Ok(self.commit(&new))
+    }
+
+    fn commit(&mut self, new: &NewEntry) -> Entry {
         self.tip.release();
+        let (index, next_seq) = (self.follower.index + 1, self.follower.default_seqs().end);
         let entry =
             entry(index, new.kind, (next_seq, new.record_count), &Vec::from_iter(new.pieces()));
         assert!(is_valid(&entry));
         self.follower.apply(&entry).unwrap();
-        Ok(entry)
+        entry
     }
 
     /// Checks that both agree, and that a head would bring the same catalog.
     fn check(&self) {
         let (tip, follower) = (&self.tip.catalog, &self.follower);
         assert_eq!(Vec::from_iter(tip.list("")), Vec::from_iter(follower.list("")));
-        assert!(tip.producers == follower.producers && tip.bytes() == follower.bytes());
+        assert!(tip.producers == follower.producers && tip.consumers == follower.consumers);
+        assert!(tip.by_id(0).eq(follower.by_id(0)) && tip.rooms() == follower.rooms());
         let mut bytes = Vec::new();
         follower.encode(&mut bytes);
-        assert_eq!(
-            bytes.len(),
-            64 + 8 * usize::from(follower.producers.bytes() > 0) + follower.bytes()
-        );
+        let has_producers = follower.producers.usage.bytes() > 0;
+        let header = 64 + 8 * usize::from(has_producers) + 12 * usize::from(follower.is_extended());
+        // The windows of an extended catalog count for more than they take.
+        let is_exact = !(follower.is_extended() && has_producers);
+        assert!(bytes.len() == header + follower.bytes() || !is_exact);
+        assert!(bytes.len() <= header + follower.bytes());
         assert!(Catalog::decode(&mut &bytes[..]).as_ref() == Some(follower));
     }
 }

@@ -29,7 +29,7 @@ impl Pair {
 
 #[test]
 fn a_batch_is_the_next_one_or_one_of_the_last_five() {
-    let mut pair = Pair::new();
+    let mut pair = Pair::extended();
     pair.register(7).unwrap();
     assert_eq!(pair.write("a", (7, 0, 2)), Err(StreamRefusal::OutOfOrder { expected: 0 }));
     for batch in (0..6).chain(1..6) {
@@ -85,7 +85,7 @@ fn a_stream_that_is_created_again_takes_any_first_sequence() {
         let mut pair = Pair::new();
         pair.register(7).unwrap();
         assert_eq!(pair.write("other", (7, 0, 0)), Ok(1));
-        let bytes = pair.follower.producers.bytes();
+        let bytes = pair.follower.producers.usage.bytes();
         for first in [0, restart] {
             pair.change(&create).unwrap();
             for at in [0, 2, 4] {
@@ -96,7 +96,7 @@ fn a_stream_that_is_created_again_takes_any_first_sequence() {
             assert_eq!(pair.change(&fails), Err(StreamRefusal::NotFound));
             pair.check();
             pair.change(&[("a", Action::Delete)]).unwrap();
-            assert_eq!(pair.follower.producers.bytes(), bytes);
+            assert_eq!(pair.follower.producers.usage.bytes(), bytes);
         }
         assert_eq!(pair.write("other", (7, 0, 0)), Ok(1), "it is still a repetition");
         pair.check();
@@ -110,11 +110,59 @@ fn an_old_catalog_loses_the_batches_of_deleted_streams() {
     for stream in ["gone", "again", "kept"] {
         pair.write(stream, (7, 0, 0)).unwrap();
     }
-    let stale = pair.follower.producers.clone();
+    let mut stale = Vec::new();
+    pair.follower.encode(&mut stale);
+    let stale = stale.split_off(stale.len() - 8 - pair.follower.producers.usage.bytes());
     pair.change(&[("gone", Action::Delete), ("again", Action::Delete)]).unwrap();
     pair.change(&[("again", Action::Create(Retention::default()))]).unwrap();
-    let (mut old, mut bytes) = (pair.follower.clone(), Vec::new());
-    old.producers = stale;
-    old.encode(&mut bytes);
+    let mut bytes = Vec::new();
+    pair.follower.encode(&mut bytes);
+    bytes.splice(bytes.len() - 8 - pair.follower.producers.usage.bytes().., stale);
     assert!(Catalog::decode(&mut &bytes[..]) == Some(pair.follower));
+}
+
+#[test]
+fn an_upgrade_keeps_the_windows() {
+    let mut pair = Pair::new();
+    for first in [u32::MAX / 2 - 2, u32::MAX / 2, 1] {
+        pair.write("a", (7, 3, first)).unwrap();
+    }
+    pair.check();
+    pair.may_extend = true;
+    assert_eq!(pair.write("a", (7, 3, 9)), Err(StreamRefusal::OutOfOrder { expected: 3 }));
+    pair.check();
+    assert_eq!(pair.write("a", (7, 3, u32::MAX / 2)), Ok(3));
+    assert!(pair.follower.is_extended());
+    pair.check();
+}
+
+#[test]
+fn a_thousand_producers_fit_on_a_hundred_partitions_and_then_the_idlest_goes() {
+    let mut pair = Pair::extended();
+    let create = Action::Partition { count: 100, create: Some(Retention::default()) };
+    pair.change(&[("a", create)]).unwrap();
+    let streams: Vec<_> = pair.follower.list("").take(100).map(|it| it.name.to_string()).collect();
+    let fill = |pair: &mut Pair, id| {
+        pair.log_ms += 1;
+        streams.iter().try_for_each(|stream| pair.write(stream, (id, 0, 0)).map(drop))
+    };
+    pair.client = "neighbour".parse().unwrap();
+    fill(&mut pair, 0).unwrap();
+    let neighbour = std::mem::replace(&mut pair.client, "greedy".parse().unwrap());
+    let count = (0..).take_while(|id| fill(&mut pair, *id).is_ok()).count() as u64;
+    assert!((1000..1200).contains(&count), "{count}");
+    assert_eq!(fill(&mut pair, count), Err(StreamRefusal::TooManyProducers));
+    pair.log_ms += MINUTE_MS;
+    fill(&mut pair, count + 1).unwrap();
+    let knows =
+        |pair: &Pair, client: &ClientName, id| pair.follower.producers.knows(&(client.clone(), id));
+    assert!(!knows(&pair, &pair.client, 0) && knows(&pair, &pair.client, 2));
+    assert!(knows(&pair, &neighbour, 0), "it has been idle for longer");
+    pair.client = neighbour;
+    fill(&mut pair, 1).unwrap();
+    pair.log_ms += 11 * MINUTE_MS;
+    while pair.sweep(None) {}
+    let [.., room] = pair.follower.rooms();
+    assert!((74..=75).contains(&(room.used * 100 / room.limit)), "{room:?}");
+    pair.check();
 }

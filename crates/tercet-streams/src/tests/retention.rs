@@ -56,7 +56,8 @@ fn expire(
     expiry.plan(&at.view(), Some(index));
     let Some(mut job) = expiry.take_job() else { return false };
     job.run();
-    let mut draft = Draft::new(&mut pair.tip, Receipt::own(0), at.node.log_ms);
+    let lead = Lead { log_ms: at.node.log_ms, ..pair.lead() };
+    let mut draft = Draft::new(&mut pair.tip, Receipt::own(0), &lead);
     expiry.add_cuts(job, &mut draft);
     draft.finish().is_ok()
 }
@@ -78,6 +79,25 @@ fn expiry_keeps_what_the_limits_allow() {
         expire(&mut Expiry::new(), &mut pair, &at, &index);
         let cut = pair.tip.catalog.find(stream).unwrap().1.extent.cut;
         assert_eq!(cut.first_seq, first_seq, "{stream} with {limits:?}");
+    }
+}
+
+#[test]
+fn a_size_that_a_kafka_client_has_set_keeps_the_newest_batch() {
+    for (is_of_kafka, limits, first_seq) in [
+        (false, bytes(1), 201),
+        (true, bytes(1), 191),
+        (true, bytes(2 * SEGMENT), 181),
+        (true, Retention { age: Some(Duration::from_millis(1)), ..bytes(1) }, 201),
+    ] {
+        let (mut pair, mut at, index) = with_stream("a", bytes(2 * SEGMENT));
+        let changes = vec![("retention.bytes".to_owned(), is_of_kafka.then(|| "1".to_owned()))];
+        let settings = Action::Settings { changes, replaces: true };
+        pair.may_extend = true;
+        pair.decide(None, &[on("a", Action::Configure(limits)), on("a", settings)]).unwrap();
+        (at.catalog, at.node.log_ms) = (pair.follower.clone(), 30);
+        expire(&mut Expiry::new(), &mut pair, &at, &index);
+        assert_eq!(pair.tip.catalog.find("a").unwrap().1.extent.cut.first_seq, first_seq);
     }
 }
 

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tercet_replica::{
-    Action, Command, Name, NewRecord, Operation, Position, Request, RequestName, Retention,
-    Sequence, StreamError, StreamRecord, StreamRefusal, TrimTo,
+    Action, Command, ConsumerName, Name, NewRecord, Operation, Position, Request, RequestName,
+    Retention, Sequence, StreamError, StreamRecord, StreamRefusal, TrimTo,
 };
 
 /// The bounds of what a request adds to the size of a stream apart from its records, in bytes.
@@ -102,7 +102,7 @@ pub(super) struct Stream {
     pub(super) first: (u64, u64),
     pub(super) next: u64,
     pub(super) limits: Retention,
-    pub(super) consumers: BTreeMap<Name, Position>,
+    pub(super) consumers: BTreeMap<ConsumerName, Position>,
 }
 
 impl Stream {
@@ -332,6 +332,9 @@ impl State {
                 return Err(StreamRefusal::Exists);
             }
             Action::Create(_) => {}
+            Action::Produce { .. } | Action::Commit { .. } | Action::Settings { .. } => {
+                unreachable!("no simulated client sends {action:?}")
+            }
             Action::Configure(limits) => {
                 let limits = changed(stream.limits, limits);
                 for partition in self.partitions(name) {
@@ -361,7 +364,10 @@ fn is_invalid(operation: &Operation, earlier: &[Operation]) -> bool {
             .iter()
             .any(|other| other.stream == operation.stream && !other.records().is_empty()),
         Action::Create(_) | Action::Configure(_) | Action::Delete => operation.stream.is_default(),
-        Action::Partition { .. } => false,
+        Action::Partition { .. }
+        | Action::Produce { .. }
+        | Action::Commit { .. }
+        | Action::Settings { .. } => false,
     }
 }
 

@@ -373,7 +373,7 @@ impl Producer {
             15..27 => {
                 let partition = &self.partitions[shared.any_of(self.partitions.len())];
                 let action = Action::Position {
-                    consumer: name("group"),
+                    consumer: "group".parse().expect("it is a name"),
                     next_seq: Some(partition.acknowledged_end?),
                     expect_seq: None,
                     note: String::new(),

@@ -141,7 +141,7 @@ impl Requests {
                 }
             }
             70..80 => {
-                let consumer = name(self.any(&["x", "y"]));
+                let consumer = self.any(&["x", "y"]).parse().expect("it is a name");
                 let old = found.and_then(|found| found.consumers.get(&consumer));
                 let old = old.map_or(0, |old| old.next_seq);
                 Action::Position {

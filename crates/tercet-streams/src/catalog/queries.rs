@@ -1,0 +1,185 @@
+//! What a catalog tells about topics and consumers. Unlike a [`StreamInfo`](crate::StreamInfo), these views copy
+//! no offsets that were not asked for.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
+use std::time::Duration;
+
+use super::consumers::{Offset, Row};
+use super::{Catalog, Room, Stream};
+use crate::{ConsumerName, Name, Position, Retention, StreamInfo};
+
+/// A stream with its further partitions.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TopicInfo {
+    /// The name.
+    pub name: Name,
+    /// The id of partition 0.
+    pub id: u64,
+    /// The partitions, in order.
+    pub partitions: Vec<PartitionInfo>,
+    /// The limits. For `default` they are in the configuration, and not here.
+    pub retention: Retention,
+    /// The settings that a Kafka client has stored.
+    pub settings: BTreeMap<String, String>,
+}
+
+/// A partition in a [`TopicInfo`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PartitionInfo {
+    /// The id of its stream.
+    pub id: u64,
+    /// The records that it holds.
+    pub seqs: Range<u64>,
+    /// Their size in the log.
+    pub bytes: u64,
+}
+
+/// A consumer that has offsets, or is a group.
+#[derive(Clone, Copy, Debug)]
+pub struct ConsumerInfo<'a> {
+    /// The name.
+    pub name: &'a ConsumerName,
+    row: &'a Row,
+    catalog: &'a Catalog,
+}
+
+/// The stored state of a group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GroupInfo {
+    /// The generation whose members may commit.
+    pub generation: i32,
+    /// The kind of its members; empty if it never had any.
+    pub protocol_type: String,
+    /// The internal stream whose last record has the members, if there are any.
+    pub members: Option<Name>,
+}
+
+/// An offset of a [`ConsumerInfo`].
+#[derive(Clone, Copy, Debug)]
+pub struct OffsetInfo<'a> {
+    /// The stream.
+    pub stream: &'a Name,
+    /// The id of the stream.
+    pub stream_id: u64,
+    /// The next record that the consumer reads.
+    pub next_seq: u64,
+    /// The text that was stored with it.
+    pub note: &'a str,
+    /// Whether a group may have committed it. That is true of all offsets from before cluster version 4.
+    pub is_of_group: bool,
+}
+
+impl<'a> ConsumerInfo<'a> {
+    /// Returns the state of the group, if a Kafka client has used this name since cluster version 4.
+    pub fn group(&self) -> Option<GroupInfo> {
+        self.row.consumer.group.as_ref().map(|group| GroupInfo {
+            generation: group.generation,
+            protocol_type: group.protocol_type.clone(),
+            members: group.members.map(Name::internal),
+        })
+    }
+
+    /// Returns the offsets, in the order of the ids of their streams.
+    pub fn positions(&self) -> impl ExactSizeIterator<Item = OffsetInfo<'a>> + use<'a> {
+        let own = *self;
+        self.row.streams.iter().map(move |id| {
+            own.offset_in(*id, &own.catalog.streams[id]).expect("a listed stream has the offset")
+        })
+    }
+
+    /// Returns the offset in one stream.
+    pub fn position(&self, stream: &str) -> Option<OffsetInfo<'a>> {
+        self.catalog.find(stream).and_then(|(id, stream)| self.offset_in(id, stream))
+    }
+
+    fn offset_in(&self, stream_id: u64, stream: &'a Stream) -> Option<OffsetInfo<'a>> {
+        let offset @ &Offset { next_seq, is_of_group, .. } = stream.offset(self.name)?;
+        let (stream, note) = (&stream.name, offset.note());
+        Some(OffsetInfo { stream, stream_id, next_seq, note, is_of_group })
+    }
+
+    /// Returns how long it has had neither members nor a commit, at a log time. Only cluster version 4 knows.
+    pub fn idle_at(&self, log_ms: u64) -> Option<Duration> {
+        let used_ms = self.catalog.extended_ms?.max(self.row.consumer.used_ms);
+        let idle_ms = self.row.consumer.members().map_or(log_ms.saturating_sub(used_ms), |_| 0);
+        Some(Duration::from_millis(idle_ms))
+    }
+}
+
+impl Catalog {
+    /// Returns the streams that clients see, from this name on.
+    fn by_name(&self, from: &str) -> impl Iterator<Item = (u64, &Stream)> + use<'_> {
+        let ids = self.ids.range::<str, _>((Bound::Included(from), Bound::Unbounded));
+        ids.take_while(|(name, _)| !name.is_internal()).map(|(_, id)| (*id, &self.streams[id]))
+    }
+
+    /// Describes the streams from this name on, in the order of their names.
+    pub fn list(&self, from: &str) -> impl Iterator<Item = StreamInfo> + use<'_> {
+        let position = |(name, offset): &(ConsumerName, Offset)| -> (_, Position) {
+            (name.clone(), offset.position())
+        };
+        self.by_name(from).map(move |(id, Stream { name, extent, offsets, .. })| StreamInfo {
+            name: name.clone(),
+            id,
+            first_seq: extent.cut.first_seq,
+            next_seq: extent.next_seq,
+            bytes: extent.live_bytes(),
+            retention: extent.retention,
+            consumers: offsets.iter().map(position).collect(),
+        })
+    }
+
+    /// Describes a topic.
+    pub fn topic(&self, name: &str) -> Option<TopicInfo> {
+        self.topic_with_id(self.find(name)?.0)
+    }
+
+    /// Describes the topic whose partition 0 has this id.
+    pub fn topic_with_id(&self, id: u64) -> Option<TopicInfo> {
+        let is_first = |it: &&Stream| !it.name.is_internal() && it.name.split().1 == 0;
+        let Stream { name, extent, settings, .. } = self.get(id).filter(is_first)?;
+        let partition = |id| {
+            let extent = self.extent(id);
+            PartitionInfo { id, seqs: extent.seqs(), bytes: extent.live_bytes() }
+        };
+        Some(TopicInfo {
+            name: name.clone(),
+            id,
+            partitions: self.partitions(name).into_iter().map(partition).collect(),
+            retention: extent.retention,
+            settings: settings.clone(),
+        })
+    }
+
+    /// Describes all topics, in the order of their names.
+    pub fn topics(&self) -> impl Iterator<Item = TopicInfo> + use<'_> {
+        self.by_name("").filter_map(|(id, _)| self.topic_with_id(id))
+    }
+
+    /// Returns the id of a stream.
+    pub fn id_of(&self, stream: &str) -> Option<u64> {
+        self.find(stream).map(|(id, _)| id)
+    }
+
+    /// Returns a setting of the topic to which a stream belongs.
+    pub fn setting(&self, stream: &Name, name: &str) -> Option<&str> {
+        self.find(stream.split().0)?.1.settings.get(name).map(String::as_str)
+    }
+
+    /// Returns a consumer.
+    pub fn consumer(&self, name: &str) -> Option<ConsumerInfo<'_>> {
+        let (name, row) = self.consumers.rows.get_key_value(name)?;
+        Some(ConsumerInfo { name, row, catalog: self })
+    }
+
+    /// Returns all consumers, in the order of their names.
+    pub fn consumers(&self) -> impl Iterator<Item = ConsumerInfo<'_>> {
+        self.consumers.rows.iter().map(|(name, row)| ConsumerInfo { name, row, catalog: self })
+    }
+
+    /// Returns how full each table is.
+    pub fn rooms(&self) -> [Room; 3] {
+        [&self.stream_usage, &self.consumers.usage, &self.producers.usage].map(|it| it.room())
+    }
+}

@@ -1,0 +1,91 @@
+//! The room in a catalog. A head holds the catalog, so each of its three tables has a limit in encoded bytes.
+//!
+//! A client with a name may fill only a share of what the others leave, so that it cannot lock them out.
+
+use std::collections::BTreeMap;
+
+use crate::ClientName;
+
+/// A table of the catalog.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Table {
+    /// The streams, with the settings of topics.
+    Streams,
+    /// The consumers and groups, with their offsets.
+    Offsets,
+    /// The idempotent producers.
+    Producers,
+}
+
+impl Table {
+    /// Returns the limit in bytes, and the eighths of the free room that one client may fill.
+    const fn limits(self, is_extended: bool) -> (usize, usize) {
+        match (self, is_extended) {
+            (Self::Streams | Self::Offsets, true) => (5 << 20, 7),
+            (Self::Producers, true) => (4 << 20, 7),
+            (Self::Streams, false) => (4 << 20, 8),
+            (Self::Offsets, false) => (2 << 20, 8),
+            (Self::Producers, false) => (2 << 20, 4),
+        }
+    }
+}
+
+/// How full a table is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Room {
+    /// The table.
+    pub table: Table,
+    /// Its size in bytes.
+    pub used: usize,
+    /// The size from which it refuses to grow.
+    pub limit: usize,
+    /// The client with a name that has the most in it, and its bytes.
+    pub largest: Option<(ClientName, usize)>,
+}
+
+/// The encoded size of a table, and the part of each client with a name.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Usage {
+    table: Table,
+    /// Whether the table has the encoding and the limits of cluster version 4.
+    pub(super) is_extended: bool,
+    bytes: usize,
+    shares: BTreeMap<ClientName, usize>,
+}
+
+impl Usage {
+    pub(super) const fn new(table: Table, is_extended: bool) -> Self {
+        Self { table, is_extended, bytes: 0, shares: BTreeMap::new() }
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Records that something of a client has changed its size.
+    pub(super) fn note(&mut self, client: &ClientName, old: usize, new: usize) {
+        self.bytes = self.bytes - old + new;
+        if old != new && !client.is_anonymous() {
+            let share = self.shares.remove(client).unwrap_or(0) - old + new;
+            self.shares.extend((share > 0).then(|| (client.clone(), share)));
+        }
+    }
+
+    /// Returns whether a client may add so many bytes.
+    pub(crate) fn has_room(&self, client: &ClientName, bytes: usize) -> bool {
+        let (limit, eighths) = self.table.limits(self.is_extended);
+        let own = self.shares.get(client).copied().unwrap_or(0);
+        let left = limit.saturating_sub(self.bytes - own);
+        own + bytes <= if client.is_anonymous() { left } else { left * eighths / 8 }
+    }
+
+    pub(super) const fn limit(&self) -> usize {
+        self.table.limits(self.is_extended).0
+    }
+
+    pub(super) fn room(&self) -> Room {
+        let largest = self.shares.iter().max_by_key(|(_, bytes)| **bytes);
+        let largest = largest.map(|(client, bytes)| (client.clone(), *bytes));
+        Room { table: self.table, used: self.bytes, limit: self.limit(), largest }
+    }
+}

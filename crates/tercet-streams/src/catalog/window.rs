@@ -1,0 +1,158 @@
+//! The last five batches of one producer in one stream.
+//!
+//! A thousand producers on a hundred partitions have 100,000 windows. So an extended catalog stores each
+//! batch as its difference from the next one, in about 30 bytes for all five.
+
+use bytes::{Buf as _, BufMut as _};
+
+use crate::format::{get_number, get_varint, put_varint, varint_bytes};
+use crate::{Name, Sequence, StreamRefusal};
+
+/// The number of batches that are remembered. A client has no more in flight.
+const BATCHES_KEPT: usize = 5;
+/// Sequences wrap at 2³¹.
+const SEQUENCE_MASK: u32 = u32::MAX >> 1;
+/// The least that a window counts for in an extended catalog. So few need more room for a later batch.
+const BYTES_MIN: usize = 32;
+
+/// A batch that is in the log.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Written {
+    /// The producer's number for the first record.
+    pub(crate) first: u32,
+    /// The number of records; 0 in an unused slot of a window.
+    pub(crate) count: u32,
+    /// The sequence number of the first record in its stream.
+    pub(crate) first_seq: u64,
+}
+
+impl Written {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        out.put_u32_le(self.first);
+        out.put_u32_le(self.count);
+        out.put_u64_le(self.first_seq);
+    }
+
+    pub(super) fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let (first, count) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
+        Some(Self { first, count, first_seq: get_number(rest)? })
+    }
+
+    /// Turns the numbers of a batch into their differences from the next batch, and back.
+    const fn relative_to(self, next: Option<Self>) -> Self {
+        let Some(next) = next else { return self };
+        let first = next.first.wrapping_sub(self.count).wrapping_sub(self.first);
+        Self { first, first_seq: next.first_seq.wrapping_sub(self.first_seq), ..self }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Window {
+    /// The id of the stream, and the length of its name.
+    pub(super) stream: u64,
+    name_bytes: u16,
+    epoch: u16,
+    /// The newest comes first.
+    batches: [Written; BATCHES_KEPT],
+}
+
+impl Window {
+    pub(super) fn empty(stream: u64, name: &Name, epoch: u16) -> Self {
+        let name_bytes = u16::try_from(name.as_str().len()).expect("a name is short");
+        Self { stream, name_bytes, epoch, batches: Default::default() }
+    }
+
+    /// Returns the window after one more batch.
+    pub(super) fn with(self, epoch: u16, batch: Written) -> Self {
+        let mut batches = if epoch == self.epoch { self.batches } else { Default::default() };
+        batches.rotate_right(1);
+        batches[0] = batch;
+        Self { epoch, batches, ..self }
+    }
+
+    /// Returns the sequence number that a batch got before, or `None` if it is the next one.
+    pub(super) fn check(&self, batch: Sequence, count: u32) -> Result<Option<u64>, StreamRefusal> {
+        let [newest, ..] = self.batches;
+        let expected = match batch.epoch.cmp(&self.epoch) {
+            std::cmp::Ordering::Less => return Err(StreamRefusal::StaleEpoch),
+            std::cmp::Ordering::Equal => {
+                let is_same = |old: &&Written| (old.first, old.count) == (batch.first, count);
+                if let Some(old) = self.batches.iter().find(is_same) {
+                    return Ok(Some(old.first_seq));
+                }
+                newest.first.wrapping_add(newest.count) & SEQUENCE_MASK
+            }
+            std::cmp::Ordering::Greater => 0,
+        };
+        if batch.first == expected { Ok(None) } else { Err(StreamRefusal::OutOfOrder { expected }) }
+    }
+
+    /// Returns the sequence number of the newest batch.
+    pub(super) const fn last_seq(&self) -> u64 {
+        self.batches[0].first_seq
+    }
+
+    /// Passes the numbers of the extended encoding to `put`. A count of 0 ends a window that is not full.
+    fn numbers(&self, mut put: impl FnMut(u64)) {
+        put(self.stream);
+        put(self.epoch.into());
+        let mut next = None;
+        for batch in self.batches {
+            put(batch.count.into());
+            if batch.count == 0 {
+                return;
+            }
+            let Written { first, first_seq, .. } = batch.relative_to(next.replace(batch));
+            put(first.into());
+            put(first_seq);
+        }
+    }
+
+    /// Returns the size that it counts for in an encoded catalog.
+    pub(super) fn bytes(&self, is_extended: bool) -> usize {
+        if !is_extended {
+            return 1 + usize::from(self.name_bytes) + 2 + 16 * BATCHES_KEPT;
+        }
+        let mut bytes = 0;
+        self.numbers(|number| bytes += varint_bytes(number));
+        bytes.max(BYTES_MIN)
+    }
+
+    pub(super) fn encode_extended(&self, out: &mut Vec<u8>) {
+        self.numbers(|number| put_varint(out, number));
+    }
+
+    /// Takes a window of an extended catalog, in which `name_of` finds the stream with an id.
+    pub(super) fn decode_extended<'a>(
+        rest: &mut &[u8],
+        name_of: impl Fn(u64) -> Option<&'a Name>,
+    ) -> Option<Self> {
+        let (stream, epoch) = (get_varint(rest)?, get_varint(rest)?.try_into().ok()?);
+        let (mut window, mut next) = (Self::empty(stream, name_of(stream)?, epoch), None);
+        for batch in &mut window.batches {
+            let count = get_varint(rest)?.try_into().ok()?;
+            if count == 0 {
+                break;
+            }
+            let (first, first_seq) = (get_varint(rest)?.try_into().ok()?, get_varint(rest)?);
+            *batch = Written { first, count, first_seq }.relative_to(next);
+            next = Some(*batch).filter(|batch| batch.first_seq < u64::MAX / 2);
+            next?;
+        }
+        Some(window)
+    }
+
+    /// Appends what follows the name of the stream in a catalog that is not extended.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u16_le(self.epoch);
+        self.batches.iter().for_each(|batch| batch.encode(out));
+    }
+
+    pub(super) fn decode(rest: &mut &[u8], stream: u64, name: &Name) -> Option<Self> {
+        let mut window = Self::empty(stream, name, rest.try_get_u16_le().ok()?);
+        for batch in &mut window.batches {
+            *batch = Written::decode(rest)?;
+        }
+        Some(window)
+    }
+}

@@ -1,0 +1,145 @@
+//! The part of a draft that stores offsets and groups.
+
+use super::Draft;
+use crate::catalog::{Consumer, Group, Offset};
+use crate::format::Change;
+use crate::{
+    CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, NewRecord, StreamRefusal,
+};
+
+/// The new offset of a consumer with its note, or `None` to delete it.
+pub(super) type NewOffset<'a> = Option<(u64, &'a str)>;
+
+impl<'a> Draft<'a> {
+    fn consumer(&self, name: &ConsumerName) -> Option<&Consumer> {
+        self.catalog().consumers.rows.get(name).map(|row| &row.consumer)
+    }
+
+    /// Stores the offset of a consumer that is no member of a group.
+    pub(super) fn position(
+        &mut self,
+        id: u64,
+        consumer: &ConsumerName,
+        new: NewOffset<'_>,
+        expect_seq: Option<u64>,
+    ) -> Result<u64, StreamRefusal> {
+        let stream = self.catalog().get(id).expect("the stream was looked up");
+        let (old, next_seq) = (stream.offset(consumer), stream.extent.next_seq);
+        let position = old.map_or(0, |old| old.next_seq);
+        if expect_seq.is_some_and(|expected| expected != position) {
+            return Err(StreamRefusal::Moved { consumer: consumer.clone(), position });
+        }
+        if new.is_some_and(|(wanted, _)| wanted > next_seq) {
+            return Err(StreamRefusal::Future { next_seq });
+        }
+        let is_of_group = old.map_or(!self.catalog().is_extended(), |old| old.is_of_group);
+        let new = new.map(|(next_seq, note)| Offset::new(next_seq, note, is_of_group));
+        self.offset(id, consumer, new, false)
+    }
+
+    /// Stores the offset of a group, if the client still has the partition.
+    pub(super) fn commit(
+        &mut self,
+        id: u64,
+        (name, generation): (&ConsumerName, Option<i32>),
+        new: NewOffset<'_>,
+    ) -> Result<u64, StreamRefusal> {
+        if !self.catalog().is_extended() {
+            return self.position(id, name, new, None);
+        }
+        let group = self.consumer(name).and_then(|consumer| consumer.group.as_ref());
+        let is_current = match generation {
+            Some(generation) => group.is_some_and(|group| group.generation == generation),
+            None => group.is_none_or(|group| group.members.is_none()),
+        };
+        if !is_current {
+            return Err(StreamRefusal::OtherGeneration);
+        }
+        self.offset(id, name, new.map(|(next_seq, note)| Offset::new(next_seq, note, true)), true)
+    }
+
+    fn offset(
+        &mut self,
+        id: u64,
+        name: &ConsumerName,
+        new: Option<Offset>,
+        is_group: bool,
+    ) -> Result<u64, StreamRefusal> {
+        let is_simple = name.is_simple() && new.as_ref().is_none_or(Offset::is_simple);
+        if !is_simple && !self.catalog().is_extended() {
+            return Err(StreamRefusal::UpgradeNeeded);
+        }
+        let before = self.catalog().consumers.bytes_of(name);
+        self.change(id, Change::Offset(name.clone(), new));
+        if let Some(old) = self.consumer(name) {
+            let group = old.group.clone().or_else(|| is_group.then(Group::default));
+            self.settle(name, group, before)?;
+        }
+        Ok(id)
+    }
+
+    /// Records that a consumer is in use, and gives it this group. If it has grown beyond `before` bytes, it
+    /// counts for the client from now on, and must fit into that client's share.
+    fn settle(
+        &mut self,
+        name: &ConsumerName,
+        group: Option<Group>,
+        before: usize,
+    ) -> Result<(), StreamRefusal> {
+        let (client, used_ms) = (self.receipt.client.clone(), self.log_ms);
+        let owner = self.consumer(name).map_or(&client, |old| &old.owner).clone();
+        let mut new = Consumer { used_ms, owner, group };
+        let has_grown = |own: &Self| own.catalog().consumers.bytes_of(name) > before;
+        self.restate(name, &new);
+        if !has_grown(self) {
+            return Ok(());
+        }
+        new.owner = client;
+        self.restate(name, &new);
+        let owner = if self.catalog().is_extended() { new.owner } else { ClientName::ANONYMOUS };
+        let fits = self.catalog().consumers.usage.has_room(&owner, 0);
+        fits.then_some(()).ok_or(StreamRefusal::TooManyPositions)
+    }
+
+    fn restate(&mut self, name: &ConsumerName, new: &Consumer) {
+        if self.catalog().is_extended() && self.consumer(name) != Some(new) {
+            self.change(DEFAULT_ID, Change::Consumer(name.clone(), Some(new.clone())));
+        }
+    }
+
+    /// Adds a request of the coordinator.
+    pub(crate) fn change_group(&mut self, change: &GroupChange) -> Result<(), StreamRefusal> {
+        if !self.catalog().is_extended() {
+            return Err(StreamRefusal::UpgradeNeeded);
+        }
+        match change {
+            GroupChange::Store { protocol_type, .. }
+                if protocol_type.len() > CONSUMER_BYTES_MAX =>
+            {
+                Err(StreamRefusal::Invalid("the type of the group's protocol is too long"))
+            }
+            GroupChange::Store { group: name, generation, protocol_type, members } => {
+                let (had, next_id) =
+                    (self.consumer(name).and_then(Consumer::members), self.catalog().next_id);
+                let id = members.as_ref().map(|_| had.unwrap_or(next_id));
+                let (generation, protocol_type) = (*generation, protocol_type.clone());
+                let group = Group { generation, protocol_type, members: id };
+                self.settle(name, Some(group), self.catalog().consumers.bytes_of(name))?;
+                let Some((id, members)) = id.zip(members.clone()) else { return Ok(()) };
+                if had.is_none() {
+                    self.check_room_of(id)?;
+                }
+                self.trim(id, self.catalog().extent(id).end());
+                self.append(id, vec![NewRecord::from(members)].into(), None).map(drop)
+            }
+            GroupChange::Delete(name) => match self.consumer(name) {
+                Some(old) if old.members().is_some() => Err(StreamRefusal::OtherGeneration),
+                Some(_) => {
+                    self.change(DEFAULT_ID, Change::Consumer(name.clone(), None));
+                    Ok(())
+                }
+                None => Ok(()),
+            },
+        }
+    }
+}

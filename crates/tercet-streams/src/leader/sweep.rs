@@ -1,0 +1,46 @@
+//! The sweep: once a second, a leader frees the room of groups and producers that are idle.
+//!
+//! It looks at the tip, so that it never removes what an uncommitted request has used.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use super::NodeView;
+use super::draft::Draft;
+use crate::DEFAULT_ID;
+use crate::catalog::ProducerChange;
+use crate::format::Change;
+
+/// The time between two sweeps.
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+/// How long a group without members and offsets stays, so that tools can see and delete it, as in Kafka.
+const EMPTY_KEPT: Duration = Duration::from_mins(10);
+/// The most groups, and the most producers, that one entry removes.
+const REMOVED_MAX: usize = 256;
+
+/// Adds what is due to a draft. `lost` has the streams with records of which no node has an intact copy.
+pub(crate) fn sweep(draft: &mut Draft<'_>, node: &NodeView, lost: &BTreeMap<u64, Range<u64>>) {
+    if !draft.catalog().is_extended() {
+        return;
+    }
+    let catalog = draft.catalog();
+    let due = catalog.consumers.rows.iter().filter_map(|(name, row)| {
+        if let Some(id) = row.consumer.group.as_ref()?.members {
+            // Such a record would keep the log from being cleaned. Its members can join again.
+            let is_lost = lost.get(&id).is_some_and(|seqs| seqs.end == catalog.extent(id).next_seq);
+            let without = || Change::Consumer(name.clone(), Some(row.consumer.without_members()));
+            return is_lost.then(without);
+        }
+        let kept = if row.streams.is_empty() { Some(EMPTY_KEPT) } else { node.group_retention };
+        let idle = Duration::from_millis(node.log_ms.saturating_sub(row.consumer.used_ms));
+        (idle > kept?).then(|| Change::Consumer(name.clone(), None))
+    });
+    for change in due.take(REMOVED_MAX).collect::<Vec<_>>() {
+        draft.change(DEFAULT_ID, change);
+    }
+    for _ in 0..REMOVED_MAX {
+        let Some(idle) = draft.catalog().producers.next_to_sweep(node.log_ms) else { break };
+        draft.change(DEFAULT_ID, Change::Producer(idle, ProducerChange::Forget));
+    }
+}

@@ -1,0 +1,67 @@
+//! Consumers, and the groups of Kafka's clients. A group is a consumer that also has a generation and members.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+/// The maximum length of the name of a consumer, in bytes. No string of Kafka's protocol is longer.
+pub const CONSUMER_BYTES_MAX: usize = i16::MAX as usize;
+
+/// The name of a consumer or a group. It is any text.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct ConsumerName(Arc<str>);
+
+impl ConsumerName {
+    /// Returns the name as a text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns whether a cluster of version 3 can store the name. It has the rules of a stream's name.
+    pub fn is_simple(&self) -> bool {
+        super::name::is_valid(&self.0)
+    }
+}
+
+impl FromStr for ConsumerName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.len() > CONSUMER_BYTES_MAX {
+            return Err(format!("a name has at most {CONSUMER_BYTES_MAX} bytes"));
+        }
+        Ok(Self(text.into()))
+    }
+}
+
+impl std::borrow::Borrow<str> for ConsumerName {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for ConsumerName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A request of the coordinator of groups. It can be repeated.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum GroupChange {
+    /// Replaces what is stored of a group, apart from its offsets.
+    Store {
+        /// The group.
+        group: ConsumerName,
+        /// The only generation whose members may commit from now on.
+        generation: i32,
+        /// The kind of its members, such as "consumer". It has at most [`CONSUMER_BYTES_MAX`] bytes.
+        protocol_type: String,
+        /// The members, in bytes that only the coordinator understands. `None` if the group is empty.
+        members: Option<Bytes>,
+    },
+    /// Deletes a group with all its offsets, unless it has members.
+    Delete(ConsumerName),
+}

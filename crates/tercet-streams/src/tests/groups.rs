@@ -1,0 +1,236 @@
+//! Tests of a leader's decisions on groups, settings and the room in the catalog.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::*;
+use crate::format::{Body, Receipt, has_new_records};
+use crate::leader::draft::Draft;
+use crate::leader::sweep::sweep;
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+impl Pair {
+    fn run(&mut self, stream: &str, action: Action) -> Result<Entry, StreamRefusal> {
+        self.decide(None, &[on(stream, action)])
+    }
+
+    fn store(
+        &mut self,
+        name: &str,
+        generation: i32,
+        members: &[u8],
+    ) -> Result<Entry, StreamRefusal> {
+        let members = (!members.is_empty()).then(|| members.to_vec().into());
+        let (group, protocol_type) = (name.parse().unwrap(), "consumer".to_owned());
+        let change = GroupChange::Store { group, generation, protocol_type, members };
+        self.decide_on(None, Some(&change), &[])
+    }
+
+    fn delete(&mut self, name: &str) -> Result<(), StreamRefusal> {
+        self.decide_on(None, Some(&GroupChange::Delete(name.parse().unwrap())), &[]).map(drop)
+    }
+
+    /// Sweeps once, and returns whether that made an entry.
+    pub(super) fn sweep(&mut self, group_retention: Option<Duration>) -> bool {
+        self.sweep_with(group_retention, &BTreeMap::new())
+    }
+
+    fn sweep_with(
+        &mut self,
+        group_retention: Option<Duration>,
+        lost: &BTreeMap<u64, std::ops::Range<u64>>,
+    ) -> bool {
+        let (lead, log_ms) = (self.lead(), self.log_ms);
+        let mut draft = Draft::new(&mut self.tip, Receipt::own(0), &lead);
+        sweep(&mut draft, &NodeView { log_ms, group_retention, ..NodeView::default() }, lost);
+        let new = (!draft.is_empty()).then(|| draft.finish().unwrap());
+        new.map(|new| self.commit(&new)).is_some()
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.follower.consumers().map(|it| it.name.as_str()).collect()
+    }
+
+    /// Returns the id and the records of the internal stream of a group.
+    fn members(&self, name: &str) -> Option<(u64, std::ops::Range<u64>)> {
+        let name = self.follower.consumer(name)?.group()?.members?;
+        self.follower.find(name.as_str()).map(|(id, stream)| (id, stream.extent.seqs()))
+    }
+}
+
+fn commit(group: &str, generation: Option<i32>, next_seq: u64, note: &str) -> Action {
+    let (group, note) = (group.parse().unwrap(), note.to_owned());
+    Action::Commit { group, generation, next_seq: Some(next_seq), note }
+}
+
+fn position(consumer: &str) -> Action {
+    let (consumer, note) = (consumer.parse().unwrap(), String::new());
+    Action::Position { consumer, next_seq: Some(1), expect_seq: None, note }
+}
+
+fn set(name: &str, value: &str) -> Action {
+    Action::Settings { changes: vec![(name.to_owned(), Some(value.to_owned()))], replaces: false }
+}
+
+fn topic(count: u32) -> Action {
+    Action::Partition { count, create: Some(Retention::default()) }
+}
+
+#[test]
+fn only_the_stored_generation_commits() {
+    let (mut pair, other) = (Pair::extended(), Some(StreamRefusal::OtherGeneration));
+    let try_commit =
+        |pair: &mut Pair, generation| pair.run("default", commit("g", generation, 9, "")).err();
+    assert_eq!([Some(0), None].map(|it| try_commit(&mut pair, it)), [other.clone(), None]);
+    pair.store("g", 4, b"members").unwrap();
+    let answers = [Some(3), Some(5), None, Some(4)].map(|it| try_commit(&mut pair, it));
+    assert_eq!(answers, [other.clone(), other.clone(), other.clone(), None]);
+    assert_eq!(pair.delete("g").err(), other);
+    pair.store("g", 5, b"").unwrap();
+    assert_eq!([Some(4), None].map(|it| try_commit(&mut pair, it)), [other, None]);
+    pair.check();
+    pair.delete("g").unwrap();
+    assert_eq!(pair.follower.rooms()[1].used, 0);
+    pair.check();
+}
+
+#[test]
+fn the_members_are_the_one_record_of_a_stream_that_no_client_sees() {
+    let mut pair = Pair::extended();
+    for generation in 1..=3 {
+        let entry = pair.store("my group", generation, b"members").unwrap();
+        let batch = Body::of(&entry).unwrap().batches().next().unwrap();
+        assert_eq!(batch.records().next().unwrap().value, Some(&b"members"[..]));
+        assert!(!has_new_records(&entry), "a full disk takes it");
+    }
+    assert_eq!(pair.members("my group"), Some((1, 3..4)));
+    assert_eq!((pair.follower.list("").count(), pair.follower.topics().count()), (1, 1));
+    assert!("~1".parse::<Name>().is_err() && pair.follower.topic_with_id(1).is_none());
+    pair.check();
+    pair.store("my group", 4, b"").unwrap();
+    assert_eq!((pair.follower.by_id(0).count(), pair.follower.live_bytes()), (1, 0));
+    pair.store("my group", 5, b"again").unwrap();
+    assert_eq!(pair.members("my group"), Some((2, 1..2)));
+    assert!(
+        !pair.sweep_with(None, &[(2, 0..1)].into()),
+        "a later record has replaced the lost one"
+    );
+    assert!(pair.sweep_with(None, &[(2, 1..2)].into()));
+    assert_eq!(pair.members("my group"), None);
+    pair.check();
+}
+
+#[test]
+fn version_3_stores_only_what_it_always_did() {
+    let (mut pair, long) = (Pair::new(), "n".repeat(256));
+    pair.run("a", topic(1)).unwrap();
+    pair.run("a", commit("g", Some(7), 1, "note")).unwrap();
+    let beyond = commit("g", None, 1 << 63, "");
+    assert_eq!(pair.run("a", beyond.clone()).err(), Some(StreamRefusal::Future { next_seq: 1 }));
+    let new =
+        [commit("g/h", None, 1, ""), commit("g", None, 1, &long), position(&long), set("a", "b")];
+    for action in &new {
+        assert_eq!(pair.run("a", action.clone()).err(), Some(StreamRefusal::UpgradeNeeded));
+    }
+    assert_eq!(pair.store("g", 1, b"m").err(), Some(StreamRefusal::UpgradeNeeded));
+    pair.check();
+    (pair.may_extend, pair.log_ms) = (true, DAY_MS);
+    assert!(pair.sweep(None) && !pair.sweep(None));
+    let consumer = pair.follower.consumer("g").unwrap();
+    assert_eq!(consumer.idle_at(DAY_MS + 5), Some(Duration::from_millis(5)));
+    assert!(consumer.positions().map(|it| (it.note, it.is_of_group)).eq([("note", true)]));
+    new.into_iter().chain([beyond]).for_each(|action| drop(pair.run("a", action).unwrap()));
+    assert!(!pair.follower.consumer(&long).unwrap().position("a").unwrap().is_of_group);
+    pair.check();
+}
+
+#[test]
+fn only_idle_groups_expire_and_only_on_request() {
+    let (mut pair, week) = (Pair::extended(), Some(Duration::from_hours(7 * 24)));
+    for action in [commit("idle", None, 1, ""), commit("live", None, 1, ""), position("native")] {
+        pair.run("default", action).unwrap();
+    }
+    pair.store("live", 1, b"members").unwrap();
+    pair.store("empty", 2, b"").unwrap();
+    assert!(!pair.sweep(week));
+    pair.log_ms += 8 * DAY_MS;
+    assert!(pair.sweep(None));
+    assert_eq!(pair.names(), ["idle", "live", "native"]);
+    pair.store("live", 2, b"").unwrap();
+    assert!(pair.sweep(week));
+    assert_eq!(pair.names(), ["live", "native"]);
+    pair.check();
+}
+
+#[test]
+fn three_thousand_groups_fit_on_a_hundred_partitions_and_leave_room() {
+    let mut pair = Pair::extended();
+    pair.run("a", topic(100)).unwrap();
+    let streams: Vec<_> = pair.follower.list("").take(100).map(|it| it.name.to_string()).collect();
+    let commit_all = |pair: &mut Pair, number: usize, note: &str| {
+        let action = commit(&format!("console-consumer-{number:036}"), None, 1 << 40, note);
+        pair.decide(None, &Vec::from_iter(streams.iter().map(|it| on(it, action.clone()))))
+            .map(drop)
+    };
+    pair.client = "greedy".parse().unwrap();
+    let count = (0..).take_while(|number| commit_all(&mut pair, *number, "").is_ok()).count();
+    assert!(count * 80 / 87 > 3000, "{count} groups fit, and the first 3000 cause no warning");
+    assert_eq!(commit_all(&mut pair, 0, ""), Ok(()), "an offset that does not grow is stored");
+    assert_eq!(commit_all(&mut pair, 0, &"n".repeat(20)), Err(StreamRefusal::TooManyPositions));
+    let greedy = std::mem::replace(&mut pair.client, "neighbour".parse().unwrap());
+    commit_all(&mut pair, count, "a note").unwrap();
+    assert_eq!(pair.follower.rooms()[1].largest.clone().unwrap().0, greedy);
+    pair.check();
+    pair.run("a", Action::Delete).unwrap();
+    pair.log_ms += DAY_MS;
+    while pair.sweep(None) {}
+    assert_eq!(pair.follower.rooms()[1].used, 0);
+}
+
+#[test]
+fn one_client_leaves_room_for_the_streams_of_another() {
+    let mut pair = Pair::extended();
+    let create =
+        |pair: &mut Pair, number| pair.run(&format!("{number:0200}"), topic(100)).map(drop);
+    pair.client = "greedy".parse().unwrap();
+    let count = (0..).take_while(|number| create(&mut pair, *number).is_ok()).count();
+    assert_eq!(create(&mut pair, count), Err(StreamRefusal::TooManyStreams));
+    assert!(pair.follower.rooms()[0].used > 4 << 20, "all fit that did in version 3");
+    pair.client = "neighbour".parse().unwrap();
+    assert_eq!(create(&mut pair, count), Ok(()));
+    pair.check();
+}
+
+#[test]
+fn a_batch_obeys_the_settings_of_its_topic_and_creates_none() {
+    let mut pair = Pair::extended();
+    let record = NewRecord { time_ms: Some(99), ..bytes::Bytes::from(vec![0; 500]).into() };
+    let produce = |pair: &mut Pair, sent_bytes| {
+        let entry =
+            pair.run("a:1", Action::Produce { records: vec![record.clone()], sent_bytes })?;
+        let time_ms = Body::of(&entry).unwrap().batches().next().unwrap().greatest_ms;
+        Ok((Receipt::of(&entry).unwrap().results().collect::<Vec<_>>(), time_ms))
+    };
+    let batch = Action::Produce { records: vec![record.clone()], sent_bytes: 1 };
+    assert_eq!(pair.run("a", batch).err(), Some(StreamRefusal::NotFound));
+    let create = Some(Retention { bytes: Some(400), ..Retention::default() });
+    pair.run("a", Action::Partition { count: 2, create }).unwrap();
+    for (name, value) in [
+        ("retention.bytes", "400"),
+        ("max.message.bytes", "600"),
+        ("message.timestamp.type", "LogAppendTime"),
+    ] {
+        pair.run("a", set(name, value)).unwrap();
+    }
+    assert_eq!(produce(&mut pair, 600), Ok((vec![1, 5], 5)));
+    assert_eq!(
+        produce(&mut pair, 601),
+        Err(StreamRefusal::BatchTooLarge { bytes: 601, limit: 600 })
+    );
+    let changes = vec![("retention.bytes".to_owned(), Some("400".to_owned()))];
+    pair.run("a", Action::Settings { changes, replaces: true }).unwrap();
+    assert_eq!(produce(&mut pair, 601), Ok((vec![2], 99)));
+    assert_eq!(pair.follower.topic("a").unwrap().settings.len(), 1);
+    pair.check();
+}
