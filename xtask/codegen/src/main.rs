@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 17] = [
+const SENT_AS_JSON: [&str; 18] = [
     "StatusResponse",
     "PeerStatus",
     "CertificateStatus",
+    "KafkaListenerStatus",
     "Retention",
     "MembersResponse",
     "Member",

@@ -1,5 +1,6 @@
 //! The voters that Kafka's clients would not find as the leader. No other node forwards for them.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::Cluster;
@@ -11,6 +12,20 @@ const VERSION_STREAMS: u32 = 3;
 fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:")
         || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+}
+
+/// Returns the address of a node's further listener.
+fn address_of<'a>(status: &'a StatusResponse, listener: &str) -> Option<&'a str> {
+    status.kafka_listeners.iter().find(|it| it.name == listener).map(|it| it.address.as_str())
+}
+
+/// What keeps clients from a node.
+struct Fault {
+    what: String,
+    /// The clients that it concerns.
+    whom: &'static str,
+    /// The flag that corrects it.
+    flag: &'static str,
 }
 
 impl Cluster<'_> {
@@ -41,16 +56,39 @@ impl Cluster<'_> {
         }
     }
 
+    /// Returns what is wrong with one of the further listeners that any node has. An address of loopback
+    /// is right here: a container's port is published there.
+    fn listener_fault(&self, status: &StatusResponse) -> Option<String> {
+        let all = self.brokers().flat_map(|it| &it.kafka_listeners);
+        let names: BTreeSet<&str> = all.map(|it| it.name.as_str()).collect();
+        names.into_iter().find_map(|name| {
+            let Some(address) = address_of(status, name) else {
+                let other = self.brokers().find(|it| address_of(it, name).is_some())?.node;
+                return Some(format!("lacks the Kafka listener {name}, which n{other} has"));
+            };
+            let mut earlier = self.brokers().filter(|it| it.node < status.node);
+            let twin = earlier.find(|it| address_of(it, name) == Some(address))?.node;
+            Some(format!("has the address of n{twin} for the Kafka listener {name}, {address}"))
+        })
+    }
+
+    fn fault(&self, status: &StatusResponse) -> Option<Fault> {
+        if let Some((what, flag)) = self.address_fault(status) {
+            return Some(Fault { what, whom: "Kafka's clients", flag });
+        }
+        let what = self.listener_fault(status)?;
+        Some(Fault { what, whom: "The clients of this listener", flag: "--kafka-listeners" })
+    }
+
     /// Returns why the clients cannot work with the present leader.
     pub(super) fn kafka_outage(&self) -> Option<String> {
-        let (what, flag) = self.address_fault(self.view).filter(|_| self.leads())?;
-        let better =
-            self.brokers().find(|it| self.votes(it.node) && self.address_fault(it).is_none());
+        let Fault { what, whom, flag } = self.fault(self.view).filter(|_| self.leads())?;
+        let better = self.brokers().find(|it| self.votes(it.node) && self.fault(it).is_none());
         let transfer =
             better.map_or(String::new(), |it| format!("run tercet transfer {}, and ", it.node));
         let slot = self.view.node;
         Some(format!(
-            "n{slot} {what}. Kafka's clients cannot work now, because it leads: {transfer}set {flag} on n{slot}."
+            "n{slot} {what}. {whom} cannot work now, because it leads: {transfer}set {flag} on n{slot}."
         ))
     }
 
@@ -65,9 +103,9 @@ impl Cluster<'_> {
         }
         let could_lead = |slot| self.votes(slot) && !(self.leads() && slot == self.view.node);
         for status in self.known.iter().filter(|status| could_lead(status.node)) {
-            cautions.extend(self.address_fault(status).map(|(what, flag)| {
+            cautions.extend(self.fault(status).map(|Fault { what, whom, flag }| {
                 let slot = status.node;
-                format!("n{slot} {what}. Kafka's clients stop while it leads: set {flag} there.")
+                format!("n{slot} {what}. {whom} stop while it leads: set {flag} there.")
             }));
         }
         cautions

@@ -277,6 +277,28 @@ fn a_voter_that_clients_of_kafka_would_not_find_is_named() {
 }
 
 #[test]
+fn a_voter_that_lacks_a_listener_of_the_others_is_named() {
+    for (addresses, level, says) in [
+        (["localhost:1", "localhost:2", "localhost:3"], HEALTHY, None),
+        (["a:1", "a:2", ""], HEALTHY, Some("n3 lacks the Kafka listener host, which n1 has")),
+        (["a:1", "a:2", "a:2"], HEALTHY, Some("n3 has the address of n2 for the Kafka listener")),
+        (["", "a:2", "a:3"], DEGRADED, Some("tercet transfer 2, and set --kafka-listeners on n1")),
+    ] {
+        let mut statuses = led(&["voter"; 3]);
+        for (status, address) in statuses.iter_mut().zip(addresses) {
+            (status.kafka_address, status.cluster_version) = (format!("h{}:9092", status.node), 3);
+            let (name, address) = ("host".to_owned(), address.to_owned());
+            if !address.is_empty() {
+                status.kafka_listeners.push(crate::v1::KafkaListenerStatus { name, address });
+            }
+        }
+        let said = explain_up(statuses);
+        assert_eq!((said.level, said.findings.len()), (level, says.iter().len()), "{said:?}");
+        assert!(says.is_none_or(|says| said.findings[0].contains(says)), "{said:?}");
+    }
+}
+
+#[test]
 fn nodes_without_a_log_are_advised_to_restore_and_not_to_upgrade() {
     let empty = |node| StatusResponse {
         kafka_address: format!("h{node}:9092"),

@@ -749,6 +749,21 @@ pub struct StatusResponse {
     /// For how long this node has waited in vain for a commit, in milliseconds; 0 until that is unusually long.
     #[prost(uint64, tag = "48")]
     pub commit_stalled_ms: u64,
+    /// The further listeners for Kafka's clients, in the order of their names.
+    #[prost(message, repeated, tag = "49")]
+    pub kafka_listeners: ::prost::alloc::vec::Vec<KafkaListenerStatus>,
+}
+/// A further listener of a node for Kafka's clients.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KafkaListenerStatus {
+    /// Its name, in lower case.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The address that its clients are given for this node.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
 }
 /// A certificate in the files of a node.
 #[derive(serde::Serialize)]

@@ -248,6 +248,9 @@ impl Driver<'_> {
             cluster_version: self.replica.versions().cluster,
             cluster_version_max: self.replica.versions().program,
             kafka_address: self.local.kafka.first.clone(),
+            kafka_listeners: (self.local.kafka.named.clone().into_iter())
+                .map(|(name, address)| v1::KafkaListenerStatus { name, address })
+                .collect(),
             free_bytes: self.replica.free_bytes(),
             log_bytes: self.replica.log_bytes(),
             cautions: trust.cautions(),
