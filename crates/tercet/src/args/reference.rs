@@ -100,6 +100,7 @@ fn row(arg: &Arg) -> String {
         let values: Vec<String> = arg
             .get_possible_values()
             .iter()
+            .filter(|value| !value.is_hide_set())
             .map(|value| {
                 let help = value.get_help().map(|help| format!(" ({help})")).unwrap_or_default();
                 format!("`{}`{help}", value.get_name())

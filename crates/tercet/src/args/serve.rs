@@ -59,7 +59,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "TERCET_KAFKA_LISTENERS", value_delimiter = ',', value_name = "NAME=ADDR/ADDR,…", value_parser = parse_listener)]
     pub(crate) kafka_listeners: Vec<KafkaListener>,
     /// Whether a topic is created when a Kafka client first uses it [default: true]
-    #[arg(long, env = "TERCET_KAFKA_AUTO_CREATE_TOPICS", value_name = "BOOL", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    #[arg(long, env = "TERCET_KAFKA_AUTO_CREATE_TOPICS", value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(crate) kafka_auto_create_topics: Option<bool>,
     /// Partitions of a topic that is created by use, or without a number [default: 1]
     #[arg(long, env = "TERCET_KAFKA_PARTITIONS", value_name = "N", value_parser = parse_partitions)]
