@@ -76,6 +76,11 @@ impl Input {
         Ok((frame.into(), taken))
     }
 
+    /// Throws away all that arrives, until the client has closed the connection.
+    pub(super) async fn discard(&mut self) -> io::Result<()> {
+        tokio::io::copy_buf(&mut self.socket, &mut tokio::io::sink()).await.map(drop)
+    }
+
     async fn fill(&mut self, frame: &mut Vec<u8>, length: usize) -> io::Result<()> {
         frame.reserve_exact(length - frame.len());
         while frame.len() < length {
@@ -107,7 +112,7 @@ impl Output {
 pub(super) async fn close(mut input: Input, mut output: Output) {
     let linger = async {
         output.socket.shutdown().await?;
-        tokio::io::copy_buf(&mut input.socket, &mut tokio::io::sink()).await
+        input.discard().await
     };
     let _ = tokio::time::timeout(LINGER, linger).await;
 }

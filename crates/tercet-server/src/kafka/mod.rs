@@ -21,6 +21,7 @@ mod produce;
 mod serve;
 mod settings;
 mod topic_id;
+mod unsupported;
 
 use std::fmt;
 use std::net::IpAddr;

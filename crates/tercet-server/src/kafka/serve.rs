@@ -2,6 +2,9 @@
 //!
 //! Batches are submitted as they arrive, so that a producer need not wait for each commit. All other requests
 //! are carried out when their turn to be answered has come.
+//!
+//! A client may close its connection right after a request. What has arrived by then is still carried out, as
+//! in Kafka, except that no request goes on waiting for records or for other members ([`grace_after_close`]).
 
 use std::io;
 use std::sync::{Arc, Once};
@@ -12,14 +15,14 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tercet_client::{ApiError, ClusterUrl, Reason};
 use tercet_kafka::cluster::Login;
-use tercet_kafka::{Code, Header, Request, Response, decode};
+use tercet_kafka::{Api, Code, DecodeError, Header, Request, Response, decode};
 use tercet_replica::ClientName;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::frames::{self, Input, LOGIN_BYTES_MAX, Output};
 use super::produce::Pipeline;
-use super::{Client, Endpoint, Reply};
+use super::{Client, Endpoint, Reply, unsupported};
 use crate::budget::Reservation;
 use crate::net::{Arrival, Socket};
 use crate::security::Proof;
@@ -28,6 +31,8 @@ use crate::service::rights;
 /// How long a connection that must end still takes requests. After a refused batch, kafkajs asks on the same
 /// connection who leads, and would never find out otherwise.
 const GRACE: Duration = Duration::from_millis(500);
+/// How long a `SyncGroup` may still take after its client has closed the connection.
+const SYNC_GRACE: Duration = Duration::from_secs(1);
 /// The most requests of a connection that wait for their responses.
 const QUEUE_MAX: usize = 256;
 
@@ -43,14 +48,21 @@ pub(crate) async fn serve(endpoint: Endpoint, socket: Box<dyn Socket>, mut arriv
     let served = async {
         let (client, first) = log_in(&endpoint, &mut arrival, &mut input, &mut output).await?;
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
+        let (closes, has_closed) = watch::channel(false);
+        let taken = async {
+            let ended = take_requests(client, first, &mut input, queue).await;
+            closes.send_replace(true);
+            tokio::time::sleep_until(port.context.deadline(None).into()).await;
+            ended
+        };
         tokio::select! {
             biased;
             refused = port.context.node.guard.clone().until_refused(arrival.proof.clone()) => {
                 Err(invalid(refused.message))
             }
             () = port.closed() => Ok(()),
-            ended = send_responses(&mut output, queued) => ended,
-            ended = take_requests(client, first, &mut input, queue) => Err(ended),
+            ended = send_responses(&mut output, queued, has_closed) => ended,
+            ended = taken => ended,
         }
     };
     match served.await {
@@ -69,9 +81,17 @@ fn invalid(why: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.to_string())
 }
 
+/// Decodes a frame. The error names a request that is not supported, and what to do instead.
+fn decoded(frame: Bytes) -> io::Result<(Header, Request)> {
+    decode(frame).map_err(|error| match error {
+        DecodeError::Unsupported { key, version } => invalid(unsupported::advice(key, version)),
+        DecodeError::Header | DecodeError::Body(_) => invalid(error),
+    })
+}
+
 async fn next_request(input: &mut Input, bytes_max: usize) -> io::Result<Arrived> {
     let (frame, taken) = input.next(bytes_max).await?;
-    let (header, request) = decode(frame).map_err(invalid)?;
+    let (header, request) = decoded(frame)?;
     Ok((header, request, taken))
 }
 
@@ -144,7 +164,7 @@ async fn authenticate(
     let (frame, _taken) = input.next(LOGIN_BYTES_MAX).await?;
     let (header, login) = match handshake_version {
         0 => (None, Login(frame)),
-        _ => match decode(frame).map_err(invalid)? {
+        _ => match decoded(frame)? {
             (header, Request::SaslAuthenticate(login)) => (Some(header), login),
             (header, _) => return Err(invalid(format!("{:?} comes within a login", header.api))),
         },
@@ -182,13 +202,13 @@ impl Client {
     }
 }
 
-/// Queues requests. Returns only when the client has left.
+/// Queues requests, until the client has closed the connection or it has failed.
 async fn take_requests(
     client: Arc<Client>,
     first: Arrived,
     input: &mut Input,
     queue: mpsc::Sender<Queued>,
-) -> io::Error {
+) -> io::Result<()> {
     let (mut pipeline, mut next) = (Pipeline::new(), io::Result::Ok(first));
     while let Ok(place) = queue.reserve().await {
         let (header, request, taken) = match next {
@@ -198,7 +218,7 @@ async fn take_requests(
                 place.send(None);
                 break;
             }
-            Err(error) => return error,
+            Err(error) => return Err(error),
         };
         let reply = if let Request::Produce(request) = request {
             pipeline.submit(&client, request, taken).await.boxed()
@@ -212,12 +232,47 @@ async fn take_requests(
         place.send(Some((header, reply)));
         next = next_request(input, client.frame_bytes_max()).await;
     }
-    std::future::pending().await
+    input.discard().await
 }
 
-/// Answers the queued requests. When the connection ends, those that are queued already are still answered.
-async fn send_responses(output: &mut Output, mut queued: mpsc::Receiver<Queued>) -> io::Result<()> {
-    let mut closes_at = None;
+/// Returns how long a request that waits for others may go on after its client has closed the connection, or
+/// `None` for one that does not wait.
+///
+/// A member that is gone must not enter a generation: the others would wait for its session to end. But the
+/// `SyncGroup` of a group's leader has the assignments of all.
+fn grace_after_close(api: Api) -> Option<Duration> {
+    let is_void = matches!(api, Api::Fetch | Api::JoinGroup);
+    is_void.then_some(Duration::ZERO).or((api == Api::SyncGroup).then_some(SYNC_GRACE))
+}
+
+/// Carries out a request. Returns `None` if it is given up because its client has gone.
+async fn carry_out(
+    api: Api,
+    reply: BoxFuture<'static, Reply>,
+    has_closed: &mut watch::Receiver<bool>,
+) -> Option<Reply> {
+    let Some(grace) = grace_after_close(api) else { return Some(reply.await) };
+    let given_up = async {
+        let _ = has_closed.wait_for(|has_closed| *has_closed).await;
+        if !grace.is_zero() {
+            tokio::time::sleep(grace).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = given_up => None,
+        reply = reply => Some(reply),
+    }
+}
+
+/// Answers the queued requests. When the connection ends, those that are queued already are still carried out.
+async fn send_responses(
+    output: &mut Output,
+    mut queued: mpsc::Receiver<Queued>,
+    mut has_closed: watch::Receiver<bool>,
+) -> io::Result<()> {
+    // Responses have no gaps, so none follows one that was not sent.
+    let (mut closes_at, mut sent) = (None, Ok(()));
     loop {
         if closes_at.is_some_and(|at| Instant::now() >= at) {
             queued.close();
@@ -230,15 +285,70 @@ async fn send_responses(output: &mut Output, mut queued: mpsc::Receiver<Queued>)
             },
         };
         let Some(Some((header, reply))) = next else { break };
-        let Reply { response, is_last } = reply.await;
+        let Some(Reply { response, is_last }) = carry_out(header.api, reply, &mut has_closed).await
+        else {
+            sent = Err(io::ErrorKind::ConnectionAborted.into());
+            continue;
+        };
         if is_last {
             closes_at.get_or_insert_with(|| Instant::now() + GRACE);
         }
-        match response.map(|response| response.encode(&header)) {
-            Some(frame) => output.send(&frame).await?,
+        let frame = response.map(|response| response.encode(&header));
+        match frame {
+            Some(frame) if sent.is_ok() => sent = output.send(&frame).await,
             None if is_last => break,
-            None => {}
+            Some(_) | None => {}
         }
     }
-    Ok(())
+    sent
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::io::AsyncReadExt as _;
+
+    use super::*;
+    use crate::net::connection::Connection;
+
+    /// Answers requests whose client has closed its side. `Fetch`, `JoinGroup` and `SyncGroup` wait for ever.
+    /// Returns how many were begun, and how many were answered.
+    async fn after_close(apis: &[Api], still_reads: bool) -> (usize, usize) {
+        let budget = crate::metrics::Metrics::default().budget(1000);
+        let (ours, theirs) = tokio::io::duplex(1000);
+        let (input, mut output) =
+            frames::split(Box::new(ours), &Connection::new(budget.clone(), budget, None));
+        let ((queue, queued), begun) = (mpsc::channel(QUEUE_MAX), Arc::new(AtomicUsize::new(0)));
+        let header = |api| Header { api, version: 0, correlation_id: 7, client_id: String::new() };
+        for &api in apis {
+            let begun = Arc::clone(&begun);
+            let reply = async move {
+                begun.fetch_add(1, Ordering::Relaxed);
+                if api != Api::Heartbeat {
+                    std::future::pending::<()>().await;
+                }
+                Reply::from(Response::Heartbeat(Code::None))
+            };
+            assert!(queue.try_send(Some((header(api), reply.boxed()))).is_ok());
+        }
+        drop(queue);
+        let (theirs, mut answers) = (still_reads.then_some(theirs), Vec::new());
+        let _ = send_responses(&mut output, queued, watch::channel(true).1).await;
+        drop((input, output));
+        if let Some(mut theirs) = theirs {
+            theirs.read_to_end(&mut answers).await.unwrap();
+        }
+        let one = Response::Heartbeat(Code::None).encode(&header(Api::Heartbeat)).len();
+        (begun.load(Ordering::Relaxed), answers.len() / one)
+    }
+
+    #[tokio::test]
+    async fn after_a_close_all_requests_are_carried_out_but_none_waits() {
+        use Api::{Fetch, Heartbeat, JoinGroup, SyncGroup};
+        assert_eq!(after_close(&[Heartbeat; 3], true).await, (3, 3));
+        assert_eq!(after_close(&[Heartbeat; 3], false).await, (3, 0));
+        assert_eq!(after_close(&[Heartbeat, Fetch, JoinGroup, Heartbeat], true).await, (2, 1));
+        assert_eq!(after_close(&[SyncGroup, Heartbeat], true).await, (2, 0));
+    }
 }

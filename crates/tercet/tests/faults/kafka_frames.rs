@@ -69,7 +69,7 @@ fn produce(acks: i16, partition: i32, batch: &[u8]) -> Vec<u8> {
     [&length(&body)[..], &body].concat()
 }
 
-fn send(address: &str, frames: &[Vec<u8>]) -> anyhow::Result<TcpStream> {
+pub(crate) fn send(address: &str, frames: &[Vec<u8>]) -> anyhow::Result<TcpStream> {
     let mut socket = TcpStream::connect(address)?;
     socket.set_read_timeout(Some(PATIENCE))?;
     socket.write_all(&frames.concat())?;
@@ -106,7 +106,7 @@ pub(crate) fn produce_numbered(
 }
 
 /// Starts the nodes, and returns the leader and the addresses.
-fn start(cluster: &mut Cluster) -> anyhow::Result<(usize, Vec<String>)> {
+pub(crate) fn start(cluster: &mut Cluster) -> anyhow::Result<(usize, Vec<String>)> {
     let addresses = cluster.enable_kafka()?;
     cluster.start_all()?;
     cluster.await_healed()?;
@@ -183,7 +183,7 @@ fn only_a_lasting_gap_is_out_of_order() {
     });
 }
 
-fn await_port(cluster: &Cluster, address: &str, is_open: bool) -> anyhow::Result<()> {
+pub(crate) fn await_port(cluster: &Cluster, address: &str, is_open: bool) -> anyhow::Result<()> {
     let what = format!("the port {}", if is_open { "opens" } else { "closes" });
     cluster.await_statuses(&what, |_| TcpStream::connect(address).is_ok() == is_open).map(drop)
 }

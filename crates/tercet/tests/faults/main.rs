@@ -31,6 +31,7 @@ mod inconsistent;
 mod inputs;
 mod installations;
 mod kafka;
+mod kafka_connections;
 mod kafka_frames;
 mod kills;
 mod lab;
