@@ -15,6 +15,7 @@ COPY --from=build /source/target/release/tercet /usr/local/bin/tercet
 COPY LICENSE-APACHE LICENSE-MIT /usr/share/doc/tercet/
 # Kubernetes can tell only from a number that this is not root.
 USER 65532:65532
-EXPOSE 7101 7201
+# For clients, for peers, and for Kafka's clients if the node has --kafka-listen.
+EXPOSE 7101 7201 9092
 ENTRYPOINT ["/usr/local/bin/tercet"]
 CMD ["--help"]

@@ -11,6 +11,8 @@ x-node: &node
     - --data=/var/lib/tercet/data
     - --listen=0.0.0.0:7101
     - --peer-listen=0.0.0.0:7201
+    # Kafka's clients in other containers are sent to tercet-1:9092 and so on.
+    - --kafka-listen=0.0.0.0:9092
   secrets: [tercet.toml]
   # `on-failure` would leave the nodes down after a restart of the machine.
   restart: unless-stopped
@@ -34,18 +36,25 @@ x-node: &node
 services:
   tercet-1:
     <<: *node
-    environment: { TERCET_ID: "1" }
-    ports: ["127.0.0.1:7101:7101"]
+    environment:
+      TERCET_ID: "1"
+      # Those on the host come through a listener of their own, which sends them to the published ports.
+      TERCET_KAFKA_LISTENERS: host=0.0.0.0:19092/127.0.0.1:9092
+    ports: ["127.0.0.1:7101:7101", "127.0.0.1:9092:19092"]
     volumes: ["tercet-1:/var/lib/tercet"]
   tercet-2:
     <<: *node
-    environment: { TERCET_ID: "2" }
-    ports: ["127.0.0.1:7102:7101"]
+    environment:
+      TERCET_ID: "2"
+      TERCET_KAFKA_LISTENERS: host=0.0.0.0:19092/127.0.0.1:9093
+    ports: ["127.0.0.1:7102:7101", "127.0.0.1:9093:19092"]
     volumes: ["tercet-2:/var/lib/tercet"]
   tercet-3:
     <<: *node
-    environment: { TERCET_ID: "3" }
-    ports: ["127.0.0.1:7103:7101"]
+    environment:
+      TERCET_ID: "3"
+      TERCET_KAFKA_LISTENERS: host=0.0.0.0:19092/127.0.0.1:9094
+    ports: ["127.0.0.1:7103:7101", "127.0.0.1:9094:19092"]
     volumes: ["tercet-3:/var/lib/tercet"]
 
 volumes:

@@ -16,6 +16,7 @@ spec:
   ports:
     - { name: client, port: 7101, targetPort: client }
     - { name: peer, port: 7201, targetPort: peer }
+    - { name: kafka, port: 9092, targetPort: kafka }
 ---
 # One address for clients that take only one. It leads to the nodes that are ready.
 apiVersion: v1
@@ -29,6 +30,8 @@ spec:
     app.kubernetes.io/name: tercet
   ports:
     - { name: client, port: 7101, targetPort: client }
+    # Kafka's clients begin here, and are then sent to the names of the pods.
+    - { name: kafka, port: 9092, targetPort: kafka }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -106,9 +109,10 @@ spec:
             - --config=/etc/tercet/tercet.toml
             # The root of the volume belongs to root, and is open to the group.
             - --data=/var/lib/tercet/data
-            # With IPv6, say [::] in both.
+            # With IPv6, say [::] in all three.
             - --listen=0.0.0.0:7101
             - --peer-listen=0.0.0.0:7201
+            - --kafka-listen=0.0.0.0:9092
           env:
             # An address cannot tell: it may have been another pod's, whose name still leads to it.
             - name: TERCET_ID
@@ -128,6 +132,7 @@ spec:
           ports:
             - { name: client, containerPort: 7101 }
             - { name: peer, containerPort: 7201 }
+            - { name: kafka, containerPort: 9092 }
           # A node answers once it has opened its log. A long one gets ten minutes.
           startupProbe:
             httpGet: { scheme: HTTPS, port: client, path: /livez }

@@ -16,6 +16,7 @@ import socketserver
 import ssl
 import struct
 import subprocess
+import sys
 import threading
 from pathlib import Path
 from signal import SIGKILL
@@ -84,6 +85,18 @@ class Machine:
 
     def unplug(self):
         run("ip", "link", "del", self.cable)
+
+    def forward(self, listen, target):
+        """Forwards an address of this machine to another one."""
+        command = [*self.enter, sys.executable, DEPLOY / "tests/forward.py", listen, target]
+        forwarder = self.test.spawn(self.name, *command, stdout=subprocess.PIPE)
+        assert forwarder.stdout.readline(), f"{self.name} cannot listen on {listen}"
+
+    def know_only(self, names):
+        """Takes the name server away, and gives this machine these names with their addresses."""
+        (self.root / "etc/nsswitch.conf").write_text("hosts: files\n")
+        lines = [f"{address} {name}\n" for name, address in names.items()]
+        (self.root / "etc/hosts").write_text("".join(lines))
 
     def contain(self, command, mounts=(), env=None, read_only=True, first=""):
         """Returns a command that runs another one as process 1 of a container on this machine.

@@ -4,6 +4,7 @@ import os
 import shutil
 from pathlib import Path
 
+from kcat import Kcat
 from machines import Machine, OnMachines
 from support import DEPLOY, attempt, documented, output_of, until
 
@@ -82,6 +83,7 @@ class Service(OnMachines):
         # With a name, the resolver has to work in the sandbox.
         self.names["log1"] = machine.address
         self.shell("tercet init tercet log1")
+        self.shell(documented("printf", "tercet.toml"))
         shutil.copy(self.dir / "tercet.toml", machine.root)
         shutil.copy(DEPLOY / "tercet.service", machine.root)
         (self.dir / "node.log").symlink_to(machine.root / "var/tmp/output")
@@ -94,7 +96,12 @@ class Service(OnMachines):
 
         until("the node is ready", is_ready)
         self.tercet("submit", "a")
-        self.assertNotIn("WARN", (self.dir / "node.log").read_text())
+        kcat = Kcat(self, self.client, "log1:9092")
+        kcat.await_brokers(["log1:9092"])
+        kcat.produce("b")
+        self.assertEqual(kcat.consume(1), ["b"])
+        # Kafka's port is closed while the cluster forms.
+        self.assertNotRegex((self.dir / "node.log").read_text(), "WARN (?!Kafka's clients are)")
         pid = self.state()["MainPID"]
         status = output_of(self.inside(f"cat /proc/{pid}/status"))
         self.assertRegex(status, r"(?s)Uid:\t[1-9].*CapBnd:\t0+\n.*NoNewPrivs:\t1\nSeccomp:\t2")

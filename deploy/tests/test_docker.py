@@ -5,6 +5,7 @@ import re
 import signal
 
 import yaml
+from kcat import Kcat, exchange
 from machines import Machine, OnMachines, as_user, image
 from support import DEPLOY, PATIENCE, ROOT, Check, attempt, documented, until
 
@@ -55,7 +56,7 @@ class Containers(Composed):
     def test_the_services_form_a_cluster(self):
         machines = self.up()
         # The host knows none of the names, and reaches each node only by an address.
-        (self.client.root / "etc/nsswitch.conf").write_text("hosts: files\n")
+        self.client.know_only({})
         for machine in machines:
             self.tercet("submit", "--node", f"{machine.address}:7101", machine.name)
         records = self.tercet("read", "--node", f"{machines[0].address}:7101")
@@ -63,6 +64,23 @@ class Containers(Composed):
         for machine in machines:
             self.assertEqual(machine.privileges(), (65532, 0))
             self.assertEqual(machine.stop(signal.SIGTERM), 0)
+
+    def test_kafka_serves_other_containers_and_the_host(self):
+        machines, host, published = self.up(), Machine(self, "host", 251), []
+        host.know_only({})
+        for machine in machines:
+            _, of_kafka = self.compose["services"][machine.name]["ports"]
+            address, port = of_kafka.rsplit(":", 1)
+            host.forward(address, f"{machine.address}:{port}")
+            published.append(address)
+        # Neither of the two clients could use the addresses of the other.
+        names = [f"{machine.name}:9092" for machine in machines]
+        inside, outside = Kcat(self, self.client, names[0]), Kcat(self, host, published[0])
+        self.await_health()
+        inside.await_brokers(names)
+        outside.await_brokers(published)
+        exchange(self, inside, outside, [1, 2, 3])
+        self.assertNotIn("Kafka", self.tercet("explain"))
 
     def test_a_secret_without_the_group_would_fail(self):
         machine = self.start("tercet-1", 1)

@@ -5,6 +5,7 @@ import re
 import shutil
 import signal
 
+from kcat import Kcat, exchange
 from machines import Machine, OnMachines, as_user, image
 from support import PATIENCE, Check, documented, manifest, output_of, until
 
@@ -18,6 +19,7 @@ class Pod(Machine):
         super().__init__(test, f"{test.set['metadata']['name']}-{ordinal}", number)
         self.dns = f"{self.name}.{test.set['spec']['serviceName']}.{NAMESPACE}.svc.cluster.local"
         (self.container,) = test.pod["containers"]
+        self.ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
         fields = {
             "metadata.namespace": NAMESPACE,
             "metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal),
@@ -44,8 +46,7 @@ class Pod(Machine):
 
     def probe(self, kind):
         request = self.container[f"{kind}Probe"]["httpGet"]
-        ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
-        return self.get(request["path"], ports[request["port"]], request["scheme"])
+        return self.get(request["path"], self.ports[request["port"]], request["scheme"])
 
     def passes(self, kind):
         until(f"{self.name} passes its {kind} probe", lambda: self.probe(kind) == 200)
@@ -183,6 +184,35 @@ class Pods(Scheduled):
         for pod in pods.values():
             url = f"https://{pod.dns}:7101/metrics"
             until("a new token is accepted", lambda url=url: self.curl(url).returncode == 0)
+
+    def test_kafka_serves_other_pods_and_a_load_balancer_for_each(self):
+        value = documented('  value: "outside=').split('"')[1]
+        self.pod["containers"][0]["env"].append({"name": "TERCET_KAFKA_LISTENERS", "value": value})
+        self.apply_secret()
+        pods = [Pod(self, ordinal, ordinal) for ordinal in self.ordinals]
+        self.publish(*pods)
+        self.names["tercet-client"] = pods[0].address
+        listen, advertise = value.split("/")
+        public, names = [], {}
+        for ordinal, pod in zip(self.ordinals, pods, strict=True):
+            public.append(advertise.replace("$(TERCET_ID)", str(ordinal)))
+            name, port = public[-1].split(":")
+            balancer = Machine(self, name, 100 + ordinal)
+            balancer.forward(f"0.0.0.0:{port}", f"{pod.address}:{listen.split(':')[1]}")
+            names[name] = balancer.address
+        laptop = Machine(self, "laptop", 251)
+        laptop.know_only(names)
+
+        # Nothing here translates ports, so a Service must keep the number.
+        service = manifest()["Service/tercet-client"]["spec"]["ports"][-1]
+        port = pods[0].ports[service["targetPort"]]
+        self.assertEqual((service["name"], service["port"]), ("kafka", port))
+        inside = Kcat(self, self.client, f"tercet-client:{port}")
+        outside = Kcat(self, laptop, public[0])
+        self.await_health()
+        inside.await_brokers([f"{pod.dns}:{port}" for pod in pods])
+        outside.await_brokers(public)
+        exchange(self, inside, outside, [2])
 
     def refusal(self):
         self.apply_secret()
