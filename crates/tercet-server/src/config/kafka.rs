@@ -40,7 +40,7 @@ pub struct KafkaOptions {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct KafkaListener {
-    /// Its name: 1 to 32 letters, digits, `-` and `_`. The case does not matter.
+    /// Its name: 1 to 32 ASCII letters, digits, `-` and `_`. The case does not matter.
     pub name: String,
     /// The address to listen on.
     pub listen: SocketAddr,
@@ -126,7 +126,7 @@ impl KafkaListener {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         let (listen, address) = (self.listen, self.address(config));
         if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) || !self.name.bytes().all(is_plain) {
-            Some(format!("a name has 1 to {NAME_BYTES_MAX} letters, digits, - and _"))
+            Some(format!("a name has 1 to {NAME_BYTES_MAX} ASCII letters, digits, - and _"))
         } else if listen.port() != 0 && taken.contains(&listen) {
             Some(format!("this node listens on {listen} already: choose another port"))
         } else if !is_peer_address(&address) || address.len() > ADDRESS_BYTES_MAX {

@@ -221,6 +221,7 @@ pub(crate) async fn run(
     let now = clock(desk.started);
     let mut of_replica = replica_config(config);
     of_replica.cluster_id = desk.options.cluster_id;
+    of_replica.group_retention = desk.options.kafka.offsets_retention;
     let replica = Replica::open(disk.clone(), of_replica, lost, random, now)
         .map_err(|source| DriverError::Open { data: data(), source })?;
     if let Some(revoked) = replica.revoked() {

@@ -19,7 +19,7 @@ const KAFKA: &str = r#"
 # For Kafka's clients. A node serves them if it has kafka_listen under [node], or --kafka-listen.
 [kafka]
 # The offsets of a consumer group expire when it has had no member and no commit for so long, as in
-# Kafka. So do the positions of other consumers. Without this line, they are kept until you delete them.
+# Kafka. Without this line, they are kept until you delete the group.
 offsets_retention = "7d"
 # auto_create_topics = true          # a topic is created when a client first uses it,
 # partitions = 1                     # with so many partitions,
