@@ -12,7 +12,7 @@ use tercet_testkit::Cluster;
 
 use crate::kafka_frames::{await_port, send, start};
 use crate::operator::{at, says};
-use crate::{await_logged, eventually, on_three, on_three_with};
+use crate::{await_logged, eventually, on_three};
 
 /// The timeout of a member in milliseconds. No test lasts so long.
 const SESSION: [u8; 4] = 290_000_i32.to_be_bytes();
@@ -138,18 +138,18 @@ fn requests_before_a_close_are_carried_out() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_joiner_that_has_gone_is_no_member() {
-    let delay = ["--kafka-initial-rebalance-delay=4m"];
-    on_three_with("a_joiner_that_has_gone_is_no_member", 1, &delay, |cluster, _| {
+    on_three("a_joiner_that_has_gone_is_no_member", 1, |cluster, _| {
         let (leader, addresses) = start(cluster)?;
         let address = &addresses[leader - 1];
-        await_members(address, "g", 0)?;
+        // This member never joins again, so a rebalance waits for it.
+        joined(address, "g")?;
         // The second connection has also broken the protocol.
         for frames in [vec![join("g")], vec![join("g"), frame(-1, 0, &[])]] {
             let mut waiting = send(address, &frames)?;
-            await_members(address, "g", 1)?;
+            await_members(address, "g", 2)?;
             waiting.shutdown(std::net::Shutdown::Write)?;
             ensure!(waiting.read(&mut [0])? == 0, "the node has not closed the connection");
-            await_members(address, "g", 0)?;
+            await_members(address, "g", 1)?;
         }
         Ok(())
     });
