@@ -1,23 +1,133 @@
-//! `cargo xtask kafka`: the newest versions of five clients of Kafka pass the tests that two of them pass for
-//! every change.
+//! `cargo xtask kafka`: other people's clients, test suites and programs against three real nodes.
+//!
+//! The suites and the programs have their harness in `crates/tercet/tests/kafka/nightly`.
 
-use std::path::absolute;
+use std::path::{PathBuf, absolute};
 use std::process::Command;
 
-use crate::{dist, e2e_command, exists, skipped, step};
+use clap::ValueEnum;
+
+use crate::{dist, e2e_command, exists, program, skipped, step};
 
 const TOOLS: &str = "target/kafka-clients";
+const HARNESS: &str = "crates/tercet/tests/kafka/nightly/run.py";
 
-/// Returns why the check cannot run here, if there is a reason.
-pub(crate) fn obstacle() -> Option<String> {
-    let missing = ["kcat", "python3", "npm"].into_iter().find(|tool| !exists(tool));
-    missing.map(|tool| format!("Kafka's clients need {tool}"))
+#[derive(clap::Args, Default)]
+pub(crate) struct Args {
+    /// Only these parts
+    parts: Vec<Part>,
+    /// Only the tests of the suites that have this in their names
+    #[arg(long, value_name = "TEXT")]
+    test: Vec<String>,
+    /// How many tests of the suites run at a time
+    #[arg(long, default_value_t = JOBS, value_parser = clap::value_parser!(u16).range(1..))]
+    jobs: u16,
+    /// Give the suites and the programs this `tercet`, such as an earlier release
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
 }
 
-pub(crate) fn run() -> anyhow::Result<()> {
-    if let Some(why) = obstacle() {
-        return skipped::add("Kafka's clients", &why);
+/// Most tests wait more than they compute.
+const JOBS: u16 = 12;
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// Our tests, with the newest versions of five clients
+    Clients,
+    /// The test suite of librdkafka
+    Librdkafka,
+    /// The test suite of kafka-python
+    KafkaPython,
+    /// The test suite of confluent-kafka
+    ConfluentKafka,
+    /// Quix Streams, through transfers and kills
+    Quix,
+    /// rsyslog, through transfers and kills
+    Rsyslog,
+    /// A program on Sarama, through transfers and kills
+    Sarama,
+}
+
+impl Part {
+    fn name(self) -> String {
+        self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
+
+    /// Returns why the part cannot run here, if there is a reason.
+    fn obstacle(self) -> Option<String> {
+        let tools: &[&str] = match self {
+            Self::Clients => &["python3", "kcat", "npm"],
+            Self::Librdkafka => &["python3", "ip", "apt-get", "make", "c++"],
+            Self::KafkaPython | Self::Quix => &["python3", "ip"],
+            Self::ConfluentKafka | Self::Rsyslog | Self::Sarama => &["python3", "ip", "apt-get"],
+        };
+        let mut missing = tools.iter().copied().find(|tool| !exists(tool));
+        if matches!(self, Self::ConfluentKafka | Self::Sarama) && !is_debian() {
+            missing = missing.or(Some("Debian"));
+        }
+        if self != Self::Clients {
+            missing = missing.or_else(harness_lacks);
+        }
+        missing.map(|what| format!("{} needs {what}", self.name()))
+    }
+}
+
+fn is_debian() -> bool {
+    let release = std::fs::read_to_string("/etc/os-release");
+    release.is_ok_and(|text| text.lines().any(|line| line == "ID=debian"))
+}
+
+fn harness_lacks() -> Option<&'static str> {
+    let works = |program: &str, arguments: &[&str]| {
+        Command::new(program).args(arguments).output().is_ok_and(|it| it.status.success())
+    };
+    if !works("python3", &["-c", "import tomllib"]) {
+        return Some("Python 3.11");
+    }
+    let namespaces = ["--map-root-user", "--net", "--pid", "--mount-proc", "--fork", "true"];
+    (!works("unshare", &namespaces)).then_some("`unshare` and user namespaces")
+}
+
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    for why in run_parts(args)? {
+        skipped::add("Kafka", &why)?;
+    }
+    Ok(())
+}
+
+/// Runs all parts, and returns why some cannot run here.
+pub(crate) fn night() -> anyhow::Result<Vec<String>> {
+    run_parts(&Args { jobs: JOBS, ..Args::default() })
+}
+
+fn run_parts(args: &Args) -> anyhow::Result<Vec<String>> {
+    let suites = [Part::Librdkafka, Part::KafkaPython, Part::ConfluentKafka];
+    let is_chosen = |part: &Part| match args.parts.as_slice() {
+        [] => args.test.is_empty() || suites.contains(part),
+        parts => parts.contains(part),
+    };
+    let (mut parts, mut not_run) = (Vec::new(), Vec::new());
+    for part in Part::value_variants().iter().copied().filter(is_chosen) {
+        match part.obstacle() {
+            Some(why) => not_run.push(why),
+            None => parts.push(part),
+        }
+    }
+    // A failure of the clients must not hide the table of the suites.
+    let clients = if parts.contains(&Part::Clients) { clients() } else { Ok(()) };
+    parts.retain(|part| *part != Part::Clients);
+    if !parts.is_empty() {
+        let tercet = args.program.clone().map_or_else(program, Ok)?;
+        let mut harness = Command::new("python3");
+        harness.env("PYTHONDONTWRITEBYTECODE", "1").arg(HARNESS).arg(tercet);
+        harness.args(parts.into_iter().map(Part::name)).arg(format!("--jobs={}", args.jobs));
+        harness.args(args.test.iter().map(|text| format!("--test={text}")));
+        step("suites and programs of Kafka", &mut harness)?;
+    }
+    clients.map(|()| not_run)
+}
+
+fn clients() -> anyhow::Result<()> {
     let (programs, tools) = (absolute(dist::environment(TOOLS)?)?, absolute(TOOLS)?);
     let requirements = "--requirement=crates/tercet/tests/kafka/requirements.txt";
     step("the clients for Python", dist::pip(&programs).arg(requirements))?;

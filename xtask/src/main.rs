@@ -131,8 +131,8 @@ enum Task {
     Speed,
     /// Back up into a bucket of SeaweedFS on this machine, and restore from it
     S3,
-    /// Install five clients of Kafka, and test a cluster with each
-    Kafka,
+    /// Install clients of Kafka, their test suites and three programs, and test a cluster with each
+    Kafka(kafka::Args),
     /// Build the simulator for WebAssembly, and compare its traces with those of the native build
     Wasm,
     /// Everything that takes longer than a change can wait for, within hours; ends with a table
@@ -172,7 +172,7 @@ fn main() -> ExitCode {
         Task::Rolling => release::rolling(),
         Task::Speed => release::speed(),
         Task::S3 => s3::run(),
-        Task::Kafka => kafka::run(),
+        Task::Kafka(args) => kafka::run(&args),
         Task::Semver => semver::run(),
         Task::Wasm => wasm::check(),
         Task::Nightly(args) => nightly::run(&args),

@@ -88,7 +88,7 @@ pub(crate) enum Part {
     Speed,
     /// Backups work in a bucket of a real server
     S3,
-    /// Five clients of Kafka work with their defaults
+    /// Clients of Kafka, their own test suites and three programs work
     Kafka,
     /// The packages of `cargo xtask dist` can be installed, and run a cluster
     Packages,
@@ -187,7 +187,12 @@ impl Part {
             }
             Self::Speed => out.once("every load", release::obstacle(), release::speed),
             Self::S3 => out.once("a backup and a restore", s3::obstacle(), s3::run),
-            Self::Kafka => out.once("five clients", kafka::obstacle(), kafka::run),
+            Self::Kafka => {
+                out.asked = "5 clients, 3 suites, 3 programs".to_owned();
+                out.not_run = kafka::night()?;
+                out.done = "those that run here".to_owned();
+                Ok(())
+            }
             Self::Packages => {
                 out.asked = "every package".to_owned();
                 out.not_run = dist::test()?;

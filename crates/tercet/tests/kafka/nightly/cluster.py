@@ -1,0 +1,111 @@
+"""Three real nodes on loopback."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+NODES = (1, 2, 3)
+TIMEOUT = 120
+
+
+def until(what, condition):
+    """Returns the first true result of the condition."""
+    deadline = time.monotonic() + TIMEOUT
+    while not (result := condition()):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"not within {TIMEOUT} s: {what}")
+        time.sleep(0.25)
+    return result
+
+
+class Cluster:
+    """Takes the ports up to `base` + 23, and `settings` as variables of the nodes."""
+
+    def __init__(self, program, base, logs, settings):
+        self.program, self.base, self.logs, self.settings = program, base, Path(logs), settings
+        self.brokers = ",".join(self.kafka_address(node) for node in NODES)
+        self.processes = {}
+
+    def __enter__(self):
+        # On a busy disk a sync can take seconds, and the leader would hand over.
+        self.data = tempfile.mkdtemp(prefix="tercet-", dir="/dev/shm")
+        self.logs.mkdir(parents=True, exist_ok=True)
+        try:
+            for node in NODES:
+                self.start(node)
+            self.wait_until_healthy()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        for node in list(self.processes):
+            self.kill(node)
+        shutil.rmtree(self.data)
+
+    def kafka_address(self, node):
+        return f"127.0.0.1:{self.base + 20 + node}"
+
+    def start(self, node):
+        peers = ",".join(f"{it}=127.0.0.1:{self.base + 10 + it}" for it in NODES)
+        command = [
+            self.program,
+            "serve",
+            f"--id={node}",
+            f"--data={self.data}/n{node}",
+            f"--cluster={peers}",
+            f"--listen=127.0.0.1:{self.base + node}",
+            f"--kafka-listen={self.kafka_address(node)}",
+            "--busy-poll=0us",
+        ]
+        with open(self.logs / f"n{node}.log", "ab") as log:
+            self.processes[node] = subprocess.Popen(
+                command, stdout=log, stderr=log, env=os.environ | self.settings
+            )
+
+    def kill(self, node):
+        process = self.processes.pop(node)
+        process.kill()
+        process.wait()
+
+    def transfer(self):
+        """Transfers the leadership, and fails if that is refused."""
+        self.http(self.leader(), "/v1/transfer", b"")
+
+    def leader(self):
+        def find():
+            return next(
+                (it for it in self.processes if self.get(it, "status", "role") == "leader"), 0
+            )
+
+        return until("a leader", find)
+
+    def wait_until_healthy(self):
+        until("a healthy cluster", lambda: self.get(self.leader(), "explain", "level") == 0)
+
+    def check(self):
+        """Fails if a node has ended by itself."""
+        for node, process in self.processes.items():
+            if process.poll() is not None:
+                raise RuntimeError(f"a node ended ({process.returncode}): {self.logs}/n{node}.log")
+
+    def get(self, node, page, field):
+        """Returns a field of a node's page, or None while the node does not answer."""
+        self.check()
+        try:
+            return self.http(node, f"/v1/{page}")[field]
+        except OSError:
+            return None
+
+    def http(self, node, path, body=None):
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"http://127.0.0.1:{self.base + node}{path}", body, TIMEOUT) as answer:
+            return json.load(answer)

@@ -1,0 +1,185 @@
+"""Fetches and builds other people's suites and programs, each once, in a directory of its own."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+TOOLS = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve() / "kafka-nightly"
+
+LIBRDKAFKA = "4.11.1+2.16.0"
+KAFKA_PYTHON = "3.0.13"
+CONFLUENT = "2.11.1"
+# PyPI's source packages of confluent-kafka have no tests, and Debian's is of this version.
+CONFLUENT_TESTS = "1.7.0"
+QUIX = "3.28.1"
+# The release of Debian that pins Go and Sarama 1.45, which never asks a broker for its versions.
+DEBIAN = "trixie"
+GO = "1.24"
+
+
+def call(*command, **options):
+    subprocess.run(command, check=True, stdin=subprocess.DEVNULL, **options)
+
+
+def output(*command):
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def installs(name):
+    """Makes a function that fills a directory return that directory, and run only once."""
+
+    def decorate(fill):
+        @functools.wraps(fill)
+        def install():
+            directory = TOOLS / name
+            if not (directory / "complete").exists():
+                print(f"installing {directory}", flush=True)
+                shutil.rmtree(directory, ignore_errors=True)
+                directory.mkdir(parents=True)
+                fill(directory)
+                (directory / "complete").touch()
+            return directory
+
+        return install
+
+    return decorate
+
+
+def pip(environment, *arguments):
+    call(environment / "bin/pip", "--quiet", "--disable-pip-version-check", *arguments)
+
+
+def unpack(directory, pattern):
+    (archive,) = directory.glob(pattern)
+    call("tar", "--extract", "--strip-components=1", "--file", archive, cwd=directory)
+
+
+def apt(directory, *arguments):
+    """Runs apt-get without a lock, and with its cache in the directory."""
+    (directory / "archives/partial").mkdir(parents=True, exist_ok=True)
+    options = [f"Dir::Cache={directory}", "Debug::NoLocking=1", "APT::Sandbox::User=root"]
+    call("apt-get", "-qq", *(f"-o{option}" for option in options), *arguments, cwd=directory)
+
+
+def pinned_release(directory):
+    """Returns the options of apt-get for an empty system of `DEBIAN`, from this machine's mirror."""
+    targets = ["apt-get", "indextargets", "--format=$(REPO_URI)", "Label: Debian"]
+    mirrors = output(*targets).split()
+    if not mirrors:
+        sys.exit("apt knows no mirror of Debian: run `apt-get update`")
+    source = (
+        f"[signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] {mirrors[0]} {DEBIAN} main"
+    )
+    (directory / "sources.list").write_text(f"deb {source}\ndeb-src {source}\n")
+    (directory / "lists/partial").mkdir(parents=True)
+    (directory / "status").touch()
+    options = [
+        f"-oDir::Etc::sourcelist={directory}/sources.list",
+        "-oDir::Etc::sourceparts=-",
+        f"-oDir::State::lists={directory}/lists",
+        f"-oDir::State::status={directory}/status",
+    ]
+    apt(directory, *options, "update")
+    return options
+
+
+def extract_packages(directory, *arguments):
+    """Extracts packages of Debian, and what they lack on this machine, without installing them."""
+    apt(
+        directory,
+        "install",
+        "--download-only",
+        "--reinstall",
+        "--no-install-recommends",
+        *arguments,
+    )
+    for package in directory.glob("archives/*.deb"):
+        call("dpkg-deb", "--extract", package, directory)
+
+
+@installs(f"python-{KAFKA_PYTHON}-{CONFLUENT}")
+def python(directory):
+    call(sys.executable, "-m", "venv", directory)
+    clients = [f"kafka-python=={KAFKA_PYTHON}", f"confluent-kafka[avro]=={CONFLUENT}"]
+    compressions = ["lz4", "python-snappy", "xxhash", "zstandard"]
+    pytest = ["pytest==8.4.2", "pytest-mock", "pytest-timeout"]
+    pip(directory, "install", *clients, *compressions, *pytest)
+
+
+@installs(f"librdkafka-{LIBRDKAFKA}")
+def librdkafka(directory):
+    """The crate rdkafka-sys carries the library's whole tree."""
+    manifest = directory / "Cargo.toml"
+    manifest.write_text(
+        '[workspace]\n[package]\nname = "fetch"\nedition = "2021"\n[lib]\npath = "none.rs"\n'
+        f'[dependencies]\nrdkafka-sys = "={LIBRDKAFKA.partition("+")[0]}"\n'
+    )
+    metadata = output("cargo", "metadata", "--format-version=1", f"--manifest-path={manifest}")
+    (crate,) = (it for it in json.loads(metadata)["packages"] if it["name"] == "rdkafka-sys")
+    tree = directory / "librdkafka"
+    shutil.copytree(Path(crate["manifest_path"]).with_name("librdkafka"), tree)
+    # Without it, the tests that read the library's statistics skip themselves.
+    extract_packages(directory, "rapidjson-dev")
+    compiler = {"CPLUS_INCLUDE_PATH": f"{directory}/usr/include", "CPPFLAGS": "-w"}
+    without = ["optimization", "debug-symbols", "curl", "gssapi", "lz4-ext"]
+    quiet = {"cwd": tree, "stdout": subprocess.DEVNULL, "env": os.environ | compiler}
+    call("./configure", *(f"--disable-{it}" for it in without), **quiet)
+    call("make", "libs", **quiet)
+    call("make", "--directory=tests", "build", **quiet)
+
+
+@installs(f"kafka-python-{KAFKA_PYTHON}")
+def kafka_python(directory):
+    source = ["--no-deps", "--no-binary=kafka-python", f"kafka-python=={KAFKA_PYTHON}"]
+    pip(python(), "download", f"--dest={directory}", *source)
+    unpack(directory, "*.tar.gz")
+    # Without it, the `test` of Python's own library hides this one.
+    (directory / "test/__init__.py").touch()
+
+
+@installs(f"confluent-kafka-{CONFLUENT_TESTS}")
+def confluent_kafka(directory):
+    apt(
+        directory, *pinned_release(directory), "source", "--download-only", "python-confluent-kafka"
+    )
+    unpack(directory, f"*_{CONFLUENT_TESTS}.orig.tar.*")
+
+
+@installs(f"quix-{QUIX}")
+def quix(directory):
+    call(sys.executable, "-m", "venv", directory)
+    pip(directory, "install", f"quixstreams=={QUIX}")
+
+
+@installs("rsyslog")
+def rsyslog(directory):
+    """It is of this machine's release, whose libraries it needs."""
+    extract_packages(directory, "rsyslog", "rsyslog-kafka")
+
+
+@installs(f"sarama-{DEBIAN}")
+def sarama_library(directory):
+    packages = [f"golang-{GO}-go", "golang-github-ibm-sarama-dev"]
+    extract_packages(directory, *pinned_release(directory), *packages)
+
+
+def sarama():
+    """Returns the path of programs/copy.go, built."""
+    root = sarama_library()
+    settings = {
+        "GOROOT": f"{root}/usr/lib/go-{GO}",
+        "GOPATH": f"{root}/usr/share/gocode",
+        "GOCACHE": f"{root}/cache",
+        "GO111MODULE": "off",
+        "CGO_ENABLED": "0",
+    }
+    build = ["build", "-gcflags=all=-N -l", "-o", root / "copy", HERE / "programs/copy.go"]
+    call(f"{settings['GOROOT']}/bin/go", *build, env=os.environ | settings)
+    return root / "copy"

@@ -1,0 +1,179 @@
+"""Runs other people's test suites and programs against three nodes: `cargo xtask kafka` calls it.
+
+It installs first. Then it starts itself again in namespaces of its own: no test reaches more than
+loopback, and no process outlives the run.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+import install
+import tomllib
+from cluster import Cluster
+from suites import SCENARIOS, SUITES
+
+LOGS = install.TOOLS / "logs" / time.strftime("%Y%m%d-%H%M%S")
+PROGRAMS = {"quix": install.quix, "rsyslog": install.rsyslog, "sarama": install.sarama}
+INSTALLS = PROGRAMS | {
+    "librdkafka": install.librdkafka,
+    "kafka-python": install.kafka_python,
+    "confluent-kafka": install.confluent_kafka,
+}
+# The suites expect their leader to stay, also on a busy machine.
+STABLE_LEADER = {"TERCET_HEARTBEAT": "200ms", "TERCET_ELECTION": "3s..5s"}
+TEST_TIMEOUT = 900
+REASONS = tomllib.loads((install.HERE / "expected.toml").read_text())
+UNEXPECTED = "NOT LISTED"
+
+
+def execute(command, log, **options):
+    """Returns whether the command succeeds in time, and its output."""
+    log.parent.mkdir(parents=True, exist_ok=True)
+    with open(log, "wb") as file:
+        process = subprocess.Popen(
+            command, stdout=file, stderr=file, start_new_session=True, **options
+        )
+        try:
+            process.wait(TEST_TIMEOUT)
+        except subprocess.TimeoutExpired:
+            os.killpg(process.pid, signal.SIGKILL)
+            file.write(f"\nkilled after {TEST_TIMEOUT} s\n".encode())
+    return process.wait() == 0, log.read_text(errors="replace")
+
+
+def matches(name, pattern):
+    """Only `*` is special: the names of pytest's tests have brackets."""
+    return fnmatchcase(name, pattern.replace("[", "[[]"))
+
+
+def listed(name, key):
+    """Returns the reason under which expected.toml has a test, if it does."""
+    for reason, entry in REASONS.items():
+        if any(matches(name, pattern) for pattern in entry.get(key, [])):
+            return reason
+    return None
+
+
+def run_test(suite, test, variables):
+    """Returns the row of the table in which the test counts."""
+    name = f"{suite} {test.name}"
+    if reason := listed(name, "not_run"):
+        return f"not run: {reason}"
+    log = LOGS / suite / (re.sub(r"[^\w.-]+", "_", test.name)[:200] + ".log")
+    begun = time.monotonic()
+    succeeded, output = execute(test.command, log, cwd=test.directory, env=os.environ | variables)
+    reason = listed(name, "fail")
+    if succeeded and re.search(test.passed, output):
+        row, note = "passed", f", but is listed under '{reason}'" if reason else ""
+    elif reason and re.search(REASONS[reason]["shows"], output):
+        row, note = f"failed: {reason}", ""
+    else:
+        row = f"failed: {UNEXPECTED}"
+        again = shlex.join(["cargo", "xtask", "kafka", suite, "--test", test.name])
+        note = f"{' (it skips itself)' if succeeded else ''}\n    log: {log}\n    again: {again}"
+    print(f"{time.monotonic() - begun:4.0f} s  {name}: {row}{note}", flush=True)
+    return "passed, but listed" if row == "passed" and reason else row
+
+
+def run_suites(args, suites):
+    """Returns whether all went as expected.toml says."""
+    tests = [(suite, test) for suite in suites for test in SUITES[suite]()]
+    names = [f"{suite} {test.name}" for suite, test in tests]
+    stale = [
+        pattern
+        for entry in REASONS.values()
+        for pattern in entry.get("fail", []) + entry.get("not_run", [])
+        if pattern.split()[0] in suites and not any(matches(name, pattern) for name in names)
+    ]
+    if stale:
+        sys.exit(f"expected.toml lists tests that do not exist: {stale}")
+    tests = [it for it in tests if not args.test or any(part in it[1].name for part in args.test)]
+    if not tests:
+        sys.exit(f"no test of {', '.join(suites)} has {' or '.join(args.test)} in its name")
+    with contextlib.ExitStack() as stack:
+        clusters = {}
+        for port, scenario in zip([10000, 10100], SCENARIOS, strict=True):
+            if any(test.scenario == scenario for _, test in tests):
+                settings = SCENARIOS[scenario] | STABLE_LEADER
+                cluster = Cluster(args.tercet, port, LOGS / scenario, settings)
+                clusters[scenario] = stack.enter_context(cluster)
+        jobs = [(suite, it, it.variables(clusters[it.scenario].brokers)) for suite, it in tests]
+        with ThreadPoolExecutor(args.jobs) as pool:
+            rows = list(pool.map(lambda job: run_test(*job), jobs))
+        for cluster in clusters.values():
+            cluster.check()
+    print_table(suites, Counter((suite, row) for (suite, _), row in zip(tests, rows, strict=True)))
+    return f"failed: {UNEXPECTED}" not in rows
+
+
+def print_table(suites, counts):
+    rows = {row for _, row in counts}
+    order = sorted(rows, key=lambda row: ("pfn".index(row[0]), row))
+    run = [sum(counts[suite, row] for row in rows if row[0] != "n") for suite in suites]
+    lines = [["tests", *suites], ["---"] * (len(suites) + 1), ["run", *run]]
+    lines += [[row, *(counts[suite, row] or "–" for suite in suites)] for row in order]
+    print()
+    for line in lines:
+        print(f"| {' | '.join(map(str, line))} |", flush=True)
+
+
+def run_programs(args, programs):
+    """Returns whether each program passes. Each has a cluster of its own."""
+
+    def run(index, name):
+        logs = LOGS / name
+        script = [install.python() / "bin/python", install.HERE / "faults.py"]
+        command = [*script, args.tercet, name, str(11000 + 100 * index), logs]
+        succeeded, output = execute(command, logs / "faults.log")
+        said = "; ".join(re.findall(r"^(?:\d+ records, |\w+Error: ).*", output, re.MULTILINE))
+        again = f"\n    logs: {logs}\n    again: cargo xtask kafka {name}"
+        print(f"{name}: {said}" if succeeded else f"{name}: FAILED: {said}{again}", flush=True)
+        return succeeded
+
+    print()
+    with ThreadPoolExecutor() as pool:
+        return all(list(pool.map(run, range(len(programs)), programs)))
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("tercet", type=lambda path: Path(path).resolve(strict=True))
+    parser.add_argument("parts", nargs="+", choices=INSTALLS)
+    parser.add_argument("--test", action="append", help="only tests with this in their names")
+    parser.add_argument("--jobs", type=int, default=12, help="how many tests run at a time")
+    parser.add_argument("--is-isolated", action="store_true", help=argparse.SUPPRESS)
+    args = parser.parse_args()
+    if not args.is_isolated:
+        install.python()
+        for part in args.parts:
+            INSTALLS[part]()
+        namespaces = ["--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
+        os.execvp("unshare", ["unshare", *namespaces, sys.executable, *sys.argv, "--is-isolated"])
+    install.call("ip", "link", "set", "lo", "up")
+    # The nodes' data ends with the namespace, also if the run is killed.
+    install.call("mount", "--types=tmpfs", "tmpfs", "/dev/shm")
+    print(f"logs: {LOGS}", flush=True)
+    suites = [part for part in args.parts if part in SUITES]
+    programs = [part for part in args.parts if part in PROGRAMS]
+    results = [
+        not suites or run_suites(args, suites),
+        not programs or run_programs(args, programs),
+    ]
+    sys.exit(0 if all(results) else 1)
+
+
+if __name__ == "__main__":
+    main()

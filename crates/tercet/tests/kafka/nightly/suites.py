@@ -1,0 +1,166 @@
+"""Finds the tests of each suite. A test is one process, so none can spoil another's result."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+import install
+
+ADAPTERS = install.HERE / "adapters"
+KAFKA = "3.9.0"
+# What the suites assume of their brokers, under librdkafka's names.
+SCENARIOS = {
+    "default": {"TERCET_KAFKA_PARTITIONS": "4"},
+    "noautocreate": {"TERCET_KAFKA_PARTITIONS": "4", "TERCET_KAFKA_AUTO_CREATE_TOPICS": "false"},
+}
+
+
+@dataclass
+class Test:
+    name: str
+    command: list
+    directory: Path
+    # Returns the variables that point the test at these brokers.
+    variables: Callable[[str], dict]
+    # A test that ends with 0 has skipped itself, unless its output matches this.
+    passed: str
+    scenario: str = "default"
+
+
+# These are run one function at a time: the first obstacle would hide the rest, or they take long.
+SPLIT = {"0011", "0081", "0113"}
+# Each variation of this function takes minutes, so it is run by itself.
+VARIATIONS = {
+    "u_multiple_subscription_changes": [
+        f"use_rebalance_cb: {callback}, subscription_variation: {variation}"
+        for callback in range(2)
+        for variation in range(3)
+    ]
+}
+# These have a part with the protocols before Kafka 0.11, which they leave out for Kafka 4.
+AS_KAFKA_4 = {"0052"}
+
+
+def librdkafka():
+    directory = install.librdkafka() / "librdkafka/tests"
+    entry = r"^ +_TEST\(((\d{4})_\w+),(.*?)(?=^ +_TEST\(|\{NULL})"
+    table = re.findall(entry, read(directory / "test.c"), re.MULTILINE | re.DOTALL)
+    # The runner selects by number and scenario, so the first such test stands for all.
+    selections = {}
+    for name, number, flags in table:
+        if not re.search("TEST_F_LOCAL|TEST_F_MANUAL", flags) and not name.endswith("_mock"):
+            scenario = "noautocreate" if "noautocreate" in flags else "default"
+            selections.setdefault((number, scenario), name)
+    for (number, scenario), name in selections.items():
+        if number in SPLIT:
+            (source,) = directory.glob(f"{number}-*.c*")
+            for function in subtests(read(source), name):
+                for variation in VARIATIONS.get(function, [""]):
+                    yield librdkafka_test(directory, name, scenario, function, variation)
+        else:
+            yield librdkafka_test(directory, name, scenario)
+
+
+def read(path):
+    return path.read_text(errors="replace")
+
+
+def subtests(source, test):
+    """Returns the subtests that the main function of a test calls, but for those on a mock."""
+    functions = dict(
+        re.findall(
+            r"^(?:static )?(?:(?:void|int) )?(\w+)\((.*?)^}", source, re.MULTILINE | re.DOTALL
+        )
+    )
+    called = [f"main_{test}"]
+    for function in called:
+        names = dict.fromkeys(re.findall(r"(\w+)\(", functions[function]))
+        called += [name for name in names if name in functions and name not in called]
+    is_subtest = re.compile(r"SUB_TEST(_QUICK)?\(").search
+    return [
+        it for it in called if is_subtest(functions[it]) and "mock_cluster" not in functions[it]
+    ]
+
+
+def librdkafka_test(directory, name, scenario, function=None, variation=""):
+    number = name[:4]
+
+    def variables(brokers):
+        settings = directory / f"{scenario}.conf"
+        settings.write_text(f"bootstrap.servers={brokers}\ntest.topic.random=true\n")
+        return {
+            "TESTS": number,
+            "TEST_KAFKA_VERSION": "4.0.0" if number in AS_KAFKA_4 else KAFKA,
+            "RDKAFKA_TEST_CONF": str(settings),
+            "BROKERS": brokers,
+            "KAFKA_PATH": str(ADAPTERS),
+            "PATH": f"{install.python()}/bin:{os.environ['PATH']}",
+            "LD_LIBRARY_PATH": f"{directory}/../src:{directory}/../src-cpp",
+            # With it, the suite only warns of what is slow.
+            "CI": "true",
+        } | ({"SUBTESTS": variation or f"{function}:"} if function else {})
+
+    command = ["./test-runner", "-L", "-p1", "-s", scenario]
+    if function:
+        passed, name = rf"\[ {function}:.*: PASS ", f"{number}::{function}"
+        name += f"[{variation}]" if variation else ""
+    else:
+        passed = rf"Test {name} PASSED"
+    return Test(name, command, directory, variables, passed, scenario)
+
+
+def pytest(directory, paths, variables):
+    command = [install.python() / "bin/python", "-m", "pytest", "-p", "no:cacheprovider"]
+
+    def all_variables(brokers):
+        return variables(brokers) | {"PYTHONPATH": str(ADAPTERS)}
+
+    command += ["-p", "missing_modules", "--quiet", "-rs", "--tb=short", "--log-level=INFO"]
+    listing = subprocess.run(
+        [*command, "--collect-only", *paths],
+        cwd=directory,
+        env=os.environ | all_variables("127.0.0.1:1"),
+        stdout=subprocess.PIPE,
+        text=True,
+        check=False,
+    )
+    if listing.returncode != 0:
+        raise RuntimeError(f"pytest cannot list the tests in {directory}:\n{listing.stdout}")
+    for test in re.findall(r"^\S+\.py::.+$", listing.stdout, re.MULTILINE):
+        name = re.sub(r"^[^:]*/|\.py", "", test)
+        yield Test(name, [*command, test], directory, all_variables, r"(?m)^1 passed")
+
+
+def kafka_python():
+    def variables(brokers):
+        uri = f"kafka://{brokers.split(',')[0]}"
+        return {"KAFKA_URI": uri, "KAFKA_VERSION": KAFKA, "KAFKA_ROOT": str(ADAPTERS)}
+
+    return pytest(install.kafka_python(), ["test/integration"], variables)
+
+
+def confluent_kafka():
+    def variables(brokers):
+        return {"BROKERS": brokers, "MY_BOOTSTRAP_SERVER_ENV": brokers}
+
+    directory = install.confluent_kafka()
+    # The rest tests a schema registry.
+    parts = ["consumer", "producer", "serialization"]
+    yield from pytest(directory, [f"tests/integration/{part}" for part in parts], variables)
+    script = [install.python() / "bin/python", "tests/integration/integration_test.py"]
+    for modes in [["--producer", "--consumer"], ["--admin"]]:
+        command = [*script, *modes, "tests/integration/testconf.json"]
+        name = f"integration_test::{modes[0][2:]}"
+        yield Test(name, command, directory, variables, "= Done =")
+
+
+SUITES = {
+    "librdkafka": librdkafka,
+    "kafka-python": kafka_python,
+    "confluent-kafka": confluent_kafka,
+}
