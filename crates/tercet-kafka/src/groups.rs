@@ -1,5 +1,6 @@
 //! The messages of consumer groups.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,9 @@ use crate::wire::{Reader, Topics, Writer};
 
 /// The type of the protocol that consumers speak in their groups.
 pub const CONSUMER: &str = "consumer";
+/// The session timeouts that a member may choose.
+pub const SESSION_TIMEOUTS: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_mins(30);
 
 /// The names of a member.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -1,71 +1,160 @@
-//! Creates, changes and deletes topics. Any node takes these requests, as on the client port.
+//! Creates, grows, trims and deletes topics. Any node takes these requests, as on the client port.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use tercet_kafka::admin::{
-    Alteration, Changes, Created, Deletion, DescribeConfigs, NewPartitions, NewTopic, Resource,
-    Setting,
-};
+use tercet_client::Reason;
+use tercet_kafka::admin::{Changes, Created, Deletion, NewPartitions, NewTopic};
+use tercet_kafka::cluster::Metadata;
 use tercet_kafka::{Code, Refusal, TopicId, Topics};
-use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, Request, StreamInfo, TrimTo};
+use tercet_replica::{
+    Action, Name, Operation, PARTITIONS_MAX, Request, TopicInfo, TrimTo, VERSION_GROUPS,
+};
 
 use super::errors::refusal_of;
-use super::{Client, no_such_partition, partitions, settings, with_values};
-use crate::command::{Query, Submission};
+use super::settings::{Facts, Plan, Stored};
+use super::topic_id::TopicIds;
+use super::{Client, distinct, no_such_partition, partitions, with_values};
+use crate::command::Submission;
+use crate::command::steps::suspect_units;
 use crate::security::Right;
 
-/// The most resources whose settings one request asks for.
-const RESOURCES_MAX: usize = 10_000;
-
-fn check_partitions(count: i32, assigns_replicas: bool) -> Result<u32, Refusal> {
-    if assigns_replicas {
-        return Err(
-            Code::InvalidReplicaAssignment.because("each node holds each partition: assign none")
-        );
+/// Returns each key once, with its change, or with a refusal if it has several.
+pub(super) fn without_repetitions<T, K: Ord + Clone>(
+    changes: Vec<T>,
+    key: impl Fn(&T) -> K,
+) -> Vec<(K, Result<T, Refusal>)> {
+    let (mut places, mut results) = (BTreeMap::new(), Vec::new());
+    for change in changes {
+        let place = *places.entry(key(&change)).or_insert(results.len());
+        match results.get_mut(place) {
+            Some((_, result)) => {
+                *result =
+                    Err(Code::InvalidRequest.because("the request names this twice: name it once"))
+            }
+            None => results.push((key(&change), Ok(change))),
+        }
     }
-    let count = u32::try_from(count).ok().filter(|count| (1..=PARTITIONS_MAX).contains(count));
+    results
+}
+
+/// Returns the operations that create a topic.
+pub(super) fn creation(name: &Name, count: u32, plan: &Plan) -> Vec<Operation> {
+    let create = Action::Partition { count, create: Some(plan.limits) };
+    std::iter::once(create).chain(plan.store()).map(|it| Operation::new(name.clone(), it)).collect()
+}
+
+fn check_count(count: impl TryInto<u32>) -> Result<u32, Refusal> {
+    let count = count.try_into().ok().filter(|count| (1..=PARTITIONS_MAX).contains(count));
     count.ok_or_else(|| {
         Code::InvalidPartitions.because(format!("a topic has 1 to {PARTITIONS_MAX} partitions"))
     })
 }
 
-fn only_topics() -> Refusal {
-    Code::InvalidRequest
-        .because("only topics have settings here: those of a node are in its configuration file")
+/// Checks the nodes that a client has chosen for partitions. They mean nothing: each node holds each partition.
+fn check_assignments<'a>(
+    mut all: impl Iterator<Item = &'a Vec<i32>>,
+    nodes: &Metadata,
+) -> Result<(), Refusal> {
+    let known: BTreeSet<i32> =
+        nodes.brokers.iter().map(|it| it.id).chain(nodes.replicas.clone()).collect();
+    let mut factor = None;
+    let is_valid = all.all(|chosen| {
+        let valid = known.iter().filter(|id| chosen.contains(id)).count();
+        valid > 0 && valid == chosen.len() && *factor.get_or_insert(valid) == valid
+    });
+    is_valid.then_some(()).ok_or_else(|| {
+        Code::InvalidReplicaAssignment.because(format!(
+            "give each partition the same number of different brokers of {known:?}, or assign none"
+        ))
+    })
+}
+
+/// Returns the number of partitions of a new topic, unless it leaves that to the node.
+fn count_of(topic: &NewTopic, nodes: &Metadata) -> Result<Option<u32>, Refusal> {
+    let (NewTopic { partitions, replicas, assignments, .. }, voters) =
+        (topic, nodes.replicas.len());
+    if assignments.is_empty() {
+        if *replicas != -1 && !usize::try_from(*replicas).is_ok_and(|it| (1..=voters).contains(&it))
+        {
+            let why = format!(
+                "each topic is on all voters, which are {voters}: ask for 1 to {voters} replicas"
+            );
+            return Err(Code::InvalidReplicationFactor.because(why));
+        }
+        return (*partitions != -1).then(|| check_count(*partitions)).transpose();
+    }
+    if (*partitions, *replicas) != (-1, -1) {
+        let why = "with assignments, the numbers of partitions and of replicas are -1";
+        return Err(Code::InvalidRequest.because(why));
+    }
+    let numbers: BTreeSet<i32> = assignments.iter().map(|(number, _)| *number).collect();
+    if !numbers.into_iter().eq((0..).take(assignments.len())) {
+        return Err(Code::InvalidReplicaAssignment.because("assign each partition once, from 0 on"));
+    }
+    check_assignments(assignments.iter().map(|(_, chosen)| chosen), nodes)?;
+    check_count(assignments.len()).map(Some)
+}
+
+fn check_time(deadline: Instant) -> Result<(), Refusal> {
+    let why = "the earlier changes took too long: send this one again";
+    if Instant::now() < deadline { Ok(()) } else { Err(Code::RequestTimedOut.because(why)) }
+}
+
+fn no_such_id() -> Refusal {
+    Code::UnknownTopicId
+        .because("no topic has this id: it was deleted, or the cluster was restored")
 }
 
 impl Client {
-    /// Carries out an operation with the rights and the audit event that it has on the client port.
-    async fn change(
+    /// Carries out operations with the rights and the audit event that they have on the client port.
+    /// Returns the result of the first.
+    pub(super) async fn change(
         &self,
-        stream: Name,
-        action: Action,
+        operations: Vec<Operation>,
         deadline: Instant,
     ) -> Result<u64, Refusal> {
-        if Instant::now() >= deadline {
-            return Err(Code::RequestTimedOut
-                .because("the earlier changes took too long: send this one again"));
+        check_time(deadline)?;
+        for Operation { stream, action, .. } in &operations {
+            // Kafka's responses have no room for a warning.
+            for warning in suspect_units(action) {
+                tracing::warn!(
+                    "a Kafka client at {} sets the limits of {stream}: {warning}",
+                    self.from
+                );
+            }
         }
-        // Kafka's responses have no room for a warning.
-        for warning in crate::command::steps::suspect_units(&action) {
-            tracing::warn!(
-                "a Kafka client at {} sets the limits of {stream}: {warning}",
-                self.from
-            );
-        }
-        let submission = Submission::new(Request::of([Operation::new(stream, action)]), deadline);
-        self.context.change(submission, Instant::now()).await.map_err(refusal_of)
+        let is_by_id = operations.iter().any(|it| it.stream_id.is_some());
+        let submission = Submission::new(Request::of(operations), deadline);
+        self.context.change(submission, Instant::now()).await.map_err(|error| {
+            let is_gone = is_by_id && matches!(error.reason, Reason::NotFound | Reason::Recreated);
+            if is_gone { no_such_id() } else { refusal_of(error) }
+        })
     }
 
-    /// Returns the partitions of a topic. The list is empty if it does not exist.
-    async fn partitions_of(&self, name: &Name) -> Result<Vec<StreamInfo>, Refusal> {
-        self.describe(Query::Named { names: vec![name.clone()], with_partitions: true })
-            .await
-            .map_err(refusal_of)
+    /// Returns a topic and the nodes, with all that was committed before this call.
+    pub(super) async fn look_up(
+        &self,
+        name: &Name,
+        deadline: Instant,
+    ) -> Result<(Option<TopicInfo>, Metadata), Refusal> {
+        check_time(deadline)?;
+        let name = name.clone();
+        let topic =
+            self.inspect(move |catalog| catalog.topic(name.as_str())).await.map_err(refusal_of)?;
+        Ok((topic, self.nodes(false).await.map_err(refusal_of)?))
     }
 
-    async fn voters(&self) -> Result<usize, Refusal> {
-        Ok(self.nodes(false).await.map_err(refusal_of)?.replicas.len())
+    pub(super) fn facts(&self, nodes: &Metadata) -> Facts {
+        Facts {
+            voters: nodes.replicas.len(),
+            record_bytes_max: self.context.intake.limits.value_bytes_max,
+            stores: self.stores_settings(),
+        }
+    }
+
+    pub(super) fn stores_settings(&self) -> bool {
+        self.node().condition.borrow().version >= VERSION_GROUPS
     }
 
     pub(super) async fn create_topics(
@@ -73,9 +162,10 @@ impl Client {
         topics: Changes<NewTopic>,
     ) -> Vec<(String, Result<Created, Refusal>)> {
         let (deadline, mut results) = (self.deadline(), Vec::new());
-        for topic in topics.each {
-            let result = self.create_topic(&topic, topics.validate_only, deadline).await;
-            results.push((topic.name, result));
+        for (name, topic) in without_repetitions(topics.each, |it| it.name.clone()) {
+            let created =
+                async { self.create_topic(&topic?, topics.validate_only, deadline).await };
+            results.push((name, created.await));
         }
         results
     }
@@ -87,32 +177,27 @@ impl Client {
         deadline: Instant,
     ) -> Result<Created, Refusal> {
         let name = self.stream(Right::Operate, &topic.name, 0)?;
-        let count = if topic.partitions == -1 { 1 } else { topic.partitions };
-        let count = check_partitions(count, !topic.assignments.is_empty())?;
-        let (exists, voters) = (!self.partitions_of(&name).await?.is_empty(), self.voters().await?);
-        if topic.replicas != -1
-            && !usize::try_from(topic.replicas).is_ok_and(|it| (1..=voters).contains(&it))
-        {
-            let why = format!(
-                "each topic is on all voters, which are {voters}: ask for 1 to {voters} replicas"
-            );
-            return Err(Code::InvalidReplicationFactor.because(why));
-        }
-        let limits = &self.context.intake.limits;
-        let create = Some(settings::retention_of(&topic.configs, false, voters, limits)?);
-        if exists {
+        // Programs create their topics at each start, and expect this refusal before any other.
+        let (None, nodes) = self.look_up(&name, deadline).await? else {
             return Err(
                 Code::TopicAlreadyExists.because(format!("the topic {name} exists already"))
             );
-        }
+        };
+        let facts = self.facts(&nodes);
+        let plan = facts.plan(&topic.configs, &Stored::new(), false)?;
+        let count = count_of(topic, &nodes)?.unwrap_or(self.port.options.partitions);
+        let mut id = TopicId::NONE;
         if !validate_only {
-            self.change(name, Action::Partition { count, create }, deadline).await?;
+            let stream_id = self.change(creation(&name, count, &plan), deadline).await?;
+            id = TopicIds::of(self.node()).topic_id(stream_id);
         }
+        let (limits, stored) = plan.outcome();
+        let replicas = facts.voters.try_into().expect("there are few voters");
         Ok(Created {
-            id: TopicId::NONE,
+            id,
             partitions: count.cast_signed(),
-            replicas: topic.replicas,
-            settings: Vec::new(),
+            replicas,
+            settings: facts.of_topic(limits, &stored),
         })
     }
 
@@ -121,9 +206,9 @@ impl Client {
         topics: Changes<NewPartitions>,
     ) -> Vec<(String, Result<(), Refusal>)> {
         let (deadline, mut results) = (self.deadline(), Vec::new());
-        for topic in topics.each {
-            let result = self.grow(&topic, topics.validate_only, deadline).await;
-            results.push((topic.name, result));
+        for (name, topic) in without_repetitions(topics.each, |it| it.name.clone()) {
+            let grown = async { self.grow(&topic?, topics.validate_only, deadline).await };
+            results.push((name, grown.await));
         }
         results
     }
@@ -135,23 +220,25 @@ impl Client {
         deadline: Instant,
     ) -> Result<(), Refusal> {
         let name = self.stream(Right::Operate, &topic.name, 0)?;
-        let count = check_partitions(
-            topic.partitions,
-            topic.assignments.as_ref().is_some_and(|it| !it.is_empty()),
-        )?;
-        match self.partitions_of(&name).await?.len() {
-            0 => Err(no_such_partition()),
-            present if present >= count as usize => {
-                let why =
-                    format!("the topic {name} has {present} partitions, and none can be removed");
-                Err(Code::InvalidPartitions.because(why))
-            }
-            _ if validate_only => Ok(()),
-            _ => self
-                .change(name, Action::Partition { count, create: None }, deadline)
-                .await
-                .map(drop),
+        let (found, nodes) = self.look_up(&name, deadline).await?;
+        let present = found.ok_or_else(no_such_partition)?.partitions.len();
+        let count = check_count(topic.partitions)?;
+        let added = (count as usize).saturating_sub(present);
+        if added == 0 {
+            let why = format!("the topic {name} has {present} partitions, and none can be removed");
+            return Err(Code::InvalidPartitions.because(why));
         }
+        let assignments = topic.assignments.as_deref().unwrap_or_default();
+        if ![0, added].contains(&assignments.len()) {
+            let why = format!("{added} partitions are added: assign each of them, or none");
+            return Err(Code::InvalidReplicaAssignment.because(why));
+        }
+        check_assignments(assignments.iter(), &nodes)?;
+        if !validate_only {
+            let grow = Operation::new(name, Action::Partition { count, create: None });
+            self.change(vec![grow], deadline).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn delete_topics(
@@ -159,111 +246,55 @@ impl Client {
         topics: Vec<Deletion>,
     ) -> Vec<(Deletion, Result<(), Refusal>)> {
         let (deadline, mut results) = (self.deadline(), Vec::new());
-        for topic in topics {
-            let deleted =
-                match self.stream(Right::Operate, topic.name.as_deref().unwrap_or_default(), 0) {
-                    Ok(name) => self.change(name, Action::Delete, deadline).await,
-                    Err(refusal) => Err(refusal),
-                };
-            results.push((topic, deleted.map(drop)));
+        for mut topic in distinct(topics) {
+            let result = self.delete_topic(&mut topic, deadline).await;
+            results.push((topic, result));
         }
         results
+    }
+
+    /// Deletes a topic, and fills in the name or the id that the request lacks.
+    async fn delete_topic(&self, topic: &mut Deletion, deadline: Instant) -> Result<(), Refusal> {
+        let (stream, stream_id) = match (&topic.name, topic.id == TopicId::NONE) {
+            (Some(name), true) => (self.stream(Right::Operate, name, 0)?, None),
+            (None, false) => {
+                check_time(deadline)?;
+                let id = TopicIds::of(self.node()).stream_id(topic.id).ok_or_else(no_such_id)?;
+                let found = self.inspect(move |catalog| catalog.topic_with_id(id)).await;
+                let name = found.map_err(refusal_of)?.ok_or_else(no_such_id)?.name;
+                // The usual message would tell the name.
+                let why = "deleting this topic needs the right to operate it: use another token";
+                let allowed = self.context.allow(Right::Operate, &name);
+                allowed.map_err(|_| Code::TopicAuthorizationFailed.because(why))?;
+                (name, Some(id))
+            }
+            _ => {
+                return Err(
+                    Code::InvalidRequest.because("name a topic either by its name or by its id")
+                );
+            }
+        };
+        topic.name = Some(stream.to_string());
+        let delete = Operation { stream, stream_id, action: Action::Delete };
+        let stream_id = self.change(vec![delete], deadline).await?;
+        topic.id = TopicIds::of(self.node()).topic_id(stream_id);
+        Ok(())
     }
 
     pub(super) async fn delete_records(&self, cuts: Topics<i64>) -> Topics<Result<u64, Refusal>> {
         let (cuts, deadline, mut results) =
             (self.streams(Right::Operate, cuts), self.deadline(), Vec::new());
         for cut in partitions(&cuts) {
-            let first_seq = match cut.clone() {
-                Ok((stream, -1)) => {
-                    self.change(stream, Action::Trim(TrimTo::Keep(0)), deadline).await
-                }
-                Ok((stream, offset @ 0..)) => {
-                    let to = TrimTo::Before(offset.cast_unsigned() + 1);
-                    self.change(stream, Action::Trim(to), deadline).await
-                }
-                Ok(_) => Err(Code::OffsetOutOfRange.because("an offset is not negative")),
-                Err(refusal) => Err(refusal),
+            let first_seq = async {
+                let (stream, to) = match cut.clone()? {
+                    (stream, -1) => (stream, TrimTo::Keep(0)),
+                    (stream, offset @ 0..) => (stream, TrimTo::Before(offset.cast_unsigned() + 1)),
+                    _ => return Err(Code::OffsetOutOfRange.because("an offset is not negative")),
+                };
+                self.change(vec![Operation::new(stream, Action::Trim(to))], deadline).await
             };
-            results.push(first_seq.map(|seq| seq - 1));
+            results.push(first_seq.await.map(|seq| seq - 1));
         }
         with_values(cuts, results)
-    }
-
-    pub(super) async fn describe_configs(
-        &self,
-        request: DescribeConfigs,
-    ) -> Vec<(Resource, Result<Vec<Setting>, Refusal>)> {
-        let (barrier, mut results) = (self.barrier().await.map_err(refusal_of), Vec::new());
-        for (resource, names) in request.resources {
-            let mut found = match &barrier {
-                _ if results.len() >= RESOURCES_MAX => {
-                    Err(Code::InvalidRequest.because("ask for fewer topics"))
-                }
-                Ok(()) => self.settings_of(&resource).await,
-                Err(refusal) => Err(refusal.clone()),
-            };
-            if let (Ok(found), [_, ..]) = (&mut found, &names[..]) {
-                found.retain(|setting| names.iter().any(|name| name == setting.name));
-            }
-            results.push((resource, found));
-        }
-        results
-    }
-
-    async fn settings_of(&self, resource: &Resource) -> Result<Vec<Setting>, Refusal> {
-        match resource.kind {
-            Resource::TOPIC => {
-                let query = Query::One(self.stream(Right::Read, &resource.name, 0)?);
-                let found = self
-                    .node()
-                    .describe(query, false, self.deadline())
-                    .await
-                    .map_err(refusal_of)?;
-                Ok(settings::of_topic(
-                    found[0].retention,
-                    self.voters().await?,
-                    &self.context.intake.limits,
-                ))
-            }
-            // Tools ask for these when they start.
-            Resource::BROKER => Ok(Vec::new()),
-            _ => Err(only_topics()),
-        }
-    }
-
-    pub(super) async fn alter_configs(
-        &self,
-        changes: Changes<Alteration>,
-    ) -> Vec<(Resource, Result<(), Refusal>)> {
-        let (deadline, mut results) = (self.deadline(), Vec::new());
-        for change in changes.each {
-            let result = self.alter(&change, changes.validate_only, deadline).await;
-            results.push((change.resource, result));
-        }
-        results
-    }
-
-    async fn alter(
-        &self,
-        change: &Alteration,
-        validate_only: bool,
-        deadline: Instant,
-    ) -> Result<(), Refusal> {
-        if change.resource.kind != Resource::TOPIC {
-            return Err(only_topics());
-        }
-        let name = self.stream(Right::Operate, &change.resource.name, 0)?;
-        let (voters, of_node) = (self.voters().await?, &self.context.intake.limits);
-        let limits = settings::retention_of(&change.edits, change.is_incremental, voters, of_node)?;
-        if validate_only {
-            return self
-                .partitions_of(&name)
-                .await?
-                .first()
-                .map(drop)
-                .ok_or_else(no_such_partition);
-        }
-        self.change(name, Action::Configure(limits), deadline).await.map(drop)
     }
 }

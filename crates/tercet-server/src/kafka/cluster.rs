@@ -1,16 +1,20 @@
 //! Answers the questions of tools about the nodes. Each node holds each partition, and all partitions have
 //! one leader, so there is nothing to elect or to move.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_kafka::admin::LogDir;
 use tercet_kafka::cluster::{DescribeCluster, FindCoordinator, Operations};
 use tercet_kafka::{Code, Refusal, Response, Topics};
+use tercet_replica::TopicInfo;
 
 use super::errors::refusal_of;
 use super::{Client, Reply, map_partitions, no_such_partition};
 use crate::security::{Right, Scope};
 use crate::service::rights;
+
+/// The name of a node's one log directory. Its path is no business of clients.
+const LOG_DIR: &str = "/tercet";
 
 impl Client {
     pub(super) async fn find_coordinator(&self, request: FindCoordinator) -> Response {
@@ -56,9 +60,10 @@ impl Client {
             | Operations::ALTER
             | Operations::ALTER_CONFIGS
             | Operations::CLUSTER_ACTION;
+        let describes = Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS;
         self.operations([
-            (Right::Read, Scope::Any, Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS),
-            (Right::Append, Scope::Any, Operations::IDEMPOTENT_WRITE),
+            (Right::Read, Scope::Any, describes),
+            (Right::Append, Scope::Any, describes | Operations::IDEMPOTENT_WRITE),
             (Right::Operate, Scope::Cluster, changes),
         ])
     }
@@ -76,45 +81,55 @@ impl Client {
         wanted: Option<Topics<()>>,
     ) -> Result<LogDir, Code> {
         self.allow(Right::Read, Scope::Any).map_err(|refusal| refusal.code)?;
-        let streams =
-            self.describe(self.all_streams()).await.map_err(|error| refusal_of(error).code)?;
-        let mut sizes = BTreeMap::<String, Vec<_>>::new();
-        for stream in streams {
-            let (topic, number) = stream.name.split();
-            let partition = (number.cast_signed(), ());
-            if wanted
-                .as_ref()
-                .is_none_or(|it| it.iter().any(|it| it.0 == topic && it.1.contains(&partition)))
-            {
-                sizes.entry(topic.to_owned()).or_default().push((partition.0, stream.bytes));
-            }
-        }
-        Ok(LogDir {
-            path: "/tercet".to_owned(),
-            sizes: sizes.into_iter().collect(),
-            total_bytes: None,
-            usable_bytes: None,
-        })
+        let wanted: Option<BTreeSet<(&str, i32)>> = wanted.as_ref().map(|topics| {
+            topics
+                .iter()
+                .flat_map(|(name, all)| all.iter().map(move |it| (name.as_str(), it.0)))
+                .collect()
+        });
+        let topics =
+            self.node().inspect(false, self.deadline(), |it| Vec::from_iter(it.topics())).await;
+        let sizes_of = |TopicInfo { name, partitions, .. }| {
+            self.principal.check(Right::Read, Scope::Stream(&name)).ok()?;
+            let is_wanted =
+                |number| wanted.as_ref().is_none_or(|it| it.contains(&(name.as_str(), number)));
+            let sizes = (0..)
+                .zip(partitions)
+                .filter(|it| is_wanted(it.0))
+                .map(|(number, it)| (number, it.bytes));
+            Some((name.to_string(), Vec::from_iter(sizes))).filter(|(_, sizes)| !sizes.is_empty())
+        };
+        let sizes = topics
+            .map_err(|error| refusal_of(error).code)?
+            .into_iter()
+            .filter_map(sizes_of)
+            .collect();
+        Ok(LogDir { path: LOG_DIR.to_owned(), sizes, total_bytes: None, usable_bytes: None })
     }
 
     pub(super) async fn elect_leaders(&self, wanted: Option<Topics<()>>) -> Response {
-        let streams = match self.allow(Right::Operate, Scope::Cluster) {
-            Ok(()) => self.describe(self.all_streams()).await.map_err(refusal_of),
-            Err(refusal) => Err(refusal),
+        let wanted = wanted.unwrap_or_default();
+        let counts = async {
+            self.allow(Right::Operate, Scope::Cluster)?;
+            let counts = self.inspect(|catalog| {
+                BTreeMap::from_iter(
+                    catalog.topics().map(|it| (it.name.to_string(), it.partitions.len())),
+                )
+            });
+            counts.await.map_err(refusal_of)
         };
+        let counts = counts.await;
         let topics =
-            map_partitions(wanted.unwrap_or_default(), |topic, number, ()| match &streams {
-                Ok(streams)
-                    if streams
-                        .iter()
-                        .any(|it| it.name.split() == (topic, number.cast_unsigned())) =>
+            map_partitions(wanted, |topic, number, ()| match (&counts, usize::try_from(number)) {
+                (Err(refusal), _) => refusal.clone(),
+                (Ok(counts), Ok(number))
+                    if counts.get(topic).is_some_and(|count| number < *count) =>
                 {
                     Code::ElectionNotNeeded
                         .because("all partitions have one leader: tercet transfer changes it")
                 }
-                Ok(_) => no_such_partition(),
-                Err(refusal) => refusal.clone(),
+                (Ok(_), _) => no_such_partition(),
             });
-        Response::ElectLeaders(streams.map_or_else(|refusal| refusal.code, |_| Code::None), topics)
+        Response::ElectLeaders(counts.map_or_else(|refusal| refusal.code, |_| Code::None), topics)
     }
 }

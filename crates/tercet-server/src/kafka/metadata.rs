@@ -3,97 +3,156 @@
 //! A node that no leader confirms names none, and ends the connection. The client would otherwise ask it again
 //! and again, while the other nodes have a leader. If that lasts, the listener refuses new connections, too.
 
-use std::collections::BTreeMap;
+use std::sync::{Arc, Once};
 use std::time::Instant;
 
 use tercet_client::Reason;
-use tercet_kafka::cluster::{MetadataRequest, TopicMetadata};
+use tercet_kafka::cluster::{MetadataRequest, Operations, TopicMetadata};
 use tercet_kafka::{Code, Response, Topic, TopicId};
-use tercet_replica::{Action, Name, Operation, Request, StreamInfo};
+use tercet_replica::{Catalog, Name, Request, TopicInfo};
 
+use super::admin::creation;
 use super::errors::refusal_of;
+use super::settings::Plan;
 use super::topic_id::TopicIds;
 use super::{Client, Reply, distinct, topic_name};
-use crate::command::{Query, Submission};
+use crate::command::Submission;
 use crate::security::{Right, Scope};
 
-/// The number of partitions of each topic.
-type Counts = BTreeMap<String, u32>;
+/// The topics in which Kafka keeps its own state. A tool that found an empty one would report that there are
+/// no groups, or no transactions.
+const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
-fn counts_of(streams: &[StreamInfo]) -> Counts {
-    let mut counts = Counts::new();
-    for stream in streams {
-        *counts.entry(stream.name.split().0.to_owned()).or_default() += 1;
+/// A topic that exists.
+struct Found {
+    name: Name,
+    stream_id: u64,
+    partitions: u32,
+}
+
+impl From<TopicInfo> for Found {
+    fn from(TopicInfo { name, id, partitions, .. }: TopicInfo) -> Self {
+        Self {
+            name,
+            stream_id: id,
+            partitions: partitions.len().try_into().expect("there are few"),
+        }
     }
-    counts
+}
+
+/// Looks up each wanted topic, or all.
+fn find(catalog: &Catalog, wanted: Option<&[Topic]>, ids: TopicIds) -> Vec<Option<Found>> {
+    let Some(wanted) = wanted else { return catalog.topics().map(|it| Some(it.into())).collect() };
+    let find = |topic: &Topic| match topic {
+        Topic::Name(name) => catalog.topic(name),
+        Topic::Id(id) => catalog.topic_with_id(ids.stream_id(*id)?),
+    };
+    wanted.iter().map(|topic| find(topic).map(Found::from)).collect()
 }
 
 impl Client {
     pub(super) async fn metadata(&self, request: MetadataRequest) -> Reply {
-        let named = request.topics.map(|topics| {
-            let name = |topic| if let Topic::Name(name) = topic { Some(name) } else { None };
-            let topics = topics.into_iter().filter_map(name).collect();
-            let checked = distinct(topics).into_iter().map(|topic| (self.visible(&topic), topic));
-            checked.collect::<Vec<_>>()
-        });
-        let query = named.as_ref().map_or_else(
-            || self.all_streams(),
-            |named| {
-                let names = named.iter().filter_map(|(name, _)| name.clone().ok()).collect();
-                Query::Named { names, with_partitions: true }
-            },
-        );
-        let current = self.describe(query.clone()).await;
-        let Ok(mut metadata) = self.nodes(current.is_ok()).await else { return Reply::HANG_UP };
-        let is_current = current.is_ok();
-        let streams = match current {
-            Ok(streams) => Ok(streams),
-            Err(_) => self.node().describe(query, false, self.deadline()).await,
+        let MetadataRequest { topics, creates, with_cluster_operations, with_topic_operations } =
+            request;
+        let wanted: Option<Arc<[Topic]>> = topics.map(|topics| distinct(topics).into());
+        let is_current = self.barrier().await.is_ok();
+        let (ids, deadline, asked) = (TopicIds::of(self.node()), self.deadline(), wanted.clone());
+        let found =
+            self.node().inspect(false, deadline, move |it| find(it, asked.as_deref(), ids)).await;
+        let Ok(mut metadata) = self.nodes(is_current).await else { return Reply::HANG_UP };
+        let is_current = is_current && found.is_ok();
+        let describe = |Found { name, stream_id, partitions }| TopicMetadata {
+            operations: with_topic_operations.then(|| self.topic_operations(&name)),
+            name: Some(name.to_string()),
+            id: ids.topic_id(stream_id),
+            partitions: Ok(partitions),
         };
-        let (ids, first) = (TopicIds::of(self.node()), streams.clone().unwrap_or_default());
-        let described = |name: String, partitions| {
-            let first = first.iter().find(|it| it.name.as_str() == name);
-            let id = first.map_or(TopicId::NONE, |it| ids.topic_id(it.id));
-            TopicMetadata { name: Some(name), id, partitions, operations: None }
-        };
-        match (named, streams.map(|streams| counts_of(&streams))) {
-            (None, Ok(counts)) => {
-                metadata.topics =
-                    counts.into_iter().map(|(name, count)| described(name, Ok(count))).collect();
+        match (wanted, found) {
+            (None, Ok(all)) => {
+                metadata.topics = all
+                    .into_iter()
+                    .flatten()
+                    .filter(|it| self.may_see(&it.name))
+                    .map(describe)
+                    .collect();
             }
             // An empty list would make consumers of a pattern give up their topics.
             (None, Err(_)) => return Reply::HANG_UP,
-            (Some(named), counts) => {
-                let (counts, deadline) = (counts.unwrap_or_default(), self.deadline());
-                for (name, topic) in named {
-                    let count = match (name, counts.get(&topic)) {
+            (Some(wanted), found) => {
+                let mut found = found.unwrap_or_default().into_iter();
+                let creates = creates && self.port.options.auto_create_topics;
+                for topic in wanted.iter() {
+                    let result = match (self.visible(topic, found.next().flatten()), topic) {
+                        (Ok(Some(found)), _) => Ok(found),
                         (Err(code), _) => Err(code),
-                        (Ok(_), Some(count)) => Ok(*count),
-                        (Ok(_), None) if !is_current => Err(Code::LeaderNotAvailable),
-                        (Ok(name), None)
-                            if request.creates && self.port.options.auto_create_topics =>
-                        {
+                        (Ok(None), _) if !is_current => Err(Code::LeaderNotAvailable),
+                        (Ok(None), Topic::Id(_)) => Err(Code::UnknownTopicId),
+                        (Ok(None), Topic::Name(name)) if INTERNAL.contains(&name.as_str()) => {
+                            Err(self.refuse_internal(name))
+                        }
+                        (Ok(None), Topic::Name(name)) if creates => {
                             self.create_for_use(name, deadline).await
                         }
-                        (Ok(_), None) => Err(Code::UnknownTopicOrPartition),
+                        (Ok(None), Topic::Name(_)) => Err(Code::UnknownTopicOrPartition),
                     };
-                    metadata.topics.push(described(topic, count));
+                    metadata.topics.push(result.map_or_else(|code| refused(topic, code), describe));
                 }
             }
         }
+        metadata.operations = with_cluster_operations.then(|| self.cluster_operations());
         Reply { response: Some(Response::Metadata(metadata)), is_last: !is_current }
     }
 
-    /// Returns the stream of a topic that the client may read or append to.
-    fn visible(&self, topic: &str) -> Result<Name, Code> {
-        let may_append =
-            |name: &Name| self.principal.check(Right::Append, Scope::Stream(name)).is_ok();
-        let name = topic_name(topic).ok().filter(may_append);
-        name.map_or_else(|| self.stream(Right::Read, topic, 0), Ok).map_err(|refusal| refusal.code)
+    fn may_see(&self, name: &Name) -> bool {
+        [Right::Read, Right::Append]
+            .into_iter()
+            .any(|it| self.principal.check(it, Scope::Stream(name)).is_ok())
     }
 
-    /// Creates a topic, if an append of the client would. Returns the number of its partitions.
-    async fn create_for_use(&self, name: Name, deadline: Instant) -> Result<u32, Code> {
+    /// Returns what was found of a topic, if the client may know whether it exists.
+    fn visible(&self, topic: &Topic, found: Option<Found>) -> Result<Option<Found>, Code> {
+        let name = match (topic, &found) {
+            (Topic::Name(name), _) => name.as_str(),
+            (Topic::Id(_), Some(found)) => found.name.as_str(),
+            (Topic::Id(_), None) => return Ok(None),
+        };
+        if !topic_name(name).is_ok_and(|name| self.may_see(&name)) {
+            // This logs the reason.
+            self.stream(Right::Read, name, 0).map_err(|refusal| refusal.code)?;
+        }
+        Ok(found)
+    }
+
+    fn topic_operations(&self, name: &Name) -> Operations {
+        let changes =
+            Operations::DELETE | Operations::ALTER | Operations::ALTER_CONFIGS | Operations::CREATE;
+        let scope = Scope::Stream(name);
+        self.operations([
+            (
+                Right::Read,
+                scope,
+                Operations::READ | Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS,
+            ),
+            (Right::Append, scope, Operations::WRITE | Operations::DESCRIBE),
+            (Right::Operate, scope, changes),
+        ])
+    }
+
+    fn refuse_internal(&self, name: &str) -> Code {
+        // Tools ask again and again, on new connections, too.
+        static LOGGED: Once = Once::new();
+        LOGGED.call_once(|| {
+            self.log(&format_args!(
+                "there is no topic {name}, because Tercet keeps no such state in a topic: ask for the \
+                 offsets of groups with OffsetFetch, as kafka-consumer-groups.sh does"
+            ));
+        });
+        Code::UnknownTopicOrPartition
+    }
+
+    /// Creates a topic, if an append of the client would.
+    async fn create_for_use(&self, topic: &str, deadline: Instant) -> Result<Found, Code> {
+        let name = topic_name(topic).map_err(|refusal| refusal.code)?;
         // Consumers ask in the same way, and would give up after a refusal of their rights.
         if self.principal.check(Right::Append, Scope::Stream(&name)).is_err() {
             self.lacks_topic.call_once(|| {
@@ -106,11 +165,11 @@ impl Client {
         if Instant::now() >= deadline {
             return Err(Code::LeaderNotAvailable);
         }
-        let (count, retention) = (self.port.options.partitions, self.port.options.retention);
-        let create = Action::Partition { count, create: Some(retention) };
-        let submission = Submission::new(Request::of([Operation::new(name, create)]), deadline);
+        let partitions = self.port.options.partitions;
+        let plan = Plan::of_limits(self.port.options.retention, self.stores_settings());
+        let submission = Submission::new(Request::of(creation(&name, partitions, &plan)), deadline);
         match self.context.submit(submission, self.node().budget.nothing(), Instant::now()).await {
-            Ok(_) => Ok(count),
+            Ok(done) => Ok(Found { name, stream_id: done.results[0], partitions }),
             // Another client was faster.
             Err(error) if error.reason == Reason::Exists => Err(Code::LeaderNotAvailable),
             Err(error) => {
@@ -119,4 +178,13 @@ impl Client {
             }
         }
     }
+}
+
+/// Names a topic only as the client did, which may not know more of it.
+fn refused(topic: &Topic, code: Code) -> TopicMetadata {
+    let (name, id) = match topic {
+        Topic::Name(name) => (Some(name.clone()), TopicId::NONE),
+        Topic::Id(id) => (None, *id),
+    };
+    TopicMetadata { name, id, partitions: Err(code), operations: None }
 }

@@ -8,6 +8,7 @@
 
 mod admin;
 mod cluster;
+mod configs;
 mod errors;
 mod fetch;
 mod frames;
@@ -30,7 +31,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
 use tercet_kafka::{Code, Header, Refusal, Request, Response, Topics};
-use tercet_replica::{Name, StreamInfo};
+use tercet_replica::{Catalog, Name, StreamInfo};
 use tokio::sync::watch;
 
 use self::errors::refusal_of;
@@ -204,6 +205,14 @@ impl Client {
         self.node().describe(query, true, Instant::now() + BARRIER_TIMEOUT).await
     }
 
+    /// Returns what `look` finds in the catalog, with all that was committed before this call.
+    async fn inspect<T: Send + 'static>(
+        &self,
+        look: impl Fn(&Catalog) -> T + Send + Sync + 'static,
+    ) -> Result<T, ApiError> {
+        self.node().inspect(true, Instant::now() + BARRIER_TIMEOUT, look).await
+    }
+
     /// Waits until this node's streams show all that was committed before this call.
     async fn barrier(&self) -> Result<(), ApiError> {
         self.describe(Query::Named { names: Vec::new(), with_partitions: false }).await.map(drop)
@@ -258,7 +267,7 @@ fn with_values<T, U>(topics: Topics<T>, values: Vec<U>) -> Topics<U> {
 }
 
 /// Removes repetitions from a request. Otherwise a short one could ask for a huge response.
-fn distinct(mut names: Vec<String>) -> Vec<String> {
+fn distinct<T: Ord + Clone>(mut names: Vec<T>) -> Vec<T> {
     let mut seen = std::collections::BTreeSet::new();
     names.retain(|name| seen.insert(name.clone()));
     names

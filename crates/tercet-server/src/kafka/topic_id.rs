@@ -12,7 +12,7 @@ pub(super) struct TopicIds(u128);
 impl TopicIds {
     /// Returns those of the node's present generation.
     pub(super) fn of(node: &NodeHandle) -> Self {
-        Self::of_cluster(node.condition.borrow().origin.unwrap_or_default())
+        Self::of_cluster(node.condition.borrow().cluster_id.unwrap_or_default())
     }
 
     /// Kafka reserves the ids 0 and 1, so one bit is always set. The first bit is always clear, because

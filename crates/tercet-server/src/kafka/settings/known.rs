@@ -1,0 +1,172 @@
+//! The settings that a topic has in Kafka 3.9, with the values that Kafka takes for each.
+
+use tercet_kafka::admin::ValueType;
+
+use self::Values::{Bool, Int, Long, OneOf, Policies, Ratio, Replicas, Version};
+
+pub(super) const RETENTION_MS: &str = "retention.ms";
+pub(super) const RETENTION_BYTES: &str = "retention.bytes";
+pub(super) const MIN_REPLICAS: &str = "min.insync.replicas";
+pub(super) const MESSAGE_BYTES: &str = "max.message.bytes";
+pub(super) const POLICY: &str = "cleanup.policy";
+pub(super) const COMPRESSION: &str = "compression.type";
+pub(super) const REMOTE: &str = "remote.storage.enable";
+/// The bounds for the times of records.
+pub(super) const TIME_BOUNDS: [&str; 3] = [
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.difference.max.ms",
+];
+
+const INT_MAX: i32 = i32::MAX;
+const NEVER: &str = "9223372036854775807";
+const CODECS: &[&str] = &["uncompressed", "producer", "gzip", "snappy", "lz4", "zstd"];
+
+/// A setting of a topic.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Known {
+    pub(super) name: &'static str,
+    pub(super) values: Values,
+    /// What is true here, or else Kafka's default. `Facts::default_of` knows those that depend on the node.
+    pub(super) default: &'static str,
+    /// The setting of a broker that gives it its default; empty if there is none.
+    pub(super) of_broker: &'static str,
+}
+
+/// The values that a setting takes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Values {
+    Bool,
+    /// From the first to the second.
+    Int(i32, i32),
+    /// From this one on.
+    Long(i64),
+    /// From 0 to 1.
+    Ratio,
+    OneOf(&'static [&'static str]),
+    /// A release of Kafka, such as `2.8-IV1`.
+    Version,
+    /// A list of `delete` and `compact`.
+    Policies,
+    /// A list of `partition:broker`, or `*`.
+    Replicas,
+}
+
+const fn known(
+    name: &'static str,
+    values: Values,
+    default: &'static str,
+    of_broker: &'static str,
+) -> Known {
+    Known { name, values, default, of_broker }
+}
+
+#[rustfmt::skip]
+pub(super) const ALL: [Known; 36] = [
+    known(POLICY, Policies, "delete", "log.cleanup.policy"),
+    known("compression.gzip.level", Int(-1, 9), "-1", "compression.gzip.level"),
+    known("compression.lz4.level", Int(1, 17), "9", "compression.lz4.level"),
+    known(COMPRESSION, OneOf(CODECS), "uncompressed", "compression.type"),
+    known("compression.zstd.level", Int(-131_072, 22), "3", "compression.zstd.level"),
+    known("delete.retention.ms", Long(0), "86400000", "log.cleaner.delete.retention.ms"),
+    known("file.delete.delay.ms", Long(0), "60000", "log.segment.delete.delay.ms"),
+    known("flush.messages", Long(1), "1", "log.flush.interval.messages"),
+    known("flush.ms", Long(0), "0", "log.flush.interval.ms"),
+    known("follower.replication.throttled.replicas", Replicas, "", ""),
+    known("index.interval.bytes", Int(0, INT_MAX), "4096", "log.index.interval.bytes"),
+    known("leader.replication.throttled.replicas", Replicas, "", ""),
+    known("local.retention.bytes", Long(-2), "-2", "log.local.retention.bytes"),
+    known("local.retention.ms", Long(-2), "-2", "log.local.retention.ms"),
+    known("max.compaction.lag.ms", Long(1), NEVER, "log.cleaner.max.compaction.lag.ms"),
+    known(MESSAGE_BYTES, Int(0, INT_MAX), "", "message.max.bytes"),
+    known("message.downconversion.enable", Bool, "false", "log.message.downconversion.enable"),
+    known("message.format.version", Version, "3.0-IV1", "log.message.format.version"),
+    known(TIME_BOUNDS[0], Long(0), NEVER, "log.message.timestamp.after.max.ms"),
+    known(TIME_BOUNDS[1], Long(0), NEVER, "log.message.timestamp.before.max.ms"),
+    known(TIME_BOUNDS[2], Long(0), NEVER, "log.message.timestamp.difference.max.ms"),
+    known("message.timestamp.type", OneOf(&["CreateTime", "LogAppendTime"]), "CreateTime", "log.message.timestamp.type"),
+    known("min.cleanable.dirty.ratio", Ratio, "0.5", "log.cleaner.min.cleanable.ratio"),
+    known("min.compaction.lag.ms", Long(0), "0", "log.cleaner.min.compaction.lag.ms"),
+    known(MIN_REPLICAS, Int(1, INT_MAX), "", "min.insync.replicas"),
+    known("preallocate", Bool, "false", "log.preallocate"),
+    known("remote.log.copy.disable", Bool, "false", ""),
+    known("remote.log.delete.on.disable", Bool, "false", ""),
+    known(REMOTE, Bool, "false", ""),
+    known(RETENTION_BYTES, Long(i64::MIN), "-1", ""),
+    known(RETENTION_MS, Long(-1), "-1", ""),
+    known("segment.bytes", Int(14, INT_MAX), "1073741824", "log.segment.bytes"),
+    known("segment.index.bytes", Int(4, INT_MAX), "10485760", "log.index.size.max.bytes"),
+    known("segment.jitter.ms", Long(0), "0", "log.roll.jitter.ms"),
+    known("segment.ms", Long(1), "604800000", "log.roll.ms"),
+    known("unclean.leader.election.enable", Bool, "false", "unclean.leader.election.enable"),
+];
+
+/// Returns the items of a list.
+pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+impl Values {
+    pub(super) const fn value_type(self) -> ValueType {
+        match self {
+            Bool => ValueType::Boolean,
+            Int(..) => ValueType::Int,
+            Long(_) => ValueType::Long,
+            Ratio => ValueType::Double,
+            OneOf(_) | Version => ValueType::String,
+            Policies | Replicas => ValueType::List,
+        }
+    }
+
+    /// Returns a value in the form in which it is stored and shown, or says which values there are.
+    pub(super) fn parse(self, text: &str) -> Result<String, String> {
+        let text = text.trim();
+        let number = |range: std::ops::RangeInclusive<i64>| {
+            text.parse().ok().filter(|it| range.contains(it)).map(|it: i64| it.to_string())
+        };
+        let list = |is_item: fn(&str) -> bool| {
+            items(text).all(is_item).then(|| Vec::from_iter(items(text)).join(","))
+        };
+        let is_replica = |item: &str| {
+            item.split_once(':')
+                .is_some_and(|(a, b)| a.parse::<u32>().is_ok() && b.parse::<u32>().is_ok())
+        };
+        let as_it_is = |is_valid: bool| is_valid.then(|| text.to_owned());
+        let (value, wanted) = match self {
+            Bool => (
+                text.to_ascii_lowercase().parse().ok().map(|it: bool| it.to_string()),
+                "true or false".into(),
+            ),
+            Int(least, most) => (
+                number(least.into()..=most.into()),
+                format!("a whole number from {least} to {most}"),
+            ),
+            Long(least @ (i64::MIN | -1)) => {
+                (number(least..=i64::MAX), "a whole number, or -1 for no limit".into())
+            }
+            Long(least) => (number(least..=i64::MAX), format!("a whole number from {least} on")),
+            Ratio => (
+                as_it_is(text.parse().is_ok_and(|it: f64| (0.0..=1.0).contains(&it))),
+                "a number from 0 to 1".into(),
+            ),
+            OneOf(words) => {
+                (as_it_is(words.contains(&text)), format!("one of {}", words.join(", ")))
+            }
+            Version => {
+                let release = text.split_once("-IV").map_or(text, |(release, _)| release);
+                let is_release =
+                    release.contains('.') && release.split('.').all(|it| it.parse::<u8>().is_ok());
+                (as_it_is(is_release), "a release of Kafka, such as 3.0".into())
+            }
+            Policies => (
+                list(|item| matches!(item, "delete" | "compact")),
+                "a list of delete and compact".into(),
+            ),
+            Replicas => (
+                as_it_is(text == "*").or_else(|| list(is_replica)),
+                "* or a list of partition:broker".into(),
+            ),
+        };
+        value.ok_or_else(|| format!("this is {wanted}"))
+    }
+}

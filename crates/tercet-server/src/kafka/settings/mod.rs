@@ -1,0 +1,373 @@
+//! The settings of a topic. They are of three kinds:
+//!
+//! - Tercet obeys `retention.ms`, `retention.bytes`, `max.message.bytes` and `message.timestamp.type`.
+//! - Those that tune Kafka's files, or that ask for less than Tercet does, are stored and shown again.
+//! - Unknown ones are refused, and so is a promise that Tercet would not keep.
+//!
+//! The two of retention are the limits of the streams, which other clients can change. Their stored texts are
+//! shown only while they agree with these limits.
+
+mod broker;
+mod known;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
+use tercet_kafka::{Code, Refusal};
+use tercet_raft::quorum;
+use tercet_replica::{APPEND_BYTES_MIN, Action, Retention};
+
+use self::known::{
+    COMPRESSION, Known, MESSAGE_BYTES, MIN_REPLICAS, POLICY, REMOTE, RETENTION_BYTES, RETENTION_MS,
+    TIME_BOUNDS, items,
+};
+use crate::command::quoted;
+use crate::command::steps::{check_size_limit, millis};
+
+/// The bytes of a batch with one record, besides the content of that record, at least.
+const FRAMING_BYTES: usize = 68;
+
+/// The settings that are stored with a topic, by name.
+pub(super) type Stored = BTreeMap<String, String>;
+
+/// What the values of settings depend on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Facts {
+    pub(super) voters: usize,
+    /// The node's limit for a record.
+    pub(super) record_bytes_max: usize,
+    /// Whether the version of the cluster can store settings.
+    pub(super) stores: bool,
+}
+
+/// A checked change of a topic's settings.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Plan {
+    /// The limits for `Action::Configure`, in which 0 removes one.
+    pub(super) limits: Retention,
+    /// The texts to store or remove.
+    texts: BTreeMap<String, Option<String>>,
+    /// Whether all other texts are removed.
+    replaces: bool,
+}
+
+impl Plan {
+    /// Returns the plan for a topic that is created with these limits. `stores` is as in [`Facts`].
+    pub(super) fn of_limits(limits: Retention, stores: bool) -> Self {
+        // Without this text, the streams would refuse a batch that exceeds their limit.
+        let text = limits
+            .bytes
+            .filter(|_| stores)
+            .map(|it| (RETENTION_BYTES.to_owned(), Some(it.to_string())));
+        Self { limits, texts: text.into_iter().collect(), replaces: false }
+    }
+
+    /// Returns the action that stores the texts, unless there is nothing to do.
+    pub(super) fn store(&self) -> Option<Action> {
+        let Self { texts, replaces, .. } = self.clone();
+        (replaces || !texts.is_empty())
+            .then(|| Action::Settings { changes: texts.into_iter().collect(), replaces })
+    }
+
+    /// Returns the limits and the texts of a topic that is created by this plan.
+    pub(super) fn outcome(&self) -> (Retention, Stored) {
+        let Retention { age, bytes, records } = self.limits;
+        let limits = Retention {
+            age: age.filter(|it| !it.is_zero()),
+            bytes: bytes.filter(|it| *it > 0),
+            records,
+        };
+        (
+            limits,
+            self.texts.clone().into_iter().filter_map(|(name, text)| Some((name, text?))).collect(),
+        )
+    }
+}
+
+/// Returns the limit of a stream for a value of `retention.ms` or `retention.bytes`. A stream has no limit
+/// below a least one, which keeps as little.
+fn limit_of(name: &str, value: &str) -> Option<u64> {
+    let least = if name == RETENTION_MS { 1 } else { APPEND_BYTES_MIN };
+    value.parse().ok().map(|limit: u64| limit.max(least))
+}
+
+fn limit_text(limit: Option<u64>) -> String {
+    limit.map_or("-1".to_owned(), |limit| limit.to_string())
+}
+
+impl Facts {
+    fn default_of(&self, setting: &Known) -> String {
+        match setting.name {
+            MIN_REPLICAS => quorum(self.voters).to_string(),
+            MESSAGE_BYTES => self.record_bytes_max.to_string(),
+            _ => setting.default.to_owned(),
+        }
+    }
+
+    /// Checks changes of a topic with these stored settings. With `replaces`, all others get their defaults.
+    pub(super) fn plan(
+        &self,
+        edits: &[Edit],
+        stored: &Stored,
+        replaces: bool,
+    ) -> Result<Plan, Refusal> {
+        let unnamed = replaces.then_some(0);
+        let (mut age_ms, mut bytes, mut texts) = (unnamed, unnamed, BTreeMap::new());
+        for edit in edits {
+            let value = self.value_after(edit, stored).map_err(|why| {
+                let (name, value) =
+                    (quoted(&edit.name), quoted(edit.value.as_deref().unwrap_or_default()));
+                Code::InvalidConfig.because(format!("{name} = {value}: {why}"))
+            })?;
+            let limit = || value.as_ref().and_then(|value| limit_of(&edit.name, value)).or(Some(0));
+            match edit.name.as_str() {
+                RETENTION_MS => age_ms = limit(),
+                RETENTION_BYTES => bytes = limit(),
+                _ => {}
+            }
+            if self.stores && known::ALL.iter().any(|it| it.name == edit.name) {
+                texts.insert(edit.name.clone(), value);
+            }
+        }
+        let limits = Retention { age: age_ms.map(Duration::from_millis), bytes, records: None };
+        Ok(Plan { limits, texts, replaces: replaces && self.stores })
+    }
+
+    /// Returns the value of a setting after an edit; `None` for its default.
+    fn value_after(&self, edit: &Edit, stored: &Stored) -> Result<Option<String>, String> {
+        let Some(text) = edit.value.as_deref().filter(|_| edit.operation != Edit::DELETE) else {
+            return Ok(None);
+        };
+        let setting = (known::ALL.iter().find(|it| it.name == edit.name))
+            .ok_or("Kafka's topics have no such setting: check its name")?;
+        if !self.stores && setting.name == MIN_REPLICAS && text.trim() == "0" {
+            // 0.2.0 takes this, which Kafka does not.
+            return Ok(None);
+        }
+        let before = stored.get(setting.name).map_or(setting.default, String::as_str);
+        let lacks = |list, item: &str| items(list).all(|other| other != item);
+        let text = match edit.operation {
+            Edit::SET => text.to_owned(),
+            Edit::APPEND | Edit::SUBTRACT if setting.values.value_type() != ValueType::List => {
+                return Err("this is no list: set or delete it".to_owned());
+            }
+            Edit::APPEND => {
+                Vec::from_iter(items(before).chain(items(text).filter(|it| lacks(before, it))))
+                    .join(",")
+            }
+            Edit::SUBTRACT => Vec::from_iter(items(before).filter(|it| lacks(text, it))).join(","),
+            other => return Err(format!("there is no operation {other}")),
+        };
+        let value = setting.values.parse(&text)?;
+        self.check_promise(setting, &value)?;
+        if !self.stores {
+            self.check_without_storing(setting, &value)?;
+        }
+        Ok(Some(value))
+    }
+
+    /// Refuses a value of Kafka that would be false here.
+    fn check_promise(&self, setting: &Known, value: &str) -> Result<(), String> {
+        let exceeds = |most: usize| value.parse().is_ok_and(|it: usize| it > most);
+        let batch_bytes_max = self.record_bytes_max + FRAMING_BYTES;
+        Err(match setting.name {
+            POLICY if value.is_empty() || items(value).any(|it| it != "delete") => {
+                "Tercet has no compacted topics: use cleanup.policy=delete".to_owned()
+            }
+            MIN_REPLICAS if exceeds(self.voters) => {
+                format!("there are only {} voters: ask for no more", self.voters)
+            }
+            MESSAGE_BYTES if exceeds(batch_bytes_max) => {
+                format!("{batch_bytes_max} are allowed: raise limits.value of the nodes")
+            }
+            REMOTE if value == "true" => "Tercet has no remote storage: leave this out".to_owned(),
+            name if TIME_BOUNDS.contains(&name) && value != setting.default => {
+                "Tercet takes records with any time: leave this out, or set \
+                 message.timestamp.type=LogAppendTime"
+                    .to_owned()
+            }
+            _ => return Ok(()),
+        })
+    }
+
+    /// Refuses a value that a cluster would have to store, and cannot. It can take what is true anyway.
+    fn check_without_storing(&self, setting: &Known, value: &str) -> Result<(), String> {
+        let is_true = match setting.name {
+            RETENTION_MS => true,
+            RETENTION_BYTES => {
+                check_size_limit(value.parse().ok().map(|it: u64| it.max(1))).is_ok()
+            }
+            MIN_REPLICAS => value.parse().is_ok_and(|it: usize| it <= quorum(self.voters)),
+            COMPRESSION if value == "producer" => true,
+            _ => value == self.default_of(setting),
+        };
+        let why = "this needs cluster version 4: run tercet upgrade, or leave it out";
+        if is_true { Ok(()) } else { Err(why.to_owned()) }
+    }
+
+    /// Returns all settings of a topic with these limits and stored settings.
+    pub(super) fn of_topic(&self, limits: Retention, stored: &Stored) -> Vec<Setting> {
+        let describe = |setting: &Known| {
+            let Known { name, of_broker, values, .. } = *setting;
+            let text = stored.get(name).cloned();
+            let shown = |limit: Option<u64>| {
+                let agreeing = text.clone().filter(|text| limit_of(name, text) == limit);
+                agreeing.or_else(|| limit.map(|limit| limit.to_string()))
+            };
+            let own = match name {
+                RETENTION_MS => shown(limits.age.map(millis)),
+                RETENTION_BYTES => shown(limits.bytes),
+                _ => text,
+            };
+            let default = self.default_of(setting);
+            let synonyms = (own.clone().map(|own| (name, own, Source::Topic)).into_iter()).chain(
+                (!of_broker.is_empty()).then(|| (of_broker, default.clone(), Source::Default)),
+            );
+            Setting {
+                name,
+                synonyms: synonyms.collect(),
+                source: if own.is_some() { Source::Topic } else { Source::Default },
+                value: own.unwrap_or(default),
+                value_type: values.value_type(),
+                is_read_only: false,
+            }
+        };
+        known::ALL.iter().map(describe).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NEW: Facts = Facts { voters: 3, record_bytes_max: 1 << 20, stores: true };
+    const OLD: Facts = Facts { stores: false, ..NEW };
+    const THROTTLED: &str = "leader.replication.throttled.replicas";
+
+    fn edit(name: &str, operation: i8, value: &str) -> [Edit; 1] {
+        [Edit { name: name.to_owned(), operation, value: Some(value.to_owned()) }]
+    }
+
+    fn set(facts: Facts, name: &str, value: &str) -> Result<Plan, Refusal> {
+        facts.plan(&edit(name, Edit::SET, value), &Stored::new(), false)
+    }
+
+    fn shown(limits: Retention, stored: &Stored, name: &str) -> (String, Source) {
+        let setting = NEW.of_topic(limits, stored).into_iter().find(|it| it.name == name).unwrap();
+        (setting.value, setting.source)
+    }
+
+    #[test]
+    fn only_a_whole_change_removes_the_other_limit() {
+        for (name, operation, value, replaces, (age, bytes)) in [
+            (RETENTION_MS, Edit::SET, " 5", false, (Some(5), None)),
+            (RETENTION_MS, Edit::SET, "0", true, (Some(1), Some(0))),
+            (RETENTION_BYTES, Edit::SET, "-1", false, (None, Some(0))),
+            (RETENTION_BYTES, Edit::DELETE, "7", false, (None, Some(0))),
+        ] {
+            for facts in [OLD, NEW] {
+                let plan =
+                    facts.plan(&edit(name, operation, value), &Stored::new(), replaces).unwrap();
+                assert_eq!(
+                    plan.limits,
+                    Retention { age: age.map(Duration::from_millis), bytes, records: None }
+                );
+                assert_eq!(plan.store().is_some(), facts.stores);
+            }
+        }
+    }
+
+    #[test]
+    fn each_setting_that_is_described_is_accepted() {
+        for Setting { name, value, .. } in NEW.of_topic(Retention::default(), &Stored::new()) {
+            assert!(
+                set(OLD, name, &value).is_ok() && set(NEW, name, &value).is_ok(),
+                "{name} = {value}"
+            );
+        }
+    }
+
+    #[test]
+    fn what_is_stored_is_shown_again_and_needs_version_4() {
+        for (name, value, as_shown) in [
+            ("segment.bytes", " +52428800", "52428800"),
+            ("preallocate", "TRUE", "true"),
+            (COMPRESSION, "lz4", "lz4"),
+            (MIN_REPLICAS, "3", "3"),
+            (MESSAGE_BYTES, "1048588", "1048588"),
+            (RETENTION_BYTES, "0", "0"),
+            ("message.timestamp.type", "LogAppendTime", "LogAppendTime"),
+            ("message.format.version", "0.10.0.0", "0.10.0.0"),
+            ("min.cleanable.dirty.ratio", "0.01", "0.01"),
+            (THROTTLED, "0:1, 1:2", "0:1,1:2"),
+        ] {
+            let (limits, stored) = set(NEW, name, value).unwrap().outcome();
+            assert_eq!(shown(limits, &stored, name), (as_shown.to_owned(), Source::Topic));
+            assert!(
+                set(OLD, name, value).unwrap_err().message.contains("tercet upgrade"),
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn version_3_takes_what_is_true_and_stores_nothing() {
+        for (name, value) in [
+            (COMPRESSION, "producer"),
+            (MIN_REPLICAS, "0"),
+            (MIN_REPLICAS, "1"),
+            (RETENTION_BYTES, "1000"),
+        ] {
+            assert_eq!(set(OLD, name, value).unwrap().store(), None);
+        }
+    }
+
+    #[test]
+    fn the_limits_of_the_stream_are_shown_if_they_differ() {
+        let (limits, stored) = set(NEW, RETENTION_BYTES, "5000").unwrap().outcome();
+        let with = |bytes| shown(Retention { bytes, ..limits }, &stored, RETENTION_BYTES);
+        assert_eq!(with(Some(7000)), ("7000".to_owned(), Source::Topic));
+        assert_eq!(with(None), ("-1".to_owned(), Source::Default));
+    }
+
+    #[test]
+    fn items_are_added_to_a_list_and_taken_from_it() {
+        let stored = Stored::from([(THROTTLED.to_owned(), "0:1,1:2".to_owned())]);
+        let after =
+            |name, operation, value| NEW.value_after(&edit(name, operation, value)[0], &stored);
+        assert_eq!(after(THROTTLED, Edit::APPEND, "1:2,2:3"), Ok(Some("0:1,1:2,2:3".into())));
+        assert_eq!(after(THROTTLED, Edit::SUBTRACT, "0:1,5:5"), Ok(Some("1:2".into())));
+        assert_eq!(after(POLICY, Edit::SUBTRACT, "compact"), Ok(Some("delete".into())));
+        assert!(after(POLICY, Edit::APPEND, "compact").is_err());
+        assert!(after(POLICY, Edit::SUBTRACT, "delete").is_err());
+        assert!(after(RETENTION_MS, Edit::APPEND, "1").unwrap_err().contains("no list"));
+    }
+
+    #[test]
+    fn what_is_invalid_or_not_kept_is_refused() {
+        for (name, value, says) in [
+            (POLICY, "compact,delete", "no compacted topics"),
+            (POLICY, "keep", "a list of"),
+            (MIN_REPLICAS, "4", "only 3 voters"),
+            (MESSAGE_BYTES, "5000000", "limits.value"),
+            (REMOTE, "true", "no remote storage"),
+            (TIME_BOUNDS[0], "1000", "any time"),
+            (RETENTION_MS, "7d", "whole number"),
+            (RETENTION_MS, "-2", "whole number"),
+            ("segment.ms", "0", "from 1 on"),
+            ("segment.bytes", "2147483648", "to 2147483647"),
+            ("min.cleanable.dirty.ratio", "NaN", "0 to 1"),
+            (COMPRESSION, "brotli", "one of"),
+            (THROTTLED, "*,0:1", "partition:broker"),
+            ("segment.size", "1000", "no such setting"),
+        ] {
+            for refusal in [OLD, NEW].map(|facts| set(facts, name, value).unwrap_err()) {
+                assert!(
+                    refusal.code == Code::InvalidConfig && refusal.message.contains(says),
+                    "{refusal}"
+                );
+            }
+        }
+    }
+}
