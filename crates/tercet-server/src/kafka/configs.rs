@@ -57,7 +57,7 @@ impl Client {
         resource: &Resource,
         facts: &Facts,
     ) -> Result<Vec<Setting>, Refusal> {
-        let id = self.node().id().slot();
+        let id = self.node().id();
         match resource.kind {
             Resource::TOPIC => {
                 let name = self.stream(Right::Read, &resource.name, 0)?;

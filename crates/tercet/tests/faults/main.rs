@@ -33,6 +33,7 @@ mod installations;
 mod kafka;
 mod kafka_connections;
 mod kafka_frames;
+mod kafka_topics;
 mod kills;
 mod lab;
 mod lab_hosts;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
 use tercet_kafka::{Code, Refusal};
 use tercet_raft::quorum;
-use tercet_replica::{APPEND_BYTES_MIN, Action, Retention};
+use tercet_replica::{Action, Retention};
 
 use self::known::{
     COMPRESSION, Known, MESSAGE_BYTES, MIN_REPLICAS, POLICY, REMOTE, RETENTION_BYTES, RETENTION_MS,
@@ -24,6 +24,7 @@ use self::known::{
 };
 use crate::command::quoted;
 use crate::command::steps::{check_size_limit, millis};
+use crate::config::APPEND_BYTES_MIN;
 
 /// The bytes of a batch with one record, besides the content of that record, at least.
 const FRAMING_BYTES: usize = 68;
