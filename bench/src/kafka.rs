@@ -11,7 +11,7 @@ use tercet_client::{Client, Start};
 use tercet_testkit::Cluster;
 
 use crate::load::Settings;
-use crate::output::{Runs, Table, note, paired_ratio, quantiles};
+use crate::output::{Cell, Runs, Table, note, paired_ratio, quantiles};
 use crate::streams::drive;
 use crate::{cluster, per_second, write_back};
 
@@ -145,11 +145,6 @@ pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<
     }
     let mut table =
         Table::new("records/s in batches of 1,000", &["", "librdkafka", "Rust", "ratio"]);
-    let cell = |rates: &[f64]| {
-        let mut runs = Runs::default();
-        rates.iter().for_each(|rate| runs.add(*rate));
-        runs.cell()
-    };
     for (what, librdkafka, rust) in [
         ("producer; Rust with five batches in flight", &written[1], &written[0]),
         ("idempotent producer; Rust with one", &written[3], &written[2]),
@@ -157,6 +152,37 @@ pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<
         ("consumer", &read[1], &read[0]),
     ] {
         table.row([what.into(), cell(librdkafka), cell(rust), paired_ratio(librdkafka, rust)]);
+    }
+    table.print();
+    Ok(())
+}
+
+fn cell(rates: &[f64]) -> Cell {
+    let mut runs = Runs::default();
+    rates.iter().for_each(|rate| runs.add(*rate));
+    runs.cell()
+}
+
+/// Compares librdkafka's rates with two programs, in turns.
+pub(crate) fn against(program: &Path, settings: &Settings) -> anyhow::Result<()> {
+    let other = settings.against.as_deref().context("name the other program with --against")?;
+    let [mut plain, mut idempotent, mut read] = <[[Vec<f64>; 2]; 3]>::default();
+    for run in 0..settings.runs as usize {
+        note(&format!("run {} of {}", run + 1, settings.runs));
+        for (is_idempotent, written) in [(false, &mut plain), (true, &mut idempotent)] {
+            for at in [run % 2, 1 - run % 2] {
+                let (cluster, brokers) = started([program, other][at])?;
+                let rates = with_librdkafka(&cluster, &brokers, is_idempotent)?;
+                written[at].push(rates[0]);
+                read[at].push(rates[1]);
+            }
+        }
+    }
+    let mut table = Table::new("records/s of librdkafka", &["", "this", "the other", "ratio"]);
+    for (what, [this, other]) in
+        [("producer", plain), ("idempotent producer", idempotent), ("consumer", read)]
+    {
+        table.row([what.into(), cell(&this), cell(&other), paired_ratio(&this, &other)]);
     }
     table.print();
     Ok(())

@@ -15,6 +15,8 @@ mod failover;
 mod fanout;
 mod grow;
 mod kafka;
+mod kafka_groups;
+mod kafka_room;
 mod load;
 mod members;
 mod output;
@@ -129,6 +131,12 @@ enum Figure {
     Kafka,
     /// Time from the loss of the leader to the next record of librdkafka; it needs kcat
     KafkaFailover,
+    /// The pause of a consumer group at 20 transfers and 20 kills; it needs Python with confluent-kafka
+    KafkaGroups,
+    /// Memory with 3,000 groups and 1,000 producers on 100 partitions
+    KafkaRoom,
+    /// Records per second of librdkafka next to those with the program of --against
+    KafkaAgainst,
     /// The size of a log with a quiet stream and a busy one, next to its bound
     Cleaning,
     /// Peak memory with 1,000 readers of large records, and with 48 writers of the most expensive requests
@@ -195,6 +203,9 @@ fn main() -> anyhow::Result<()> {
             Figure::ManyStreams => streams::many(&program)?,
             Figure::Kafka => kafka::throughput(&program, &settings)?,
             Figure::KafkaFailover => kafka::failover(&program)?,
+            Figure::KafkaGroups => kafka_groups::changes(&program)?,
+            Figure::KafkaRoom => kafka_room::room(&program)?,
+            Figure::KafkaAgainst => kafka::against(&program, &settings)?,
             Figure::Cleaning => streams::cleaning(&program, &settings)?,
             Figure::Memory => crowds::memory(&program, &crowd)?,
             Figure::Against => against::against(&program, &settings)?,

@@ -232,6 +232,21 @@ tests:
         exp_samples:
           - { labels: '{alertname="TercetKeysNearLimit", job="tercet", instance="n1"}', value: 1 }
 
+  - name: offsets fill the catalog
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="n1"}', values: 1x10 }
+      - { series: 'tercet_catalog_bytes{job="tercet", instance="n1", table="offsets"}', values: 79 80x9 }
+      - { series: 'tercet_catalog_max_bytes{job="tercet", instance="n1", table="offsets"}', values: 100x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m50s
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="TercetCatalogNearLimit", job="tercet"}', value: 1 }
+
   - name: one disk lasts 17 hours, one 33, and one has little but its reserves
     interval: 1m
     input_series:

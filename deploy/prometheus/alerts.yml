@@ -143,6 +143,14 @@ groups:
           summary: "{{ $labels.instance }} will soon refuse new keys."
           description: "Raise `limits.keys` on all nodes."
 
+      - alert: TercetCatalogNearLimit
+        expr: max by (job, table) (tercet_catalog_bytes / tercet_catalog_max_bytes) >= 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} will soon refuse new {{ $labels.table }}."
+          description: "`tercet explain` says who fills the room, and what frees it."
+
       # A backup reports to any one node, which forgets that when it restarts.
       - alert: TercetBackupStale
         expr: >-

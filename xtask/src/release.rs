@@ -42,8 +42,11 @@ pub(crate) fn rolling() -> anyhow::Result<()> {
     if let Some(why) = obstacle() {
         return skipped::add("the rolling upgrade", &why);
     }
-    let mut test = cargo(&["test", "--release", "--locked", "--test=rolling", "--", "--nocapture"]);
     ROLLING.into_iter().try_for_each(|release| {
+        let mut test =
+            cargo(&["test", "--release", "--locked", "--test=rolling", "--", "--nocapture"]);
+        // Earlier releases have no Kafka port.
+        test.arg("--test-threads=1").args((release != RELEASE).then_some("--skip=rolling_group"));
         step(
             &format!("the rolling upgrade from {release}"),
             test.env("TERCET_RELEASE", program(release)?),

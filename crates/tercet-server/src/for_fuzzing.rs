@@ -196,6 +196,9 @@ pub(crate) fn answer(command: Command) {
         Command::Describe { query, reply, .. } => {
             let name = match query {
                 Query::One(name) => name,
+                Query::List { after, .. } if !after.is_empty() => {
+                    return drop(reply.send(Ok(Vec::new())));
+                }
                 Query::List { .. } | Query::Named { .. } => Name::default_stream(),
             };
             let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned() };

@@ -55,6 +55,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             ".tercet.v1.AppendResponse.key_held_s",
             "#[serde(skip_serializing_if = \"Option::is_none\")]",
         )
+        .field_attribute(
+            ".tercet.v1.ConsumerInfo.idle_ms",
+            "#[serde(skip_serializing_if = \"Option::is_none\")]",
+        )
         .compile_fds(descriptors)?;
     // A test of the client compares this, to find stale code without a compiler of schemas.
     let checksum = crc32c::crc32c(&std::fs::read(proto.join(SCHEMA))?);

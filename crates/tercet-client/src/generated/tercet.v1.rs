@@ -431,11 +431,15 @@ pub struct ListStreamsRequest {
     /// Lists only names after this one.
     #[prost(string, tag = "2")]
     pub after: ::prost::alloc::string::String,
-    /// The maximum number of streams. 0 means 1000, which is also the most.
+    /// The maximum number of streams. 0 means 1000, which is also the most. A list of streams with very many
+    /// consumers ends earlier.
     #[prost(uint32, tag = "3")]
     pub limit: u32,
     #[prost(enumeration = "Consistency", tag = "4")]
     pub consistency: i32,
+    /// Whether each consumer gets its `idle_ms`.
+    #[prost(bool, tag = "5")]
+    pub with_idle: bool,
 }
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -493,6 +497,11 @@ pub struct ConsumerInfo {
     pub lag: u64,
     #[prost(string, tag = "4")]
     pub note: ::prost::alloc::string::String,
+    /// For how long the consumer has stored no offset in any stream and has had no members, in milliseconds of
+    /// log time. Only a list with `with_idle` has it, and only from version 4 of the cluster on.
+    #[prost(uint64, optional, tag = "5")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_ms: ::core::option::Option<u64>,
 }
 /// A change of a stream other than `default`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

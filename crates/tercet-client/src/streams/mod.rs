@@ -59,6 +59,8 @@ pub struct ListOptions {
     pub prefix: String,
     /// Whether a node answers from its own state, which may be behind.
     pub local: bool,
+    /// Whether each consumer says how long it has been idle.
+    pub with_idle: bool,
 }
 
 impl Client {
@@ -91,6 +93,7 @@ impl Client {
                 prefix: options.prefix.clone(),
                 after: streams.last().map(|last| last.name.clone()).unwrap_or_default(),
                 limit: 0,
+                with_idle: options.with_idle,
                 consistency: consistency(options.local),
             };
             let page = self.call(request, |node, call| async move {

@@ -29,7 +29,8 @@ pub(crate) use self::errors::{
 };
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
 pub(crate) use self::read::{
-    Bounds, DescribeReply, EntriesPage, Found, Inspection, Page, Query, Range, ReadReply, Source,
+    Bounds, DescribeReply, EntriesPage, Found, Inspection, LIST_BYTES, Page, Query, Range,
+    ReadReply, Source, offset_bytes,
 };
 pub(crate) use self::state::Condition;
 pub use self::state::Progress;

@@ -129,12 +129,20 @@ pub(crate) enum Query {
         with_partitions: bool,
     },
     /// The first `limit` streams after the name `after` that have one of the prefixes. These are
-    /// sorted, and none begins with another.
+    /// sorted, and none begins with another. The list ends early beyond [`LIST_BYTES`].
     List {
         prefixes: Vec<String>,
         after: String,
         limit: usize,
     },
+}
+
+/// A list of streams ends when their offsets take more than this, so that it fits into a message.
+pub(crate) const LIST_BYTES: usize = 2 << 20;
+
+/// Returns what the offsets of a stream count for in [`LIST_BYTES`].
+pub(crate) fn offset_bytes(stream: &StreamInfo) -> usize {
+    stream.consumers.iter().map(|(name, at)| 10 + name.as_str().len() + at.note.len()).sum()
 }
 
 /// The channel on which a caller waits for the streams that it asked about.

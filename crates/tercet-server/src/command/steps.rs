@@ -159,7 +159,16 @@ impl Step {
                         format!("a note of {} bytes; {NOTE_BYTES_MAX} are allowed", note.len());
                     return Err(ApiError::new(Reason::TooLarge, why));
                 }
-                Action::Position { consumer: consumer_name(&consumer)?, next_seq, expect_seq, note }
+                Action::Position {
+                    // A Kafka client may have committed under the empty name.
+                    consumer: match next_seq {
+                        None => consumer.parse().or_else(|_| consumer_name(&consumer))?,
+                        Some(_) => consumer_name(&consumer)?,
+                    },
+                    next_seq,
+                    expect_seq,
+                    note,
+                }
             }
             Self::Trim(trim) => Action::Trim(match trim.what {
                 Some(What::Before(seq)) => TrimTo::Before(seq),

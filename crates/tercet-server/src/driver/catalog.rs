@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::Driver;
 use super::errors::upgrade_needed;
 use super::reads::BarrierWaiter;
-use crate::command::{Bounds, Query, read_error};
+use crate::command::{Bounds, LIST_BYTES, Query, offset_bytes, read_error};
 
 /// How long a linearizable request waits for the catalog after its barrier.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
@@ -115,12 +115,18 @@ impl Driver<'_> {
                 }
             }
             Query::List { prefixes, after, limit } => {
+                let mut bytes = 0;
+                let mut has_room = |stream: &StreamInfo| {
+                    let has_room = bytes <= LIST_BYTES;
+                    bytes += offset_bytes(stream);
+                    has_room
+                };
                 for prefix in prefixes {
                     let streams = self.replica.streams(prefix.max(after)).map_err(read_error)?;
                     let streams = streams
                         .skip_while(|stream| stream.name.as_str() == after)
                         .take_while(|stream| stream.name.as_str().starts_with(prefix));
-                    found.extend(streams.take(limit - found.len()));
+                    found.extend(streams.take(limit - found.len()).take_while(&mut has_room));
                 }
             }
         }

@@ -20,6 +20,7 @@ mod errors;
 mod notes;
 mod peers;
 mod reads;
+mod rooms;
 mod stalls;
 mod stopwatch;
 mod syncer;
@@ -186,6 +187,7 @@ struct Driver<'a> {
     next_tag: u64,
     /// The reasons for which connections were refused lately, and when each was logged.
     refusals: BTreeMap<String, Instant>,
+    room_refusals: rooms::RoomRefusals,
     /// The role that was logged last.
     role: Option<RoleKind>,
 }
@@ -277,6 +279,7 @@ pub(crate) async fn run(
         job_began: None,
         next_tag: 1,
         refusals: BTreeMap::new(),
+        room_refusals: rooms::RoomRefusals::default(),
         role: None,
     };
     driver.desk.lab.on_open(config, &driver.replica);
@@ -597,6 +600,7 @@ impl Driver<'_> {
                     let Some((reply, records)) = self.replies.remove(&tag) else {
                         continue;
                     };
+                    let result = result.inspect_err(|error| self.log_lack_of_room(error));
                     let result = result.map_err(|error| self.submit_error(error));
                     self.desk.metrics.count_submit(&result, records);
                     match reply {

@@ -253,7 +253,7 @@ impl Driver<'_> {
                 .collect(),
             free_bytes: self.replica.free_bytes(),
             log_bytes: self.replica.log_bytes(),
-            cautions: trust.cautions(),
+            cautions: trust.cautions().into_iter().chain(self.room_cautions()).collect(),
             certificates: trust.expiry.certificates.clone(),
             unreachable_by_expiry: trust.expiry.shuts_out_clients(now_ms()),
             insecure: trust.is_open,

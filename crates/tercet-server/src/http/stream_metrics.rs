@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
-use tercet_replica::{ConsumerName, Name, StreamInfo};
+use tercet_replica::{Catalog, ConsumerName, Name, Room, StreamInfo};
 
 use crate::command::Query;
 use crate::service::NodeHandle;
@@ -26,6 +26,7 @@ pub(crate) struct StreamMetrics {
     count: u64,
     bytes: u64,
     consumers: u64,
+    rooms: Vec<Room>,
 }
 
 impl StreamMetrics {
@@ -36,11 +37,12 @@ impl StreamMetrics {
         loop {
             let query = Query::List { prefixes: vec![String::new()], after, limit: PAGE };
             let page = node.describe(query, false, deadline).await?;
-            let last = page.get(PAGE - 1).map(|stream| stream.name.to_string());
+            let Some(last) = page.last() else { break };
+            after = last.name.to_string();
             metrics.add(page);
-            let Some(last) = last else { return Ok(metrics) };
-            after = last;
         }
+        metrics.rooms = node.inspect(false, deadline, Catalog::rooms).await?.into();
+        Ok(metrics)
     }
 
     fn add(&mut self, page: Vec<StreamInfo>) {
@@ -74,6 +76,11 @@ impl StreamMetrics {
                 consumer.as_str().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
             (format!("{{stream=\"{stream}\",consumer=\"{consumer}\"}}"), *lag)
         });
+        let by_table = |value: fn(&Room) -> usize| {
+            let series =
+                |of: &Room| (format!("{{table=\"{}\"}}", of.table.name()), value(of) as u64);
+            self.rooms.iter().map(series).collect()
+        };
         let lag_max = self.lags.first().map_or(0, |(lag, ..)| *lag);
         let mut out = String::new();
         for (name, help, series) in [
@@ -81,6 +88,8 @@ impl StreamMetrics {
             ("streams_bytes", "What the records of all streams take", total(self.bytes)),
             ("consumers", "Stored positions of consumers", total(self.consumers)),
             ("consumer_lag_max", "The greatest lag of a consumer", total(lag_max)),
+            ("catalog_bytes", "What a table of the catalog takes", by_table(|of| of.used)),
+            ("catalog_max_bytes", "The most that it may take", by_table(|of| of.limit)),
             ("stream_first_seq", "The first record that is kept", by_stream(|of| of.first_seq)),
             ("stream_next_seq", "The number of the next record", by_stream(|of| of.next_seq)),
             ("stream_bytes", "What the records of a stream take", by_stream(|of| of.bytes)),
@@ -110,7 +119,10 @@ mod tests {
             next_seq: 5001,
             bytes: n,
             retention: Retention::default(),
-            consumers: vec![("c".parse().unwrap(), Position { next_seq: n, note: String::new() })],
+            consumers: vec![(
+                "c\"\n".parse().unwrap(),
+                Position { next_seq: n, note: String::new() },
+            )],
         };
         let mut metrics = StreamMetrics::default();
         for page in 0..6 {
@@ -125,7 +137,7 @@ mod tests {
             "tercet_consumers 3000",
             "tercet_consumer_lag_max 5000",
             "tercet_stream_bytes{stream=\"s2001\"} 2001",
-            "tercet_consumer_lag{stream=\"s1000\",consumer=\"c\"} 4001",
+            "tercet_consumer_lag{stream=\"s1000\",consumer=\"c\\\"\\n\"} 4001",
         ] {
             assert_eq!(count(line), 1, "{line}");
         }

@@ -54,6 +54,7 @@ pub(crate) async fn list(
         Consistency::Local => v1::Consistency::Local,
     };
     let request = v1::ListStreamsRequest {
+        with_idle: false,
         prefix: params.prefix.unwrap_or_default(),
         after: params.after.unwrap_or_default(),
         limit: u32::try_from(params.limit.unwrap_or(0)).unwrap_or(u32::MAX),

@@ -125,11 +125,11 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         Command::Status { reply } => drop(reply.send(v1::StatusResponse::default())),
         Command::Submit { .. } => drop(unanswered.send(command)),
         Command::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
+        Command::Inspect { look, .. } => look.0(Ok((&tercet_replica::Catalog::plain(0, 1), 0))),
         Command::Audit { .. } => {}
         Command::Describe { reply, .. } => drop(reply.send(Ok(Vec::new()))),
         Command::Forward { .. }
         | Command::Members { .. }
-        | Command::Inspect { .. }
         | Command::Topology { .. }
         | Command::FirstSince { .. }
         | Command::Look { .. }

@@ -1,7 +1,8 @@
 //! Requests about streams, in any protocol. A request is a list of operations that happen together or not at
 //! all, such as "append to `orders`, and move the consumer `billing` to 7". Each is checked against the rights.
 
-use std::time::Instant;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
@@ -14,7 +15,7 @@ use super::intake::is_linearizable;
 use crate::budget::Reservation;
 use crate::command::forward::response_of;
 use crate::command::steps::{Append, Step, millis, retention_message};
-use crate::command::{Query, Submission, invalid, of_stream, quoted};
+use crate::command::{LIST_BYTES, Query, Submission, invalid, of_stream, offset_bytes, quoted};
 use crate::security::{Prefix, Right};
 
 /// The most appends, positions or trims in a request.
@@ -149,7 +150,7 @@ impl Context {
         deadline: Instant,
     ) -> Result<v1::ListStreamsResponse, ApiError> {
         let linearizable = is_linearizable(request.consistency)?;
-        let v1::ListStreamsRequest { prefix, after, limit, .. } = request;
+        let v1::ListStreamsRequest { prefix, after, limit, with_idle, .. } = request;
         for (field, text) in [("prefix", &prefix), ("after", &after)] {
             if !text.is_empty() {
                 text.parse::<Prefix>()
@@ -160,9 +161,33 @@ impl Context {
         let prefixes = self.principal()?.narrow(&prefix);
         let query = Query::List { prefixes, after, limit: limit + 1 };
         let found = self.node.describe(query, linearizable, deadline).await?;
-        let more = found.len() > limit;
-        let streams = found.into_iter().take(limit).map(info_message).collect();
+        let more =
+            found.len() > limit || found.iter().map(offset_bytes).sum::<usize>() > LIST_BYTES;
+        let mut streams: Vec<_> = found.into_iter().take(limit).map(info_message).collect();
+        if with_idle {
+            self.add_idle_times(&mut streams, deadline).await?;
+        }
         Ok(v1::ListStreamsResponse { streams, more })
+    }
+
+    async fn add_idle_times(
+        &self,
+        streams: &mut [v1::StreamInfo],
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        let listed = streams.iter().flat_map(|stream| &stream.consumers);
+        let names: BTreeSet<String> = listed.map(|consumer| consumer.name.clone()).collect();
+        let times = self.node.inspect_with_time(false, deadline, move |catalog, log_ms| {
+            // A consumer that has gone since the list was made is not idle any more.
+            let idle =
+                |name| catalog.consumer(name).map_or(Some(Duration::ZERO), |it| it.idle_at(log_ms));
+            names.iter().map(|name| (name.clone(), idle(name))).collect::<BTreeMap<_, _>>()
+        });
+        let times = times.await?;
+        for consumer in streams.iter_mut().flat_map(|stream| &mut stream.consumers) {
+            consumer.idle_ms = times[&consumer.name].map(millis);
+        }
+        Ok(())
     }
 }
 
@@ -213,6 +238,7 @@ fn info_message(info: StreamInfo) -> v1::StreamInfo {
         |(name, Position { next_seq, note }): (ConsumerName, Position)| v1::ConsumerInfo {
             name: name.to_string(),
             next_seq,
+            idle_ms: None,
             lag: end.saturating_sub(next_seq),
             note,
         };

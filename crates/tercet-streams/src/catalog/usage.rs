@@ -18,6 +18,15 @@ pub enum Table {
 }
 
 impl Table {
+    /// Returns the word for it in messages and metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Streams => "streams",
+            Self::Offsets => "offsets",
+            Self::Producers => "producers",
+        }
+    }
+
     /// Returns the limit in bytes, and the eighths of the free room that one client may fill.
     const fn limits(self, is_extended: bool) -> (usize, usize) {
         match (self, is_extended) {

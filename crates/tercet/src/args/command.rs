@@ -89,7 +89,7 @@ tercet tail -f --stream orders --consumer billing"
     /// Create, configure or delete a stream
     #[command(subcommand)]
     Stream(StreamCommand),
-    /// Set or delete the offset of a consumer
+    /// Set or delete the offset of a consumer, or those of all idle ones
     #[command(subcommand)]
     Consumer(ConsumerCommand),
     /// Show the status of all nodes; works without a leader

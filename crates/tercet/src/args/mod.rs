@@ -38,7 +38,9 @@ pub(crate) use operator::{
     StatusArgs, TokenArgs, TokenCommand, TransferArgs, TrimArgs, UpgradeArgs,
 };
 pub(crate) use serve::ServeArgs;
-pub(crate) use streams::{ConsumerCommand, Place, StreamCommand, StreamLimits, StreamsArgs};
+pub(crate) use streams::{
+    ConsumerCommand, Place, PruneArgs, StreamCommand, StreamLimits, StreamsArgs,
+};
 
 /// A replicated log on Raft
 #[derive(Parser, Debug)]

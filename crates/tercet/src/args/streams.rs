@@ -1,7 +1,7 @@
 //! The options of the commands that list and change streams and consumers, and the parsers of the
 //! options that `submit`, `read` and `tail` have for streams.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args as ClapArgs, Subcommand};
@@ -88,6 +88,33 @@ tercet consumer set billing end --stream orders   (skips all that is there)")]
     },
     /// Delete the offset of a consumer; it then begins with the first record that is left
     Delete(ConsumerOf),
+    /// Delete the offsets of all consumers and Kafka groups that are idle, and print their names
+    #[command(after_help = "Examples:\n  tercet consumer prune --idle 7d --dry-run\n  \
+tercet consumer prune --idle 7d")]
+    Prune(PruneArgs),
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct PruneArgs {
+    /// How long a consumer must have stored no offset and had no members, such as 7d
+    #[arg(long, value_name = "TIME", value_parser = parse_idle)]
+    pub(crate) idle: Duration,
+    /// Only the offsets in streams whose names begin with this
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) prefix: Option<String>,
+    /// Print the names, and delete nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+/// A bare number would count as seconds, and delete nearly everything.
+fn parse_idle(text: &str) -> Result<Duration, String> {
+    if text.trim().parse::<f64>().is_ok() {
+        return Err(format!("give the unit, such as {}d", text.trim()));
+    }
+    parse_duration(text)
 }
 
 #[derive(ClapArgs, Debug)]
@@ -149,7 +176,10 @@ fn parse_count_limit(text: &str) -> Result<u64, String> {
 
 /// Checks the name of a consumer. The node would refuse it only after the first records are printed.
 pub(super) fn parse_consumer(text: &str) -> Result<String, String> {
-    text.parse::<tercet_replica::Name>().map(|_| text.to_owned())
+    if text.is_empty() {
+        return Err("a name is not empty".to_owned());
+    }
+    text.parse::<tercet_replica::ConsumerName>().map(|_| text.to_owned())
 }
 
 /// Parses `NAME=VALUE`.

@@ -17,6 +17,7 @@ mod members;
 mod node;
 mod page;
 mod play;
+mod prune;
 mod read;
 mod recover;
 mod serve;

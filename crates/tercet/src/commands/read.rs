@@ -75,9 +75,10 @@ impl Selection {
             return if self.is_plain() { api_failure(error) } else { read_failure(error) };
         };
         let why = format!(
-            "{}\n{name} has missed records: `tercet consumer set {name} first --stream {}` lets it \
+            "{}\n{name} has missed records: `tercet consumer set {} first --stream {}` lets it \
              go on with those that are left",
             read_failure(error),
+            shell_word(name),
             self.stream.as_deref().unwrap_or(DEFAULT_STREAM)
         );
         Failure::new(1, why).into()
@@ -199,7 +200,7 @@ impl Printer {
         }
         let stream = self.reader.stream();
         let mut flags = match &self.consumer {
-            Some(consumer) => format!("--consumer {}", consumer.name),
+            Some(consumer) => format!("--consumer {}", shell_word(&consumer.name)),
             None => format!("--from {}", self.reader.position()),
         };
         if !self.what.is_plain() {
@@ -212,6 +213,12 @@ impl Printer {
         }
         Ok(true)
     }
+}
+
+/// Returns the name of a consumer as a user must type it.
+fn shell_word(name: &str) -> String {
+    let is_simple = name.parse().is_ok_and(|name: tercet_replica::ConsumerName| name.is_simple());
+    if is_simple { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
 }
 
 struct Consumer {

@@ -35,10 +35,9 @@ pub(super) fn lacking_json(lacking: &[(Name, u64)]) -> Value {
 /// Describes one stream in one line.
 pub(super) fn describe_stream(stream: &StreamInfo) -> String {
     let records = tercet_backup::describe(&(stream.first_seq..stream.next_seq));
-    let consumers = stream
-        .consumers
-        .iter()
-        .map(|(name, position)| format!(", {name} at {}", position.next_seq));
+    let consumers = stream.consumers.iter().map(|(name, position)| {
+        format!(", {} at {}", tercet_text::visible(name.as_str()), position.next_seq)
+    });
     format!("{} (id {}): {records}{}", stream.name, stream.id, consumers.collect::<String>())
 }
 

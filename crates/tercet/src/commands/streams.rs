@@ -75,7 +75,7 @@ fn consumers_table(info: &v1::StreamInfo) -> String {
     let row = |consumer: &v1::ConsumerInfo| {
         let trimmed = if consumer.next_seq < info.first_seq { " (trimmed)" } else { "" };
         [
-            consumer.name.clone(),
+            visible(&consumer.name).into_owned(),
             format!("{}{trimmed}", consumer.next_seq),
             consumer.lag.to_string(),
             visible(&consumer.note).into_owned(),
@@ -109,7 +109,8 @@ fn consumers_text(consumers: &[v1::ConsumerInfo]) -> String {
     let mut by_lag: Vec<&v1::ConsumerInfo> = consumers.iter().collect();
     by_lag.sort_by_key(|consumer| std::cmp::Reverse(consumer.lag));
     let shown = by_lag.iter().take(CONSUMERS_SHOWN);
-    let mut parts: Vec<String> = shown.map(|it| format!("{} (lag {})", it.name, it.lag)).collect();
+    let mut parts: Vec<String> =
+        shown.map(|it| format!("{} (lag {})", visible(&it.name), it.lag)).collect();
     if consumers.len() > CONSUMERS_SHOWN {
         parts.push(format!("and {} more", consumers.len() - CONSUMERS_SHOWN));
     }
@@ -178,6 +179,7 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
     let (consumer, place) = match command {
         ConsumerCommand::Set { consumer, position } => (consumer, Some(position)),
         ConsumerCommand::Delete(consumer) => (consumer, None),
+        ConsumerCommand::Prune(args) => return super::prune::run(args, json).await,
     };
     let (client, name) = (open(&consumer.nodes)?, consumer.name);
     let stream = client.stream(&consumer.stream);

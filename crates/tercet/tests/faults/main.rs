@@ -53,6 +53,7 @@ mod recipes;
 mod releases;
 mod restarts;
 mod revoked;
+mod rooms;
 mod rotation;
 mod runbook;
 mod second_log;

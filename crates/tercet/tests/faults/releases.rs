@@ -70,7 +70,7 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
                 "error: [..]tercet upgrade (UPGRADE_NEEDED, not appended)\n[exit 1]",
             ),
             ("tercet streams", "stream [..]\ndefault [..]\n"),
-            ("tercet status", "[...]cluster version 1, which `tercet upgrade` raises to 3\n[...]"),
+            ("tercet status", "[...]cluster version 1, which `tercet upgrade` raises to 4\n[...]"),
         ],
     )?;
     cluster.kill(2)?;
@@ -83,7 +83,7 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.start_all()?;
     cluster.await_healed()?;
     for (id, said) in [(2, ": older programs are refused from now on"), (3, " already")] {
-        let said = format!("the cluster has version 3{said}\n");
+        let said = format!("the cluster has version 4{said}\n");
         expect(cluster.dir(), &[cluster.address(id)], &[("tercet upgrade", &said)])?;
     }
     expect_of(
@@ -104,7 +104,7 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
         cluster,
         &[
             ("tercet tail -n 2", "müller\nnext\n"),
-            ("tercet status", "[...]cluster version 3\n[...]"),
+            ("tercet status", "[...]cluster version 4\n[...]"),
         ],
     )
 }
@@ -165,11 +165,37 @@ fn check_streams_go_on(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Resul
             ("tercet submit --stream orders o4", &appended(4)),
         ],
     )?;
-    // The first batch is a repetition.
-    for (sequence, next_seq) in [(1, 3), (2, 4)] {
+    let produce = |cluster: &mut Cluster, sequence, next_seq| {
         produce_numbered(cluster, kafka, sequence)?;
         ensure!(cluster.run(cluster.client().stream("t").info())?.next_seq == next_seq);
-    }
+        Ok(())
+    };
+    // The first batch is a repetition.
+    produce(cluster, 1, 3)?;
+    produce(cluster, 2, 4)?;
+    let (set, prune) =
+        ("tercet consumer set 'my group' 2 --stream orders", "tercet consumer prune --idle 1ms");
+    expect_of(
+        cluster,
+        &[
+            (set, "error: [..]tercet upgrade (UPGRADE_NEEDED, not appended)\n[exit 1]"),
+            (prune, "error: [..]run tercet upgrade\n[exit 1]"),
+            ("tercet upgrade", "the cluster has version 4: [..]\n"),
+            (set, "my group goes on with record 2 of orders\n"),
+        ],
+    )?;
+    // The checkpoint has the new encoding.
+    cluster.stop_all()?;
+    cluster.start_all()?;
+    cluster.await_healed()?;
+    produce(cluster, 2, 4)?;
+    expect_of(
+        cluster,
+        &[
+            ("tercet read --stream orders --consumer billing", "o4\n"),
+            ("tercet read --stream orders --consumer 'my group' --limit 1", "o2\n"),
+        ],
+    )?;
     cluster.stop_all()?;
     ensure!((1..=3).all(|id| !cluster.data(id).join("lost").exists()), "all keep their logs");
     verify(cluster, "[..] 8 values, 2 named streams with 6 records")

@@ -138,10 +138,7 @@ fn a_consumer_goes_on_where_it_ended() {
             cluster,
             &[
                 ("seq 9 | tercet submit --stream s -", "ok: 9 values, 1 to 9\n"),
-                (
-                    "tercet read --stream s --consumer 'a b'",
-                    "error: invalid value 'a b' [...][exit 2]",
-                ),
+                ("tercet read --stream s --consumer ''", "error: invalid value '' [...][exit 2]"),
                 (&read("--limit 2"), "1\n2\n"),
                 (&read("--limit 3"), "3\n4\n5\n"),
                 ("tercet streams", "stream [..]\ndefault [..]\ns [..] c (lag 4)\n"),
@@ -165,6 +162,8 @@ fn a_consumer_goes_on_where_it_ended() {
                 ("tercet consumer set c end", "c goes on with record 3 of default\n"),
                 ("tercet submit c", &appended(3)),
                 ("tercet read --consumer c", "c\n"),
+                ("tercet read --consumer 'team/für $all' --limit 2", "a\nb\n"),
+                ("tercet read --consumer 'team/für $all'", "c\n"),
             ],
         )?;
 

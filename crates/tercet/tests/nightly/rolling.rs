@@ -2,6 +2,8 @@
 //! load. `cargo xtask rolling` builds that release, and names it in `TERCET_RELEASE`.
 #![allow(clippy::print_stdout, reason = "tests talk to people")]
 
+mod rolling_group;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -114,11 +116,8 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
         }
     }
     let (code, said) = operate(cluster, config, &["upgrade"])?;
-    ensure!(code == 0 && said.contains("version 3"), "{said}");
-
-    if !has_streams {
-        check_is_refused(cluster, &load, old)?;
-    }
+    ensure!(code == 0 && said.contains("version 4"), "{said}");
+    check_is_refused(cluster, &load, old)?;
 
     let (failed, history) = (load.failed(), load.finish());
     let acknowledged =

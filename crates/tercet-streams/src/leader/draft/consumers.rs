@@ -70,8 +70,10 @@ impl<'a> Draft<'a> {
             return Err(StreamRefusal::UpgradeNeeded);
         }
         let before = self.catalog().consumers.bytes_of(name);
+        // A deletion is no use, or one that is interrupted would make an idle consumer look busy.
+        let is_use = new.is_some();
         self.change(id, Change::Offset(name.clone(), new));
-        if let Some(old) = self.consumer(name) {
+        if let Some(old) = self.consumer(name).filter(|_| is_use) {
             let group = old.group.clone().or_else(|| is_group.then(Group::default));
             self.settle(name, group, before)?;
         }

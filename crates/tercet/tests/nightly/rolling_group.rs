@@ -1,0 +1,109 @@
+//! A cluster of the last release is upgraded under a running group of kcat. Until its version is raised, a change
+//! of the leader costs the group a rebalance. From then on it costs none.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::{Child, Command};
+
+use anyhow::{Context as _, ensure};
+use tercet_testkit::{Cluster, Options};
+
+use super::{TERCET, with};
+
+struct Member(Child);
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// Returns the lines in the file that the members write to.
+fn lines(cluster: &Cluster, file: &str) -> Vec<String> {
+    let text = fs::read_to_string(cluster.dir().join(file)).unwrap_or_default();
+    text.lines().map(str::to_owned).collect()
+}
+
+/// Appends a record to each topic, and waits until the group has read and committed both.
+fn pass_records(cluster: &Cluster, count: &mut u64) -> anyhow::Result<()> {
+    *count += 1;
+    let topics = ["a", "b"].map(|topic| cluster.client().stream(topic));
+    for topic in &topics {
+        cluster.run(topic.append([format!("{}{count}", topic.name())]))?;
+    }
+    let is_committed = |topic: &tercet_client::StreamHandle| {
+        cluster.run(topic.info()).is_ok_and(|info| info.position("billing") == Some(*count + 1))
+    };
+    cluster.await_statuses("the group commits", |_| topics.iter().all(is_committed)).map(drop)
+}
+
+fn roll(cluster: &mut Cluster, program: &str, count: &mut u64) -> anyhow::Result<()> {
+    for id in 1..=3 {
+        cluster.run(cluster.client().transfer(Some(u32::try_from(id)?))).ok();
+        cluster.stop(id)?;
+        pass_records(cluster, count)?;
+        cluster.start_with(id, &with(program))?;
+        cluster.await_healed()?;
+    }
+    Ok(())
+}
+
+fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
+    let brokers = cluster.enable_kafka()?.join(",");
+    (1..=3).try_for_each(|id| cluster.start_with(id, &with(old)))?;
+    cluster.await_healed()?;
+    for topic in ["a", "b"] {
+        cluster.run(cluster.client().stream(topic).create(Default::default()))?;
+    }
+    let member = |_| {
+        let file = |name| File::options().create(true).append(true).open(cluster.dir().join(name));
+        let mut kcat = Command::new("kcat");
+        kcat.args([
+            "-b",
+            &brokers,
+            "-uE",
+            "-Xauto.offset.reset=earliest",
+            "-Xheartbeat.interval.ms=200",
+        ]);
+        kcat.args(["-Xauto.commit.interval.ms=100", "-Xreconnect.backoff.max.ms=250"]);
+        kcat.args(["-Xpartition.assignment.strategy=roundrobin", "-G", "billing", "a", "b"]);
+        let child = kcat.stdout(file("read")?).stderr(file("said")?).spawn();
+        anyhow::Ok(Member(child.context("this test needs kcat")?))
+    };
+    let (_members, count) = ([member(0)?, member(1)?], &mut 0);
+    for program in [TERCET, old, TERCET] {
+        roll(cluster, program, count)?;
+    }
+    let assignments = |cluster: &Cluster| {
+        Vec::from_iter(
+            lines(cluster, "said").into_iter().filter(|line| line.contains("rebalanced")),
+        )
+    };
+    cluster.await_statuses("each member has one topic", |_| {
+        let has_one =
+            |line: &&String| line.contains("assigned: ") && line.matches('[').count() == 1;
+        assignments(cluster).iter().rev().take(2).filter(has_one).count() == 2
+    })?;
+    pass_records(cluster, count)?;
+    let (assigned, read, passed) = (assignments(cluster), lines(cluster, "read").len(), *count);
+    let mut raise = Command::new(TERCET);
+    ensure!(raise.args(["upgrade", "--node", &cluster.addresses().join(",")]).status()?.success());
+    pass_records(cluster, count)?;
+    roll(cluster, TERCET, count)?;
+    ensure!(assignments(cluster) == assigned, "a rebalance: {:#?}", lines(cluster, "said"));
+    let all = lines(cluster, "read");
+    ensure!((all.len() - read) as u64 == 2 * (*count - passed), "a record came twice: {all:?}");
+    ensure!(BTreeSet::from_iter(&all).len() as u64 == 2 * *count, "a record is missing: {all:?}");
+    Ok(())
+}
+
+#[test]
+fn a_cluster_is_upgraded_under_a_running_group() {
+    let old = std::env::var("TERCET_RELEASE").expect("run by `cargo xtask rolling`");
+    let options = Options::three("cargo xtask rolling");
+    let mut cluster = Cluster::new(Path::new(TERCET), options).expect("a cluster");
+    if let Err(error) = upgrade(&mut cluster, &old) {
+        panic!("{error:#}");
+    }
+}
