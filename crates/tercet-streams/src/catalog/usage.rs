@@ -85,7 +85,7 @@ impl Usage {
         let (limit, eighths) = self.table.limits(self.is_extended);
         let own = self.shares.get(client).copied().unwrap_or(0);
         let left = limit.saturating_sub(self.bytes - own);
-        own + bytes <= if client.is_anonymous() { left } else { left * eighths / 8 }
+        self.bytes + bytes <= limit && (client.is_anonymous() || own + bytes <= left * eighths / 8)
     }
 
     pub(super) const fn limit(&self) -> usize {

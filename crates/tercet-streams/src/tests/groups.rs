@@ -7,6 +7,7 @@ use super::*;
 use crate::format::{Body, Receipt, has_new_records};
 use crate::leader::draft::Draft;
 use crate::leader::sweep::sweep;
+use crate::{ClientName, Room};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -200,6 +201,17 @@ fn one_client_leaves_room_for_the_streams_of_another() {
     pair.client = "neighbour".parse().unwrap();
     assert_eq!(create(&mut pair, count), Ok(()));
     pair.check();
+}
+
+#[test]
+fn an_anonymous_client_fills_a_table_to_its_limit_and_no_further() {
+    for mut pair in [Pair::new(), Pair::extended()] {
+        pair.client = ClientName::ANONYMOUS;
+        let mut create = |number| pair.run(&format!("{number:0200}"), topic(100)).err();
+        assert_eq!((0..500).find_map(&mut create), Some(StreamRefusal::TooManyStreams));
+        let Room { used, limit, .. } = pair.follower.rooms()[0];
+        assert!((limit * 99 / 100..=limit).contains(&used), "{used} of {limit}");
+    }
 }
 
 #[test]
