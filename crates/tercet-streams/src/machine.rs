@@ -338,13 +338,13 @@ impl<F: DiskFile> Streams<F> {
         Ok(found.map_err(|_| ReadError::Repairing)?.map_or(seqs.end, |span| span.first_seq))
     }
 
-    /// Returns the shortest limit of age among the streams that hold records, and the groups.
+    /// Returns the shortest limit of age among the streams that hold records, and the idle groups.
     pub fn shortest_age(
         &self,
         of_default: Option<Duration>,
         of_groups: Option<Duration>,
     ) -> Option<Duration> {
-        let of_groups = of_groups.filter(|_| !self.catalog.consumers.rows.is_empty());
+        let of_groups = of_groups.filter(|_| self.catalog.consumers.has_idle_offsets());
         let named = self.catalog.by_id(DEFAULT_ID + 1).map(|(_, stream)| stream.extent);
         let named = named.filter(|it| !it.seqs().is_empty()).filter_map(|it| it.retention.age);
         named.chain(of_default.filter(|_| !self.default_seqs().is_empty())).chain(of_groups).min()

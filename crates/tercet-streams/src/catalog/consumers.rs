@@ -139,6 +139,13 @@ impl Consumers {
         Self { rows: BTreeMap::new(), usage: Usage::new(Table::Offsets, is_extended) }
     }
 
+    /// Returns whether a group without members has offsets. Only those can expire.
+    pub(crate) fn has_idle_offsets(&self) -> bool {
+        let is_empty =
+            |row: &&Row| row.consumer.group.is_some() && row.consumer.members().is_none();
+        self.rows.values().filter(is_empty).any(|row| !row.streams.is_empty())
+    }
+
     /// Returns the size of an offset in an encoded catalog. Version 3 repeats the name in each.
     pub(super) fn offset_bytes(&self, id: u64, name: &ConsumerName, offset: &Offset) -> usize {
         let framing = match self.usage.is_extended {
