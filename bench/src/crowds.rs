@@ -133,7 +133,7 @@ const PARTITION: &[u8] = b"\0\0\0\x01\0\x07default\0\0\0\x01\0\0\0\0";
 
 /// Returns a `Produce` 3 with a compressed batch that has the most headers and bytes.
 fn produce() -> anyhow::Result<Bytes> {
-    let headers = vec![Header { name: "h".repeat(24), value: None }; 32];
+    let headers = vec![Header { name: "h".repeat(8), value: None }; 64];
     let record = StreamRecord { seq: 1, time_ms: 1, value: None, key: None, headers };
     let mut plain = Vec::new();
     tercet_kafka::encode_batch(&mut plain, &vec![record; 8192]);

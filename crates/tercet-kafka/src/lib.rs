@@ -25,5 +25,8 @@ mod wire;
 pub use api::{Api, DecodeError, Header, Request, Response, decode};
 pub use code::{Code, Refusal};
 pub use coordinator::{Coordinator, Joiner};
-pub use records::{Batch, BatchLimits, RawBatch, encode_batch};
+pub use records::{
+    BATCH_HEAD_BYTES, Batch, BatchLimits, RECORD_BYTES_MIN, RawBatch, cut_batches, encode_batch,
+    encode_with_append_time,
+};
 pub use wire::{ELEMENTS_MAX, Topic, TopicId, Topics};

@@ -20,17 +20,28 @@ const VERSION: u8 = 2;
 const AFTER_LENGTH: usize = 12;
 const VERSION_AT: usize = 16;
 const AFTER_CHECKSUM: usize = 21;
-const RECORDS_AT: usize = 61;
+const LAST_DELTA_AT: usize = 23;
+const FIRST_TIME_AT: usize = 27;
+const GREATEST_TIME_AT: usize = 35;
+const COUNT_AT: usize = 57;
+const RECORDS_AT: usize = BATCH_HEAD_BYTES;
+/// The size of a batch without its records.
+pub const BATCH_HEAD_BYTES: usize = 61;
+/// No record takes fewer bytes in a batch without compression.
+pub const RECORD_BYTES_MIN: usize = 7;
 /// The bits of the attributes.
 const CODEC: i16 = 0x07;
+const APPEND_TIME: i16 = 0x08;
 const TRANSACTIONAL_OR_CONTROL: i16 = 0x30;
 /// The memory of a header without its content, in bytes. It takes only two on the wire.
 const HEADER_BYTES: usize = 8;
 /// The most bytes of the lengths and numbers in a record. The limits count those of headers as content.
 const FRAMING_BYTES: usize = 36;
 /// A batch has one header for so many bytes of its limit. By default, that admits the megabyte that clients
-/// send, even if names and values have one byte each.
-const BYTES_PER_HEADER: usize = 32;
+/// send, even if names and values are empty.
+const BYTES_PER_HEADER: usize = 16;
+/// The most records of a batch. Each takes over 100 bytes when it is decoded. A megabyte holds 150,000.
+const RECORDS_MAX: usize = 200_000;
 
 /// The limits of one batch.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +50,14 @@ pub struct BatchLimits {
     pub bytes_max: usize,
     /// The number of its records.
     pub records_max: usize,
+}
+
+impl BatchLimits {
+    /// Returns the limits for a size. Kafka does not count records, so any number that fits into a client's
+    /// megabyte is allowed.
+    pub fn of_bytes(bytes_max: usize) -> Self {
+        Self { bytes_max, records_max: (bytes_max / RECORD_BYTES_MIN).min(RECORDS_MAX) }
+    }
 }
 
 /// A batch of a producer whose checksum is right, and whose records are not decoded yet.
@@ -88,7 +107,7 @@ impl RawBatch {
         if checksum != crc32c::crc32c(&bytes[AFTER_CHECKSUM..]) {
             return Err(Code::CorruptMessage.because("the batch does not match its checksum"));
         }
-        let (attributes, _last_delta) = (head.get_i16(), head.get_i32());
+        let (attributes, last_delta) = (head.get_i16(), head.get_i32());
         if attributes & TRANSACTIONAL_OR_CONTROL != 0 {
             return Err(Refusal::of_transactions());
         }
@@ -104,9 +123,12 @@ impl RawBatch {
         };
         let count = usize::try_from(head.get_i32()).ok().filter(|count| *count > 0);
         let count = count.ok_or_else(|| invalid("a batch has one record at least"))?;
+        if usize::try_from(last_delta) != Ok(count - 1) {
+            return Err(invalid("the last offset of the batch does not match its count"));
+        }
         if count > limits.records_max {
             let why = format!(
-                "{count} records in one batch; {} are allowed (limits.records)",
+                "{count} records in one batch; {} fit into its memory: send smaller batches",
                 limits.records_max
             );
             return Err(Code::MessageTooLarge.because(why));
@@ -293,6 +315,18 @@ fn put_record(out: &mut Vec<u8>, record: &StreamRecord, deltas: [i64; 2]) {
 
 /// Appends consecutive records to `out` as one batch without compression. An empty list appends nothing.
 pub fn encode_batch(out: &mut Vec<u8>, records: &[StreamRecord]) {
+    put_batch(out, records, 0);
+}
+
+/// Does the same for a topic with `LogAppendTime`. Clients give all records of such a batch one time, so a new
+/// batch begins where the time changes.
+pub fn encode_with_append_time(out: &mut Vec<u8>, records: &[StreamRecord]) {
+    for run in records.chunk_by(|a, b| a.time_ms == b.time_ms) {
+        put_batch(out, run, APPEND_TIME);
+    }
+}
+
+fn put_batch(out: &mut Vec<u8>, records: &[StreamRecord], attributes: i16) {
     let Some(first) = records.first() else { return };
     let (start, first_ms) = (out.len(), signed(first.time_ms));
     let (greatest_ms, bytes) = records
@@ -304,7 +338,7 @@ pub fn encode_batch(out: &mut Vec<u8>, records: &[StreamRecord]) {
     out.put_i32(-1);
     out.put_u8(VERSION);
     out.put_u32(0);
-    out.put_i16(0);
+    out.put_i16(attributes);
     out.put_i32(length(records.len() - 1));
     out.put_i64(first_ms);
     out.put_i64(signed(greatest_ms));
@@ -314,7 +348,49 @@ pub fn encode_batch(out: &mut Vec<u8>, records: &[StreamRecord]) {
     for (offset_delta, record) in (0..).zip(records) {
         put_record(out, record, [signed(record.time_ms) - first_ms, offset_delta]);
     }
-    let batch = &mut out[start..];
+    seal(&mut out[start..]);
+}
+
+/// Removes records from the end of batches that this module has encoded, until they take at most `bytes_max`.
+/// With `keeps_first`, one record stays whatever its size. Returns the number of records that are left.
+pub fn cut_batches(batches: &mut Vec<u8>, bytes_max: usize, keeps_first: bool) -> usize {
+    let (mut start, mut count) = (0, 0);
+    while start < batches.len() {
+        let size = AFTER_LENGTH + (&batches[start + AFTER_LENGTH - 4..]).get_u32() as usize;
+        let batch = &mut batches[start..start + size];
+        if start + size > bytes_max {
+            let (size, kept) =
+                cut_batch(batch, bytes_max.saturating_sub(start), keeps_first && start == 0);
+            batches.truncate(start + size);
+            return count + kept;
+        }
+        (start, count) = (start + size, count + (&batch[COUNT_AT..]).get_u32() as usize);
+    }
+    count
+}
+
+/// Makes a batch of the first records of this one. Returns its size and their number, or 0 for both.
+fn cut_batch(batch: &mut [u8], bytes_max: usize, keeps_first: bool) -> (usize, usize) {
+    let (mut rest, mut size, mut count, mut greatest_delta) = (&batch[RECORDS_AT..], 0, 0, 0);
+    while let Some(Some(record)) = get_bytes(&mut rest)
+        && (batch.len() - rest.len() <= bytes_max || keeps_first && count == 0)
+    {
+        let delta = get_varint(&mut &record[1..]).expect("a time follows the attributes");
+        (size, count, greatest_delta) =
+            (batch.len() - rest.len(), count + 1, greatest_delta.max(delta));
+    }
+    if count > 0 {
+        let greatest_ms = (&batch[FIRST_TIME_AT..]).get_i64() + greatest_delta;
+        (&mut batch[LAST_DELTA_AT..]).put_i32(length(count - 1));
+        (&mut batch[GREATEST_TIME_AT..]).put_i64(greatest_ms);
+        (&mut batch[COUNT_AT..]).put_i32(length(count));
+        seal(&mut batch[..size]);
+    }
+    (size, count)
+}
+
+/// Sets the length and the checksum.
+fn seal(batch: &mut [u8]) {
     let (size, checksum) =
         (length(batch.len() - AFTER_LENGTH), crc32c::crc32c(&batch[AFTER_CHECKSUM..]));
     batch[AFTER_LENGTH - 4..AFTER_LENGTH].copy_from_slice(&size.to_be_bytes());

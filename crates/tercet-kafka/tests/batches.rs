@@ -10,7 +10,9 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
-use tercet_kafka::{Batch, BatchLimits, Code, RawBatch, encode_batch};
+use tercet_kafka::{
+    Batch, BatchLimits, Code, RawBatch, cut_batches, encode_batch, encode_with_append_time,
+};
 use tercet_streams::{Header, NewRecord, Sequence, StreamRecord};
 
 use crate::seeded;
@@ -19,6 +21,7 @@ const LIMITS: BatchLimits = BatchLimits { bytes_max: 4096, records_max: 8 };
 /// The places of fields in a batch.
 const VERSION: usize = 16;
 const ATTRIBUTES: usize = 21;
+const LAST_DELTA: usize = 23;
 const FIRST_TIME: usize = 27;
 const PRODUCER: usize = 43;
 const COUNT: usize = 57;
@@ -80,6 +83,17 @@ fn encoded(records: &[StreamRecord]) -> Vec<u8> {
     let mut out = Vec::new();
     encode_batch(&mut out, records);
     out
+}
+
+fn with_append_time(records: &[StreamRecord]) -> Vec<u8> {
+    let mut out = Vec::new();
+    encode_with_append_time(&mut out, records);
+    out
+}
+
+/// Makes neighbours with equal times likely.
+fn in_two_times(records: &[StreamRecord]) -> Vec<StreamRecord> {
+    records.iter().map(|it| StreamRecord { time_ms: it.time_ms % 2, ..it.clone() }).collect()
 }
 
 fn as_new(records: &[StreamRecord]) -> Vec<NewRecord> {
@@ -192,6 +206,36 @@ proptest! {
     }
 
     #[test]
+    fn a_cut_leaves_the_most_records_that_fit(
+        records in records(),
+        bytes_max in 0..900_usize,
+        (keeps_first, has_append_time) in any::<(bool, bool)>(),
+    ) {
+        let encode = |count: usize| match has_append_time {
+            true => with_append_time(&in_two_times(&records)[..count]),
+            false => encoded(&records[..count]),
+        };
+        let fitting = (0..=records.len()).rfind(|count| encode(*count).len() <= bytes_max);
+        let expected = fitting.unwrap().max(keeps_first.into());
+        let mut cut = encode(records.len());
+        prop_assert_eq!(cut_batches(&mut cut, bytes_max, keeps_first), expected);
+        prop_assert_eq!(cut, encode(expected));
+    }
+
+    #[test]
+    fn a_batch_with_the_append_time_has_one_time(records in records().prop_map(for_other_codec)) {
+        let records = in_two_times(&records);
+        let (mut rest, mut read) = (Bytes::from(with_append_time(&records)), Vec::new());
+        while !rest.is_empty() {
+            let batch = RecordBatchDecoder::decode(&mut rest).unwrap().records;
+            prop_assert!(batch.iter().all(|it| it.timestamp == batch[0].timestamp));
+            read.extend(batch.into_iter().map(|it| Record { sequence: -1, ..it }));
+        }
+        let marked = |it| Record { timestamp_type: TimestampType::LogAppend, ..foreign(it) };
+        prop_assert_eq!(read, records.iter().map(marked).collect::<Vec<_>>());
+    }
+
+    #[test]
     fn we_read_the_batches_of_another_codec(records in records().prop_map(for_other_codec)) {
         let idempotent = |(sequence, record)| {
             Record { producer_id: 1 << 40, producer_epoch: 3, sequence, ..foreign(record) }
@@ -278,7 +322,7 @@ fn the_headers_of_all_records_share_one_limit() {
         let headers = vec![Header { name: String::new(), value: None }; count];
         StreamRecord { headers, ..record("") }
     };
-    let most = LIMITS.bytes_max / 32;
+    let most = LIMITS.bytes_max / 16;
     let full = [with(most - 1), with(1)];
     assert_eq!(decode(&encoded(&full)), Ok(as_new(&full)));
     assert_eq!(decode(&encoded(&[with(most), with(1)])), Err(Code::MessageTooLarge));
@@ -292,7 +336,26 @@ fn the_number_of_records_is_limited_and_must_be_true() {
     for count in [-1_i32, 0, 1, 3] {
         let batch = patched(encoded(&sample()), COUNT, &count.to_be_bytes());
         assert_eq!(decode(&batch), Err(Code::InvalidRecord), "{count} instead of 2");
+        let last_delta = (count - 1).to_be_bytes();
+        for batch in [batch, encoded(&sample())] {
+            assert_eq!(decode(&patched(batch, LAST_DELTA, &last_delta)), Err(Code::InvalidRecord));
+        }
     }
+}
+
+#[test]
+fn a_megabyte_may_consist_of_the_smallest_records_or_headers() {
+    let (limits, room) = (BatchLimits::of_bytes(8 << 20), 1_048_588 - RECORDS);
+    let empty = encoded(&[record("")]);
+    let count = room / (empty.len() - RECORDS);
+    let batch = [&empty[..RECORDS], &empty[RECORDS..].repeat(count)].concat();
+    let number = |count| u32::try_from(count).unwrap().to_be_bytes();
+    let batch = patched(patched(batch, COUNT, &number(count)), LAST_DELTA, &number(count - 1));
+    assert_eq!(decode_within(&batch, limits).unwrap().records.len(), count);
+
+    let headers = vec![Header { name: String::new(), value: None }; room / 2 - 10];
+    let batch = encoded(&[StreamRecord { headers, ..record("") }]);
+    assert_eq!(decode_within(&batch, limits).unwrap().records[0].headers.count(), room / 2 - 10);
 }
 
 #[test]

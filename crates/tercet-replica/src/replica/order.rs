@@ -9,6 +9,8 @@
 //! So the requests that get committed are always the first ones, and the client can send the others again on
 //! a new connection. This table is only in memory. That is safe, because a leader that has forgotten a
 //! connection admits only number 0, and that comes when no earlier request is open.
+//!
+//! A Kafka batch that is too large, or whose partition does not exist, closes nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

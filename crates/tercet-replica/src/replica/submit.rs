@@ -135,6 +135,19 @@ fn write_of<'a>(request: &'a Request, label: &'a [u8], none: &'a Arc<[Operation]
     }
 }
 
+/// Returns whether a refusal lets later requests of the connection pass. A Kafka producer has all its
+/// partitions on one connection, and a deleted topic or a batch that is too large must not stop the others.
+fn concerns_one_partition(request: &Request, why: &SubmitError) -> bool {
+    let SubmitError::Stream(StreamError { why, .. }) = why else { return false };
+    matches!(request.operations(), [Operation { action: Action::Produce { .. }, .. }])
+        && matches!(
+            why,
+            StreamRefusal::NotFound
+                | StreamRefusal::TooLarge { .. }
+                | StreamRefusal::BatchTooLarge { .. }
+        )
+}
+
 impl<D: Disk> Log<D> {
     fn handle(
         &mut self,
@@ -195,7 +208,7 @@ impl<D: Disk> Log<D> {
         };
         self.encoder.label = encoded;
         if let Some(result) = answer {
-            if result.is_err() {
+            if result.as_ref().is_err_and(|why| !concerns_one_partition(request, why)) {
                 self.orders.refuse(request.order, host.now);
             }
             match confirm && is_read(request, &result) {

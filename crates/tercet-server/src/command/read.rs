@@ -166,11 +166,35 @@ pub(crate) struct EntriesPage {
     pub(crate) found: CommittedEntries<File>,
 }
 
-/// The records that a stream holds.
+/// A topic, by its name or by the id of its partition 0.
 #[derive(Debug)]
+pub(crate) enum TopicKey {
+    Name(Name),
+    Id(u64),
+}
+
+/// A topic, and the numbers of some of its partitions. `None` names no topic.
+pub(crate) type TopicQuery = (Option<TopicKey>, Vec<i32>);
+
+/// The answer to a [`TopicQuery`].
+#[derive(Debug)]
+pub(crate) struct TopicBounds {
+    pub(crate) name: Name,
+    /// Whether its `message.timestamp.type` is `LogAppendTime`.
+    pub(crate) has_append_time: bool,
+    /// `None` stands for a partition that it does not have.
+    pub(crate) partitions: Vec<Option<Bounds>>,
+}
+
+/// The channel on which a caller waits for topics. `None` stands for an unknown one.
+pub(crate) type PartitionsReply = oneshot::Sender<Result<Vec<Option<TopicBounds>>, ApiError>>;
+
+/// The records that a stream holds.
+#[derive(Clone, Debug)]
 pub(crate) struct Bounds {
     pub(crate) stream_id: u64,
     pub(crate) seqs: std::ops::Range<u64>,
-    /// `seqs` as they change. The channel is closed when the stream is deleted.
+    /// `seqs` as they change. The channel is closed when the stream is deleted. It also reports a change
+    /// when this node stops leading.
     pub(crate) changes: watch::Receiver<std::ops::Range<u64>>,
 }

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::Driver;
 use super::errors::upgrade_needed;
+use super::partitions::PartitionWaiters;
 use super::reads::BarrierWaiter;
 use crate::command::{Bounds, LIST_BYTES, Query, offset_bytes, read_error};
 
@@ -26,6 +27,9 @@ pub(super) struct CatalogWaiters {
     bounds: BTreeMap<u64, (Name, watch::Sender<Range<u64>>)>,
     /// The catalog index as of which `bounds` are published.
     published: u64,
+    /// Whether this node led then.
+    has_led: bool,
+    pub(super) partitions: PartitionWaiters,
 }
 
 impl CatalogWaiters {
@@ -82,6 +86,12 @@ impl Driver<'_> {
             known.is_closed()
         });
         ended.for_each(drop);
+        let leads = self.leads();
+        if std::mem::replace(&mut self.catalog.has_led, leads) && !leads {
+            // Kafka's consumers must look for the next leader.
+            self.catalog.bounds.values().for_each(|(_, known)| known.send_modify(|_| ()));
+        }
+        self.serve_partitions();
     }
 
     pub(super) fn bounds(&mut self, name: Name) -> Result<Option<Bounds>, ApiError> {

@@ -18,6 +18,7 @@ mod diagnosis;
 mod disk;
 mod errors;
 mod notes;
+mod partitions;
 mod peers;
 mod reads;
 mod rooms;
@@ -555,6 +556,7 @@ impl Driver<'_> {
             Command::Bounds { streams, reply } => {
                 let _ = reply.send(streams.into_iter().map(|name| self.bounds(name)).collect());
             }
+            Command::Partitions { topics, reply } => self.find_partitions(topics, reply)?,
             Command::Topology { reply } => drop(reply.send(self.topology())),
             Command::FirstSince { age, reply } => {
                 let _ = reply.send(self.replica.first_since(self.now(), age).map_err(read_error));

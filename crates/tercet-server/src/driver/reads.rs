@@ -8,7 +8,8 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 use crate::command::{
-    DescribeReply, EntriesPage, Inspection, Page, Query, Range, ReadReply, read_error,
+    DescribeReply, EntriesPage, Inspection, Page, PartitionsReply, Query, Range, ReadReply,
+    TopicQuery, read_error,
 };
 
 /// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
@@ -28,12 +29,14 @@ pub(super) enum BarrierWaiter {
     Describe(Query, DescribeReply),
     /// A caller that looks at the catalog.
     Inspect(Inspection),
+    /// A consumer at a new leader.
+    Partitions(Vec<TopicQuery>, PartitionsReply),
 }
 
 impl BarrierWaiter {
     fn needs_catalog(&self) -> bool {
         match self {
-            Self::Barrier(_) => false,
+            Self::Barrier(_) | Self::Partitions(..) => false,
             Self::Read(range, _) => !range.source.name.is_default(),
             Self::Describe(..) | Self::Inspect(_) => true,
         }
@@ -42,6 +45,7 @@ impl BarrierWaiter {
     pub(super) fn fail(self, error: ApiError) {
         match self {
             Self::Barrier(reply) => drop(reply.send(Err(error))),
+            Self::Partitions(_, reply) => drop(reply.send(Err(error))),
             Self::Read(_, reply) => reply.send(Err(error)),
             Self::Describe(_, reply) => drop(reply.send(Err(error))),
             Self::Inspect(Inspection(look)) => look(Err(error)),
@@ -85,9 +89,10 @@ impl Driver<'_> {
     }
 
     /// Answers a caller from what this node has applied now.
-    pub(super) fn serve_waiter(&self, waiter: BarrierWaiter) {
+    pub(super) fn serve_waiter(&mut self, waiter: BarrierWaiter) {
         match waiter {
             BarrierWaiter::Barrier(reply) => drop(reply.send(Ok(()))),
+            BarrierWaiter::Partitions(topics, reply) => self.await_commit_index(topics, reply),
             BarrierWaiter::Read(range, reply) => self.read(range, reply),
             BarrierWaiter::Describe(query, reply) => drop(reply.send(self.describe(&query))),
             BarrierWaiter::Inspect(Inspection(look)) => match self.replica.inspect(|_| ()) {

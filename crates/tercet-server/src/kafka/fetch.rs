@@ -1,54 +1,84 @@
-//! Reads records, and finds offsets.
+//! Answers `Fetch`: finds the partitions, waits until they have enough records, and reads them in turn.
 //!
-//! A consumer that hears `OFFSET_OUT_OF_RANGE` jumps to the end, and skips records. So that answer, and each
-//! offset that it could jump to, comes after a read barrier: even a leader acknowledges before it applies.
+//! The leader shows a partition with all that it has acknowledged. It may be deposed without knowing it, though,
+//! and a consumer that hears `OFFSET_OUT_OF_RANGE` jumps to the end. So such an answer comes after a read barrier.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::future::select_all;
-use tercet_kafka::data::{Fetch, Fetched, Found, Seek};
-use tercet_kafka::{Code, Refusal, Topic, Topics, encode_batch};
-use tercet_replica::{Name, Start};
+use tercet_client::{ApiError, Reason};
+use tercet_kafka::data::{Fetch, Fetched};
+use tercet_kafka::{BATCH_HEAD_BYTES, Code, Refusal, Topic, Topics};
+use tercet_replica::Name;
 
 use super::errors::refusal_of;
+use super::fill::{Filling, Part, Partition, Span};
 use super::topic_id::TopicIds;
-use super::{Client, no_such_partition, partitions, with_values};
-use crate::budget::{self, Reservation};
-use crate::command::{Bounds, Source};
+use super::turns::Turns;
+use super::{Client, no_such_partition};
+use crate::command::{Command, Source, TopicBounds, TopicKey};
 use crate::security::Right;
-use crate::service::{Cursor, Encoded, Format, Mode, Subscription};
+use crate::service::Subscription;
 
 /// The longest wait for records.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for memory and the disk. Clients give up on a request after 30 s.
-const READ_TIMEOUT: Duration = Duration::from_secs(20);
-/// The most bytes of records in a response, approximately.
-const RESPONSE_BYTES_MAX: usize = 4 << 20;
-/// The most records in a response. Empty ones take memory, too.
-const RECORDS_MAX: u64 = 1 << 16;
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
-const BATCH: Format = Format {
-    name: "Kafka",
-    encode: |page| {
-        let mut batch = Vec::new();
-        encode_batch(&mut batch, &page.records);
-        batch
-    },
-};
+/// What a connection keeps from one `Fetch` to the next.
+#[derive(Default, Debug)]
+pub(super) struct Consumer {
+    /// They make it a follower of the partitions of its last request.
+    subscriptions: Vec<Arc<Subscription>>,
+    turns: Turns,
+}
 
-/// A partition of a request: its stream, its first offset, and the size of its records.
-type Wanted = Result<(Name, (i64, usize)), Refusal>;
-/// The stream of such a partition, with the first record to read.
-type Located = Result<(Bounds, u64), Refusal>;
+/// A partition of a request.
+struct Wanted {
+    partition: Partition,
+    span: Span,
+    /// The rest of `span` that the wait for `min_bytes` has not counted; `None` if nothing more fits.
+    uncounted: Option<Span>,
+}
 
-/// The room that is left in a response.
-struct Room {
-    bytes: u64,
-    records: u64,
-    taken: Vec<Reservation>,
-    /// Whether the budget had no room for a partition. The later ones are then left out, too.
-    lacks_memory: bool,
+/// The partitions of a request, in its order.
+type Located = Vec<Result<Wanted, Refusal>>;
+
+/// A response that could be sent. It has a part for each partition that was read.
+struct Draft {
+    filling: Filling,
+    parts: Vec<Option<Result<Part, ApiError>>>,
+}
+
+/// Returns the refusal of a read. Java's consumer ends at a code that it does not expect, such as a timeout.
+pub(super) fn refusal_of_read(error: ApiError) -> Refusal {
+    let is_gone = error.reason == Reason::Recreated;
+    let refusal = refusal_of(error);
+    let is_expected = matches!(
+        refusal.code,
+        Code::OffsetOutOfRange
+            | Code::UnknownTopicOrPartition
+            | Code::TopicAuthorizationFailed
+            | Code::KafkaStorageError
+    );
+    match (is_gone, is_expected) {
+        (true, _) => no_such_partition(),
+        (false, true) => refusal,
+        (false, false) => Refusal { code: Code::NotLeaderOrFollower, ..refusal },
+    }
+}
+
+/// Returns whether a refusal ends the wait. As in Kafka, a partition that is unknown or forbidden from the
+/// beginning does not, or the client would ask for the others without a pause.
+fn is_urgent(refusal: &Refusal) -> bool {
+    !matches!(
+        refusal.code,
+        Code::UnknownTopicOrPartition
+            | Code::UnknownTopicId
+            | Code::InvalidTopic
+            | Code::TopicAuthorizationFailed
+    )
 }
 
 impl Client {
@@ -56,174 +86,216 @@ impl Client {
         &self,
         request: Fetch,
     ) -> Result<Topics<Result<Fetched, Refusal>, Topic>, Code> {
-        let wait = if request.bytes_min > 0 { request.wait } else { Duration::ZERO };
-        let until = Instant::now() + wait.min(WAIT_MAX);
-        let (topics, from): (Vec<_>, Vec<_>) = request.from.into_iter().unzip();
-        let mut streams = Vec::new();
-        if matches!(topics.first(), Some(Topic::Id(_))) {
-            let all = self.node().describe(self.all_streams(), false, self.deadline()).await;
-            streams = all.map_err(|_| Code::FetchSessionIdNotFound)?;
+        // No response opens a session. With these two epochs, a request names all its partitions anyway.
+        if request.session_id != 0 && !matches!(request.session_epoch, 0 | -1) {
+            return Err(Code::FetchSessionIdNotFound);
         }
-        let ids = TopicIds::of(self.node());
-        let name = |topic: &Topic| match topic {
-            Topic::Name(name) => name.clone(),
-            Topic::Id(id) => (streams.iter().find(|it| Some(it.id) == ids.stream_id(*id)))
-                .map_or(String::new(), |it| it.name.to_string()),
+        let mut located = self.locate_for_certain(&request).await;
+        let draft = match self.await_records(&request, &mut located).await {
+            Some(draft) => draft,
+            None => self.fill(&request, request.bytes_min, &located, |it| Some(it.span)).await,
         };
-        let wanted = self.streams(Right::Read, topics.iter().map(name).zip(from).collect());
-        let located = self.await_records(&wanted, until).await;
-        let bytes = request.bytes_max.clamp(1, RESPONSE_BYTES_MAX) as u64;
-        let mut room = Room { bytes, records: RECORDS_MAX, taken: Vec::new(), lacks_memory: false };
-        let (mut results, subscriptions) = (Vec::new(), self.subscribe(&wanted, &located));
-        for ((wanted, located), subscription) in partitions(&wanted).zip(located).zip(subscriptions)
-        {
-            results.push(match (wanted, located) {
-                (Ok((name, (_, bytes_max))), Ok(located)) => {
-                    self.read(name, located, subscription, *bytes_max, &mut room).await
-                }
-                (Err(refusal), _) => Err(refusal.clone()),
-                (_, Err(refusal)) => Err(refusal),
-            });
-        }
-        Ok(topics
-            .into_iter()
-            .zip(with_values(wanted, results).into_iter().map(|it| it.1))
-            .collect())
+        let Filling { served, has_lacked_room, .. } = &draft.filling;
+        self.consumer().turns.note(&stream_ids(&located), served, *has_lacked_room);
+        let mut results = located.into_iter().zip(draft.parts);
+        let mut next_result = |topic: &Topic| {
+            let (wanted, part) = results.next().expect("each partition was located");
+            let first_offset = wanted?.partition.bounds.seqs.start - 1;
+            let part = part.expect("each partition was read").map_err(refusal_of_read);
+            let is_gone = |refusal: &Refusal| refusal.code == Code::UnknownTopicOrPartition;
+            let part = part.map_err(|it| if is_gone(&it) { unknown(topic) } else { it })?;
+            Ok(Fetched { first_offset, end_offset: part.end_seq - 1, records: part.batches })
+        };
+        let of_topic = |(topic, partitions): (Topic, Vec<(i32, _)>)| {
+            let results = partitions.iter().map(|(number, _)| (*number, next_result(&topic)));
+            let results = results.collect();
+            (topic, results)
+        };
+        Ok(request.from.into_iter().map(of_topic).collect())
     }
 
-    /// Waits until a partition has records or an error, at most until `until`.
-    async fn await_records(&self, wanted: &Topics<Wanted>, until: Instant) -> Vec<Located> {
-        let mut is_current = false;
-        loop {
-            let mut located = match self.locate(wanted).await {
-                Ok(located) => located,
-                Err(refusal) => return partitions(wanted).map(|_| Err(refusal.clone())).collect(),
-            };
-            if located.iter().any(Result::is_err) {
-                if std::mem::replace(&mut is_current, true) {
-                    return located;
-                }
-                if let Err(refusal) = self.barrier().await.map_err(refusal_of) {
-                    return located.into_iter().map(|it| it.map_err(|_| refusal.clone())).collect();
-                }
+    fn consumer(&self) -> MutexGuard<'_, Consumer> {
+        self.consumer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until the response is due. Returns it if the first records were enough.
+    ///
+    /// Records are read to learn their size, and dropped, so the wait holds no memory. Each is counted once.
+    async fn await_records(&self, request: &Fetch, located: &mut Located) -> Option<Draft> {
+        let (until, mut lacking) = (Instant::now() + request.wait.min(WAIT_MAX), request.bytes_min);
+        if lacking == 0
+            || located.iter().all(Result::is_err)
+            || located.iter().any(|wanted| wanted.as_ref().is_err_and(is_urgent))
+        {
+            return None;
+        }
+        let mut is_first = true;
+        while Instant::now() < until {
+            // The driver wakes those who wait when this node stops leading, and when a stream is deleted.
+            if !self.leads() || !located.iter_mut().flatten().all(Wanted::refresh) {
+                *located = self.locate_for_certain(request).await;
+                break;
+            }
+            if !located.iter().flatten().any(Wanted::has_uncounted) {
+                let changes = (located.iter_mut().flatten())
+                    .map(|wanted| Box::pin(wanted.partition.bounds.changes.changed()));
+                let _ = tokio::time::timeout_at(until.into(), select_all(changes)).await;
                 continue;
             }
-            if located.is_empty()
-                || located.iter().flatten().any(|(bounds, seq)| *seq < bounds.seqs.end)
-            {
-                return located;
-            }
-            let changes =
-                located.iter_mut().flatten().map(|(bounds, _)| Box::pin(bounds.changes.changed()));
-            if tokio::time::timeout_at(until.into(), select_all(changes)).await.is_err() {
-                return located;
-            }
-        }
-    }
-
-    async fn locate(&self, wanted: &Topics<Wanted>) -> Result<Vec<Located>, Refusal> {
-        // A node that is cut off would let its consumers wait for ever.
-        if self.node().progress.borrow().leader != Some(self.node().id()) {
-            return Err(Code::NotLeaderOrFollower.because("this node does not lead"));
-        }
-        let streams = partitions(wanted).flatten().map(|(name, _)| name.clone()).collect();
-        let found = self.node().bounds(streams, self.deadline()).await;
-        let mut found = found.map_err(refusal_of)?.into_iter();
-        let locate = |wanted: &Wanted| {
-            let (_, (offset, _)) = wanted.as_ref().map_err(Refusal::clone)?;
-            let bounds = found.next().flatten().ok_or_else(no_such_partition)?;
-            let seq = u64::try_from(*offset).map_or(0, |offset| offset + 1);
-            if !(bounds.seqs.start..=bounds.seqs.end).contains(&seq) {
-                return Err(
-                    Code::OffsetOutOfRange.because("the partition does not have this offset")
-                );
-            }
-            Ok((bounds, seq))
-        };
-        Ok(partitions(wanted).map(locate).collect())
-    }
-
-    /// Makes the client a follower of these partitions, until its next request for records.
-    fn subscribe(
-        &self,
-        wanted: &Topics<Wanted>,
-        located: &[Located],
-    ) -> Vec<Option<Arc<Subscription>>> {
-        let generation = self.node().present_generation();
-        let subscribe = |(wanted, located): (&Wanted, &Located)| {
-            let (name, id) = (wanted.as_ref().ok()?.0.clone(), located.as_ref().ok()?.0.stream_id);
-            self.context.fanout.subscribe(&Source { name, id: Some(id) }, generation)
-        };
-        let all: Vec<_> = partitions(wanted).zip(located).map(subscribe).collect();
-        self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&all);
-        all
-    }
-
-    /// Reads a partition. While the response has room, that is one record at least.
-    async fn read(
-        &self,
-        name: &Name,
-        (bounds, mut seq): (Bounds, u64),
-        subscription: Option<Arc<Subscription>>,
-        bytes_max: usize,
-        room: &mut Room,
-    ) -> Result<Fetched, Refusal> {
-        let (end, mut bytes) = (bounds.seqs.end, (bytes_max.max(1) as u64).min(room.bytes));
-        let (first_offset, end_offset) = (bounds.seqs.start - 1, end - 1);
-        let mut fetched = Fetched { first_offset, end_offset, records: Vec::new() };
-        let source = Source { name: name.clone(), id: Some(bounds.stream_id) };
-        let mut cursor = Cursor::new(self.node().clone(), source, Start::Seq(seq))
-            .with_subscription(subscription, bounds);
-        let mut mode = Mode { deadline: Instant::now() + READ_TIMEOUT, ..Mode::local() };
-        // Shared pages may be short. With only one of them in a response, a slow consumer would fall behind.
-        while seq < end && bytes > 0 && room.records > 0 && !room.lacks_memory {
-            // Only the first page waits for memory: the others would hold it meanwhile.
-            mode.is_ahead = !room.taken.is_empty();
-            cursor = cursor.with_pages(room.records, bytes);
-            match cursor.read_shared(mode, BATCH).await {
-                Ok(Encoded { body, page, size, is_shared }) => {
-                    room.records -= size.0;
-                    room.bytes = room.bytes.saturating_sub(size.1);
-                    room.taken.extend(page.taken);
-                    bytes = if is_shared { bytes.saturating_sub(size.1) } else { 0 };
-                    (seq, fetched.end_offset) = (page.resume_seq, end.max(page.next_seq) - 1);
-                    fetched.records.push(body);
+            let draft = self.fill(request, lacking, located, |wanted| wanted.uncounted).await;
+            let has_failed = draft.parts.iter().flatten().any(Result::is_err);
+            let is_enough = is_first && draft.filling.bytes >= lacking;
+            for (wanted, part) in located.iter_mut().zip(&draft.parts) {
+                if let (Ok(wanted), Some(Ok(part))) = (wanted, part) {
+                    lacking = lacking.saturating_sub(wanted.count(part));
                 }
-                Err(error) if error == budget::no_room() => room.lacks_memory = true,
-                Err(error) => return Err(refusal_of(error)),
             }
+            let counted = request.bytes_min - lacking;
+            if is_enough
+                || lacking == 0
+                || has_failed
+                || draft.filling.is_full
+                || counted >= draft.filling.bytes_max
+            {
+                return is_first.then_some(draft);
+            }
+            is_first = false;
         }
-        Ok(fetched)
+        None
     }
 
-    pub(super) async fn list_offsets(&self, seeks: Topics<Seek>) -> Topics<Result<Found, Refusal>> {
-        let seeks = self.streams(Right::Read, seeks);
-        let (barrier, mut results) = (self.barrier().await.map_err(refusal_of), Vec::new());
-        for seek in partitions(&seeks) {
-            results.push(match (seek, &barrier) {
-                (Ok((name, seek)), Ok(())) => self.seek(name, *seek).await,
-                (Err(refusal), _) | (_, Err(refusal)) => Err(refusal.clone()),
-            });
+    /// Reads the partitions for which `span_of` returns something.
+    async fn fill(
+        &self,
+        request: &Fetch,
+        bytes_min: usize,
+        located: &Located,
+        span_of: fn(&Wanted) -> Option<Span>,
+    ) -> Draft {
+        let mut filling = Filling::new(bytes_min, request.bytes_max, Instant::now() + READ_TIMEOUT);
+        let mut parts: Vec<_> = located.iter().map(|_| None).collect();
+        let order = self.consumer().turns.order(&stream_ids(located));
+        for at in order {
+            if let Ok(wanted) = &located[at]
+                && let Some(span) = span_of(wanted)
+            {
+                parts[at] = Some(filling.add(self.node(), (at, &wanted.partition), span).await);
+            }
         }
-        with_values(seeks, results)
+        Draft { filling, parts }
     }
 
-    async fn seek(&self, name: &Name, seek: Seek) -> Result<Found, Refusal> {
-        let (start, limit) = match seek {
-            Seek::First => (Start::First, 0),
-            Seek::End => (Start::Last(0), 0),
-            Seek::Since(time_ms) => (Start::Since(time_ms), 1),
-            Seek::LastTiered => return Ok(Found::default()),
-            Seek::GreatestTime | Seek::Unknown => {
-                return Err(Code::UnsupportedVersion.because("no such place is known"));
-            }
+    fn leads(&self) -> bool {
+        self.node().progress.borrow().leader == Some(self.node().id())
+    }
+
+    /// Finds the partitions, and makes the client their follower.
+    async fn locate_for_certain(&self, request: &Fetch) -> Located {
+        let is_doubtful = |refusal: &Refusal| {
+            matches!(
+                refusal.code,
+                Code::OffsetOutOfRange | Code::UnknownTopicOrPartition | Code::UnknownTopicId
+            )
         };
-        let cursor =
-            Cursor::new(self.node().clone(), Source { name: name.clone(), id: None }, start);
-        let page = cursor.with_pages(limit, 1).read(Mode::local()).await.map_err(refusal_of)?;
-        Ok(match page.records.first() {
-            Some(record) => Found { offset: Some(record.seq - 1), time_ms: Some(record.time_ms) },
-            None => Found { offset: (limit == 0).then(|| page.resume_seq - 1), time_ms: None },
-        })
+        let mut located = self.locate(request).await;
+        if located.iter().any(|wanted| wanted.as_ref().is_err_and(is_doubtful)) {
+            match self.barrier().await.map_err(refusal_of_read) {
+                Ok(()) => located = self.locate(request).await,
+                Err(refusal) => (located.iter_mut())
+                    .filter(|wanted| wanted.as_ref().is_err_and(is_doubtful))
+                    .for_each(|wanted| *wanted = Err(refusal.clone())),
+            }
+        }
+        let subscriptions = located.iter().flatten().map(|it| it.partition.subscription.clone());
+        self.consumer().subscriptions = subscriptions.flatten().collect();
+        located
+    }
+
+    async fn locate(&self, request: &Fetch) -> Located {
+        let ids = TopicIds::of(self.node());
+        let query = |(topic, partitions): &(Topic, Vec<(i32, _)>)| {
+            let key = match topic {
+                Topic::Name(name) => name.parse().ok().map(TopicKey::Name),
+                Topic::Id(id) => ids.stream_id(*id).map(TopicKey::Id),
+            };
+            (key, partitions.iter().map(|(number, _)| *number).collect())
+        };
+        let topics = request.from.iter().map(query).collect();
+        let command = |reply| Command::Partitions { topics, reply };
+        let found = self.node().ask(Instant::now() + READ_TIMEOUT, command).await.flatten();
+        let found = found.and_then(|found| self.node().check_reader().map(|()| found));
+        let (mut located, found) = (Vec::new(), found.map_err(refusal_of_read));
+        for (at, (topic, partitions)) in request.from.iter().enumerate() {
+            let found = found.as_ref().map_err(Refusal::clone);
+            let found = found.and_then(|found| found[at].as_ref().ok_or_else(|| unknown(topic)));
+            let wanted = |(at, (number, from)): (_, &(i32, _))| {
+                // Whether a name exists is told only to a client that may read it.
+                let name = match topic {
+                    Topic::Name(name) => name,
+                    Topic::Id(_) => found.clone()?.name.as_str(),
+                };
+                self.wanted(self.stream(Right::Read, name, *number)?, (found.clone()?, at), *from)
+            };
+            located.extend(partitions.iter().enumerate().map(wanted));
+        }
+        located
+    }
+
+    fn wanted(
+        &self,
+        name: Name,
+        (topic, at): (&TopicBounds, usize),
+        (offset, bytes_max): (i64, usize),
+    ) -> Result<Wanted, Refusal> {
+        let bounds = topic.partitions[at].clone().ok_or_else(no_such_partition)?;
+        let seq = u64::try_from(offset).map_or(0, |offset| offset + 1);
+        if !(bounds.seqs.start..=bounds.seqs.end).contains(&seq) {
+            return Err(Code::OffsetOutOfRange.because("the partition does not have this offset"));
+        }
+        let source = Source { name, id: Some(bounds.stream_id) };
+        let subscription = self.context.fanout.subscribe(&source, self.node().present_generation());
+        let (span, has_append_time) = (Span { seq, bytes_max }, topic.has_append_time);
+        let partition = Partition { source, bounds, has_append_time, subscription };
+        Ok(Wanted { partition, span, uncounted: Some(span) })
+    }
+}
+
+fn unknown(topic: &Topic) -> Refusal {
+    match topic {
+        Topic::Name(_) => no_such_partition(),
+        Topic::Id(_) => Code::UnknownTopicId.because("no topic has this id"),
+    }
+}
+
+/// A partition that is refused takes no turn, so its id does not matter.
+fn stream_ids(located: &Located) -> Vec<u64> {
+    let id = |wanted: &Wanted| wanted.partition.bounds.stream_id;
+    located.iter().map(|wanted| wanted.as_ref().map_or(u64::MAX, id)).collect()
+}
+
+impl Wanted {
+    /// Takes over the latest bounds. Returns whether the stream still exists.
+    fn refresh(&mut self) -> bool {
+        let bounds = &mut self.partition.bounds;
+        let latest = bounds.changes.borrow_and_update().clone();
+        bounds.seqs = bounds.seqs.start.max(latest.start)..bounds.seqs.end.max(latest.end);
+        bounds.changes.has_changed().is_ok()
+    }
+
+    fn has_uncounted(&self) -> bool {
+        self.uncounted.is_some_and(|span| span.seq < self.partition.bounds.seqs.end)
+    }
+
+    /// Moves past a part, and returns the bytes that it counts for. As in Kafka, a partition that has more than
+    /// fits counts with its limit.
+    fn count(&mut self, part: &Part) -> usize {
+        let Some(Span { bytes_max, .. }) = self.uncounted.take() else { return 0 };
+        if part.is_cut {
+            return bytes_max.max(part.bytes);
+        }
+        // The response may have these records in one batch with earlier ones.
+        let bytes = part.bytes - part.batches.len() * BATCH_HEAD_BYTES;
+        self.uncounted = Some(Span { seq: part.resume_seq, bytes_max: bytes_max - bytes });
+        bytes
     }
 }

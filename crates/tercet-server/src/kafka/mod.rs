@@ -11,6 +11,7 @@ mod cluster;
 mod configs;
 mod errors;
 mod fetch;
+mod fill;
 mod frames;
 mod gaps;
 mod groups;
@@ -19,9 +20,11 @@ mod metadata;
 mod nodes;
 mod offsets;
 mod produce;
+mod seek;
 mod serve;
 mod settings;
 mod topic_id;
+mod turns;
 mod unsupported;
 
 use std::fmt;
@@ -41,7 +44,7 @@ use crate::command::Query;
 use crate::command::steps::name_of;
 use crate::config::KafkaOptions;
 use crate::security::{Principal, Right, Scope};
-use crate::service::{Context, NodeHandle, Subscription, rights};
+use crate::service::{Context, NodeHandle, rights};
 
 pub(crate) use self::listener::{Endpoint, Listeners};
 pub(crate) use self::serve::serve;
@@ -88,8 +91,7 @@ struct Client {
     from: IpAddr,
     /// A client that waits for a topic asks again and again, and is logged once.
     lacks_topic: Once,
-    /// The partitions of the last `Fetch`.
-    subscriptions: Mutex<Vec<Option<Arc<Subscription>>>>,
+    consumer: Mutex<fetch::Consumer>,
 }
 
 /// The result of a request.

@@ -1,7 +1,8 @@
 //! Appends the batches of a producer, each as one entry, in the order of its connection.
 //!
 //! A client sends a batch again after a refusal. So no later batch of the connection may be appended, or it
-//! would overtake the first. Only a new connection shows where the repetition begins.
+//! would overtake the first. Only a new connection shows where the repetition begins. A refusal that concerns
+//! one partition alone, such as of a batch that is too large, leaves the connection and its other batches alone.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use tercet_client::{ApiError, Reason, random_u64};
 use tercet_kafka::data::{Produce, Produced};
 use tercet_kafka::{BatchLimits, Code, RawBatch, Refusal, Response, Topics};
-use tercet_replica::{Action, Command, Name, Operation, Order, Request, RequestName};
+use tercet_replica::{Action, Command, Name, Operation, Order, Request, RequestName, Submitted};
 use tokio::sync::Semaphore;
 
 use super::errors::{group_code, refusal_of};
@@ -19,6 +20,7 @@ use super::gaps::Attempt;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
 use crate::command::{Memory, Submission};
+use crate::config::Limits;
 use crate::security::{Right, Scope};
 use crate::service::{rights, submit};
 
@@ -31,6 +33,8 @@ const DECODED_FACTOR: usize = 4;
 const ANSWER_BYTES: usize = 256;
 /// The least time that a batch gets for its commit.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// How long the refusal of a leader that hands over waits for the next leader.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The batches of one connection.
 pub(super) struct Pipeline {
@@ -109,12 +113,20 @@ impl Pipeline {
             for answer in answers {
                 offsets.push(match answer {
                     Ok((attempt, sent)) => match sent.answer(deadline).await {
-                        Ok(done) => {
-                            Ok(Produced { offset: done.results[0] - 1, ..Produced::default() })
+                        Ok(Submitted { results, .. }) => {
+                            let (offset, time_ms) = (results[0] - 1, results.get(1).copied());
+                            Ok(Produced { offset, time_ms, first_offset: None })
+                        }
+                        Err(error)
+                            if matches!(error.reason, Reason::NotFound | Reason::TooLarge) =>
+                        {
+                            Err(client.refusal_of_batch(error, attempt))
                         }
                         Err(error) => {
-                            has_failed.store(true, Ordering::Relaxed);
                             is_last = true;
+                            if !has_failed.swap(true, Ordering::Relaxed) {
+                                client.await_handover(&error).await;
+                            }
                             Err(client.refusal_of_batch(error, attempt))
                         }
                     },
@@ -135,10 +147,9 @@ impl Pipeline {
         decoded: &mut usize,
     ) -> Result<Request, Refusal> {
         let of_node = client.context.intake.limits;
-        let limits = BatchLimits {
-            bytes_max: of_node.request_bytes_max,
-            records_max: of_node.request_records_max,
-        };
+        let mut limits = BatchLimits::of_bytes(of_node.request_bytes_max);
+        limits.records_max = limits.records_max.max(of_node.request_records_max);
+        let of_node = Limits { request_records_max: limits.records_max, ..of_node };
         self.is_broken |= *decoded > DECODED_FACTOR * limits.bytes_max;
         if self.is_broken {
             return Err(
@@ -170,7 +181,7 @@ impl Pipeline {
                 client.from
             );
         }
-        let append = Action::Append { records: batch.records, expect_next: None };
+        let append = Action::Produce { records: batch.records, sent_bytes: bytes.len() };
         let operations = [Operation::new(stream.clone(), append)];
         of_node.check_operations(&operations).map_err(|error| client.logged(refusal_of(error)))?;
         let name = batch.sequence.map_or(RequestName::None, RequestName::Producer);
@@ -192,6 +203,16 @@ fn reply(acks: i16, offsets: Topics<Result<Produced, Refusal>>, is_last: bool) -
 }
 
 impl Client {
+    /// During a transfer, the leader refuses batches and still names itself in `Metadata`. A client that heard
+    /// of the refusal at once would come back here, and back off a second time.
+    async fn await_handover(&self, error: &ApiError) {
+        if error.reason == Reason::NoLeader {
+            let (mut progress, own) = (self.node().progress(), Some(self.node().id()));
+            let is_over = progress.wait_for(|progress| progress.leader != own);
+            let _ = tokio::time::timeout(HANDOVER_TIMEOUT, is_over).await;
+        }
+    }
+
     fn refusal_of_batch(&self, error: ApiError, attempt: Option<Attempt>) -> Refusal {
         if matches!(
             error.reason,

@@ -118,7 +118,7 @@ fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Arc<Client>, ApiError
         principal,
         from: arrival.from,
         lacks_topic: Once::new(),
-        subscriptions: Default::default(),
+        consumer: Default::default(),
     }))
 }
 

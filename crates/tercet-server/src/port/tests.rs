@@ -130,6 +130,7 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
         Command::Describe { reply, .. } => drop(reply.send(Ok(Vec::new()))),
         Command::Forward { .. }
         | Command::Members { .. }
+        | Command::Partitions { .. }
         | Command::Topology { .. }
         | Command::FirstSince { .. }
         | Command::Look { .. }

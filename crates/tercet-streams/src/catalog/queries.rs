@@ -135,10 +135,14 @@ impl Catalog {
         self.topic_with_id(self.find(name)?.0)
     }
 
+    /// Returns the name of the topic whose partition 0 has this id.
+    pub fn topic_name(&self, id: u64) -> Option<&Name> {
+        Some(&self.get(id)?.name).filter(|name| !name.is_internal() && name.split().1 == 0)
+    }
+
     /// Describes the topic whose partition 0 has this id.
     pub fn topic_with_id(&self, id: u64) -> Option<TopicInfo> {
-        let is_first = |it: &&Stream| !it.name.is_internal() && it.name.split().1 == 0;
-        let Stream { name, extent, settings, .. } = self.get(id).filter(is_first)?;
+        let (name, Stream { extent, settings, .. }) = (self.topic_name(id)?, self.get(id)?);
         let partition = |id| {
             let extent = self.extent(id);
             PartitionInfo { id, seqs: extent.seqs(), bytes: extent.live_bytes() }
@@ -165,6 +169,11 @@ impl Catalog {
     /// Returns a setting of the topic to which a stream belongs.
     pub fn setting(&self, stream: &Name, name: &str) -> Option<&str> {
         self.find(stream.split().0)?.1.settings.get(name).map(String::as_str)
+    }
+
+    /// Returns whether a stream's records from Kafka's clients get the leader's time.
+    pub fn has_append_time(&self, stream: &Name) -> bool {
+        self.setting(stream, "message.timestamp.type") == Some("LogAppendTime")
     }
 
     /// Returns a consumer.

@@ -223,7 +223,7 @@ impl<'a> Draft<'a> {
                 }
             };
             self.results.push(result.map_err(refuse)?);
-            if matches!(action, Action::Produce { .. }) && self.has_append_time(stream) {
+            if matches!(action, Action::Produce { .. }) && self.catalog().has_append_time(stream) {
                 self.results.push(self.receipt.time_of_day_ms);
             }
         }
@@ -365,10 +365,6 @@ impl<'a> Draft<'a> {
         if self.catalog().stream_usage.bytes() > before { self.check_room_of(id) } else { Ok(id) }
     }
 
-    fn has_append_time(&self, stream: &Name) -> bool {
-        self.catalog().setting(stream, "message.timestamp.type") == Some("LogAppendTime")
-    }
-
     /// Appends a batch of a Kafka client.
     fn produce(
         &mut self,
@@ -384,7 +380,7 @@ impl<'a> Draft<'a> {
         let is_kept = self.catalog().setting(stream, "retention.bytes").is_some();
         let limit = self.catalog().extent(id).retention.bytes.filter(|_| !is_kept);
         let without_time = |record: &NewRecord| NewRecord { time_ms: None, ..record.clone() };
-        let records = match self.has_append_time(stream) {
+        let records = match self.catalog().has_append_time(stream) {
             true => records.iter().map(without_time).collect(),
             false => records.into(),
         };

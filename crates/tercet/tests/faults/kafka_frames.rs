@@ -7,6 +7,7 @@ use anyhow::ensure;
 use bytes::{Buf as _, BufMut as _};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use tercet_client::v1;
 use tercet_kafka::{Code, encode_batch};
 use tercet_lab::backend::GateChange;
 use tercet_replica::StreamRecord;
@@ -100,13 +101,25 @@ pub(crate) fn produce_numbered(
 ) -> anyhow::Result<()> {
     let address = &addresses[cluster.await_leader()? - 1];
     await_port(cluster, address, true)?;
+    create_topic(cluster)?;
     let code = next_code(&mut send(address, &[produce(-1, 0, &numbered(sequence)?)])?)?;
     ensure!(code == Some(0), "{sequence} gets {code:?}");
     Ok(())
 }
 
-/// Starts the nodes, and returns the leader and the addresses.
+/// Does the same as [`start_empty`], and creates the topic `t`.
 pub(crate) fn start(cluster: &mut Cluster) -> anyhow::Result<(usize, Vec<String>)> {
+    let started = start_empty(cluster)?;
+    create_topic(cluster).map(|()| started)
+}
+
+fn create_topic(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.run(cluster.client().stream("t").create(v1::Retention::default()))?;
+    Ok(())
+}
+
+/// Starts the nodes, and returns the leader and the addresses.
+pub(crate) fn start_empty(cluster: &mut Cluster) -> anyhow::Result<(usize, Vec<String>)> {
     let addresses = cluster.enable_kafka()?;
     cluster.start_all()?;
     cluster.await_healed()?;
@@ -134,14 +147,13 @@ fn no_batch_overtakes_a_refused_one() {
 
         let mut corrupt = batch(1);
         corrupt[RECORDS_AT] ^= 1;
-        for (refused, code) in [
-            (produce(-1, 1, &batch(1)), Code::UnknownTopicOrPartition),
-            (produce(-1, 0, &corrupt), Code::CorruptMessage),
-        ] {
-            let codes = codes_until_closed(
-                at_leader,
-                &[good.clone(), refused, good.clone(), good.clone()],
-            )?;
+        // The node refuses the first, and the log the second.
+        for (refused, code) in
+            [(corrupt, Code::CorruptMessage), (numbered(9)?, Code::NotLeaderOrFollower)]
+        {
+            let first = produce(-1, 0, &numbered(0)?);
+            let frames = [first, produce(-1, 0, &refused), good.clone(), good.clone()];
+            let codes = codes_until_closed(at_leader, &frames)?;
             ensure!(codes[..2] == [0, code as i16] && !codes[2..].contains(&0), "{codes:?}");
         }
         // A client does not send this one again, so the next may follow.
@@ -154,7 +166,7 @@ fn no_batch_overtakes_a_refused_one() {
         );
         ensure!(codes_until_closed(at_leader, &[produce(0, 0, &too_large)])?.is_empty());
         let next_seq = cluster.run(cluster.client().stream("t").info())?.next_seq;
-        ensure!(next_seq == 5, "{next_seq}");
+        ensure!(next_seq == 4, "{next_seq}");
         Ok(())
     });
 }

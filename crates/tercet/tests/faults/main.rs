@@ -32,6 +32,7 @@ mod inputs;
 mod installations;
 mod kafka;
 mod kafka_connections;
+mod kafka_fetch;
 mod kafka_frames;
 mod kafka_topics;
 mod kills;

@@ -1,0 +1,100 @@
+use std::time::Duration;
+
+use tercet_raft::Random;
+use tokio::sync::{mpsc, watch};
+
+use super::*;
+use crate::command::{Command, Progress};
+use crate::kafka::turns::Turns;
+
+/// The sequence number after the last record of each stream.
+const END: u64 = 1_000_000;
+
+/// Returns a node in which the values of a stream have as many bytes as its id says.
+fn node() -> NodeHandle {
+    let (commands, mut inbox) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while let Some(Command::Read { range, reply, .. }) = inbox.recv().await {
+            let value = Bytes::from(vec![0; range.source.id.unwrap().try_into().unwrap()]);
+            let stream_id = range.source.id.unwrap();
+            reply.send(Ok(Page { stream_id, ..Page::of_stand_in(&range, END, |_| value.clone()) }));
+        }
+    });
+    NodeHandle::of_stand_in(commands, watch::channel(Progress::default()).1)
+}
+
+fn partition(value_bytes: u64) -> Partition {
+    let changes = watch::channel(1..END).1;
+    Partition {
+        source: Source { id: Some(value_bytes), ..Source::default() },
+        bounds: Bounds { stream_id: value_bytes, seqs: 1..END, changes },
+        has_append_time: false,
+        subscription: None,
+    }
+}
+
+/// Returns the parts of a response in the order of its request, which has the id and the limit of each.
+async fn respond(
+    node: &NodeHandle,
+    turns: &mut Turns,
+    request: &[(u64, usize)],
+    bytes_max: usize,
+) -> Vec<Part> {
+    let mut filling = Filling::new(1, bytes_max, Instant::now() + Duration::from_secs(60));
+    let (ids, mut parts): (Vec<_>, _) = (request.iter().map(|it| it.0).collect(), Vec::new());
+    for at in turns.order(&ids) {
+        let span = Span { seq: 1, bytes_max: request[at].1 };
+        parts.push((at, filling.add(node, (at, &partition(ids[at])), span).await.unwrap()));
+    }
+    turns.note(&ids, &filling.served, filling.has_lacked_room);
+    parts.sort_by_key(|(at, _)| *at);
+    parts.into_iter().map(|(_, part)| part).collect()
+}
+
+#[tokio::test]
+async fn only_the_first_record_exceeds_a_limit_and_no_partition_starves() {
+    let node = node();
+    for seed in 0..300 {
+        let mut random = Random::new(seed);
+        let mut size = || {
+            let most = [10, 100, 1000, 5000][usize::try_from(random.below(4)).unwrap()];
+            usize::try_from(random.below(most)).unwrap()
+        };
+        let request: Vec<_> = (0..4).map(|at| (size() as u64 / 4 * 4 + at, size())).collect();
+        let (bytes_max, mut turns, mut totals) = (size(), Turns::default(), [0; 4]);
+        for _ in 0..request.len() {
+            let parts = respond(&node, &mut turns, &request, bytes_max).await;
+            let first = parts.iter().position(|part| part.bytes > 0).expect("there are records");
+            for (at, (part, (_, limit))) in parts.iter().zip(&request).enumerate() {
+                assert_eq!(part.bytes, part.batches.iter().map(Bytes::len).sum::<usize>());
+                let may_exceed = at == first && part.resume_seq == 2;
+                assert!(part.bytes <= *limit || may_exceed, "seed {seed}");
+                totals[at] += part.resume_seq - 1;
+            }
+            let bytes: usize = parts.iter().map(|part| part.bytes).sum();
+            let count: u64 = parts.iter().map(|part| part.resume_seq - 1).sum();
+            assert!(bytes <= bytes_max || count == 1, "seed {seed}");
+        }
+        assert!(!totals.contains(&0), "seed {seed}: {totals:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_partition_with_the_rest_of_the_room_keeps_its_turn() {
+    let (node, mut turns) = (node(), Turns::default());
+    for larger in [0, 1, 0, 1] {
+        let parts = respond(&node, &mut turns, &[(100, 10_000), (101, 10_000)], 11_000).await;
+        assert!(parts[larger].bytes > 9000 && parts[1 - larger].bytes > 0, "{parts:?}");
+    }
+}
+
+#[tokio::test]
+async fn records_that_do_not_fit_are_not_read_without_end() {
+    let node = node();
+    let mut filling = Filling::new(1, usize::MAX, Instant::now() + Duration::from_secs(60));
+    for at in 0..100 {
+        let span = Span { seq: 1, bytes_max: 1000 };
+        filling.add(&node, (at, &partition(1 << 20)), span).await.unwrap();
+    }
+    assert!(filling.records == 1 && filling.read_bytes < 2 * READ_BYTES_MAX);
+}

@@ -1,0 +1,419 @@
+//! The contracts of `Fetch`, `ListOffsets` and `Produce`, with bare requests: a real client hides sizes and codes.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use anyhow::{Context as _, ensure};
+use bytes::{Buf as _, BufMut as _, Bytes};
+use tercet_client::v1;
+use tercet_kafka::{Api, BatchLimits, Code, RawBatch, encode_batch};
+use tercet_replica::StreamRecord;
+use tercet_testkit::Cluster;
+
+use crate::kafka_frames::start_empty;
+use crate::{PATIENCE, await_metric, on_three};
+
+const MIB: i32 = 1 << 20;
+/// A wait that outlasts the patience of a test.
+const LONG_WAIT_MS: i32 = 30_000;
+
+/// A connection that uses the topic `t`.
+struct Connection(TcpStream);
+
+/// A `Fetch` of the first partitions, each from its offset on.
+#[derive(Clone, Copy)]
+struct Fetch<'a> {
+    offsets: &'a [i64],
+    partition_bytes: i32,
+    bytes_min: i32,
+    bytes_max: i32,
+    wait_ms: i32,
+}
+
+const AT_ONCE: Fetch<'_> =
+    Fetch { offsets: &[0], partition_bytes: MIB, bytes_min: 1, bytes_max: 50 * MIB, wait_ms: 0 };
+
+#[derive(Debug)]
+struct Fetched {
+    code: i16,
+    end_offset: i64,
+    batches: Bytes,
+}
+
+impl Fetched {
+    /// Returns the times of the records, after a check of each batch.
+    fn times(&self) -> anyhow::Result<Vec<u64>> {
+        let (mut rest, mut times) = (self.batches.clone(), Vec::new());
+        while !rest.is_empty() {
+            let batch = rest.split_to(12 + (&rest[8..]).get_u32() as usize);
+            let batch = RawBatch::new(&batch, BatchLimits::of_bytes(8 << 20))?.decode()?;
+            times.extend(batch.records.iter().filter_map(|record| record.time_ms));
+        }
+        Ok(times)
+    }
+}
+
+fn batch(value_bytes: usize, times: impl IntoIterator<Item = u64>) -> Vec<u8> {
+    let value = Some(Bytes::from(vec![b'x'; value_bytes]));
+    let record = |time_ms| StreamRecord {
+        seq: 1,
+        time_ms,
+        value: value.clone(),
+        key: None,
+        headers: vec![],
+    };
+    let mut batch = Vec::new();
+    encode_batch(&mut batch, &times.into_iter().map(record).collect::<Vec<_>>());
+    batch
+}
+
+fn put_count(out: &mut Vec<u8>, count: usize) {
+    out.put_u32(count.try_into().expect("it is small"));
+}
+
+fn put_text(out: &mut Vec<u8>, text: &str) {
+    out.put_u16(text.len().try_into().expect("it is short"));
+    out.put_slice(text.as_bytes());
+}
+
+/// An array with the one name `t`.
+const TOPIC: &[u8] = b"\0\0\0\x01\0\x01t";
+
+impl Connection {
+    fn to(address: &str) -> anyhow::Result<Self> {
+        let socket = TcpStream::connect(address)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_nodelay(true)?;
+        Ok(Self(socket))
+    }
+
+    /// Starts the nodes, and creates the topic at their leader.
+    fn start(
+        cluster: &mut Cluster,
+        partitions: i32,
+        settings: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
+        let (leader, addresses) = start_empty(cluster)?;
+        let mut connection = Self::to(&addresses[leader - 1])?;
+        connection.create(partitions, settings).map(|()| connection)
+    }
+
+    fn another(&self) -> anyhow::Result<Self> {
+        Self::to(&self.0.peer_addr()?.to_string())
+    }
+
+    /// In a flexible version, `body` begins with the tags of the header, and so does the response.
+    fn send(&mut self, api: Api, version: i16, body: &[u8]) -> anyhow::Result<()> {
+        let mut frame = Vec::new();
+        put_count(&mut frame, 10 + body.len());
+        frame.put_i16(api as i16);
+        frame.put_i16(version);
+        frame.put_slice(b"\0\0\0\x07\xff\xff");
+        Ok(self.0.write_all(&[&frame, body].concat())?)
+    }
+
+    fn receive(&mut self) -> anyhow::Result<Bytes> {
+        let mut head = [0; 8];
+        self.0.read_exact(&mut head).context("no response")?;
+        let mut body = vec![0; (&head[..]).get_u32() as usize - 4];
+        self.0.read_exact(&mut body)?;
+        Ok(body.into())
+    }
+
+    fn call(&mut self, api: Api, version: i16, body: &[u8]) -> anyhow::Result<Bytes> {
+        self.send(api, version, body)?;
+        self.receive()
+    }
+
+    fn create(&mut self, partitions: i32, settings: &[(&str, &str)]) -> anyhow::Result<()> {
+        let mut body = TOPIC.to_vec();
+        body.put_i32(partitions);
+        body.put_slice(b"\0\x01\0\0\0\0");
+        put_count(&mut body, settings.len());
+        settings.iter().flat_map(|it| [it.0, it.1]).for_each(|text| put_text(&mut body, text));
+        body.put_slice(b"\0\0\x4e\x20\0");
+        let response = self.call(Api::CreateTopics, 2, &body)?;
+        ensure!(response[4 + TOPIC.len()..].starts_with(&[0, 0]), "{response:?}");
+        Ok(())
+    }
+
+    fn delete(&mut self) -> anyhow::Result<()> {
+        let response = self.call(Api::DeleteTopics, 1, &[TOPIC, b"\0\0\x4e\x20"].concat())?;
+        ensure!(response.ends_with(&[0, 0]), "{response:?}");
+        Ok(())
+    }
+
+    fn topic_id(&mut self) -> anyhow::Result<u128> {
+        let response = self.call(Api::Metadata, 12, b"\0\0\0\0\0")?;
+        let at = response.windows(4).position(|bytes| bytes == b"\0\0\x02t").context("no topic")?;
+        Ok((&response[at + 4..]).get_u128())
+    }
+
+    fn send_batch(&mut self, partition: i32, batch: &[u8]) -> anyhow::Result<()> {
+        let mut body = [b"\xff\xff\xff\xff\0\0\x4e\x20", TOPIC, b"\0\0\0\x01"].concat();
+        body.put_i32(partition);
+        put_count(&mut body, batch.len());
+        self.send(Api::Produce, 3, &[&body, batch].concat())
+    }
+
+    /// Returns the code, the offset and the time of the next response to a batch.
+    fn produced(&mut self) -> anyhow::Result<(i16, i64, i64)> {
+        let mut response = self.receive()?.slice(TOPIC.len() + 8..);
+        Ok((response.get_i16(), response.get_i64(), response.get_i64()))
+    }
+
+    fn produce(&mut self, partition: i32, batch: &[u8]) -> anyhow::Result<()> {
+        self.send_batch(partition, batch)?;
+        let (code, ..) = self.produced()?;
+        ensure!(code == 0, "a batch gets {code}");
+        Ok(())
+    }
+
+    fn send_fetch(&mut self, fetch: Fetch<'_>) -> anyhow::Result<()> {
+        let mut body = Vec::new();
+        for number in [-1, fetch.wait_ms, fetch.bytes_min, fetch.bytes_max] {
+            body.put_i32(number);
+        }
+        body.extend([b"\0", TOPIC].concat());
+        put_count(&mut body, fetch.offsets.len());
+        for (partition, offset) in (0..).zip(fetch.offsets) {
+            body.put_i32(partition);
+            body.put_i64(*offset);
+            body.put_i32(fetch.partition_bytes);
+        }
+        self.send(Api::Fetch, 4, &body)
+    }
+
+    fn fetched(&mut self) -> anyhow::Result<Vec<Fetched>> {
+        let mut response = self.receive()?.slice(4 + TOPIC.len()..);
+        let partitions = (0..response.get_u32()).map(|_| {
+            let (_number, code, end_offset) =
+                (response.get_i32(), response.get_i16(), response.get_i64());
+            let (_stable, _aborted, size) =
+                (response.get_i64(), response.get_i32(), response.get_u32());
+            Fetched { code, end_offset, batches: response.split_to(size as usize) }
+        });
+        Ok(partitions.collect())
+    }
+
+    fn fetch(&mut self, fetch: Fetch<'_>) -> anyhow::Result<Vec<Fetched>> {
+        self.send_fetch(fetch)?;
+        self.fetched()
+    }
+
+    /// Returns the code of a `Fetch` 13 of partition 1, or that of the whole response.
+    fn fetch_by_id(&mut self, id: u128, (session, epoch): (i32, i32)) -> anyhow::Result<i16> {
+        let mut body = vec![0];
+        [-1, 0, 1, MIB].into_iter().for_each(|number| body.put_i32(number));
+        body.put_u8(0);
+        [session, epoch].into_iter().for_each(|number| body.put_i32(number));
+        body.put_u8(2);
+        body.put_u128(id);
+        body.put_u8(2);
+        [1, -1, 0, 0, -1, -1, -1, MIB].into_iter().for_each(|number| body.put_i32(number));
+        body.put_slice(b"\0\0\x01\x01\0");
+        let response = self.call(Api::Fetch, 13, &body)?;
+        let of_all = (&response[5..]).get_i16();
+        Ok(if of_all == 0 { (&response[33..]).get_i16() } else { of_all })
+    }
+
+    /// Returns the code, the time and the offset for each place in partition 0, by `ListOffsets` 7.
+    fn seek(&mut self, places: &[i64]) -> anyhow::Result<Vec<(i16, i64, i64)>> {
+        let mut body = b"\0\xff\xff\xff\xff\0\x02\x02t".to_vec();
+        body.put_u8(u8::try_from(places.len() + 1)?);
+        for place in places {
+            body.extend([&b"\0\0\0\0\xff\xff\xff\xff"[..], &place.to_be_bytes(), b"\0"].concat());
+        }
+        body.put_slice(b"\0\0");
+        let response = self.call(Api::ListOffsets, 7, &body)?;
+        let found = response[9..].chunks_exact(27).map(|it| &it[4..]);
+        Ok(found.map(|mut it| (it.get_i16(), it.get_i64(), it.get_i64())).collect())
+    }
+
+    /// Sends a fetch that waits, and returns when the node has begun it.
+    fn begin_wait(&mut self, fetch: Fetch<'_>) -> anyhow::Result<()> {
+        // The node takes up the second request right after it has answered the first.
+        self.send_fetch(AT_ONCE)?;
+        self.send_fetch(Fetch { wait_ms: LONG_WAIT_MS, ..fetch })?;
+        self.fetched().map(drop)
+    }
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_fetch_keeps_its_limits_and_partitions_take_turns() {
+    on_three("a_fetch_keeps_its_limits_and_partitions_take_turns", 1, |cluster, _| {
+        let mut client = Connection::start(cluster, 4, &[])?;
+        let records = [(6000, 12), (1, 5000), (300, 100), (20_000, 5)];
+        for (partition, (value_bytes, count)) in (0..).zip(records) {
+            client.produce(partition, &batch(value_bytes, 0..count))?;
+        }
+        for (partition_bytes, bytes_max) in [(MIB, 10_000), (10_000, MIB), (7000, 9000)] {
+            let (mut offsets, mut rounds) = ([0; 4], 0);
+            while offsets.map(i64::cast_unsigned) != records.map(|(_, count)| count) {
+                let fetch = Fetch { offsets: &offsets, partition_bytes, bytes_max, ..AT_ONCE };
+                let (response, mut bytes) = (client.fetch(fetch)?, 0);
+                for (offset, fetched) in offsets.iter_mut().zip(response) {
+                    let (times, size) = (fetched.times()?, i32::try_from(fetched.batches.len())?);
+                    let may_exceed = bytes == 0 && times.len() == 1;
+                    bytes += size;
+                    let fits = size <= partition_bytes && bytes <= bytes_max;
+                    ensure!(fits || may_exceed || size == 0, "{size} of {bytes} bytes");
+                    ensure!((offset.cast_unsigned()..).zip(&times).all(|(at, time)| at == *time));
+                    *offset += i64::try_from(times.len())?;
+                }
+                rounds += 1;
+                ensure!(bytes > 0 && (rounds < 4 || !offsets.contains(&0)), "{offsets:?}");
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_fetch_sees_each_acknowledged_record() {
+    on_three("a_fetch_sees_each_acknowledged_record", 1, |cluster, _| {
+        let mut client = Connection::start(cluster, 1, &[])?;
+        for offset in 0..500 {
+            client.produce(0, &batch(10, [7]))?;
+            let fetched = client.fetch(Fetch { offsets: &[offset], ..AT_ONCE })?.remove(0);
+            ensure!(fetched.end_offset == offset + 1 && fetched.times()? == [7], "{fetched:?}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_fetch_waits_for_its_least_bytes() {
+    on_three("a_fetch_waits_for_its_least_bytes", 1, |cluster, _| {
+        let mut producer = Connection::start(cluster, 2, &[])?;
+        let (mut consumer, leader) = (producer.another()?, cluster.await_leader()?);
+        // The third partition does not exist, which is no reason to answer early.
+        let fetch = Fetch { offsets: &[0, 0, 0], bytes_min: 1_000_000, ..AT_ONCE };
+        consumer.begin_wait(fetch)?;
+        for round in 0..9 {
+            producer.produce(round % 2, &batch(100_000, [7]))?;
+        }
+        let timed_out = producer.fetch(Fetch { wait_ms: 50, ..fetch })?;
+        ensure!(timed_out[0].times()?.len() == 5);
+        cluster.await_statuses("the fetch holds no records while it waits", |_| {
+            cluster.metric(leader, "tercet_inflight_bytes").is_ok_and(|bytes| bytes < 10_000.0)
+        })?;
+        producer.produce(1, &batch(100_000, [7]))?;
+        let fetched = consumer.fetched()?;
+        ensure!(fetched[0].times()?.len() == 5 && fetched[1].times()?.len() == 5);
+        ensure!(fetched[2].code == Code::UnknownTopicOrPartition as i16);
+        // No wait can fill a response beyond its limits.
+        let fetch = Fetch { wait_ms: LONG_WAIT_MS, ..fetch };
+        for fetch in [
+            Fetch { bytes_max: 300_000, ..fetch },
+            Fetch { partition_bytes: 250_000, bytes_min: 500_000, ..fetch },
+        ] {
+            ensure!(consumer.fetch(fetch)?.iter().any(|it| it.batches.len() > 200_000));
+        }
+        await_metric(cluster, leader, "tercet_inflight_bytes", 0.0)
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_waiting_fetch_hears_of_a_transfer() {
+    on_three("a_waiting_fetch_hears_of_a_transfer", 1, |cluster, _| {
+        let mut client = Connection::start(cluster, 1, &[])?;
+        client.begin_wait(AT_ONCE)?;
+        cluster.run(cluster.client().transfer(None))?;
+        ensure!(client.fetched()?[0].code == Code::NotLeaderOrFollower as i16);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_deleted_topic_stays_deleted_and_loses_its_id() {
+    on_three("a_deleted_topic_stays_deleted_and_loses_its_id", 1, |cluster, _| {
+        let mut client = Connection::start(cluster, 2, &[])?;
+        let (mut consumer, id, no_session) = (client.another()?, client.topic_id()?, (0, -1));
+        // The last two close a session, or ask for one.
+        for session in [no_session, (-1, -1), (5, 0)] {
+            ensure!(client.fetch_by_id(id, session)? == 0);
+        }
+        ensure!(client.fetch_by_id(id, (5, 1))? == Code::FetchSessionIdNotFound as i16);
+        let of_other_generation = client.fetch_by_id(id ^ (1 << 100), no_session)?;
+        ensure!(of_other_generation == Code::UnknownTopicId as i16);
+
+        consumer.begin_wait(AT_ONCE)?;
+        client.delete()?;
+        let unknown = Code::UnknownTopicOrPartition as i16;
+        ensure!(consumer.fetched()?[0].code == unknown);
+        client.send_batch(0, &batch(1, [7]))?;
+        ensure!(client.produced()?.0 == unknown);
+        ensure!(client.fetch_by_id(id, no_session)? == Code::UnknownTopicId as i16);
+        client.create(2, &[])?;
+        ensure!(client.fetch_by_id(id, no_session)? == Code::UnknownTopicId as i16);
+        let id = client.topic_id()?;
+        ensure!(client.fetch_by_id(id, no_session)? == 0);
+        client.produce(0, &batch(1, [7]))
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn only_the_bytes_of_a_batch_are_limited() {
+    on_three("only_the_bytes_of_a_batch_are_limited", 1, |cluster, _| {
+        let mut client = Connection::start(cluster, 1, &[])?;
+        client.produce(0, &batch(0, std::iter::repeat_n(7, 115_000)))?;
+        let mut offset = 0;
+        while offset < 115_000 {
+            let times = client.fetch(Fetch { offsets: &[offset], ..AT_ONCE })?[0].times()?;
+            ensure!(!times.is_empty());
+            offset += i64::try_from(times.len())?;
+        }
+        ensure!(offset == 115_000);
+
+        client.delete()?;
+        client.create(1, &[("max.message.bytes", "5000"), ("retention.bytes", "1000")])?;
+        // A refusal that is final concerns no other batch of the connection.
+        let (small, large) = (batch(4000, [7]), batch(5000, [7]));
+        let (too_large, unknown) = (Code::MessageTooLarge, Code::UnknownTopicOrPartition);
+        let batches = [(0, &large, too_large), (1, &small, unknown), (0, &small, Code::None)];
+        for (partition, batch, _) in batches.repeat(2) {
+            client.send_batch(partition, batch)?;
+        }
+        for (.., code) in batches.repeat(2) {
+            let produced = client.produced()?;
+            ensure!(produced.0 == code as i16, "{produced:?} instead of {code:?}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn records_are_found_by_their_times_or_get_the_leaders() {
+    on_three("records_are_found_by_their_times_or_get_the_leaders", 1, |cluster, _| {
+        let (mut client, greatest) = (Connection::start(cluster, 1, &[])?, -3);
+        ensure!(client.seek(&[greatest])? == [(0, -1, -1)]);
+        client.produce(0, &batch(1, [5, 9000, 3]))?;
+        client.produce(0, &batch(1, [700, 800, 800, 6]))?;
+        ensure!(client.seek(&[greatest])? == [(0, 9000, 1)]);
+        cluster.run(cluster.client().stream("t").trim(v1::Trim::Before(3)))?;
+        ensure!(client.seek(&[greatest])? == [(0, 800, 4)]);
+        ensure!(client.seek(&[-1, -2])? == [(Code::InvalidRequest as i16, -1, -1); 2]);
+
+        client.delete()?;
+        client.create(1, &[("message.timestamp.type", "LogAppendTime")])?;
+        let mut times = Vec::new();
+        while times.first() == times.last() {
+            client.send_batch(0, &batch(1, [1, 2]))?;
+            let time_ms = u64::try_from(client.produced()?.2)?;
+            ensure!(time_ms > 2);
+            times.extend([time_ms; 2]);
+        }
+        let fetched = client.fetch(AT_ONCE)?.remove(0);
+        let (attributes, greatest_ms) = (fetched.batches[22], (&fetched.batches[35..]).get_u64());
+        ensure!(fetched.times()? == times && (attributes, greatest_ms) == (8, times[0]));
+        Ok(())
+    });
+}
