@@ -1,5 +1,5 @@
-//! The listeners for Kafka's clients, and the end of a connection, with bare requests. `deploy/tests` has
-//! real clients in two networks.
+//! The settings of `[kafka]` and the end of a connection, with bare requests. `deploy/tests` has real clients
+//! in two networks.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -12,10 +12,10 @@ use tercet_testkit::Cluster;
 
 use crate::kafka_frames::{await_port, send, start};
 use crate::operator::{at, says};
-use crate::{await_logged, eventually, on_three};
+use crate::{await_logged, eventually, on_three, on_three_with};
 
-/// The timeout of a member in milliseconds. No test lasts so long.
-const SESSION: [u8; 4] = 290_000_i32.to_be_bytes();
+/// A timeout in milliseconds. No test lasts so long.
+const LONG: [u8; 4] = 290_000_i32.to_be_bytes();
 const NONE: [u8; 4] = [0xff; 4];
 const ZERO: [u8; 4] = [0; 4];
 const ONE: [u8; 4] = [0, 0, 0, 1];
@@ -61,16 +61,16 @@ fn coordinator(address: &str) -> anyhow::Result<Result<String, i16>> {
     Ok(if code == 0 { Ok(take_broker(&mut response).1) } else { Err(code) })
 }
 
-fn join(group: &str) -> Vec<u8> {
-    let fields: [&[u8]; 7] =
-        [&text(group), &SESSION, &text(""), &text("test"), &ONE, &text("any"), &ZERO];
-    frame(Api::JoinGroup as i16, 0, &fields)
+fn join(group: &str, session: [u8; 4]) -> Vec<u8> {
+    let fields: [&[u8]; 8] =
+        [&text(group), &session, &LONG, &text(""), &text("test"), &ONE, &text("any"), &ZERO];
+    frame(Api::JoinGroup as i16, 1, &fields)
 }
 
 /// Joins a group, and returns the member's id.
 fn joined(address: &str, group: &str) -> anyhow::Result<String> {
     eventually(|| {
-        let mut response = ask(address, join(group))?;
+        let mut response = ask(address, join(group, LONG))?;
         let (code, _generation) = (response.get_i16(), response.get_i32());
         ensure!(code == 0, "JoinGroup gets {code}");
         let [_protocol, _leader, id] = [(); 3].map(|()| take_text(&mut response));
@@ -98,8 +98,8 @@ fn commit(group: &str, offset: i64) -> Vec<u8> {
 
 /// Returns a `Fetch` that waits at the end of the topic `t`, which has three records.
 fn fetch() -> Vec<u8> {
-    let partition = [&ONE[..], &text("t"), &ONE, &ZERO, &3_i64.to_be_bytes(), &SESSION].concat();
-    frame(Api::Fetch as i16, 4, &[&NONE, &SESSION, &ONE, &SESSION, &[0], &partition])
+    let partition = [&ONE[..], &text("t"), &ONE, &ZERO, &3_i64.to_be_bytes(), &LONG].concat();
+    frame(Api::Fetch as i16, 4, &[&NONE, &LONG, &ONE, &LONG, &[0], &partition])
 }
 
 #[test]
@@ -143,15 +143,16 @@ fn a_joiner_that_has_gone_is_no_member() {
         let address = &addresses[leader - 1];
         // This member never joins again, so a rebalance waits for it.
         joined(address, "g")?;
-        // The second connection has also broken the protocol.
-        for frames in [vec![join("g")], vec![join("g"), frame(-1, 0, &[])]] {
-            let mut waiting = send(address, &frames)?;
-            await_members(address, "g", 2)?;
-            waiting.shutdown(std::net::Shutdown::Write)?;
-            ensure!(waiting.read(&mut [0])? == 0, "the node has not closed the connection");
-            await_members(address, "g", 1)?;
+        // The session of a member that waits for a response does not end.
+        let short = join("g", 6000_i32.to_be_bytes());
+        let waiting = send(address, std::slice::from_ref(&short))?;
+        let with_garbage = send(address, &[short, frame(-1, 0, &[])])?;
+        await_members(address, "g", 3)?;
+        for mut socket in [waiting, with_garbage] {
+            socket.shutdown(std::net::Shutdown::Write)?;
+            ensure!(socket.read(&mut [0])? == 0, "the node has not closed the connection");
         }
-        Ok(())
+        await_members(address, "g", 1)
     });
 }
 
@@ -177,6 +178,26 @@ fn a_topic_gets_the_settings_of_the_node_that_is_asked_for_it() {
             })?;
         }
         says(&format!("streams a:2 {}", at(cluster, &[3])), 0, "1h").map(drop)
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn only_the_offsets_of_an_idle_group_expire() {
+    let retention = ["--kafka-offsets-retention=1s"];
+    on_three_with("only_the_offsets_of_an_idle_group_expire", 1, &retention, |cluster, _| {
+        let (leader, addresses) = start(cluster)?;
+        let topic = cluster.client().stream("t");
+        cluster.run(topic.append(["a"]))?;
+        says(&format!("read --stream t --consumer native {}", at(cluster, &[leader])), 0, "a")?;
+        let response = ask(&addresses[leader - 1], commit("idle", 1))?;
+        ensure!(response.ends_with(&[0, 0]), "the commit gets {response:?}");
+        eventually(|| {
+            let info = cluster.run(topic.info())?;
+            let positions = [info.position("idle"), info.position("native")];
+            ensure!(positions == [None, Some(2)], "{positions:?}");
+            Ok(())
+        })
     });
 }
 
