@@ -14,7 +14,7 @@ pub mod admin;
 mod api;
 pub mod cluster;
 mod code;
-mod coordinator;
+pub mod coordinator;
 pub mod data;
 mod decompress;
 mod expected;
@@ -24,7 +24,6 @@ mod wire;
 
 pub use api::{Api, DecodeError, Header, Request, Response, decode};
 pub use code::{Code, Refusal};
-pub use coordinator::{Coordinator, Joiner};
 pub use records::{
     BATCH_HEAD_BYTES, Batch, BatchLimits, RECORD_BYTES_MIN, RawBatch, cut_batches, encode_batch,
     encode_with_append_time,

@@ -5,6 +5,7 @@ mod class;
 mod clients;
 mod directory;
 mod entries;
+mod groups;
 mod identity;
 mod kafka;
 mod lab;
@@ -23,6 +24,7 @@ pub const TARGETS: &[Target] = &[
     clients::REQUESTS,
     clients::XML_RPC,
     kafka::REQUEST,
+    groups::SNAPSHOT,
     peers::HANDSHAKE,
     peers::FRAMES,
     peers::MESSAGES,

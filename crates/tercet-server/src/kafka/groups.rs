@@ -1,254 +1,202 @@
-//! Connects the coordinator of consumer groups to the node's leadership, its clock and the clients' rights.
+//! The requests about the members of groups. Each becomes a call of the coordinator, with the client's rights
+//! and what the catalog says.
+
+#![expect(clippy::wildcard_enum_match_arm, reason = "each call has one answer that is no refusal")]
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU64;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use bytes::Bytes;
-use prometheus_client::metrics::gauge::Gauge;
+use futures_util::{StreamExt as _, stream};
+use tercet_kafka::Code;
 use tercet_kafka::cluster::Operations;
-use tercet_kafka::groups::{CONSUMER, Description, Filter, Join, Listed, MemberId, Membership};
-use tercet_kafka::{Code, Joiner, Response};
-use tercet_replica::Name;
-use tokio::sync::oneshot;
+use tercet_kafka::coordinator::{Answer, Ask, Call, InLog, Joiner, Rights, TICK, WAIT_MAX};
+use tercet_kafka::groups::{
+    CONSUMER, Description, Filter, Join, Joined, Listed, MemberId, Membership, NotJoined,
+    SyncRequest, Synced,
+};
+use tercet_replica::{Catalog, ConsumerInfo, ConsumerName, VERSION_GROUPS};
 
-use super::{Client, Port, distinct, topic_name};
-use crate::budget::{Budget, Reservation};
-use crate::command::Query;
-use crate::command::steps::name_of;
+use super::coordination::{LOADS_MAX, Outcome};
+use super::{BARRIER_TIMEOUT, Client, distinct};
 use crate::security::{Right, Scope};
-use crate::service::{NodeHandle, rights};
+use crate::service::rights;
 
-/// The memory for the members of all groups, in bytes. They keep it for long, so it is no part of the budget
-/// for requests.
-const MEMORY_BYTES: usize = 16 << 20;
-/// The memory of a member, and of an element of its request, besides their content.
-const MEMBER_BYTES: usize = 1024;
-const ELEMENT_BYTES: usize = 64;
-/// The interval at which timeouts are checked.
-const TICK: Duration = Duration::from_millis(50);
 /// The most bytes of a client's own name that are kept.
 const CLIENT_ID_BYTES: usize = 128;
 
-type Coordinator = tercet_kafka::Coordinator<oneshot::Sender<Response>, Held>;
-
-/// The data that is kept with a member, or with the assignments of a group.
-#[derive(Debug)]
-pub(super) struct Held {
-    _memory: Reservation,
-    /// The ids that the streams of a member's topics had when it joined. Its offsets belong to these, and
-    /// not to later streams with the same names.
-    stream_ids: StreamIds,
-}
-
-/// The id of each partition's stream, by topic. `default` has the id 0, and is never deleted.
-type StreamIds = BTreeMap<String, Vec<Option<NonZeroU64>>>;
-
-impl Held {
-    pub(super) fn stream_id(&self, stream: &Name) -> Option<u64> {
-        let (topic, partition) = stream.split();
-        self.stream_ids.get(topic)?.get(partition as usize)?.map(NonZeroU64::get)
+/// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out.
+pub(super) fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
+    let Some(consumer) = consumer else { return InLog::Missing };
+    if consumer.positions().any(|it| rights.may_read(it.stream.split().0)) {
+        InLog::Visible
+    } else if consumer.positions().any(|it| it.is_of_group) {
+        InLog::Foreign
+    } else {
+        consumer.group().map_or(InLog::Missing, |_| InLog::Visible)
     }
 }
 
-#[derive(Debug)]
-pub(super) struct Groups {
-    /// The coordinator, with the term in which it has got its members.
-    state: Mutex<(Option<u64>, Coordinator)>,
-    memory: Budget,
+/// A consumer that the log does not know as a group may have been one before cluster version 4.
+fn protocol_type(consumer: ConsumerInfo<'_>) -> String {
+    consumer.group().map_or_else(|| CONSUMER.to_owned(), |group| group.protocol_type)
 }
 
-impl Groups {
-    pub(super) fn new() -> Self {
-        Self { state: Mutex::default(), memory: Budget::new(Gauge::default(), MEMORY_BYTES) }
-    }
-
-    /// Calls `act` with the coordinator and its term, if this node leads, and sends the responses.
-    pub(super) fn with<T>(
-        &self,
-        node: &NodeHandle,
-        act: impl FnOnce(&mut Coordinator, u64) -> T,
-    ) -> Result<T, Code> {
-        let (own_term, coordinator) =
-            &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let progress = *node.progress.borrow();
-        let term = (progress.leader == Some(node.id())).then_some(progress.term);
-        if std::mem::replace(own_term, term) != term {
-            coordinator.resign();
-        }
-        let result = term.map(|term| act(coordinator, term));
-        for (waiter, response) in coordinator.take_responses() {
-            // The client may have gone away.
-            let _ = waiter.send(response);
-        }
-        result.ok_or(Code::NotCoordinator)
-    }
-}
-
-pub(super) async fn keep_time(port: Arc<Port>) {
-    loop {
-        tokio::time::sleep(TICK).await;
-        let tick =
-            |groups: &mut Coordinator, _| groups.tick(Instant::now(), oneshot::Sender::is_closed);
-        let _ = port.groups.with(&port.context.node, tick);
-    }
-}
-
-fn size_of_all(named: &[(String, Bytes)]) -> usize {
-    named.iter().map(|(name, bytes)| ELEMENT_BYTES + name.len() + bytes.len()).sum()
+fn cut(text: &str) -> &str {
+    &text[..text.floor_char_boundary(CLIENT_ID_BYTES)]
 }
 
 impl Client {
     /// Checks the name of a group, and that the client may read something.
-    pub(super) fn group(&self, name: &str) -> Result<Name, Code> {
+    pub(super) fn group(&self, name: &str) -> Result<ConsumerName, Code> {
         let what = format_args!("a request for a consumer group");
         rights::allow(self.node(), &self.principal, Right::Read, Scope::Any, what)
             .map_err(|_| Code::GroupAuthorizationFailed)?;
-        name_of("group", name)
-            .map_err(|error| self.logged(Code::InvalidGroupId.because(error.message)).code)
-    }
-
-    /// Checks that the client may read the topics of a group. It could then move the group's offsets anyway.
-    fn check_topics(&self, mut topics: impl Iterator<Item = String>) -> Result<(), Code> {
-        let may_read = |scope: Scope<'_>| self.principal.check(Right::Read, scope).is_ok();
-        let is_allowed = may_read(Scope::Cluster)
-            || topics
-                .all(|topic| topic_name(&topic).is_ok_and(|name| may_read(Scope::Stream(&name))));
-        if is_allowed { Ok(()) } else { Err(Code::GroupAuthorizationFailed) }
-    }
-
-    /// Calls `act` with the coordinator, if the client may see and change this group.
-    fn with_group<T>(
-        &self,
-        name: &str,
-        act: impl FnOnce(&mut Coordinator) -> T,
-    ) -> Result<T, Code> {
-        self.group(name)?;
-        let checked = |groups: &mut Coordinator, _| {
-            self.check_topics(groups.topics(name)).map(|()| act(groups))
-        };
-        self.port.groups.with(self.node(), checked)?.inspect_err(|_| {
-            self.log(&format_args!("the group {name} reads topics that this client may not read"));
-        })
-    }
-
-    fn hold(&self, bytes: usize, stream_ids: StreamIds) -> Result<Held, Code> {
-        let ids: usize = stream_ids
-            .iter()
-            .map(|(topic, ids)| ELEMENT_BYTES + topic.len() + size_of_val(&ids[..]))
-            .sum();
-        let memory = self.port.groups.memory.share_of(&self.principal.name).take(bytes + ids);
-        memory.map(|memory| Held { _memory: memory, stream_ids }).map_err(|_| {
-            self.log(
-                &"the members of consumer groups fill their memory, or this client's share of it",
-            );
-            Code::CoordinatorLoadInProgress
-        })
-    }
-
-    /// Checks that the client may read these topics, and returns the ids of their streams.
-    async fn stream_ids(&self, topics: Vec<String>) -> Result<StreamIds, Code> {
-        self.check_topics(topics.iter().cloned())?;
-        let names = distinct(topics).iter().filter_map(|topic| topic_name(topic).ok()).collect();
-        let streams = self.describe(Query::Named { names, with_partitions: true }).await;
-        let mut all = StreamIds::new();
-        for stream in streams.map_err(|_| Code::NotCoordinator)? {
-            let (topic, partition) = stream.name.split();
-            let ids = all.entry(topic.to_owned()).or_default();
-            ids.resize(ids.len().max(partition as usize + 1), None);
-            ids[partition as usize] = NonZeroU64::new(stream.id);
+        let refuse = |why: String| self.logged(Code::InvalidGroupId.because(why)).code;
+        let group: ConsumerName = name.parse().map_err(refuse)?;
+        if !group.is_simple() && self.node().condition.borrow().version < VERSION_GROUPS {
+            return Err(refuse(format!(
+                "the group {name:.256?} needs a name like that of a stream until you run tercet upgrade"
+            )));
         }
-        Ok(all)
+        Ok(group)
     }
 
-    pub(super) async fn join(&self, client_id: &str, request: Join) -> Response {
-        let (waiter, response) = oneshot::channel();
-        let joined = self.stream_ids(request.topics()).await.and_then(|stream_ids| {
-            let Join { group, member, protocol_type, protocols, .. } = &request;
-            let texts = member.id.len()
-                + member.instance.as_ref().map_or(0, String::len)
-                + protocol_type.len();
-            let memory = self.hold(MEMBER_BYTES + texts + size_of_all(protocols), stream_ids)?;
-            let client_id = client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES)].to_owned();
-            let (new_id, group) =
-                (format!("{client_id}-{:032x}", crate::security::random_u128()), group.clone());
-            let joiner =
-                Joiner { request, new_id, client_id, host: format!("/{}", self.from), memory };
-            self.with_group(&group, |groups| groups.join(Instant::now(), joiner, waiter))
-        });
-        response.await.unwrap_or(Response::JoinGroup(Err(joined
-            .err()
-            .unwrap_or(Code::NotCoordinator)
-            .into())))
+    pub(super) fn rights(&self) -> Rights {
+        Rights {
+            name: self.principal.name.as_str().to_owned(),
+            prefixes: self.principal.narrow(""),
+        }
     }
 
-    /// This and a heartbeat need no check of rights: only a member knows its id.
-    pub(super) async fn sync(
+    /// Returns what `look` finds in the catalog for this client.
+    pub(super) async fn find_in_catalog<T: Send + 'static>(
         &self,
-        of: &Membership,
-        assignments: Vec<(String, Bytes)>,
-    ) -> Response {
-        let (waiter, response) = oneshot::channel();
-        // Clients do not expect another code here that they could retry after.
-        let memory = self
-            .hold(size_of_all(&assignments), BTreeMap::new())
-            .map_err(|_| Code::CoordinatorNotAvailable);
-        let synced = memory.and_then(|memory| {
-            let sync = |groups: &mut Coordinator, _| {
-                groups.sync(Instant::now(), of, (assignments, memory), waiter);
+        is_linearizable: bool,
+        look: impl Fn(&Catalog, &Rights) -> T + Send + Sync + 'static,
+    ) -> Result<T, Code> {
+        let (rights, deadline) = (self.rights(), Instant::now() + BARRIER_TIMEOUT);
+        let found = self.node().inspect(is_linearizable, deadline, move |it| look(it, &rights));
+        found.await.map_err(|_| Code::NotCoordinator)
+    }
+
+    /// Returns the code of an answer that refuses, and logs it if a person must act.
+    pub(super) fn refusal(&self, group: &str, answer: Answer) -> Code {
+        match answer {
+            Answer::Refused(code) => code,
+            Answer::Denied(refusal) => {
+                self.log(&format_args!("the group {group:.256?}: {refusal}"));
+                refusal.code
+            }
+            Answer::MemberIdRequired(_) => Code::MemberIdRequired,
+            Answer::Joined(_)
+            | Answer::Synced(_)
+            | Answer::Alive
+            | Answer::Left(_)
+            | Answer::Described(_) => {
+                unreachable!("each call gets its own kind of answer")
+            }
+        }
+    }
+
+    /// Calls the coordinator, and again if this node turns out to lead the next term.
+    async fn ask(&self, group: &str, in_log: InLog, ask: impl Fn() -> Ask) -> Answer {
+        loop {
+            let call = Call { group: group.to_owned(), rights: self.rights(), in_log, ask: ask() };
+            let Outcome::Answered(answer) = self.port.call(call, None).await else {
+                unreachable!("the call has no change")
             };
-            self.port.groups.with(self.node(), sync)
-        });
-        response
-            .await
-            .unwrap_or(Response::SyncGroup(Err(synced.err().unwrap_or(Code::NotCoordinator))))
+            if answer != Answer::Refused(Code::NotCoordinator)
+                || !self.port.settles_as_leader().await
+            {
+                return answer;
+            }
+        }
     }
 
-    pub(super) fn heartbeat(&self, of: &Membership) -> Code {
-        let heard =
-            self.port.groups.with(self.node(), |groups, _| groups.heartbeat(Instant::now(), of));
-        heard.unwrap_or_else(|code| code)
+    pub(super) async fn join(&self, client_id: &str, request: Join) -> Result<Joined, NotJoined> {
+        let refuse = |code| NotJoined { code, id: request.member.id.clone() };
+        let (group, topics) = (self.group(&request.group).map_err(refuse)?, request.topics());
+        let look = move |catalog: &Catalog, rights: &Rights| {
+            let ids = topics.iter().filter_map(|it| Some((it.clone(), catalog.id_of(it)?)));
+            (in_log(catalog.consumer(group.as_str()), rights), ids.collect::<BTreeMap<_, _>>())
+        };
+        let (in_log, topic_ids) = self.find_in_catalog(true, look).await.map_err(refuse)?;
+        let prefix = cut(request.member.instance.as_deref().unwrap_or(client_id));
+        let joiner = || {
+            Ask::Join(Joiner {
+                request: request.clone(),
+                new_id: format!("{prefix}-{:032x}", crate::security::random_u128()),
+                client_id: cut(client_id).to_owned(),
+                host: format!("/{}", self.from),
+                topic_ids: topic_ids.clone(),
+            })
+        };
+        match self.ask(&request.group, in_log, joiner).await {
+            Answer::Joined(joined) => Ok(*joined),
+            Answer::MemberIdRequired(id) => Err(NotJoined { code: Code::MemberIdRequired, id }),
+            refused => Err(refuse(self.refusal(&request.group, refused))),
+        }
     }
 
-    pub(super) fn leave(
+    /// This and a heartbeat need nothing from the catalog: only a member knows its id.
+    pub(super) async fn sync(&self, request: SyncRequest) -> Result<Synced, Code> {
+        let group = self.group(&request.of.group)?;
+        match self.ask(group.as_str(), InLog::Visible, || Ask::Sync(request.clone())).await {
+            Answer::Synced(synced) => Ok(synced),
+            refused => Err(self.refusal(group.as_str(), refused)),
+        }
+    }
+
+    pub(super) async fn heartbeat(&self, of: &Membership) -> Code {
+        if let Err(code) = self.group(&of.group) {
+            return code;
+        }
+        match self.ask(&of.group, InLog::Visible, || Ask::Heartbeat(of.clone())).await {
+            Answer::Alive => Code::None,
+            refused => self.refusal(&of.group, refused),
+        }
+    }
+
+    /// Only a group with members can lose one, and their topics decide who may remove it.
+    pub(super) async fn leave(
         &self,
         group: &str,
         members: Vec<MemberId>,
     ) -> Result<Vec<(MemberId, Code)>, Code> {
-        self.with_group(group, |groups| {
-            let leave = |member| {
-                let code = groups.leave(Instant::now(), group, &member);
-                (member, code)
-            };
-            members.into_iter().map(leave).collect()
-        })
+        self.group(group)?;
+        match self.ask(group, InLog::Visible, || Ask::Leave(members.clone())).await {
+            Answer::Left(codes) => Ok(members.into_iter().zip(codes).collect()),
+            refused => Err(self.refusal(group, refused)),
+        }
     }
 
-    /// Lists the groups with members or offsets. Clients ask all nodes, so only the leader lists any.
+    /// Clients ask all nodes, so only the leader lists any groups.
     pub(super) async fn list_groups(&self, filter: &Filter) -> Result<Vec<Listed>, Code> {
         self.principal
             .check(Right::Read, Scope::Any)
             .map_err(|_| Code::GroupAuthorizationFailed)?;
-        let stored = self.all_positions().await?.into_keys();
-        let mut all: BTreeMap<_, _> =
-            stored.map(|name| (name.to_string(), (CONSUMER.to_owned(), "Empty"))).collect();
-        let listed = self.port.groups.with(self.node(), |groups, _| {
-            let visible =
-                groups.groups().filter(|(name, _)| self.check_topics(groups.topics(name)).is_ok());
-            all.extend(visible.map(|(name, kind)| {
-                (
-                    name.to_owned(),
-                    (kind.to_owned(), groups.describe(name).unwrap_or_default().state),
-                )
-            }));
-        });
-        let all = all.into_iter().map(|(group, (protocol_type, state))| Listed {
-            group,
-            protocol_type,
-            state,
-        });
-        Ok(listed.map_or(Vec::new(), |()| all.filter(|it| filter.allows(it.state)).collect()))
+        if !self.port.settles_as_leader().await {
+            return self
+                .find_in_catalog(true, |_, _| Vec::new())
+                .await
+                .map_err(|_| Code::CoordinatorNotAvailable);
+        }
+        let look = |catalog: &Catalog, rights: &Rights| {
+            let entry = |it: ConsumerInfo<'_>| {
+                (it.name.to_string(), (in_log(Some(it), rights), protocol_type(it)))
+            };
+            catalog.consumers().map(entry).collect()
+        };
+        let stored =
+            self.find_in_catalog(true, look).await.map_err(|_| Code::CoordinatorNotAvailable)?;
+        let (rights, deadline) = (self.rights(), Instant::now() + WAIT_MAX);
+        loop {
+            let listed = self.port.coordinate(|groups, _| groups.list(&rights, &stored));
+            if listed.is_ok() || Instant::now() >= deadline {
+                return Ok(listed?.into_iter().filter(|it| filter.allows(it.state)).collect());
+            }
+            tokio::time::sleep(TICK).await;
+        }
     }
 
     pub(super) async fn describe_groups(
@@ -256,19 +204,25 @@ impl Client {
         names: Vec<String>,
         with_operations: bool,
     ) -> Vec<(String, Result<Description, Code>)> {
-        let stored = self.all_positions().await;
-        let describe = |name: &str| {
-            if let Some(found) = self.with_group(name, |groups| groups.describe(name))? {
-                return Ok(found);
-            }
-            let has_offsets = stored.as_ref().map_err(|code| *code)?.contains_key(name);
-            let (state, kind) = if has_offsets { ("Empty", CONSUMER) } else { ("Dead", "") };
-            Ok(Description { state, protocol_type: kind.to_owned(), ..Description::default() })
-        };
         let operations = with_operations.then_some(Operations::OF_GROUP);
-        distinct(names)
-            .into_iter()
-            .map(|name| (name.clone(), describe(&name).map(|it| Description { operations, ..it })))
-            .collect()
+        let describe = |name: String| async move {
+            let described = self.describe_group(&name).await;
+            (name, described.map(|it| Description { operations, ..it }))
+        };
+        stream::iter(distinct(names)).map(describe).buffered(LOADS_MAX).collect().await
+    }
+
+    async fn describe_group(&self, name: &str) -> Result<Description, Code> {
+        let group = self.group(name)?;
+        let look = move |catalog: &Catalog, rights: &Rights| {
+            let consumer = catalog.consumer(group.as_str());
+            (in_log(consumer, rights), consumer.map(protocol_type).unwrap_or_default())
+        };
+        let (in_log, protocol_type) = self.find_in_catalog(true, look).await?;
+        match self.ask(name, in_log, || Ask::Describe).await {
+            Answer::Described(it) if it.state == "Empty" => Ok(Description { protocol_type, ..it }),
+            Answer::Described(description) => Ok(description),
+            refused => Err(self.refusal(name, refused)),
+        }
     }
 }

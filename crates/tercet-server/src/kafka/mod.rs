@@ -9,6 +9,7 @@
 mod admin;
 mod cluster;
 mod configs;
+mod coordination;
 mod errors;
 mod fetch;
 mod fill;
@@ -37,9 +38,9 @@ use tercet_kafka::{Code, Header, Refusal, Request, Response, Topics};
 use tercet_replica::{Catalog, Name, StreamInfo};
 use tokio::sync::watch;
 
+use self::coordination::Groups;
 use self::errors::refusal_of;
 use self::gaps::Gaps;
-use self::groups::Groups;
 use crate::command::Query;
 use crate::command::steps::name_of;
 use crate::config::KafkaOptions;
@@ -65,9 +66,9 @@ pub(crate) struct Port {
 
 impl Port {
     fn start(context: Context, options: KafkaOptions, is_open: watch::Receiver<bool>) -> Arc<Self> {
-        let (groups, gaps) = (Groups::new(), Gaps::default());
+        let (groups, gaps) = (Groups::new(options.initial_rebalance_delay), Gaps::default());
         let port = Arc::new(Self { context, options, groups, gaps, is_open });
-        tokio::spawn(groups::keep_time(Arc::clone(&port)));
+        tokio::spawn(coordination::keep_time(Arc::clone(&port)));
         port
     }
 
@@ -135,24 +136,20 @@ impl Client {
             Request::InitProducerId { .. } => return self.register_producer().await,
             Request::Fetch(request) => Response::Fetch(self.fetch(request).await),
             Request::ListOffsets(seeks) => Response::ListOffsets(self.list_offsets(seeks).await),
-            Request::JoinGroup(request) => self.join(&header.client_id, request).await,
-            Request::SyncGroup(request) => self.sync(&request.of, request.assignments).await,
-            Request::Heartbeat(of) => Response::Heartbeat(self.heartbeat(&of)),
+            Request::JoinGroup(request) => {
+                Response::JoinGroup(self.join(&header.client_id, request).await)
+            }
+            Request::SyncGroup(request) => Response::SyncGroup(self.sync(request).await),
+            Request::Heartbeat(of) => Response::Heartbeat(self.heartbeat(&of).await),
             Request::LeaveGroup(group, members) => {
-                Response::LeaveGroup(self.leave(&group, members))
+                Response::LeaveGroup(self.leave(&group, members).await)
             }
             Request::OffsetCommit(of, offsets) => {
                 Response::OffsetCommit(self.commit(&of, offsets).await)
             }
-            Request::OffsetFetch(groups) => {
-                let mut all = Vec::new();
-                for (group, topics) in groups {
-                    all.push(self.committed(group, topics).await);
-                }
-                Response::OffsetFetch(all)
-            }
+            Request::OffsetFetch(groups) => Response::OffsetFetch(self.committed(groups).await),
             Request::OffsetDelete(group, topics) => {
-                Response::OffsetDelete(self.delete_offsets(group, topics).await)
+                Response::OffsetDelete(self.delete_offsets(&group, topics).await)
             }
             Request::ListGroups(filter) => Response::ListGroups(self.list_groups(&filter).await),
             Request::DescribeGroups { names, with_operations } => {

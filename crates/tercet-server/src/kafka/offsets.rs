@@ -1,218 +1,368 @@
 //! The offsets of groups. They are the positions of a consumer with the group's name.
+//!
+//! A change needs the coordinator's permit. It is repeated while this node leads, also if its outcome is
+//! unknown, because storing an offset twice does no harm.
 
-use std::collections::BTreeMap;
-use std::time::Instant;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
-use tercet_client::Reason;
-use tercet_kafka::groups::{Committed, MemberId, Membership, Offsets};
+use futures_util::{StreamExt as _, stream};
+use tercet_client::{ApiError, Reason};
+use tercet_kafka::coordinator::{Answer, Ask, Call, InLog, Permit, Rights};
+use tercet_kafka::groups::{Committed, Membership, Offsets};
 use tercet_kafka::{Code, Topics};
 use tercet_replica::{
-    Action, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, Order, Position, Request, StreamInfo,
+    Action, Catalog, Command, ConsumerName, GROUP_NOTE_BYTES_MAX, GroupChange, NOTE_BYTES_MAX,
+    Name, OPERATIONS_MAX, OffsetInfo, Operation, Order, Request, VERSION_GROUPS,
 };
 
+use super::coordination::{LOADS_MAX, Outcome, Write};
 use super::errors::{group_code, refusal_of};
+use super::groups::in_log;
 use super::{Client, distinct, map_partitions, partitions};
-use crate::command::Query;
 use crate::security::Right;
+use crate::service::NodeHandle;
 use crate::service::submit::hand_over;
 
-fn committed_in(stream: &StreamInfo, group: &Name) -> Option<Committed> {
-    let (_, Position { next_seq, note }) =
-        stream.consumers.iter().find(|(name, _)| name.as_str() == group.as_str())?;
-    Some(Committed { offset: Some(next_seq - 1), note: note.clone() })
+/// The backoff before a change is repeated.
+const BACKOFF: Duration = Duration::from_millis(10);
+
+/// The reason why offsets are changed.
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    Commit(&'a Membership),
+    DeleteOffsets,
+    DeleteGroup,
 }
 
-fn store(stream: Name, group: &Name, Committed { offset, note }: Committed) -> Operation {
-    let next_seq = offset.map(|offset| offset + 1);
-    Operation::new(
-        stream,
-        Action::Position {
-            consumer: group.as_str().parse().expect("it is short"),
-            next_seq,
-            expect_seq: None,
-            note,
-        },
-    )
+/// What the catalog says about a change.
+struct Facts {
+    in_log: InLog,
+    /// The ids of the streams that exist, and of their topics.
+    stream_ids: BTreeMap<Name, u64>,
+    topic_ids: BTreeMap<String, u64>,
+    /// For the deletion of the group: the streams of its offsets, if they must be deleted one by one.
+    own_streams: Option<Vec<Name>>,
+}
+
+/// A change that is under way.
+struct Change<'a> {
+    group: ConsumerName,
+    purpose: Purpose<'a>,
+    left: BTreeMap<Name, Committed>,
+    failed: BTreeMap<Name, Code>,
+}
+
+impl Change<'_> {
+    fn fail(&mut self, code_of: impl Fn(&Name) -> Option<Code>) {
+        self.failed.extend(self.left.keys().filter_map(|it| Some((it.clone(), code_of(it)?))));
+        self.left.retain(|stream, _| !self.failed.contains_key(stream));
+    }
+
+    /// Returns what hands the rest of the change to the driver, in as few entries as possible.
+    fn write(&self, node: NodeHandle, facts: &Facts) -> Write {
+        let deletes_all =
+            matches!(self.purpose, Purpose::DeleteGroup) && facts.own_streams.is_none();
+        let with_id = |(stream, it): (&Name, &Committed)| {
+            (stream.clone(), facts.stream_ids.get(stream).copied(), it.clone())
+        };
+        let (group, offsets): (_, Vec<_>) =
+            (self.group.clone(), self.left.iter().map(with_id).collect());
+        Box::new(move |permit: &Permit| {
+            let order = Order { term: Some(permit.term), place: None };
+            let submit = |request| hand_over(&node, Request { order, ..request }, None);
+            if deletes_all {
+                return vec![submit(Request::new(Command::Group(GroupChange::Delete(group))))];
+            }
+            let operation = |(stream, stream_id, Committed { offset, note })| {
+                let (group, next_seq) = (group.clone(), offset.map(|offset| offset + 1));
+                let action =
+                    Action::Commit { group, generation: permit.generation, next_seq, note };
+                Operation { stream_id, ..Operation::new(stream, action) }
+            };
+            let allowed =
+                offsets.into_iter().filter(|it| !permit.refused.contains_key(it.0.split().0));
+            let operations: Vec<_> = allowed.map(operation).collect();
+            operations
+                .chunks(OPERATIONS_MAX)
+                .map(|chunk| submit(Request::of(chunk.to_vec())))
+                .collect()
+        })
+    }
+}
+
+/// Returns whether another attempt, with new facts and perhaps in another term, may succeed.
+fn may_pass(error: &ApiError) -> bool {
+    let moves =
+        matches!(error.reason, Reason::NoLeader | Reason::NotLeader | Reason::LeadershipLost);
+    moves || matches!(error.reason, Reason::Conflict | Reason::Recreated | Reason::NotFound)
+}
+
+fn committed(position: OffsetInfo<'_>) -> Committed {
+    Committed { offset: Some(position.next_seq - 1), note: position.note.to_owned() }
+}
+
+/// Returns the offsets of a group in some partitions, or else all that the client may read.
+fn offsets_in(
+    (catalog, rights): (&Catalog, &Rights),
+    group: &str,
+    wanted: Option<&Topics<Result<Name, Code>>>,
+) -> Topics<Result<Option<Committed>, Code>> {
+    let consumer = catalog.consumer(group);
+    if let Some(wanted) = wanted {
+        let find = |stream: Name| Some(committed(consumer?.position(stream.as_str())?));
+        return map_partitions(wanted.clone(), |_, _, stream| stream.map(find));
+    }
+    let mut topics = BTreeMap::<&str, Vec<_>>::new();
+    for position in consumer.iter().flat_map(|it| it.positions()) {
+        let (topic, number) = position.stream.split();
+        if rights.may_read(topic) {
+            topics
+                .entry(topic)
+                .or_default()
+                .push((number.cast_signed(), Ok(Some(committed(position)))));
+        }
+    }
+    topics.into_iter().map(|(topic, partitions)| (topic.to_owned(), partitions)).collect()
 }
 
 impl Client {
+    fn stores_groups(&self) -> bool {
+        self.node().condition.borrow().version >= VERSION_GROUPS
+    }
+
+    fn readable(&self, topic: &str, partition: i32) -> Result<Name, Code> {
+        self.stream(Right::Read, topic, partition).map_err(|refusal| refusal.code)
+    }
+
     pub(super) async fn commit(&self, of: &Membership, offsets: Topics<Committed>) -> Topics<Code> {
-        let group = self.group(&of.group);
-        let operations = map_partitions(offsets, |topic, number, committed| {
-            let group = group.as_ref().map_err(|code| *code)?;
-            let stream = self.stream(Right::Read, topic, number).map_err(|refusal| refusal.code)?;
-            let fits = committed.note.len() <= NOTE_BYTES_MAX;
-            fits.then(|| store(stream, group, committed)).ok_or(Code::OffsetMetadataTooLarge)
-        });
-        let failed = self.store_all(of, partitions(&operations).flatten().cloned().collect()).await;
-        map_partitions(operations, |_, _, operation| match operation {
-            Ok(operation) => failed.get(&operation.stream).copied().unwrap_or(Code::None),
-            Err(code) => code,
-        })
-    }
-
-    /// Stores positions in as few entries as possible. Returns the streams for which that failed.
-    async fn store_all(&self, of: &Membership, mut left: Vec<Operation>) -> BTreeMap<Name, Code> {
-        let (mut failed, deadline) = (BTreeMap::new(), self.deadline());
-        while !left.is_empty() {
-            let mut operations = left[..left.len().min(OPERATIONS_MAX)].to_vec();
-            let count = operations.len();
-            // The lock orders this before each commit of the next generation, and the order ties it to the term
-            // in which the member was known.
-            let submitted = self.port.groups.with(self.node(), |groups, term| {
-                groups.check_commit(Instant::now(), of)?;
-                if let Some(member) = groups.memory_of(of) {
-                    for operation in &mut operations {
-                        operation.stream_id = member.stream_id(&operation.stream);
-                    }
-                }
-                let order = Order { term: Some(term), place: None };
-                Ok(hand_over(self.node(), Request { order, ..Request::of(operations) }, None))
-            });
-            let (stream, code) = match submitted.flatten() {
-                Ok(attempt) => match attempt.answer(deadline).await {
-                    Ok(_) => {
-                        left.drain(..count);
-                        continue;
-                    }
-                    Err(error) => {
-                        if matches!(
-                            error.reason,
-                            Reason::TooMany
-                                | Reason::Future
-                                | Reason::Recreated
-                                | Reason::UpgradeNeeded
-                        ) {
-                            self.log(&format_args!(
-                                "a commit of the group {}: {}",
-                                of.group, error.message
-                            ));
-                        }
-                        let stream = error.stream().map(str::to_owned);
-                        if error.reason == Reason::Recreated {
-                            // The members then fetch their offsets again, and find none.
-                            let _ = self.port.groups.with(self.node(), |groups, _| {
-                                groups.rebalance(Instant::now(), of);
-                            });
-                            (stream, Code::UnknownTopicOrPartition)
-                        } else {
-                            (stream, group_code(&refusal_of(error)))
-                        }
-                    }
-                },
-                Err(code) => (None, code),
-            };
-            // An entry fails as a whole, so the others are tried again without the stream that refused.
-            let is_refused =
-                |it: &mut Operation| stream.as_ref().is_none_or(|name| name == it.stream.as_str());
-            failed
-                .extend(left.extract_if(.., is_refused).map(|operation| (operation.stream, code)));
-        }
-        failed
-    }
-
-    pub(super) async fn committed(&self, group: String, topics: Option<Topics<()>>) -> Offsets {
-        let wanted = topics.map(|topics| self.streams(Right::Read, topics));
-        let query = wanted.as_ref().map_or_else(
-            || self.all_streams(),
-            |wanted| {
-                let names: std::collections::BTreeSet<_> =
-                    partitions(wanted).flatten().map(|it| &it.0).collect();
-                Query::Named { names: names.into_iter().cloned().collect(), with_partitions: false }
-            },
-        );
-        let stored = self.offsets_of(&group, query).await;
-        let topics = match (wanted, &stored) {
-            (Some(wanted), _) => map_partitions(wanted, |_, _, wanted| {
-                let stored = stored.as_ref().map_err(|code| *code)?;
-                Ok(stored.get(&wanted.map_err(|refusal| refusal.code)?.0).cloned())
-            }),
-            (None, stored) => {
-                let mut topics = BTreeMap::<String, Vec<_>>::new();
-                for (stream, committed) in stored.iter().flatten() {
-                    let (topic, number) = stream.split();
-                    let partition = (number.cast_signed(), Ok(Some(committed.clone())));
-                    topics.entry(topic.to_owned()).or_default().push(partition);
-                }
-                topics.into_iter().collect()
-            }
+        let group = match self.group(&of.group) {
+            Ok(group) => group,
+            Err(code) => return map_partitions(offsets, |_, _, _| code),
         };
-        Offsets { group, code: stored.err().unwrap_or(Code::None), topics }
+        let mut left = BTreeMap::new();
+        let streams = map_partitions(offsets, |topic, number, committed| {
+            let stream = self.readable(topic, number)?;
+            self.check_note(&committed.note)?;
+            left.insert(stream.clone(), committed);
+            Ok(stream)
+        });
+        let mut change =
+            Change { group, purpose: Purpose::Commit(of), left, failed: BTreeMap::new() };
+        if let Err(code) = self.carry_out(&mut change).await {
+            change.fail(|_| Some(code));
+        }
+        codes(streams, &change.failed)
+    }
+
+    fn check_note(&self, note: &str) -> Result<(), Code> {
+        if note.len() > GROUP_NOTE_BYTES_MAX {
+            return Err(Code::OffsetMetadataTooLarge);
+        }
+        if note.len() > NOTE_BYTES_MAX && !self.stores_groups() {
+            let why = format!(
+                "the metadata of an offset has at most {NOTE_BYTES_MAX} bytes until you run tercet upgrade"
+            );
+            return Err(self.logged(Code::OffsetMetadataTooLarge.because(why)).code);
+        }
+        Ok(())
     }
 
     pub(super) async fn delete_offsets(
         &self,
-        group: String,
+        group: &str,
         topics: Topics<()>,
     ) -> Result<Topics<Code>, Code> {
-        let nobody = Membership { group, generation: -1, member: MemberId::default() };
-        let codes =
-            self.commit(&nobody, map_partitions(topics, |_, _, ()| Committed::default())).await;
-        let has_members = partitions(&codes).any(|code| *code == Code::UnknownMemberId);
-        if has_members { Err(Code::NonEmptyGroup) } else { Ok(codes) }
-    }
-
-    async fn offsets_of(
-        &self,
-        group: &str,
-        query: Query,
-    ) -> Result<BTreeMap<Name, Committed>, Code> {
         let group = self.group(group)?;
-        let streams = self.describe(query).await.map_err(|_| Code::NotCoordinator)?;
-        Ok(streams
-            .into_iter()
-            .filter_map(|it| Some((it.name.clone(), committed_in(&it, &group)?)))
-            .collect())
-    }
-
-    /// Returns the streams in which each consumer has a position, as far as the client may see them.
-    pub(super) async fn all_positions(&self) -> Result<BTreeMap<Name, Vec<Name>>, Code> {
-        let mut positions = BTreeMap::<Name, Vec<Name>>::new();
-        for stream in
-            self.describe(self.all_streams()).await.map_err(|_| Code::CoordinatorNotAvailable)?
-        {
-            for (consumer, _) in stream.consumers {
-                if let Ok(name) = consumer.as_str().parse() {
-                    positions.entry(name).or_default().push(stream.name.clone());
-                }
-            }
-        }
-        Ok(positions)
+        let streams = map_partitions(topics, |topic, number, ()| self.readable(topic, number));
+        let left =
+            partitions(&streams).flatten().map(|it| (it.clone(), Committed::default())).collect();
+        let mut change =
+            Change { group, purpose: Purpose::DeleteOffsets, left, failed: BTreeMap::new() };
+        self.carry_out(&mut change).await?;
+        Ok(codes(streams, &change.failed))
     }
 
     pub(super) async fn delete_groups(&self, names: Vec<String>) -> Vec<(String, Code)> {
-        let (stored, mut results) = (self.all_positions().await, Vec::new());
-        for name in distinct(names) {
-            let code = match (self.group(&name), &stored) {
-                (Ok(group), Ok(stored)) => self.delete_group(&group, stored.get(&group)).await,
-                (Err(code), _) | (_, &Err(code)) => code,
-            };
-            results.push((name, code));
-        }
-        results
+        let delete = |name: String| async move {
+            let code = self.delete_group(&name).await.err().unwrap_or(Code::None);
+            (name, code)
+        };
+        stream::iter(distinct(names)).map(delete).buffered(LOADS_MAX).collect().await
     }
 
-    async fn delete_group(&self, group: &Name, streams: Option<&Vec<Name>>) -> Code {
-        let nobody =
-            Membership { group: group.to_string(), generation: -1, member: MemberId::default() };
-        let check = self
-            .port
-            .groups
-            .with(self.node(), |groups, _| groups.check_commit(Instant::now(), &nobody));
-        let code = match (check.flatten(), streams) {
-            (Err(code), _) => code,
-            (Ok(()), None) => Code::GroupIdNotFound,
-            (Ok(()), Some(streams)) => {
-                let operations =
-                    streams.iter().map(|stream| store(stream.clone(), group, Committed::default()));
-                self.store_all(&nobody, operations.collect())
-                    .await
-                    .into_values()
-                    .next()
-                    .unwrap_or(Code::None)
+    async fn delete_group(&self, name: &str) -> Result<(), Code> {
+        let (left, failed) = (BTreeMap::new(), BTreeMap::new());
+        let mut change =
+            Change { group: self.group(name)?, purpose: Purpose::DeleteGroup, left, failed };
+        self.carry_out(&mut change).await?;
+        change.failed.into_values().next().map_or(Ok(()), Err)
+    }
+
+    /// Makes a change, except in the streams that fail. An error is for all that is left of it.
+    async fn carry_out(&self, change: &mut Change<'_>) -> Result<(), Code> {
+        let (is_commit, deadline) = (matches!(change.purpose, Purpose::Commit(_)), self.deadline());
+        // Most commits need no read barrier: the log checks the ids, and the coordinator the rights of a member.
+        let mut is_linearizable = !matches!(change.purpose, Purpose::Commit(of) if of.generation >= 0 || self.rights().may_read(""));
+        loop {
+            let facts = self.facts_of_change(change, is_linearizable).await?;
+            if facts.stream_ids.len() < change.left.len()
+                && !std::mem::replace(&mut is_linearizable, true)
+            {
+                continue;
+            }
+            if let Purpose::DeleteGroup = change.purpose {
+                let streams = facts
+                    .own_streams
+                    .iter()
+                    .flatten()
+                    .filter(|it| !change.failed.contains_key(*it));
+                change.left = streams.map(|it| (it.clone(), Committed::default())).collect();
+            } else {
+                change.fail(|it| {
+                    (!facts.stream_ids.contains_key(it)).then_some(Code::UnknownTopicOrPartition)
+                });
+            }
+            if is_commit && change.left.is_empty() {
+                return Ok(());
+            }
+            match self.attempt(change, facts, deadline).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(Code::NotCoordinator) if Instant::now() < deadline => {
+                    tokio::time::sleep(BACKOFF).await;
+                    is_linearizable = true;
+                    if !self.port.settles_as_leader().await {
+                        return Err(Code::NotCoordinator);
+                    }
+                }
+                Err(code) => return Err(code),
+            }
+        }
+    }
+
+    async fn facts_of_change(
+        &self,
+        change: &Change<'_>,
+        is_linearizable: bool,
+    ) -> Result<Facts, Code> {
+        let (group, streams): (_, Vec<_>) =
+            (change.group.clone(), change.left.keys().cloned().collect());
+        let (deletes, stores_groups) =
+            (matches!(change.purpose, Purpose::DeleteGroup), self.stores_groups());
+        let look = move |catalog: &Catalog, rights: &Rights| {
+            let consumer = catalog.consumer(group.as_str());
+            let stream_ids =
+                streams.iter().filter_map(|it| Some((it.clone(), catalog.id_of(it.as_str())?)));
+            let topics: BTreeSet<_> = streams.iter().map(|it| it.split().0).collect();
+            let topic_ids =
+                topics.into_iter().filter_map(|it| Some((it.to_owned(), catalog.id_of(it)?)));
+            let positions = || consumer.iter().flat_map(|it| it.positions()).map(|it| it.stream);
+            let may_read = |stream: &Name| rights.may_read(stream.split().0);
+            // A client deletes no offsets that it may not read.
+            let is_piecewise = deletes && !(stores_groups && positions().all(may_read));
+            Facts {
+                in_log: in_log(consumer, rights),
+                stream_ids: stream_ids.collect(),
+                topic_ids: topic_ids.collect(),
+                own_streams: is_piecewise
+                    .then(|| positions().filter(|it| may_read(it)).cloned().collect()),
             }
         };
-        // Only a group without members takes a commit of nobody.
-        if code == Code::UnknownMemberId { Code::NonEmptyGroup } else { code }
+        self.find_in_catalog(is_linearizable, look).await
     }
+
+    /// Tries the rest of a change once. Returns false if a stream has failed, and with it the others in its entry.
+    /// `NotCoordinator` stands for all that another attempt may get past.
+    async fn attempt(
+        &self,
+        change: &mut Change<'_>,
+        facts: Facts,
+        deadline: Instant,
+    ) -> Result<bool, Code> {
+        let (group, write) = (change.group.to_string(), change.write(self.node().clone(), &facts));
+        let ask = match change.purpose {
+            Purpose::Commit(of) => Ask::Commit(of.clone(), facts.topic_ids),
+            Purpose::DeleteOffsets => Ask::DeleteOffsets(facts.topic_ids.into_keys().collect()),
+            Purpose::DeleteGroup => Ask::Delete,
+        };
+        let call = Call { group, rights: self.rights(), in_log: facts.in_log, ask };
+        let (permit, requests) = match self.port.call(call, Some(write)).await {
+            Outcome::Written(permit, requests) => (permit, requests),
+            Outcome::Answered(answer) => return Err(self.refusal(change.group.as_str(), answer)),
+        };
+        change.fail(|stream| permit.refused.get(stream.split().0).copied());
+        for request in requests {
+            match request.answer(deadline).await {
+                Ok(_) => (0..OPERATIONS_MAX).for_each(|_| drop(change.left.pop_first())),
+                Err(error) if may_pass(&error) => return Err(Code::NotCoordinator),
+                Err(error) => {
+                    let stream = error.stream().and_then(|name| change.left.get_key_value(name));
+                    let stream = stream.map(|(name, _)| name.clone());
+                    let code = self.failure(&change.group, error);
+                    let stream = stream.ok_or(code)?;
+                    change.fail(|it| (*it == stream).then_some(code));
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the code for a change that the log has refused, and logs it if a person must act.
+    fn failure(&self, group: &ConsumerName, mut error: ApiError) -> Code {
+        if error.reason == Reason::Future {
+            error.message.push_str(": an offset beyond the end needs tercet upgrade");
+        }
+        let is_lasting =
+            matches!(error.reason, Reason::TooMany | Reason::Future | Reason::UpgradeNeeded);
+        let refusal = refusal_of(error);
+        let code = group_code(&refusal);
+        if !is_lasting {
+            return code;
+        }
+        self.refusal(group.as_str(), Answer::Denied(code.because(refusal.message)))
+    }
+
+    /// Repeated groups and partitions are left out. Otherwise a short request could ask for a huge response.
+    pub(super) async fn committed(
+        &self,
+        mut groups: Vec<(String, Option<Topics<()>>)>,
+    ) -> Vec<Offsets> {
+        let mut seen = BTreeSet::new();
+        groups.retain(|(name, _)| seen.insert(name.clone()));
+        let fetch = |(group, topics)| self.committed_by(group, topics);
+        stream::iter(groups).map(fetch).buffered(LOADS_MAX).collect().await
+    }
+
+    async fn committed_by(&self, group: String, mut topics: Option<Topics<()>>) -> Offsets {
+        let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
+        for (topic, partitions) in topics.iter_mut().flatten() {
+            let seen = seen.entry(topic.clone()).or_default();
+            partitions.retain(|(number, ())| seen.insert(*number));
+        }
+        let wanted =
+            topics.map(|it| map_partitions(it, |topic, number, ()| self.readable(topic, number)));
+        let found = async {
+            let (group, wanted) = (self.group(&group)?, wanted.clone());
+            self.find_in_catalog(true, move |it, rights| {
+                offsets_in((it, rights), group.as_str(), wanted.as_ref())
+            })
+            .await
+        };
+        match found.await {
+            Ok(topics) => Offsets { group, code: Code::None, topics },
+            Err(code) => Offsets {
+                group,
+                code,
+                topics: map_partitions(wanted.unwrap_or_default(), |_, _, _| Err(code)),
+            },
+        }
+    }
+}
+
+fn codes(streams: Topics<Result<Name, Code>>, failed: &BTreeMap<Name, Code>) -> Topics<Code> {
+    map_partitions(streams, |_, _, stream| {
+        stream.map_or_else(|code| code, |stream| failed.get(&stream).copied().unwrap_or(Code::None))
+    })
 }

@@ -31,7 +31,7 @@ fn python() -> Command {
 }
 
 /// Returns whether the two clients of every change are installed, and reports it if not.
-fn has_clients(name: &str) -> bool {
+pub(crate) fn has_clients(name: &str) -> bool {
     let imported = python().args(["-c", "import confluent_kafka"]).output();
     let has_both = has("kcat") && imported.is_ok_and(|output| output.status.success());
     if !has_both {
@@ -42,10 +42,10 @@ fn has_clients(name: &str) -> bool {
 
 /// The variables by which the scripts find a cluster.
 #[derive(Clone)]
-struct Target(BTreeMap<&'static str, String>);
+pub(crate) struct Target(BTreeMap<&'static str, String>);
 
 impl Target {
-    fn start(cluster: &mut Cluster) -> anyhow::Result<Self> {
+    pub(crate) fn start(cluster: &mut Cluster) -> anyhow::Result<Self> {
         let brokers = cluster.enable_kafka()?.join(",");
         cluster.start_all()?;
         cluster.await_healed()?;
@@ -53,7 +53,7 @@ impl Target {
     }
 
     /// Logs in with a new token of the cluster whose file is `demo.toml` in `dir`.
-    fn with_token(&self, dir: &Path, arguments: &str) -> anyhow::Result<Self> {
+    pub(crate) fn with_token(&self, dir: &Path, arguments: &str) -> anyhow::Result<Self> {
         let (file, authority) = (dir.join("demo.toml"), dir.join("ca.pem"));
         std::fs::write(&authority, told("ca", &file, &[])?)?;
         let token = told("token", &file, &Vec::from_iter(arguments.split(' ')))?;
@@ -77,19 +77,19 @@ impl Target {
     }
 
     /// Calls a step of a client, such as `confluent.create("orders", 6, {})`.
-    fn call(&self, step: &str) -> anyhow::Result<()> {
+    pub(crate) fn call(&self, step: &str) -> anyhow::Result<()> {
         let imports =
             "import with_confluent as confluent, with_kcat as kcat; from support import Record";
         self.run(&["-c", &format!("{imports}; {step}")])
     }
 
-    fn refuses(&self, step: &str, says: &str) -> anyhow::Result<()> {
+    pub(crate) fn refuses(&self, step: &str, says: &str) -> anyhow::Result<()> {
         let said = self.call(step).err().with_context(|| format!("{step} is allowed"))?;
         ensure!(said.to_string().contains(says), "no {says:?} in {said}");
         Ok(())
     }
 
-    fn spawn(&self, arguments: &[&str]) -> anyhow::Result<Script> {
+    pub(crate) fn spawn(&self, arguments: &[&str]) -> anyhow::Result<Script> {
         let mut command = python();
         command.args(arguments).envs(&self.0).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn()?;
@@ -110,20 +110,20 @@ impl Target {
 }
 
 /// A script that runs until it is dropped.
-struct Script {
+pub(crate) struct Script {
     child: Child,
-    lines: Receiver<String>,
+    pub(crate) lines: Receiver<String>,
 }
 
 impl Script {
     /// Lets a producer write so many records.
-    fn produce(&mut self, count: u64) -> anyhow::Result<()> {
+    pub(crate) fn produce(&mut self, count: u64) -> anyhow::Result<()> {
         Ok(writeln!(self.child.stdin.as_mut().context("it is a pipe")?, "{count}")?)
     }
 
     /// Waits until all are acknowledged. Returns the sum of all offsets so far, and the records without one,
     /// each as its partition and its value.
-    fn acknowledged(&self) -> anyhow::Result<(u64, BTreeSet<String>)> {
+    pub(crate) fn acknowledged(&self) -> anyhow::Result<(u64, BTreeSet<String>)> {
         let line = self.lines.recv_timeout(TIMEOUT).context("the producer has failed")?;
         let mut parts = line.split(',');
         Ok((parts.next().unwrap_or_default().parse()?, parts.map(str::to_owned).collect()))

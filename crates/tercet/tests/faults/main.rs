@@ -34,6 +34,7 @@ mod kafka;
 mod kafka_connections;
 mod kafka_fetch;
 mod kafka_frames;
+mod kafka_groups;
 mod kafka_topics;
 mod kills;
 mod lab;

@@ -1,0 +1,361 @@
+//! Keeps a group and its copy in the log in step: loads it, stores its changes, and holds its answers until
+//! the state that they are based on is committed.
+//!
+//! ```text
+//!  committed  ≤  the revision of the store in flight  ≤  group.revision
+//! ```
+//! One store is in flight at a time, and takes all changes up to its start.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::group::{Group, State};
+use super::io::{Answer, Ask, Call, Leadership, Loaded, Output, Permit, Stored, Ticket};
+use super::join::Applicant;
+use super::memory::Memory;
+use super::snapshot::Snapshot;
+use crate::code::Code;
+
+/// How long a request waits for a load or a store.
+pub const WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long the record of the members may be unreadable before the group goes on without them.
+pub const UNREADABLE_MAX: Duration = Duration::from_secs(10);
+const BACKOFF_FIRST: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// How long a group without members stays in memory after a commit, so that the next one needs no load.
+const LINGER: Duration = Duration::from_secs(2);
+/// The longest name for which it does. That memory is charged to nobody.
+const LINGER_NAME_BYTES: usize = 256;
+
+/// What all groups share.
+#[derive(Debug)]
+pub(super) struct Shared<W> {
+    /// The coordinator's own time, which leaves out the pauses of the process.
+    pub(super) now: Duration,
+    pub(super) initial_delay: Duration,
+    pub(super) memory: Memory,
+    pub(super) outputs: VecDeque<Output<W>>,
+    pub(super) last_ticket: u64,
+}
+
+/// An operation of the caller that is repeated with backoff until it succeeds.
+#[derive(Default, Debug)]
+pub(super) struct Attempts {
+    in_flight: Option<Ticket>,
+    failures: u32,
+    not_before: Duration,
+}
+
+impl Attempts {
+    /// Returns the ticket of a new attempt, if one is due.
+    pub(super) fn begin<W>(&mut self, shared: &mut Shared<W>) -> Option<Ticket> {
+        if self.in_flight.is_some() || shared.now < self.not_before {
+            return None;
+        }
+        shared.last_ticket += 1;
+        self.in_flight = Some(Ticket(shared.last_ticket));
+        self.in_flight
+    }
+
+    /// Ends an attempt. Returns false if the ticket is stale.
+    pub(super) fn end(&mut self, now: Duration, ticket: Ticket, has_succeeded: bool) -> bool {
+        if self.in_flight.take_if(|own| *own == ticket).is_none() {
+            return false;
+        }
+        if has_succeeded {
+            self.failures = 0;
+        } else {
+            self.not_before = now + BACKOFF_MAX.min(BACKOFF_FIRST * (1 << self.failures.min(10)));
+            self.failures = self.failures.saturating_add(1);
+        }
+        true
+    }
+}
+
+/// A group in the memory of the leader.
+#[derive(Debug)]
+pub(super) struct Durable<W> {
+    /// `None` until it is loaded.
+    pub(super) group: Option<Group<W>>,
+    /// Those of the load, and then those of the stores.
+    attempts: Attempts,
+    unreadable_since: Option<Duration>,
+    /// The latest revision that the log is known to hold.
+    committed: u64,
+    /// The revision of the latest store.
+    sent: u64,
+    /// The group's [fence](Group::fence), and the revision that has set it.
+    fence: (Option<i32>, u64),
+    /// The calls that wait for the load, or for the fence to be committed, with their deadlines.
+    deferred: Vec<(W, Call, Duration)>,
+    /// The answers that wait for a revision, in order.
+    held: VecDeque<Held<W>>,
+    lingers_until: Duration,
+}
+
+#[derive(Debug)]
+struct Held<W> {
+    waiter: W,
+    member: Option<String>,
+    answer: Answer,
+    revision: u64,
+    deadline: Duration,
+}
+
+impl<W> Default for Durable<W> {
+    fn default() -> Self {
+        Self {
+            group: None,
+            attempts: Attempts::default(),
+            unreadable_since: None,
+            committed: 0,
+            sent: 0,
+            fence: (None, 0),
+            deferred: Vec::new(),
+            held: VecDeque::new(),
+            lingers_until: Duration::ZERO,
+        }
+    }
+}
+
+/// One group's view of the coordinator during a step.
+pub(super) struct Step<'a, W> {
+    pub(super) name: &'a str,
+    pub(super) lead: Leadership,
+    pub(super) shared: &'a mut Shared<W>,
+}
+
+impl<W> Durable<W> {
+    /// Carries out a call, or defers it until `deadline` at most.
+    pub(super) fn call(
+        &mut self,
+        step: &mut Step<'_, W>,
+        waiter: W,
+        call: Call,
+        deadline: Duration,
+    ) {
+        let Some(group) = &mut self.group else {
+            self.deferred.push((waiter, call, deadline));
+            return self.settle(step);
+        };
+        let (now, memory) = (step.shared.now, &mut step.shared.memory);
+        let Call { rights, in_log, ask, .. } = &call;
+        let allowed = match ask {
+            Ask::Commit(of, topic_ids) => group.allow_commit(now, (rights, *in_log), of, topic_ids),
+            Ask::DeleteOffsets(topics) => group.allow_offset_deletion(rights, *in_log, topics),
+            Ask::Delete => group.allow_deletion(rights, *in_log),
+            Ask::Heartbeat(of) => Err(group.heartbeat(now, of)),
+            Ask::Leave(members) => {
+                Err(group.leave(now, members, group.is_open_to(rights, *in_log)))
+            }
+            Ask::Describe => Err(group.describe(rights, *in_log)),
+            Ask::Sync(request) => {
+                group.sync(now, request.clone(), waiter, memory);
+                return self.settle(step);
+            }
+            Ask::Join(joiner) => match Applicant::new(joiner.clone(), rights.clone()) {
+                Ok(applicant) => {
+                    group.join(
+                        now,
+                        (applicant, *in_log),
+                        waiter,
+                        (memory, step.shared.initial_delay),
+                    );
+                    return self.settle(step);
+                }
+                Err(refusal) => Err(refusal),
+            },
+        };
+        match allowed {
+            Err(answer) => {
+                group.answers.push((waiter, call.ask.member().map(str::to_owned), answer));
+            }
+            // The log would refuse the write, because it has another generation.
+            Ok(_) if self.committed < self.fence.1 => self.deferred.push((waiter, call, deadline)),
+            Ok(refused) => {
+                let lingers =
+                    matches!(call.ask, Ask::Commit(..)) && step.name.len() <= LINGER_NAME_BYTES;
+                self.lingers_until = if lingers { now + LINGER } else { now };
+                let permit = Permit { term: step.lead.term, generation: self.fence.0, refused };
+                step.shared.outputs.push_back(Output::Write(waiter, permit));
+            }
+        }
+        self.settle(step);
+    }
+
+    pub(super) fn loaded(&mut self, step: &mut Step<'_, W>, ticket: Ticket, loaded: Loaded) {
+        let now = step.shared.now;
+        if self.group.is_some() || self.attempts.in_flight != Some(ticket) {
+            return;
+        }
+        let found = match loaded {
+            Loaded::Missing => Some((Stored::default(), Ok(None))),
+            Loaded::Found(stored) => {
+                let snapshot = stored.members.as_ref().map(|bytes| decode(bytes, step.lead));
+                Some((stored, snapshot.transpose()))
+            }
+            // A corrupt entry is mostly repaired from a peer in a moment.
+            Loaded::Unreadable(stored) => {
+                let is_lasting = now >= *self.unreadable_since.get_or_insert(now) + UNREADABLE_MAX;
+                is_lasting.then_some((stored, Err("their record cannot be read")))
+            }
+            Loaded::Failed => None,
+        };
+        self.attempts.end(now, ticket, found.is_some());
+        let Some((stored, snapshot)) = found else { return };
+        let group = self.group.insert(Group::empty(stored.generation, stored.protocol_type));
+        match snapshot {
+            Ok(None) => {}
+            Ok(Some(snapshot)) => {
+                group.restore(now, step.name, snapshot, &mut step.shared.memory);
+                self.fence = (group.fence(), 0);
+            }
+            Err(why) => {
+                step.shared
+                    .outputs
+                    .push_back(Output::MembersLost { group: step.name.to_owned(), why });
+                self.store_again();
+            }
+        }
+        self.settle(step);
+        self.resume(step);
+    }
+
+    pub(super) fn stored(&mut self, step: &mut Step<'_, W>, ticket: Ticket, is_committed: bool) {
+        if self.group.is_some()
+            && self.attempts.end(step.shared.now, ticket, is_committed)
+            && is_committed
+        {
+            self.committed = self.sent;
+            self.settle(step);
+            self.resume(step);
+        }
+    }
+
+    /// Notes that the log does not have this group as it is, although nothing has changed in it.
+    pub(super) fn store_again(&mut self) {
+        if let Some(group) = &mut self.group {
+            group.revision += 1;
+            self.fence.1 = group.revision;
+        }
+    }
+
+    /// Ends what has timed out. Returns whether the group must stay in memory.
+    pub(super) fn tick(&mut self, step: &mut Step<'_, W>, is_gone: &impl Fn(&W) -> bool) -> bool {
+        let now = step.shared.now;
+        let late: Vec<_> =
+            self.deferred.extract_if(.., |(.., deadline)| now >= *deadline).collect();
+        for (waiter, call, _) in late {
+            let answer = match (&self.group, &call.ask) {
+                (Some(_), _) => Answer::Refused(Code::CoordinatorNotAvailable),
+                // Clients expect no code for a load in these two responses.
+                (None, Ask::Heartbeat(_)) => Answer::Alive,
+                (None, Ask::Sync(_)) => Answer::Refused(Code::RebalanceInProgress),
+                (None, _) => Answer::Refused(Code::CoordinatorLoadInProgress),
+            };
+            self.respond(step, waiter, call.ask.member(), answer);
+        }
+        while let Some(held) = self.held.pop_front_if(|held| now >= held.deadline) {
+            let answer = Answer::Refused(Code::CoordinatorNotAvailable);
+            self.respond(step, held.waiter, held.member.as_deref(), answer);
+        }
+        if let Some(group) = &mut self.group {
+            group.expire(now, is_gone, |id| {
+                self.held.iter().any(|held| held.member.as_deref() == Some(id))
+                    || self.deferred.iter().any(|(_, call, _)| call.ask.member() == Some(id))
+            });
+        }
+        self.settle(step);
+        self.group.as_ref().is_none_or(|group| {
+            let is_idle = group.state == State::Empty && group.pending.is_empty();
+            !is_idle || self.committed < group.revision || now < self.lingers_until
+        })
+    }
+
+    /// Returns all clients that wait.
+    pub(super) fn into_waiters(self) -> impl Iterator<Item = W> {
+        let members = self.group.into_iter().flat_map(|group| group.members.into_values());
+        (self.held.into_iter().map(|held| held.waiter))
+            .chain(self.deferred.into_iter().map(|(waiter, ..)| waiter))
+            .chain(members.filter_map(|member| member.waiter))
+    }
+
+    /// Ends a step: begins the load or the store that is due, and sends the answers that need not wait.
+    pub(super) fn settle(&mut self, step: &mut Step<'_, W>) {
+        let (now, name) = (step.shared.now, || step.name.to_owned());
+        let Some(group) = &mut self.group else {
+            let ticket = self.attempts.begin(step.shared);
+            return step
+                .shared
+                .outputs
+                .extend(ticket.map(|ticket| Output::Load { ticket, group: name() }));
+        };
+        group.advance(now);
+        let revision = group.revision;
+        if group.fence() != self.fence.0 {
+            assert!(revision > self.committed, "a new generation is a change that is stored");
+            self.fence = (group.fence(), revision);
+        }
+        if revision > self.committed {
+            group.check_invariants();
+            if !step.lead.stores_groups {
+                (self.committed, self.sent) = (revision, revision);
+            } else if let Some(ticket) = self.attempts.begin(step.shared) {
+                self.sent = revision;
+                step.shared.outputs.push_back(Output::Store {
+                    ticket,
+                    term: step.lead.term,
+                    group: name(),
+                    owner: group.owner.clone(),
+                    stored: group.stored(step.lead.cluster_generation),
+                    failures: self.attempts.failures,
+                });
+            }
+        }
+        assert!(self.committed <= self.sent && self.sent <= revision);
+        let deadline = now + WAIT_MAX;
+        let hold = |(waiter, member, answer)| Held { waiter, member, answer, revision, deadline };
+        self.held.extend(group.answers.drain(..).map(hold));
+        while let Some(held) = self.held.pop_front_if(|held| held.revision <= self.committed) {
+            // An answer that has not waited renews nothing: it may refuse a member of an old generation.
+            let member = held.member.filter(|_| held.deadline < deadline);
+            self.respond(step, held.waiter, member.as_deref(), held.answer);
+        }
+    }
+
+    /// Tries the deferred calls again.
+    fn resume(&mut self, step: &mut Step<'_, W>) {
+        for (waiter, call, deadline) in std::mem::take(&mut self.deferred) {
+            self.call(step, waiter, call, deadline);
+        }
+    }
+
+    /// Sends an answer. The time that a member has waited for it does not count towards its session.
+    fn respond(&mut self, step: &mut Step<'_, W>, waiter: W, member: Option<&str>, answer: Answer) {
+        if let Some(member) =
+            self.group.as_mut().zip(member).and_then(|(it, id)| it.members.get_mut(id))
+        {
+            member.renew(step.shared.now);
+        }
+        step.shared.outputs.push_back(Output::Respond(waiter, answer));
+    }
+}
+
+impl Ask {
+    /// Returns the id of the member that sends nothing more until this is answered.
+    fn member(&self) -> Option<&str> {
+        match self {
+            Self::Heartbeat(of) | Self::Commit(of, _) => Some(&of.member.id),
+            Self::Sync(request) => Some(&request.of.member.id),
+            Self::Join(joiner) => Some(&joiner.request.member.id),
+            Self::Leave(_) | Self::Describe | Self::DeleteOffsets(_) | Self::Delete => None,
+        }
+    }
+}
+
+/// The members of another generation of the cluster hold offsets of a log that is gone.
+fn decode(bytes: &[u8], lead: Leadership) -> Result<Snapshot, &'static str> {
+    let snapshot = Snapshot::decode(bytes).ok_or("their record has an unknown format")?;
+    let is_current = snapshot.cluster_generation == lead.cluster_generation;
+    is_current.then_some(snapshot).ok_or("the cluster was restored or recovered")
+}

@@ -1,0 +1,453 @@
+//! One group's state machine. It knows nothing of the log: it only counts its durable changes.
+//!
+//! ```text
+//!        a member joins               all have joined,               the leader sends
+//!                                     or the timeout                 the assignments
+//!  Empty ─────────────► Preparing ─────────────────────► Completing ─────────────────► Stable
+//!    ▲                    │   ▲                              │                           │
+//!    └─ nobody is left ───┘   └──────────────────────────────┴───────────────────────────┘
+//!                               a member joins, changes, leaves or falls silent
+//! ```
+//! The coordinator only gathers the members of each generation. One of them, the group's leader, assigns the
+//! partitions. `join.rs` has the way into a generation, and `offsets.rs` the rules for commits.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::io::{Answer, InLog, Rights, Stored};
+use super::memory::{Charge, Memory};
+use super::snapshot::{GROUP_BYTES_MAX, Phase, Profile, Snapshot};
+use crate::code::Code;
+use crate::groups::{Description, MemberDescription, MemberId, Membership, SyncRequest, Synced};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum State {
+    Empty,
+    /// A group that was empty waits for further members until `earliest`.
+    Preparing {
+        earliest: Option<Duration>,
+        deadline: Duration,
+    },
+    Completing,
+    Stable,
+}
+
+/// Invariants:
+/// - A group has members unless it is empty, and they all know one protocol.
+/// - While it completes a rebalance or is stable, it has no newcomer, and its leader is a member that may read
+///   the topics of all members.
+#[derive(Debug)]
+pub(super) struct Group<W> {
+    pub(super) state: State,
+    pub(super) generation: i32,
+    pub(super) protocol_type: String,
+    pub(super) protocol: String,
+    pub(super) leader: String,
+    /// The name of the client that has joined last under this leader.
+    pub(super) owner: String,
+    pub(super) members: BTreeMap<String, Member<W>>,
+    /// The ids that were given to clients which have not joined with them yet, and when they expire. They are
+    /// not stored: such a client just asks the next leader for another.
+    pub(super) pending: BTreeMap<String, (Duration, Charge)>,
+    /// The memory of the assignments.
+    assignments: Option<Charge>,
+    /// It grows with each change that must be stored.
+    pub(super) revision: u64,
+    /// The answers of the current step, each with the member that it is for.
+    pub(super) answers: Vec<(W, Option<String>, Answer)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Member<W> {
+    pub(super) profile: Profile,
+    pub(super) charge: Charge,
+    /// Members that came earlier have lower ranks.
+    pub(super) rank: u64,
+    /// Whether it has been in no generation yet. A newcomer is not stored. Its client may not know its id, and
+    /// the next leader would wait a whole session for it.
+    pub(super) is_newcomer: bool,
+    pub(super) assignment: Bytes,
+    /// When it is removed. While it waits, that holds only for a newcomer.
+    pub(super) expires: Duration,
+    /// When it is removed unless it has asked for its assignment.
+    pub(super) sync_deadline: Option<Duration>,
+    /// Its request to join while the group prepares, and that for its assignment while the group completes.
+    pub(super) waiter: Option<W>,
+}
+
+pub(super) fn not_authorized() -> Answer {
+    Answer::Denied(Code::GroupAuthorizationFailed.because(
+        "it has members or offsets on topics that this client may not read: use another name for the group",
+    ))
+}
+
+pub(super) fn out_of_memory(code: Code) -> Answer {
+    Answer::Denied(
+        code.because(
+            "the members of consumer groups fill their memory, or this client's share of it",
+        ),
+    )
+}
+
+impl<W> Member<W> {
+    pub(super) fn named(&self, id: &str) -> MemberId {
+        MemberId { id: id.to_owned(), instance: self.profile.instance.clone() }
+    }
+
+    pub(super) fn renew(&mut self, now: Duration) {
+        if !self.is_newcomer {
+            self.expires = now + self.profile.session_timeout;
+        }
+    }
+}
+
+impl<W> Group<W> {
+    pub(super) const fn empty(generation: i32, protocol_type: String) -> Self {
+        Self {
+            state: State::Empty,
+            generation,
+            protocol_type,
+            protocol: String::new(),
+            leader: String::new(),
+            owner: String::new(),
+            members: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            assignments: None,
+            revision: 0,
+            answers: Vec::new(),
+        }
+    }
+
+    /// Gives an empty group its stored members. All their timeouts begin now.
+    pub(super) fn restore(
+        &mut self,
+        now: Duration,
+        name: &str,
+        snapshot: Snapshot,
+        memory: &mut Memory,
+    ) {
+        let texts = name.len() + self.protocol_type.len();
+        let Snapshot { phase, protocol, leader, members, .. } = snapshot;
+        (self.protocol, self.leader) = (protocol, leader);
+        let assigned = members.iter().map(|(.., assignment)| assignment.len()).sum();
+        let timeout = members.iter().map(|it| it.1.rebalance_timeout).max().unwrap_or_default();
+        for (rank, (id, profile, assignment)) in (0..).zip(members) {
+            if id == self.leader {
+                self.assignments = Some(memory.take_anyway(&profile.rights.name, assigned));
+            }
+            // A static member may have missed the generation, and then stays until its session ends.
+            let must_sync =
+                phase == Phase::Completing && (profile.instance.is_none() || id == self.leader);
+            let member = Member {
+                charge: memory.take_anyway(&profile.rights.name, texts + profile.bytes(&id)),
+                rank,
+                is_newcomer: false,
+                assignment,
+                expires: now + profile.session_timeout,
+                sync_deadline: must_sync.then_some(now + timeout),
+                waiter: None,
+                profile,
+            };
+            self.members.insert(id, member);
+        }
+        self.state = match phase {
+            Phase::Preparing => State::Preparing { earliest: None, deadline: now + timeout },
+            Phase::Completing => State::Completing,
+            Phase::Stable => State::Stable,
+        };
+    }
+
+    /// Returns what to store.
+    pub(super) fn stored(&self, cluster_generation: u64) -> Stored {
+        let mut members: Vec<_> = self.members.iter().filter(|(_, it)| !it.is_newcomer).collect();
+        members.sort_by_key(|(_, member)| member.rank);
+        let phase = match self.state {
+            State::Empty | State::Preparing { .. } => Phase::Preparing,
+            State::Completing => Phase::Completing,
+            State::Stable => Phase::Stable,
+        };
+        let members = (!members.is_empty()).then(|| {
+            let members = (members.into_iter())
+                .map(|(id, it)| (id.clone(), it.profile.clone(), it.assignment.clone()))
+                .collect();
+            let (protocol, leader) = (self.protocol.clone(), self.leader.clone());
+            Snapshot { cluster_generation, phase, protocol, leader, members }.encode()
+        });
+        Stored { generation: self.generation, protocol_type: self.protocol_type.clone(), members }
+    }
+
+    /// Returns the generation with which the log accepts commits once this group is stored.
+    pub(super) fn fence(&self) -> Option<i32> {
+        self.members.values().any(|member| !member.is_newcomer).then_some(self.generation)
+    }
+
+    pub(super) fn check_invariants(&self) {
+        assert_eq!(self.state == State::Empty, self.members.is_empty());
+        if matches!(self.state, State::Completing | State::Stable) {
+            assert!(self.members.contains_key(&self.leader), "generation {}", self.generation);
+            let may_wait = self.state == State::Completing;
+            assert!(
+                self.members
+                    .values()
+                    .all(|it| !it.is_newcomer && (may_wait || it.waiter.is_none()))
+            );
+        }
+    }
+
+    pub(super) const fn state_name(&self) -> &'static str {
+        match self.state {
+            State::Empty => "Empty",
+            State::Preparing { .. } => "PreparingRebalance",
+            State::Completing => "CompletingRebalance",
+            State::Stable => "Stable",
+        }
+    }
+
+    pub(super) fn reads(&self, topic: &str) -> bool {
+        self.members.values().any(|member| member.profile.topics.contains_key(topic))
+    }
+
+    pub(super) fn is_readable_by(&self, rights: &Rights) -> bool {
+        let mut topics = self.members.values().flat_map(|member| member.profile.topics.keys());
+        rights.may_read("") || topics.all(|topic| rights.may_read(topic))
+    }
+
+    /// Returns whether a client that is no member may see and change the group.
+    pub(super) fn is_open_to(&self, rights: &Rights, in_log: InLog) -> bool {
+        in_log != InLog::Foreign && self.is_readable_by(rights)
+    }
+
+    /// Returns whether the group is in Kafka's state `Dead`.
+    pub(super) fn is_dead(&self, in_log: InLog) -> bool {
+        self.state == State::Empty && in_log == InLog::Missing
+    }
+
+    pub(super) fn id_of_instance(&self, instance: Option<&String>) -> Option<&String> {
+        instance?;
+        self.members.iter().find(|(_, it)| it.profile.instance.as_ref() == instance).map(|it| it.0)
+    }
+
+    /// Checks that these are the names of a member.
+    pub(super) fn check_member(&self, MemberId { id, instance }: &MemberId) -> Result<(), Code> {
+        let is_named = |it: &Member<W>| instance.is_none() || it.profile.instance == *instance;
+        if self.members.get(id).is_some_and(is_named) {
+            Ok(())
+        } else if self.id_of_instance(instance.as_ref()).is_some() {
+            Err(Code::FencedInstanceId)
+        } else {
+            Err(Code::UnknownMemberId)
+        }
+    }
+
+    /// Checks that a member is in the current generation, and renews its session.
+    pub(super) fn hear(&mut self, now: Duration, of: &Membership) -> Result<&mut Member<W>, Code> {
+        self.check_member(&of.member)?;
+        let member = self.members.get_mut(&of.member.id).expect("it was checked");
+        if of.generation != self.generation || member.is_newcomer {
+            return Err(Code::IllegalGeneration);
+        }
+        member.renew(now);
+        Ok(member)
+    }
+
+    pub(super) fn heartbeat(&mut self, now: Duration, of: &Membership) -> Answer {
+        match self.hear(now, of).map(drop) {
+            Err(code) => Answer::Refused(code),
+            Ok(()) if self.is_preparing() => Answer::Refused(Code::RebalanceInProgress),
+            Ok(()) => Answer::Alive,
+        }
+    }
+
+    /// Gives a member its assignment, as soon as the group's leader has sent it.
+    pub(super) fn sync(
+        &mut self,
+        now: Duration,
+        request: SyncRequest,
+        waiter: W,
+        memory: &mut Memory,
+    ) {
+        let id = request.of.member.id.clone();
+        if let Err(refusal) = self.accept_sync(now, request, memory) {
+            return self.answers.push((waiter, Some(id), refusal));
+        }
+        self.answer(now, &id, Answer::Refused(Code::RebalanceInProgress));
+        let member = self.members.get_mut(&id).expect("it was heard");
+        (member.waiter, member.sync_deadline) = (Some(waiter), None);
+        if self.state == State::Stable {
+            self.answer_all(now, |group, _, member| {
+                Answer::Synced(Synced {
+                    protocol_type: group.protocol_type.clone(),
+                    protocol: group.protocol.clone(),
+                    assignment: member.assignment.clone(),
+                })
+            });
+        }
+    }
+
+    /// Checks a request for an assignment. That of the leader makes the group stable.
+    fn accept_sync(
+        &mut self,
+        now: Duration,
+        request: SyncRequest,
+        memory: &mut Memory,
+    ) -> Result<(), Answer> {
+        let SyncRequest { of, protocol_type, protocol, mut assignments } = request;
+        let name = self.hear(now, &of).map_err(Answer::Refused)?.profile.rights.name.clone();
+        if protocol_type.is_some_and(|it| it != self.protocol_type)
+            || protocol.is_some_and(|it| it != self.protocol)
+        {
+            return Err(Answer::Refused(Code::InconsistentGroupProtocol));
+        }
+        if self.is_preparing() {
+            return Err(Answer::Refused(Code::RebalanceInProgress));
+        }
+        if self.state == State::Stable || of.member.id != self.leader {
+            return Ok(());
+        }
+        assignments.retain(|(id, _)| self.members.contains_key(id));
+        let bytes = assignments.iter().map(|(_, assignment)| assignment.len()).sum();
+        if bytes > GROUP_BYTES_MAX {
+            self.rebalance(now);
+            return Err(Answer::Denied(Code::UnknownServerError.because(format!(
+                "its assignments have {bytes} bytes, and the limit is {GROUP_BYTES_MAX}: divide the group"
+            ))));
+        }
+        // Clients expect no other code here that they could retry after.
+        let charge = memory.take(&name, bytes, None);
+        self.assignments =
+            Some(charge.ok_or_else(|| out_of_memory(Code::CoordinatorNotAvailable))?);
+        for (id, assignment) in assignments {
+            self.members.entry(id).and_modify(|member| member.assignment = assignment);
+        }
+        self.state = State::Stable;
+        self.revision += 1;
+        Ok(())
+    }
+
+    /// Removes members. Whoever knows the id of a member may remove it, so a member can always leave.
+    pub(super) fn leave(&mut self, now: Duration, leavers: &[MemberId], is_open: bool) -> Answer {
+        if !is_open && leavers.iter().any(|leaver| leaver.id.is_empty()) {
+            return not_authorized();
+        }
+        let leave = |leaver: &MemberId| {
+            let id = if leaver.id.is_empty() {
+                self.id_of_instance(leaver.instance.as_ref()).ok_or(Code::UnknownMemberId)?.clone()
+            } else if self.pending.remove(&leaver.id).is_some() {
+                return Ok(());
+            } else {
+                self.check_member(leaver).map(|()| leaver.id.clone())?
+            };
+            self.remove(now, &id);
+            Ok(())
+        };
+        Answer::Left(
+            leavers.iter().map(leave).map(|left| left.err().unwrap_or(Code::None)).collect(),
+        )
+    }
+
+    /// As in Kafka, only a stable group shows its protocol, its subscriptions and its assignments.
+    pub(super) fn describe(&self, rights: &Rights, in_log: InLog) -> Answer {
+        if !self.is_open_to(rights, in_log) {
+            return not_authorized();
+        }
+        if self.is_dead(in_log) {
+            return Answer::Described(Description { state: "Dead", ..Description::default() });
+        }
+        let protocol = Some(&self.protocol).filter(|_| self.state == State::Stable);
+        let member = |(id, member): (&String, &Member<W>)| MemberDescription {
+            member: member.named(id),
+            client_id: member.profile.client_id.clone(),
+            host: member.profile.host.clone(),
+            subscription: (protocol.and_then(|name| member.profile.subscription(name)).cloned())
+                .unwrap_or_default(),
+            assignment: member.assignment.clone(),
+        };
+        Answer::Described(Description {
+            state: self.state_name(),
+            protocol_type: self.protocol_type.clone(),
+            protocol: protocol.cloned().unwrap_or_default(),
+            members: self.members.iter().map(member).collect(),
+            operations: None,
+        })
+    }
+
+    /// Removes the members whose time is up. `is_gone` says whether a client has stopped waiting, and `is_held`
+    /// whether the coordinator still owes a member an answer, without which its client sends nothing.
+    pub(super) fn expire(
+        &mut self,
+        now: Duration,
+        is_gone: &impl Fn(&W) -> bool,
+        is_held: impl Fn(&str) -> bool,
+    ) {
+        self.pending.retain(|_, (expires, _)| now < *expires);
+        let mut expired = Vec::new();
+        for (id, member) in &mut self.members {
+            if member.waiter.take_if(|waiter| is_gone(waiter)).is_some() {
+                member.expires = now;
+                member.renew(now);
+            }
+            let is_silent =
+                now >= member.expires && (member.waiter.is_none() || member.is_newcomer);
+            let is_late = member.sync_deadline.is_some_and(|deadline| now >= deadline);
+            if (is_silent || is_late) && !is_held(id) {
+                expired.push(id.clone());
+            }
+        }
+        for id in expired {
+            self.remove(now, &id);
+        }
+    }
+
+    pub(super) const fn is_preparing(&self) -> bool {
+        matches!(self.state, State::Preparing { .. })
+    }
+
+    pub(super) fn rebalance_timeout(&self) -> Duration {
+        let timeouts = self.members.values().map(|member| member.profile.rebalance_timeout);
+        timeouts.max().unwrap_or_default()
+    }
+
+    /// Makes all members join again, unless they are doing that.
+    pub(super) fn rebalance(&mut self, now: Duration) {
+        if !matches!(self.state, State::Completing | State::Stable) {
+            return;
+        }
+        self.answer_all(now, |_, _, _| Answer::Refused(Code::RebalanceInProgress));
+        for member in self.members.values_mut() {
+            (member.assignment, member.sync_deadline) = (Bytes::new(), None);
+        }
+        self.state = State::Preparing { earliest: None, deadline: now + self.rebalance_timeout() };
+        self.assignments = None;
+        self.revision += 1;
+    }
+
+    pub(super) fn remove(&mut self, now: Duration, id: &str) {
+        self.answer(now, id, Answer::Refused(Code::UnknownMemberId));
+        let member = self.members.remove(id).expect("only members are removed");
+        self.revision += u64::from(!member.is_newcomer);
+        self.rebalance(now);
+    }
+
+    /// Answers a member if it waits. Its session begins again.
+    pub(super) fn answer(&mut self, now: Duration, id: &str, answer: Answer) {
+        let member = self.members.get_mut(id).expect("only members are answered");
+        if let Some(waiter) = member.waiter.take() {
+            member.renew(now);
+            self.answers.push((waiter, Some(id.to_owned()), answer));
+        }
+    }
+
+    pub(super) fn answer_all(
+        &mut self,
+        now: Duration,
+        answer: impl Fn(&Self, &str, &Member<W>) -> Answer,
+    ) {
+        let waiting = self.members.iter().filter(|(_, member)| member.waiter.is_some());
+        let answers: Vec<_> = waiting.map(|(id, it)| (id.clone(), answer(self, id, it))).collect();
+        for (id, answer) in answers {
+            self.answer(now, &id, answer);
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! What the coordinator is told, and what it asks its caller to do.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::code::{Code, Refusal};
+use crate::groups::{Description, Join, Joined, MemberId, Membership, SyncRequest, Synced};
+
+/// The facts under which this node leads. All groups are forgotten when the term or the generation changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Leadership {
+    /// Raft's term.
+    pub term: u64,
+    /// The generation of the cluster, which a restore or a recovery raises.
+    pub cluster_generation: u64,
+    /// Whether the cluster's version can store groups.
+    pub stores_groups: bool,
+}
+
+/// Who a client is, and which topics it may read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Rights {
+    /// The name to which its memory is charged. Anonymous clients have the empty one.
+    pub name: String,
+    /// It may read the topics whose names begin with one of these.
+    pub prefixes: Vec<String>,
+}
+
+impl Rights {
+    /// Returns the rights of a client in a cluster without authentication.
+    pub fn anonymous() -> Self {
+        Self { name: String::new(), prefixes: vec![String::new()] }
+    }
+
+    /// Returns whether the client may read a topic.
+    pub fn may_read(&self, topic: &str) -> bool {
+        self.prefixes.iter().any(|prefix| topic.starts_with(prefix))
+    }
+}
+
+/// What the log holds of a group, as one client may see it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum InLog {
+    /// Nothing.
+    Missing,
+    /// The group, without offsets or with some that the client may read.
+    Visible,
+    /// The group, with offsets only on topics that the client may not read.
+    Foreign,
+}
+
+/// A client's request for one group.
+#[derive(Clone, Debug)]
+pub struct Call {
+    /// The name of the group.
+    pub group: String,
+    /// The client.
+    pub rights: Rights,
+    /// What the log holds. It is ignored for a member's sync, heartbeat and commit.
+    pub in_log: InLog,
+    /// The request.
+    pub ask: Ask,
+}
+
+/// The requests for a group.
+#[derive(Clone, Debug)]
+pub enum Ask {
+    /// Gets [`Answer::Joined`] or [`Answer::MemberIdRequired`].
+    Join(Joiner),
+    /// Gets [`Answer::Synced`].
+    Sync(SyncRequest),
+    /// Gets [`Answer::Alive`].
+    Heartbeat(Membership),
+    /// Gets [`Answer::Left`]. A static member may be named by its instance alone.
+    Leave(Vec<MemberId>),
+    /// Gets [`Answer::Described`].
+    Describe,
+    /// Commits offsets on these topics, which have these ids now. Gets [`Output::Write`].
+    Commit(Membership, BTreeMap<String, u64>),
+    /// Deletes the offsets on these topics. Gets [`Output::Write`].
+    DeleteOffsets(Vec<String>),
+    /// Deletes the group. Gets [`Output::Write`].
+    Delete,
+}
+
+/// A request to join, with what the server knows about it.
+#[derive(Clone, Debug)]
+pub struct Joiner {
+    /// The request.
+    pub request: Join,
+    /// The id that the member gets if it has none. It must be random: ids of other terms are still in use.
+    pub new_id: String,
+    /// The name that the client has given itself.
+    pub client_id: String,
+    /// The address of the client.
+    pub host: String,
+    /// The ids of the subscribed topics that exist. The member's commits belong to these, and not to later
+    /// topics with the same names.
+    pub topic_ids: BTreeMap<String, u64>,
+}
+
+/// The result of a [`Call`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Answer {
+    /// The member is in this generation.
+    Joined(Box<Joined>),
+    /// The client must join again with this id.
+    MemberIdRequired(String),
+    /// The member's assignment.
+    Synced(Synced),
+    /// The member need not join again.
+    Alive,
+    /// The result for each member that was to leave.
+    Left(Vec<Code>),
+    /// The group.
+    Described(Description),
+    /// A refusal that clients deal with by themselves.
+    Refused(Code),
+    /// A refusal that a person must act on, so it belongs in the node's log.
+    Denied(Refusal),
+}
+
+/// Tells the answer to an [`Output`] from the answers to earlier ones, also of other terms.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Ticket(pub(super) u64);
+
+/// A group in the log.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Stored {
+    /// Its latest generation; 0 before the first.
+    pub generation: i32,
+    /// The type of its protocol.
+    pub protocol_type: String,
+    /// An encoded [`Snapshot`](super::Snapshot), or `None` if it has no members.
+    pub members: Option<Bytes>,
+}
+
+/// The result of an [`Output::Load`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Loaded {
+    /// The log has no generation of this group.
+    Missing,
+    /// The group.
+    Found(Stored),
+    /// The group has members, but their record could not be read. `members` is ignored.
+    Unreadable(Stored),
+    /// The read barrier has failed.
+    Failed,
+}
+
+/// Allows a change of a group's offsets.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Permit {
+    /// The change must be appended in this term, or not at all.
+    pub term: u64,
+    /// The generation that the log must have. `None` if the group must have no members there.
+    pub generation: Option<i32>,
+    /// The topics to leave out, each with its code.
+    pub refused: BTreeMap<String, Code>,
+}
+
+/// Something that the caller must do. `Store` and `Write` must reach the log in the order in which they are
+/// polled. `W` is a client that waits.
+#[derive(Debug)]
+pub enum Output<W> {
+    /// Answer a client.
+    Respond(W, Answer),
+    /// Append the change that the client has asked for, and answer it with the result. If the log refuses it
+    /// for its generation or for a topic's id, the call may be repeated.
+    Write(W, Permit),
+    /// Store a group, and report the outcome to [`Coordinator::stored`](super::Coordinator::stored).
+    Store {
+        /// It goes with the outcome.
+        ticket: Ticket,
+        /// The group must be appended in this term, or not at all.
+        term: u64,
+        /// The name of the group.
+        group: String,
+        /// The [name](Rights::name) of the client in whose share of the catalog a new group counts.
+        owner: String,
+        /// What to store.
+        stored: Stored,
+        /// How many attempts in a row have failed before this one.
+        failures: u32,
+    },
+    /// Read a group behind a read barrier, and give it to [`Coordinator::loaded`](super::Coordinator::loaded).
+    Load {
+        /// It goes with the result.
+        ticket: Ticket,
+        /// The name of the group.
+        group: String,
+    },
+    /// Find the groups with members behind a read barrier, and give their names to
+    /// [`Coordinator::discovered`](super::Coordinator::discovered).
+    Discover(Ticket),
+    /// Log that a stored group begins without its members.
+    MembersLost {
+        /// The name of the group.
+        group: String,
+        /// The reason.
+        why: &'static str,
+    },
+}

@@ -1,0 +1,340 @@
+//! How a member gets into a generation: who is admitted, when the others must join again, and when the next
+//! generation begins.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::group::{Group, Member, State, not_authorized, out_of_memory};
+use super::io::{Answer, InLog, Joiner, Rights};
+use super::memory::Memory;
+use super::snapshot::{ELEMENT_BYTES, GROUP_BYTES_MAX, PROTOCOLS_MAX, Profile};
+use crate::code::Code;
+use crate::groups::{Join, Joined, MemberId};
+
+/// The session timeouts that a member may choose.
+const SESSION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_mins(30);
+/// How long a newcomer may wait for its first generation. Its client may have died without a trace.
+const NEWCOMER_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// A request to join that has passed the checks which need no group.
+pub(super) struct Applicant {
+    /// The names in the request.
+    named: MemberId,
+    /// The id that it has, or gets.
+    id: String,
+    protocol_type: String,
+    profile: Profile,
+    /// The bytes of the group's own texts. Each member is charged for them, because they may be long.
+    group_bytes: usize,
+    requires_known_id: bool,
+    may_skip_assignment: bool,
+}
+
+impl Applicant {
+    pub(super) fn new(joiner: Joiner, rights: Rights) -> Result<Self, Answer> {
+        let Joiner { request, new_id, client_id, host, topic_ids } = joiner;
+        let topics = request.topics();
+        let Join { requires_known_id, may_skip_assignment, .. } = request;
+        let Join {
+            group,
+            session_timeout,
+            rebalance_timeout,
+            member,
+            protocol_type,
+            protocols,
+            ..
+        } = request;
+        if group.is_empty() {
+            return Err(Answer::Refused(Code::InvalidGroupId));
+        }
+        if !SESSION_TIMEOUTS.contains(&session_timeout) {
+            return Err(Answer::Refused(Code::InvalidSessionTimeout));
+        }
+        if protocol_type.is_empty() || !(1..=PROTOCOLS_MAX).contains(&protocols.len()) {
+            return Err(Answer::Refused(Code::InconsistentGroupProtocol));
+        }
+        if let Some(topic) = topics.iter().find(|topic| !rights.may_read(topic)) {
+            let why = format!("this client may not read the topic {topic:.249?}: see tercet token");
+            return Err(Answer::Denied(Code::GroupAuthorizationFailed.because(why)));
+        }
+        let with_id = |topic: String| {
+            let id = topic_ids.get(&topic).copied();
+            (topic, id)
+        };
+        let profile = Profile {
+            instance: member.instance.clone(),
+            client_id,
+            host,
+            rights,
+            session_timeout,
+            rebalance_timeout,
+            protocols,
+            topics: topics.into_iter().map(with_id).collect(),
+        };
+        let id = if member.id.is_empty() { new_id } else { member.id.clone() };
+        let group_bytes = group.len() + protocol_type.len();
+        Ok(Self {
+            named: member,
+            id,
+            protocol_type,
+            profile,
+            group_bytes,
+            requires_known_id,
+            may_skip_assignment,
+        })
+    }
+}
+
+/// Returns whether two members read the same topics with the same rights.
+fn reads_alike(a: &Profile, b: &Profile) -> bool {
+    a.rights == b.rights && a.topics.keys().eq(b.topics.keys())
+}
+
+impl<W> Group<W> {
+    pub(super) fn join(
+        &mut self,
+        now: Duration,
+        (applicant, in_log): (Applicant, InLog),
+        waiter: W,
+        (memory, initial_delay): (&mut Memory, Duration),
+    ) {
+        let id = applicant.id.clone();
+        match self.admit(now, applicant, in_log, (memory, initial_delay)) {
+            Ok(()) => self.members.get_mut(&id).expect("it was admitted").waiter = Some(waiter),
+            Err(answer) => self.answers.push((waiter, Some(id), answer)),
+        }
+    }
+
+    /// Makes a client a member that waits for the next generation, or returns the answer that it gets instead.
+    fn admit(
+        &mut self,
+        now: Duration,
+        mut applicant: Applicant,
+        in_log: InLog,
+        (memory, initial_delay): (&mut Memory, Duration),
+    ) -> Result<(), Answer> {
+        let old_id = self.check_applicant(&applicant, in_log)?;
+        let old = old_id.as_ref().map(|id| &self.members[id]);
+        if let Some(old) = old {
+            // Older versions of the request have no room for the instance.
+            applicant.profile.instance.clone_from(&old.profile.instance);
+        }
+        let Applicant {
+            named,
+            id,
+            protocol_type,
+            profile,
+            group_bytes,
+            requires_known_id,
+            may_skip_assignment,
+        } = applicant;
+        let is_known = !named.id.is_empty();
+        let is_unchanged = |old: &Member<W>| {
+            old.profile.protocols == profile.protocols
+                && reads_alike(&old.profile, &profile)
+                && protocol_type == self.protocol_type
+        };
+        // A stable group's leader joins again when the partitions have changed. Others have missed an answer.
+        let has_missed =
+            self.state == State::Completing || self.state == State::Stable && id != self.leader;
+        if is_known && has_missed && old.is_some_and(is_unchanged) {
+            self.members.entry(id.clone()).and_modify(|member| member.renew(now));
+            return Err(Answer::Joined(self.joined(&id).into()));
+        }
+        let others = self.members.iter().filter(|(id, _)| Some(*id) != old_id.as_ref());
+        let size = others.map(|(id, it)| it.profile.bytes(id)).sum::<usize>() + profile.bytes(&id);
+        if size > GROUP_BYTES_MAX {
+            return Err(Answer::Denied(Code::GroupMaxSizeReached.because(format!(
+                "its members would have {size} bytes, and the limit is {GROUP_BYTES_MAX}: divide the group"
+            ))));
+        }
+        let no_memory = || out_of_memory(Code::CoordinatorLoadInProgress);
+        if !is_known && named.instance.is_none() && requires_known_id {
+            let bytes = group_bytes + 4 * ELEMENT_BYTES + id.len();
+            let charge = memory.take(&profile.rights.name, bytes, None).ok_or_else(no_memory)?;
+            self.pending.insert(id.clone(), (now + profile.session_timeout, charge));
+            return Err(Answer::MemberIdRequired(id));
+        }
+        let bytes = group_bytes + profile.bytes(&id);
+        let charge = memory.take(&profile.rights.name, bytes, old.map(|old| &old.charge));
+        let charge = charge.ok_or_else(no_memory)?;
+        let is_same_type = self.protocol_type == protocol_type;
+        (self.protocol_type, self.owner) = (protocol_type, profile.rights.name.clone());
+        let Some(old_id) = old_id else {
+            let member = Member {
+                profile,
+                charge,
+                rank: self.members.values().map(|it| it.rank + 1).max().unwrap_or(0),
+                is_newcomer: true,
+                assignment: Bytes::new(),
+                expires: now + NEWCOMER_TIMEOUT,
+                sync_deadline: None,
+                waiter: None,
+            };
+            self.add(now, id, member, initial_delay);
+            return Ok(());
+        };
+        let code = if is_known { Code::RebalanceInProgress } else { Code::FencedInstanceId };
+        self.answer(now, &old_id, Answer::Refused(code));
+        let old = self.members.remove(&old_id).expect("it was found");
+        let keeps_topics = is_same_type && reads_alike(&old.profile, &profile);
+        let mut member = Member { profile, charge, sync_deadline: None, ..old };
+        member.renew(now);
+        // The stored member is good enough until the next generation, unless its id or its topics have changed.
+        let has_changed = !is_known || !keeps_topics;
+        self.revision += u64::from(has_changed && !member.is_newcomer);
+        self.members.insert(id.clone(), member);
+        let old_leader = self.leader.clone();
+        if old_leader == old_id {
+            self.leader.clone_from(&id);
+        }
+        if !is_known && keeps_topics && self.state == State::Stable && self.vote() == self.protocol
+        {
+            return Err(Answer::Joined(self.resumed(&id, old_leader, may_skip_assignment).into()));
+        }
+        self.rebalance(now);
+        Ok(())
+    }
+
+    /// Checks that a client may join. Returns the id of the member that it is, or replaces.
+    fn check_applicant(
+        &self,
+        applicant: &Applicant,
+        in_log: InLog,
+    ) -> Result<Option<String>, Answer> {
+        let Applicant { named, profile, protocol_type, .. } = applicant;
+        let found = if named.id.is_empty() {
+            Ok(self.id_of_instance(named.instance.as_ref()))
+        } else if named.instance.is_none() && self.pending.contains_key(&named.id) {
+            Ok(None)
+        } else {
+            self.check_member(named).map(|()| Some(&named.id))
+        };
+        // A member stays when one with more rights has joined after it.
+        let stays = |id: &String| reads_alike(&self.members[id].profile, profile);
+        if !found.is_ok_and(|id| id.is_some_and(stays)) && !self.is_open_to(&profile.rights, in_log)
+        {
+            return Err(not_authorized());
+        }
+        let old_id = found.map_err(Answer::Refused)?;
+        let others = || self.members.iter().filter(|(id, _)| Some(*id) != old_id).map(|it| it.1);
+        let is_common = |name: &str| others().all(|it| it.profile.subscription(name).is_some());
+        let agrees = (*protocol_type == self.protocol_type || others().next().is_none())
+            && profile.protocols.iter().any(|(name, _)| is_common(name));
+        agrees.then(|| old_id.cloned()).ok_or(Answer::Refused(Code::InconsistentGroupProtocol))
+    }
+
+    /// Adds a newcomer. In a group that was empty each one prolongs the wait, up to the rebalance timeout.
+    fn add(&mut self, now: Duration, id: String, member: Member<W>, initial_delay: Duration) {
+        let timeout = member.profile.rebalance_timeout.max(initial_delay);
+        self.pending.remove(&id);
+        assert!(self.members.insert(id, member).is_none(), "the ids of members are unique");
+        let earliest = Some(now + initial_delay);
+        match self.state {
+            State::Empty => self.state = State::Preparing { earliest, deadline: now + timeout },
+            State::Preparing { earliest: Some(_), deadline } => {
+                self.state = State::Preparing { earliest, deadline };
+            }
+            State::Preparing { earliest: None, .. } => {}
+            State::Completing | State::Stable => self.rebalance(now),
+        }
+    }
+
+    /// Begins the next generation if all members have joined it, or if the time is up.
+    pub(super) fn advance(&mut self, now: Duration) {
+        let State::Preparing { earliest, deadline } = self.state else { return };
+        let is_complete = self.members.values().all(|member| member.waiter.is_some())
+            && earliest.map_or(self.pending.is_empty(), |earliest| now >= earliest);
+        if now >= deadline {
+            // A static member keeps its partitions until its session ends.
+            let is_late = |it: &Member<W>| it.waiter.is_none() && it.profile.instance.is_none();
+            let late = self.members.iter().filter(|(_, member)| is_late(member));
+            for id in late.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+                self.remove(now, &id);
+            }
+        } else if !is_complete && !self.members.is_empty() {
+            return;
+        }
+        if self.members.is_empty() {
+            (self.state, self.leader, self.protocol) = (State::Empty, String::new(), String::new());
+            return self.raise_generation();
+        }
+        let timeout = self.rebalance_timeout();
+        let Some(leader) = self.elect() else {
+            self.state = State::Preparing { earliest: None, deadline: now + timeout };
+            return;
+        };
+        self.leader = leader;
+        (self.state, self.protocol) = (State::Completing, self.vote());
+        self.raise_generation();
+        for member in self.members.values_mut() {
+            member.is_newcomer = false;
+            member.sync_deadline = member.waiter.is_some().then_some(now + timeout);
+        }
+        self.answer_all(now, |group, id, _| Answer::Joined(group.joined(id).into()));
+    }
+
+    fn raise_generation(&mut self) {
+        self.generation = self.generation.checked_add(1).unwrap_or(1);
+        self.revision += 1;
+    }
+
+    /// Chooses the leader among the members that have joined: the last one, or else the oldest. It sees all
+    /// subscriptions and assigns all partitions, so it must be allowed to read them.
+    fn elect(&self) -> Option<String> {
+        let mut joined: Vec<_> =
+            self.members.iter().filter(|(_, it)| it.waiter.is_some()).collect();
+        joined.sort_by_key(|(id, member)| (**id != self.leader, member.rank));
+        let topics: BTreeSet<_> =
+            self.members.values().flat_map(|it| it.profile.topics.keys()).collect();
+        let may_lead =
+            |it: &Member<W>| topics.iter().all(|topic| it.profile.rights.may_read(topic));
+        joined.into_iter().find(|(_, member)| may_lead(member)).map(|(id, _)| id.clone())
+    }
+
+    /// Each member votes for its favourite among the protocols that all know. The leader breaks a tie.
+    fn vote(&self) -> String {
+        let profiles = || self.members.values().map(|member| &member.profile);
+        let offered = self.members[&self.leader].profile.protocols.iter().map(|(name, _)| name);
+        let common: Vec<_> =
+            offered.filter(|name| profiles().all(|it| it.subscription(name).is_some())).collect();
+        let votes: Vec<_> = profiles()
+            .filter_map(|it| it.protocols.iter().map(|it| &it.0).find(|name| common.contains(name)))
+            .collect();
+        let count = |name: &String| votes.iter().filter(|vote| **vote == name).count();
+        let winner = common.iter().min_by_key(|name| Reverse(count(name)));
+        (*winner.expect("each member agreed when it joined")).clone()
+    }
+
+    fn joined(&self, id: &str) -> Joined {
+        let mut members: Vec<_> = self.members.iter().filter(|_| id == self.leader).collect();
+        members.sort_by_key(|(_, member)| member.rank);
+        let member = |(id, member): (&String, &Member<W>)| {
+            let subscription = member.profile.subscription(&self.protocol);
+            (member.named(id), subscription.expect("all know the protocol").clone())
+        };
+        Joined {
+            generation: self.generation,
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone(),
+            skips_assignment: false,
+            id: id.to_owned(),
+            members: members.into_iter().map(member).collect(),
+        }
+    }
+
+    /// Returns the answer for a static member that was restarted. It must not assign, because a stable group
+    /// would ignore that. A client that cannot be told so does not learn that it leads.
+    fn resumed(&self, id: &str, old_leader: String, may_skip_assignment: bool) -> Joined {
+        if may_skip_assignment {
+            Joined { skips_assignment: id == self.leader, ..self.joined(id) }
+        } else {
+            Joined { leader: old_leader, members: Vec::new(), ..self.joined(id) }
+        }
+    }
+}

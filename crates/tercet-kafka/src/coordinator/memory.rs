@@ -1,0 +1,64 @@
+//! The limit on the memory of all members. They keep it for long, so it is apart from that for requests.
+//!
+//! A client with a name must leave as much free as it uses, so it cannot take the room of the others.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+/// The memory for the members of all groups, in bytes.
+pub const MEMORY_BYTES: usize = 16 << 20;
+
+#[derive(Default, Debug)]
+pub(super) struct Memory {
+    total: Arc<AtomicUsize>,
+    shares: BTreeMap<String, Arc<AtomicUsize>>,
+}
+
+/// Bytes that are counted until this value is dropped.
+#[derive(Debug)]
+pub(super) struct Charge {
+    total: Arc<AtomicUsize>,
+    share: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Memory {
+    pub(super) fn used(&self) -> usize {
+        self.total.load(Relaxed)
+    }
+
+    /// Charges bytes to a name, if they fit. The caller drops `replaced` next.
+    pub(super) fn take(
+        &mut self,
+        name: &str,
+        bytes: usize,
+        replaced: Option<&Charge>,
+    ) -> Option<Charge> {
+        let new = self.take_anyway(name, bytes);
+        let freed = replaced.filter(|old| Arc::ptr_eq(&old.share, &new.share));
+        let freed = freed.map_or(0, |old| old.bytes);
+        let kept_free = if name.is_empty() { 0 } else { new.share.load(Relaxed) - freed };
+        // A member must be able to join again, however full the memory is.
+        (bytes <= freed || self.used() - freed + kept_free <= MEMORY_BYTES).then_some(new)
+    }
+
+    /// Charges bytes that an earlier leader has admitted.
+    pub(super) fn take_anyway(&mut self, name: &str, bytes: usize) -> Charge {
+        let share = Arc::clone(self.shares.entry(name.to_owned()).or_default());
+        self.total.fetch_add(bytes, Relaxed);
+        share.fetch_add(bytes, Relaxed);
+        Charge { total: Arc::clone(&self.total), share, bytes }
+    }
+
+    pub(super) fn forget_idle_names(&mut self) {
+        self.shares.retain(|_, share| Arc::strong_count(share) > 1);
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Relaxed);
+        self.share.fetch_sub(self.bytes, Relaxed);
+    }
+}

@@ -1,0 +1,226 @@
+//! The coordinator of consumer groups. It runs on the leader, and the groups outlive it in the log.
+//!
+//! It has no clock, no socket and no log. Its caller gives it inputs, and then polls its [`Output`]s:
+//!
+//! ```text
+//!  lead, tick ─────────────────────►┌─────────────┐─► Respond, Write            to a client
+//!  call ───────────────────────────►│ Coordinator │─► Discover, Load, Store ─┐  to the log
+//!  discovered, loaded, stored ─────►└─────────────┘                          │
+//!       ▲────────────────────────────────────────────────────────────────────┘
+//! ```
+//! One rule makes a change of the leader harmless: **each answer waits until the state that it is based on is
+//! committed.** So the next leader knows each generation and each assignment that a member has learned. And a
+//! deposed leader that has expired its members cannot tell them so, because it cannot store that.
+//!
+//! Heartbeats are not stored. Instead each member gets a whole session timeout when its group is loaded.
+
+mod durable;
+mod group;
+mod io;
+mod join;
+mod memory;
+mod offsets;
+mod snapshot;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use self::durable::{Attempts, Durable, Shared, Step};
+use self::group::State;
+use self::memory::Memory;
+use crate::code::Code;
+use crate::groups::Listed;
+
+pub use self::durable::{UNREADABLE_MAX, WAIT_MAX};
+pub use self::io::{
+    Answer, Ask, Call, InLog, Joiner, Leadership, Loaded, Output, Permit, Rights, Stored, Ticket,
+};
+pub use self::memory::MEMORY_BYTES;
+pub use self::snapshot::{GROUP_BYTES_MAX, Phase, Profile, Snapshot};
+
+/// The interval at which [`Coordinator::tick`] should be called.
+pub const TICK: Duration = Duration::from_millis(50);
+/// The most time that counts between two inputs. In a longer gap the process was paused, and could hear nobody.
+pub const GAP_MAX: Duration = Duration::from_millis(250);
+
+/// The groups of one node. `W` is a client that waits for an answer. `now` is the time since any fixed start.
+#[derive(Debug)]
+pub struct Coordinator<W> {
+    /// `None` while this node does not lead.
+    term: Option<Term<W>>,
+    shared: Shared<W>,
+    /// The caller's time at the last input.
+    last_input: Duration,
+}
+
+#[derive(Debug)]
+struct Term<W> {
+    lead: Leadership,
+    groups: BTreeMap<String, Durable<W>>,
+    /// The search for the groups with members, until it has succeeded. Dead members of a group that nobody
+    /// asks for would otherwise stay for ever.
+    discovery: Option<Attempts>,
+    /// The groups that it has found, and that are not loaded yet.
+    unloaded: BTreeSet<String>,
+}
+
+impl<W> Coordinator<W> {
+    /// Returns the coordinator of a node that does not lead. A group that was empty waits `initial_delay` for
+    /// each further member, because a later one costs a generation and a heartbeat interval.
+    pub fn new(initial_delay: Duration) -> Self {
+        let (now, memory, outputs) = (Duration::ZERO, Memory::default(), VecDeque::new());
+        let shared = Shared { now, initial_delay, memory, outputs, last_ticket: 0 };
+        Self { term: None, shared, last_input: Duration::ZERO }
+    }
+
+    /// Returns the next thing to do. Call it after each input until it returns `None`.
+    pub fn poll(&mut self) -> Option<Output<W>> {
+        self.shared.outputs.pop_front()
+    }
+
+    /// Says whether this node leads. Call it when that changes, or before each other input.
+    pub fn lead(&mut self, now: Duration, lead: Option<Leadership>) {
+        self.pass_time(now);
+        let identity = |lead: Leadership| (lead.term, lead.cluster_generation);
+        let ended = self.term.take_if(|term| Some(identity(term.lead)) != lead.map(identity));
+        let groups = ended.into_iter().flat_map(|term| term.groups.into_values());
+        let refuse = |waiter| Output::Respond(waiter, Answer::Refused(Code::NotCoordinator));
+        self.shared.outputs.extend(groups.flat_map(Durable::into_waiters).map(refuse));
+        let Some(lead) = lead else { return };
+        let term = self.term.get_or_insert_with(|| Term {
+            lead,
+            groups: BTreeMap::new(),
+            discovery: Some(Attempts::default()),
+            unloaded: BTreeSet::new(),
+        });
+        if lead.stores_groups {
+            term.begin_storing(&mut self.shared);
+        }
+        term.discover(&mut self.shared);
+    }
+
+    /// Takes a client's request. One [`Output::Respond`] or [`Output::Write`] returns the waiter, unless its
+    /// client goes away.
+    pub fn call(&mut self, now: Duration, call: Call, waiter: W) {
+        self.pass_time(now);
+        let Some(term) = &mut self.term else {
+            let answer = Answer::Refused(Code::NotCoordinator);
+            return self.shared.outputs.push_back(Output::Respond(waiter, answer));
+        };
+        let (name, deadline) = (call.group.clone(), self.shared.now + WAIT_MAX);
+        let step = &mut Step { name: &name, lead: term.lead, shared: &mut self.shared };
+        term.groups.entry(name.clone()).or_default().call(step, waiter, call, deadline);
+    }
+
+    /// Takes the result of an [`Output::Discover`]: the groups with members, or `None` if the barrier failed.
+    pub fn discovered(&mut self, now: Duration, ticket: Ticket, names: Option<Vec<String>>) {
+        self.pass_time(now);
+        let (Some(term), now) = (&mut self.term, self.shared.now) else { return };
+        let is_current =
+            term.discovery.as_mut().is_some_and(|it| it.end(now, ticket, names.is_some()));
+        let Some(names) = names.filter(|_| is_current) else { return };
+        term.discovery = None;
+        for name in names {
+            let durable = term.groups.entry(name.clone()).or_default();
+            durable.settle(&mut Step { name: &name, lead: term.lead, shared: &mut self.shared });
+            term.unloaded.extend(durable.group.is_none().then_some(name));
+        }
+    }
+
+    /// Takes the result of an [`Output::Load`].
+    pub fn loaded(&mut self, now: Duration, ticket: Ticket, name: &str, loaded: Loaded) {
+        self.pass_time(now);
+        let Some(term) = &mut self.term else { return };
+        // The caller may learn of an upgrade later than this read has.
+        if matches!(loaded, Loaded::Found(_) | Loaded::Unreadable(_)) {
+            term.begin_storing(&mut self.shared);
+        }
+        let Some(durable) = term.groups.get_mut(name) else { return };
+        durable.loaded(
+            &mut Step { name, lead: term.lead, shared: &mut self.shared },
+            ticket,
+            loaded,
+        );
+        if durable.group.is_some() {
+            term.unloaded.remove(name);
+        }
+    }
+
+    /// Takes the outcome of an [`Output::Store`]. An unknown one counts as a failure.
+    pub fn stored(&mut self, now: Duration, ticket: Ticket, name: &str, is_committed: bool) {
+        self.pass_time(now);
+        let Some(term) = &mut self.term else { return };
+        let Some(durable) = term.groups.get_mut(name) else { return };
+        let step = &mut Step { name, lead: term.lead, shared: &mut self.shared };
+        durable.stored(step, ticket, is_committed);
+    }
+
+    /// Ends what has timed out, and repeats what has failed. `is_gone` says whether a client has stopped waiting.
+    pub fn tick(&mut self, now: Duration, is_gone: impl Fn(&W) -> bool) {
+        self.pass_time(now);
+        let (Some(term), shared) = (&mut self.term, &mut self.shared) else { return };
+        term.discover(shared);
+        let lead = term.lead;
+        term.groups
+            .retain(|name, durable| durable.tick(&mut Step { name, lead, shared }, &is_gone));
+        shared.memory.forget_idle_names();
+    }
+
+    /// Lists the groups that a client may see. `in_log` has the groups that the caller has found behind a read
+    /// barrier, each with the type of its protocol. A node that does not lead has none, because clients ask all.
+    ///
+    /// # Errors
+    /// `CoordinatorLoadInProgress` until the groups with members are loaded.
+    pub fn list(
+        &self,
+        rights: &Rights,
+        in_log: &BTreeMap<String, (InLog, String)>,
+    ) -> Result<Vec<Listed>, Code> {
+        let Some(term) = &self.term else { return Ok(Vec::new()) };
+        if term.discovery.is_some() || !term.unloaded.is_empty() {
+            return Err(Code::CoordinatorLoadInProgress);
+        }
+        let listed = |name: &String| {
+            let stored = in_log.get(name);
+            let group = term.groups.get(name).and_then(|durable| durable.group.as_ref());
+            let (protocol_type, state) = match group.filter(|group| group.state != State::Empty) {
+                Some(group) => (group.is_open_to(rights, stored.map_or(InLog::Missing, |it| it.0)))
+                    .then(|| (&group.protocol_type, group.state_name()))?,
+                None => (&stored.filter(|it| it.0 == InLog::Visible)?.1, "Empty"),
+            };
+            Some(Listed { group: name.clone(), protocol_type: protocol_type.clone(), state })
+        };
+        let names: BTreeSet<_> = in_log.keys().chain(term.groups.keys()).collect();
+        Ok(names.into_iter().filter_map(listed).collect())
+    }
+
+    /// Returns the number of the groups in memory, and the bytes that their members are charged.
+    pub fn usage(&self) -> (usize, usize) {
+        (self.term.as_ref().map_or(0, |term| term.groups.len()), self.shared.memory.used())
+    }
+
+    fn pass_time(&mut self, now: Duration) {
+        self.shared.now += now.saturating_sub(self.last_input).min(GAP_MAX);
+        self.last_input = self.last_input.max(now);
+    }
+}
+
+impl<W> Term<W> {
+    fn discover(&mut self, shared: &mut Shared<W>) {
+        let ticket = self.discovery.as_mut().and_then(|attempts| attempts.begin(shared));
+        shared.outputs.extend(ticket.map(Output::Discover));
+    }
+
+    /// Stores the running groups when the cluster's version has come to allow that.
+    fn begin_storing(&mut self, shared: &mut Shared<W>) {
+        if std::mem::replace(&mut self.lead.stores_groups, true) {
+            return;
+        }
+        for (name, durable) in &mut self.groups {
+            if durable.group.as_ref().is_some_and(|group| group.generation > 0) {
+                durable.store_again();
+                durable.settle(&mut Step { name, lead: self.lead, shared });
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Who may change the offsets of a group. Each function returns the topics that must be left out.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::group::{Group, State, not_authorized};
+use super::io::{Answer, InLog, Rights};
+use crate::code::Code;
+use crate::groups::{CONSUMER, Membership};
+
+type Allowed = Result<BTreeMap<String, Code>, Answer>;
+
+impl<W> Group<W> {
+    /// A member may commit until its partitions can have gone to another. Others may commit to an empty group.
+    pub(super) fn allow_commit(
+        &mut self,
+        now: Duration,
+        (rights, in_log): (&Rights, InLog),
+        of: &Membership,
+        topic_ids: &BTreeMap<String, u64>,
+    ) -> Allowed {
+        if of.generation < 0 && !self.is_open_to(rights, in_log) {
+            return Err(not_authorized());
+        }
+        if self.state == State::Empty && of.generation < 0 {
+            return Ok(BTreeMap::new());
+        }
+        if self.state == State::Empty && self.generation == 0 {
+            return Err(Answer::Refused(Code::IllegalGeneration));
+        }
+        let joined_with = &self.hear(now, of).map_err(Answer::Refused)?.profile.topics;
+        // Ids only grow. A lower one comes from a catalog that lags, and the log refuses it.
+        let is_recreated = |(topic, id): &(&String, &u64)| {
+            joined_with.get(*topic).copied().flatten().is_some_and(|old| old < **id)
+        };
+        let refused: BTreeMap<_, _> = (topic_ids.iter().filter(is_recreated))
+            .map(|(topic, _)| (topic.clone(), Code::UnknownTopicOrPartition))
+            .collect();
+        if self.state == State::Completing {
+            return Err(Answer::Refused(Code::RebalanceInProgress));
+        }
+        if !refused.is_empty() {
+            // The members then fetch their offsets again, and find none.
+            self.rebalance(now);
+        }
+        Ok(refused)
+    }
+
+    pub(super) fn allow_offset_deletion(
+        &self,
+        rights: &Rights,
+        in_log: InLog,
+        topics: &[String],
+    ) -> Allowed {
+        self.check_exists(rights, in_log)?;
+        // Only the subscriptions of consumers say which topics are in use.
+        if self.state != State::Empty && self.protocol_type != CONSUMER {
+            return Err(Answer::Refused(Code::NonEmptyGroup));
+        }
+        let in_use = topics.iter().filter(|topic| self.reads(topic));
+        Ok(in_use.map(|topic| (topic.clone(), Code::GroupSubscribedToTopic)).collect())
+    }
+
+    pub(super) fn allow_deletion(&self, rights: &Rights, in_log: InLog) -> Allowed {
+        self.check_exists(rights, in_log)?;
+        (self.state == State::Empty).then(BTreeMap::new).ok_or(Answer::Refused(Code::NonEmptyGroup))
+    }
+
+    fn check_exists(&self, rights: &Rights, in_log: InLog) -> Result<(), Answer> {
+        if !self.is_open_to(rights, in_log) {
+            Err(not_authorized())
+        } else if self.is_dead(in_log) {
+            Err(Answer::Refused(Code::GroupIdNotFound))
+        } else {
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The stored members of Kafka's groups.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tercet_kafka::coordinator::{
+    Coordinator, Leadership, Loaded, Output, Phase, Profile, Rights, Snapshot, Stored, TICK,
+};
+
+use super::{KIB, MIB, no_words};
+use crate::Target;
+
+pub(super) const SNAPSHOT: Target = Target {
+    name: "group_snapshot",
+    about: "the stored members of a Kafka group: refused, or they round-trip and a coordinator goes on with them",
+    run,
+    seeds,
+    words: no_words,
+    bytes_max: 8 * KIB,
+    memory_max: MIB,
+};
+
+fn run(input: &[u8]) {
+    let Some(snapshot) = Snapshot::decode(input) else { return };
+    assert_eq!(Snapshot::decode(&snapshot.encode()).as_ref(), Some(&snapshot));
+    let (mut coordinator, cluster_generation) =
+        (Coordinator::<()>::new(TICK), snapshot.cluster_generation);
+    coordinator.lead(
+        Duration::ZERO,
+        Some(Leadership { term: 1, cluster_generation, stores_groups: true }),
+    );
+    for now in (0..10).map(|step| step * TICK) {
+        coordinator.tick(now, |()| false);
+        while let Some(output) = coordinator.poll() {
+            match output {
+                Output::Discover(ticket) => {
+                    coordinator.discovered(now, ticket, Some(vec!["g".to_owned()]));
+                }
+                Output::Load { ticket, group } => {
+                    let stored = Stored {
+                        members: Some(Bytes::copy_from_slice(input)),
+                        ..Stored::default()
+                    };
+                    coordinator.loaded(now, ticket, &group, Loaded::Found(stored));
+                }
+                Output::Store { ticket, group, stored, .. } => {
+                    assert!(stored.members.is_none_or(|bytes| Snapshot::decode(&bytes).is_some()));
+                    coordinator.stored(now, ticket, &group, true);
+                }
+                Output::Respond(..) | Output::Write(..) | Output::MembersLost { .. } => {
+                    panic!("{output:?}")
+                }
+            }
+        }
+    }
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let member = |id: &str, instance: Option<&str>, ticks: u32| {
+        let profile = Profile {
+            instance: instance.map(str::to_owned),
+            client_id: "client".to_owned(),
+            host: "/::1".to_owned(),
+            rights: Rights::anonymous(),
+            session_timeout: ticks * TICK,
+            rebalance_timeout: 4 * TICK,
+            protocols: vec![("range".to_owned(), Bytes::from_static(b"subscription"))],
+            topics: [("new".to_owned(), None), ("orders".to_owned(), Some(7))].into(),
+        };
+        (id.to_owned(), profile, Bytes::from_static(b"assignment"))
+    };
+    let seed = |phase| {
+        let members = vec![member("a", None, 2), member("b", Some("one"), 8)];
+        let (protocol, leader) = ("range".to_owned(), "a".to_owned());
+        Snapshot { cluster_generation: 1, phase, protocol, leader, members }.encode().to_vec()
+    };
+    [Phase::Preparing, Phase::Completing, Phase::Stable].map(seed).into()
+}
