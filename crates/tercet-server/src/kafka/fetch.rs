@@ -132,7 +132,8 @@ impl Client {
         let mut is_first = true;
         while Instant::now() < until {
             // The driver wakes those who wait when this node stops leading, and when a stream is deleted.
-            if !self.leads() || !located.iter_mut().flatten().all(Wanted::refresh) {
+            // `refresh` consumes that signal, so it comes first.
+            if !located.iter_mut().flatten().all(Wanted::refresh) || !self.leads() {
                 *located = self.locate_for_certain(request).await;
                 break;
             }
