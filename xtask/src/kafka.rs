@@ -81,8 +81,9 @@ fn harness_lacks() -> Option<&'static str> {
     let works = |program: &str, arguments: &[&str]| {
         Command::new(program).args(arguments).output().is_ok_and(|it| it.status.success())
     };
-    if !works("python3", &["-c", "import tomllib"]) {
-        return Some("Python 3.11");
+    // The pinned confluent-kafka has no wheel for a later one.
+    if !works("python3", &["-c", "import sys; assert (3, 11) <= sys.version_info < (3, 13)"]) {
+        return Some("Python 3.11 or 3.12");
     }
     let namespaces = ["--map-root-user", "--net", "--pid", "--mount-proc", "--fork", "true"];
     (!works("unshare", &namespaces)).then_some("`unshare` and user namespaces")

@@ -15,9 +15,10 @@ TOOLS = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve() / "kafka-ni
 
 LIBRDKAFKA = "4.11.1+2.16.0"
 KAFKA_PYTHON = "3.0.13"
-CONFLUENT = "2.11.1"
 # PyPI's source packages of confluent-kafka have no tests, and Debian's is of this version.
 CONFLUENT_TESTS = "1.7.0"
+# Those tests commit the end of a partition as a message, which this client still allows.
+CONFLUENT = "2.3.0"
 QUIX = "3.28.1"
 # The release of Debian that pins Go and Sarama 1.45, which never asks a broker for its versions.
 DEBIAN = "trixie"

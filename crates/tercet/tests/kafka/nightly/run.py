@@ -103,16 +103,19 @@ def run_suites(args, suites):
     tests = [it for it in tests if not args.test or any(part in it[1].name for part in args.test)]
     if not tests:
         sys.exit(f"no test of {', '.join(suites)} has {' or '.join(args.test)} in its name")
+    tests.sort(key=lambda it: not it[1].is_heavy)
     with contextlib.ExitStack() as stack:
         clusters = {}
-        for port, scenario in zip([10000, 10100], SCENARIOS, strict=True):
+        for index, scenario in enumerate(SCENARIOS):
             if any(test.scenario == scenario for _, test in tests):
                 settings = SCENARIOS[scenario] | STABLE_LEADER
-                cluster = Cluster(args.tercet, port, LOGS / scenario, settings)
+                cluster = Cluster(args.tercet, 10000 + 100 * index, LOGS / scenario, settings)
                 clusters[scenario] = stack.enter_context(cluster)
         jobs = [(suite, it, it.variables(clusters[it.scenario].brokers)) for suite, it in tests]
+        heavy = sum(test.is_heavy for _, test in tests)
+        rows = [run_test(*job) for job in jobs[:heavy]]
         with ThreadPoolExecutor(args.jobs) as pool:
-            rows = list(pool.map(lambda job: run_test(*job), jobs))
+            rows += pool.map(lambda job: run_test(*job), jobs[heavy:])
         for cluster in clusters.values():
             cluster.check()
     print_table(suites, Counter((suite, row) for (suite, _), row in zip(tests, rows, strict=True)))

@@ -13,10 +13,12 @@ import install
 
 ADAPTERS = install.HERE / "adapters"
 KAFKA = "3.9.0"
-# What the suites assume of their brokers, under librdkafka's names.
+# What the suites assume of their brokers. The first two have librdkafka's names.
 SCENARIOS = {
     "default": {"TERCET_KAFKA_PARTITIONS": "4"},
     "noautocreate": {"TERCET_KAFKA_PARTITIONS": "4", "TERCET_KAFKA_AUTO_CREATE_TOPICS": "false"},
+    # Kafka's default. One test counts on a second without an assignment.
+    "confluent": {"TERCET_KAFKA_INITIAL_REBALANCE_DELAY": "3s"},
 }
 
 
@@ -30,10 +32,13 @@ class Test:
     # A test that ends with 0 has skipped itself, unless its output matches this.
     passed: str
     scenario: str = "default"
+    # It saturates the nodes, so tests beside it would time out.
+    is_heavy: bool = False
 
 
 # These are run one function at a time: the first obstacle would hide the rest, or they take long.
 SPLIT = {"0011", "0081", "0113"}
+HEAVY = {"0038", "0041"}
 # Each variation of this function takes minutes, so it is run by itself.
 VARIATIONS = {
     "u_multiple_subscription_changes": [
@@ -111,10 +116,10 @@ def librdkafka_test(directory, name, scenario, function=None, variation=""):
         name += f"[{variation}]" if variation else ""
     else:
         passed = rf"Test {name} PASSED"
-    return Test(name, command, directory, variables, passed, scenario)
+    return Test(name, command, directory, variables, passed, scenario, number in HEAVY)
 
 
-def pytest(directory, paths, variables):
+def pytest(directory, paths, variables, scenario="default"):
     command = [install.python() / "bin/python", "-m", "pytest", "-p", "no:cacheprovider"]
 
     def all_variables(brokers):
@@ -133,7 +138,7 @@ def pytest(directory, paths, variables):
         raise RuntimeError(f"pytest cannot list the tests in {directory}:\n{listing.stdout}")
     for test in re.findall(r"^\S+\.py::.+$", listing.stdout, re.MULTILINE):
         name = re.sub(r"^[^:]*/|\.py", "", test)
-        yield Test(name, [*command, test], directory, all_variables, r"(?m)^1 passed")
+        yield Test(name, [*command, test], directory, all_variables, r"(?m)^1 passed", scenario)
 
 
 def kafka_python():
@@ -150,13 +155,13 @@ def confluent_kafka():
 
     directory = install.confluent_kafka()
     # The rest tests a schema registry.
-    parts = ["consumer", "producer", "serialization"]
-    yield from pytest(directory, [f"tests/integration/{part}" for part in parts], variables)
+    paths = [f"tests/integration/{part}" for part in ["consumer", "producer", "serialization"]]
+    yield from pytest(directory, paths, variables, "confluent")
     script = [install.python() / "bin/python", "tests/integration/integration_test.py"]
     for modes in [["--producer", "--consumer"], ["--admin"]]:
         command = [*script, *modes, "tests/integration/testconf.json"]
         name = f"integration_test::{modes[0][2:]}"
-        yield Test(name, command, directory, variables, "= Done =")
+        yield Test(name, command, directory, variables, "= Done =", "confluent")
 
 
 SUITES = {
