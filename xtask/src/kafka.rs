@@ -19,7 +19,7 @@ pub(crate) struct Args {
     /// Only the tests of the suites that have this in their names
     #[arg(long, value_name = "TEXT")]
     test: Vec<String>,
-    /// How many tests of the suites run at a time
+    /// How many tests of librdkafka run at a time; a quarter as many of the suites in Python
     #[arg(long, default_value_t = JOBS, value_parser = clap::value_parser!(u16).range(1..))]
     jobs: u16,
     /// Give the suites and the programs this `tercet`, such as an earlier release

@@ -103,23 +103,32 @@ def run_suites(args, suites):
     tests = [it for it in tests if not args.test or any(part in it[1].name for part in args.test)]
     if not tests:
         sys.exit(f"no test of {', '.join(suites)} has {' or '.join(args.test)} in its name")
-    tests.sort(key=lambda it: not it[1].is_heavy)
+    counts = Counter()
+    for suite in suites:
+        rows = run_suite(args, suite, [test for of, test in tests if of == suite])
+        counts.update((suite, row) for row in rows)
+    print_table(suites, counts)
+    return not any(row == f"failed: {UNEXPECTED}" for _, row in counts)
+
+
+def run_suite(args, suite, tests):
+    """Runs the tests on new clusters, and returns the row of each."""
     with contextlib.ExitStack() as stack:
         clusters = {}
-        for index, scenario in enumerate(SCENARIOS):
-            if any(test.scenario == scenario for _, test in tests):
-                settings = SCENARIOS[scenario] | STABLE_LEADER
-                cluster = Cluster(args.tercet, 10000 + 100 * index, LOGS / scenario, settings)
-                clusters[scenario] = stack.enter_context(cluster)
-        jobs = [(suite, it, it.variables(clusters[it.scenario].brokers)) for suite, it in tests]
-        heavy = sum(test.is_heavy for _, test in tests)
-        rows = [run_test(*job) for job in jobs[:heavy]]
-        with ThreadPoolExecutor(args.jobs) as pool:
-            rows += pool.map(lambda job: run_test(*job), jobs[heavy:])
+        for index, scenario in enumerate(sorted({test.scenario for test in tests})):
+            settings = SCENARIOS[scenario] | STABLE_LEADER
+            cluster = Cluster(args.tercet, 10000 + 100 * index, LOGS / suite / scenario, settings)
+            clusters[scenario] = stack.enter_context(cluster)
+        jobs = [(test, test.variables(clusters[test.scenario].brokers)) for test in tests]
+        rows = [run_test(suite, *job) for job in jobs if job[0].is_heavy]
+        # A test in Python computes for a second or two, and has timeouts of that length.
+        with ThreadPoolExecutor(args.jobs if suite == "librdkafka" else -(-args.jobs // 4)) as pool:
+            rows += pool.map(
+                lambda job: run_test(suite, *job), (it for it in jobs if not it[0].is_heavy)
+            )
         for cluster in clusters.values():
             cluster.check()
-    print_table(suites, Counter((suite, row) for (suite, _), row in zip(tests, rows, strict=True)))
-    return f"failed: {UNEXPECTED}" not in rows
+    return rows
 
 
 def print_table(suites, counts):
