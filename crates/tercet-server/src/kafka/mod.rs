@@ -217,11 +217,6 @@ impl Client {
         self.describe(Query::Named { names: Vec::new(), with_partitions: false }).await.map(drop)
     }
 
-    /// Returns the query for all streams that the client has some right for.
-    fn all_streams(&self) -> Query {
-        Query::List { prefixes: self.principal.narrow(""), after: String::new(), limit: usize::MAX }
-    }
-
     fn deadline(&self) -> Instant {
         self.context.deadline(None)
     }
