@@ -17,7 +17,9 @@ mod clock;
 mod flight;
 pub mod history;
 mod network;
+#[cfg(not(target_family = "wasm"))]
 pub mod swarm;
+#[cfg(not(target_family = "wasm"))]
 pub mod tables;
 mod world;
 

@@ -454,6 +454,7 @@ impl World {
         config.election_timeout_max = self.config.election_timeout_max;
         config.seed = Some(self.config.seed);
         config.retention = self.config.retention;
+        config.group_retention = self.config.group_retention;
         config.message_bytes_max = self.config.message_bytes_max;
         config.uncommitted_bytes_max = self.config.uncommitted_bytes_max;
         config.wal = self.config.wal();

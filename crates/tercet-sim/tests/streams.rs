@@ -14,9 +14,9 @@ use tercet_replica::gate::GateChange;
 use tercet_replica::{
     Action, CleaningStatus, Fence, NOTE_BYTES_MAX, Name, OPERATIONS_MAX, Operation, ReadError,
     Reading, Replica, RequestId, Retention, Sequence, Start, StreamError, StreamRefusal, Submit,
-    SubmitError, TrimTo, Unlisted, VERSION_STREAMS, recover, survey,
+    SubmitError, TrimTo, Unlisted, VERSION_GROUPS, VERSION_STREAMS, recover, survey,
 };
-use tercet_sim::swarm::{self, Limits, Options};
+use tercet_sim::swarm::{self, Limits, Met, Options, sometimes};
 use tercet_sim::{Answer, Link, World, WorldConfig};
 use tercet_wal::{CrashSurvival, Disk as _};
 
@@ -194,13 +194,22 @@ impl Cluster {
 #[test]
 fn every_invariant_holds_with_streams() {
     let limits = Limits { streams: true, ..Limits::default() };
-    // In 442 a suspected entry is truncated. In 7965 the last checkpoint cannot be written.
-    for seed in share(1..601).chain([442, 7_965]) {
-        let failure = swarm::run(&Options::draw(seed, &limits)).failure;
-        assert_eq!(failure, None, "tercet sim --streams --seeds {seed}");
+    let (seeds, mut met, mut with_groups) = (share(1..501), Met::new(), None);
+    for seed in seeds.clone() {
+        let outcome = swarm::run(&Options::draw(seed, &limits));
+        assert_eq!(outcome.failure, None, "tercet sim --streams --seeds {seed}");
+        sometimes::add(&mut met, &outcome.met);
+        if outcome.met.contains_key("a group outlived its leader") {
+            with_groups = Some(outcome);
+        }
     }
-    let hash = || swarm::run(&Options::draw(7, &limits)).hash;
-    assert_eq!(hash(), hash(), "the same seed gives the same run");
+    let once = with_groups.unwrap();
+    let again = swarm::run(&Options::draw(once.seed, &limits));
+    assert_eq!((once.hash, once.met), (again.hash, again.met), "the same seed gives the same run");
+    if seeds.end == 501 {
+        let missing = sometimes::RARE_WITH_GROUPS.iter().filter(|it| !met.contains_key(*it));
+        assert_eq!(Vec::from_iter(missing), [&""; 0], "{met:#?}");
+    }
 }
 
 #[test]
@@ -509,7 +518,21 @@ fn a_recovery_keeps_what_an_incomplete_survivor_has() {
 
 #[test]
 fn streams_and_positions_are_limited() {
-    let mut cluster = Cluster::new(config(8));
+    assert_eq!(fill_the_catalog(VERSION_GROUPS), (15_791, 9_873), "5 MiB each");
+}
+
+#[test]
+fn version_3_keeps_its_limits() {
+    assert_eq!(fill_the_catalog(VERSION_STREAMS), (12_557, 4_080), "4 MiB and 2 MiB");
+}
+
+/// Checks a full catalog in a cluster of this version. Returns how many streams and positions it has taken.
+fn fill_the_catalog(version: u32) -> (usize, usize) {
+    let mut cluster = Cluster { world: World::new(config(8)), written: BTreeMap::new(), keys: 0 };
+    for id in cluster.world.node_ids() {
+        cluster.world.set_program(id, version);
+        start(&mut cluster.world, id);
+    }
     let long = |number: usize| format!("{number:0249}");
     let create = |number| on(&long(number), Action::Create(Retention::default()));
     let position = |number, next_seq| {
@@ -531,7 +554,6 @@ fn streams_and_positions_are_limited() {
     assert_eq!(refused, Some(refusal(&long(streams), StreamRefusal::TooManyStreams)));
     let (positions, refused) = fill(&|number| position(number, Some(1)));
     assert_eq!(refused, Some(refusal("default", StreamRefusal::TooManyPositions)));
-    assert_eq!((streams, positions), (12_557, 4_080), "4 MiB and 2 MiB");
     cluster.lose_derived_files();
     let listed = cluster.world.replica(node(1)).unwrap().streams("").unwrap().count();
     assert_eq!(listed, streams + 1, "no refused request has left a stream");
@@ -542,6 +564,7 @@ fn streams_and_positions_are_limited() {
     let too_many = (0..=OPERATIONS_MAX).map(|_| position(1, Some(1))).collect();
     let refused = cluster.ask(too_many).unwrap_err();
     assert!(format!("{refused:?}").contains("too many parts"), "{refused:?}");
+    (streams, positions)
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Profile, RoleKind, Time, Violation, quorum};
 use tercet_replica::prepare::prepare;
-use tercet_replica::{IdentityState, LoggedContent, MessageKind, Replica, VERSION_STREAMS};
+use tercet_replica::{IdentityState, LoggedContent, MessageKind, Replica};
 use tercet_wal::{CrashSurvival, HardState};
 
 use super::check::check;
@@ -252,8 +252,8 @@ impl<'a> SimulationRun<'a> {
         if !self.options.forms {
             let wal = self.world.config().wal();
             for mut identity in self.world.identities() {
-                if self.options.streams.is_some_and(|own| own.upgrade_after.is_some()) {
-                    identity.version = VERSION_STREAMS - 1;
+                if let Some(own) = self.options.streams {
+                    identity.version = own.first_version;
                 }
                 let disk = self.world.disk(identity.node);
                 let made = prepare(disk, &identity, HardState::default(), &[], wal.clone());
@@ -422,7 +422,7 @@ impl<'a> SimulationRun<'a> {
     /// Stops all clients from starting new requests.
     fn close(&mut self) {
         self.load.close();
-        self.streams.iter_mut().for_each(Clients::close);
+        self.streams.iter_mut().for_each(|clients| clients.close(self.world.now()));
     }
 
     /// Makes every machine a voter, so that the checks at the end apply to all of them.

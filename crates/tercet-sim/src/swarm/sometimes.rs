@@ -115,10 +115,37 @@ pub const RARE_WITH_STREAMS: &[&str] = &[
     "a commit of another term refused",
 ];
 
+/// The states of cluster version 4 and of groups. A few hundred runs with streams reach them.
+pub const RARE_WITH_GROUPS: &[&str] = &[
+    "an upgrade to groups",
+    "a setting or a name refused before the upgrade",
+    "a running group stored at an upgrade",
+    "a batch with the leader's time",
+    "a batch refused for its size",
+    "a commit of another generation refused",
+    "a commit of a member",
+    "an assignment given",
+    "a store of a group failed",
+    "a stable group loaded",
+    "a group loaded before its assignments",
+    "a group loaded while its members join",
+    "the members of a group unreadable",
+    "a member left its group",
+    "a member's session ended",
+    "a member missed a rebalance",
+    "a member told that it is unknown",
+    "a static member replaced",
+    "a group outlived its leader",
+    "an abandoned group emptied",
+    "a group deleted",
+    "an idle group swept",
+];
+
 /// Returns the faults and states that never occurred in a large swarm with streams.
 pub fn missing_with_streams(met: &Met) -> Vec<&'static str> {
     let faults = Fault::all().filter(|fault| !Fault::BREAKING.contains(fault)).map(Fault::name);
-    faults.chain(RARE_WITH_STREAMS.iter().copied()).filter(|name| !met.contains_key(name)).collect()
+    let states = RARE_WITH_STREAMS.iter().chain(RARE_WITH_GROUPS).copied();
+    faults.chain(states).filter(|name| !met.contains_key(name)).collect()
 }
 
 /// Returns the faults and states that never occurred in a large swarm of complete runs.

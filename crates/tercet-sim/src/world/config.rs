@@ -40,6 +40,8 @@ pub struct WorldConfig {
     pub job: Duration,
     /// How much of its log a leader keeps.
     pub retention: Retention,
+    /// How long the offsets of a group without members stay.
+    pub group_retention: Option<Duration>,
     /// The size of a segment. With 0 it is as small as possible, so that even a short run fills several.
     pub segment_bytes: u64,
     /// The size of the latest entries that stay in memory.
@@ -78,6 +80,7 @@ impl WorldConfig {
             sync: Duration::from_micros(150),
             job: Duration::ZERO,
             retention: Retention { age: None, bytes: None, records: None },
+            group_retention: None,
             segment_bytes: 0,
             tail_bytes: 64 << 10,
             message_bytes_max: 1 << 20,

@@ -65,3 +65,26 @@ fn a_trimmed_time_in_2100_does_not_make_searches_scan() {
         assert_eq!(search(&mut cluster, since_ms), (since_ms, false));
     }
 }
+
+#[test]
+fn only_offsets_that_can_expire_keep_a_quiet_log_moving() {
+    let group_retention = Some(Duration::from_secs(30));
+    let mut cluster = Cluster::new(WorldConfig { group_retention, ..config(42) });
+    let grows = |cluster: &mut Cluster| {
+        let last = |world: &World| world.status(node(1)).unwrap().last;
+        run_ms(&mut cluster.world, 1_000);
+        let before = last(&cluster.world);
+        run_ms(&mut cluster.world, 5_000);
+        last(&cluster.world) != before
+    };
+    let (name, next_seq, note) = (|text: &str| text.parse().unwrap(), Some(1), String::new);
+    let position =
+        Action::Position { consumer: name("c"), next_seq, expect_seq: None, note: note() };
+    cluster.ask(vec![on("default", position)]).unwrap();
+    assert!(!grows(&mut cluster), "the position of a consumer never expires");
+    let commit = Action::Commit { group: name("g"), generation: None, next_seq, note: note() };
+    cluster.ask(vec![on("default", commit)]).unwrap();
+    assert!(grows(&mut cluster), "the log keeps the time for the group");
+    run_ms(&mut cluster.world, 30_000);
+    assert!(!grows(&mut cluster), "the group has expired");
+}

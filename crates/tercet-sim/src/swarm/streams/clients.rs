@@ -7,11 +7,13 @@ use std::time::Duration;
 use tercet_raft::{Invariant, NodeId, Random, Time, Violation};
 use tercet_replica::{
     Command, FoundRecords, Numbered, PendingRecords, Reading, Replica, Request, RequestId,
-    SubmitError, VERSION_STREAMS, session_id,
+    StreamRefusal, SubmitError, VERSION_GROUPS, VERSION_STREAMS, session_id,
 };
 use tercet_wal::{Disk as _, MemFile};
 
 use super::StreamOptions;
+use super::extended::Extension;
+use super::groups::Groups;
 use super::oracle::{Label, Moment, Oracle, Query, Seen};
 use super::producers::Producers;
 use super::requests::Requests;
@@ -64,6 +66,7 @@ pub(in crate::swarm) struct Clients {
     pub(super) requests: Requests,
     writers: Vec<Writer>,
     producers: Producers,
+    pub(super) groups: Option<Groups>,
     readers: Vec<(Time, Option<Read>)>,
     /// The attempts without an answer, each with its writer and the index that was committed before it.
     attempts: BTreeMap<OpId, (usize, RequestId, u64)>,
@@ -76,6 +79,7 @@ pub(in crate::swarm) struct Clients {
     /// When the first request for streams is sent, and when an operator begins to upgrade.
     streams_at: Time,
     upgrade_at: Option<Time>,
+    begins_with_streams: bool,
     rest_ms: u64,
     names: u64,
     is_closed: bool,
@@ -86,9 +90,10 @@ impl Clients {
         let mut random = Random::new(options.seed ^ 0x636c_6965);
         let writer = |_| Writer { next_at: now, session: None, open: Vec::new(), leader: None };
         Self {
-            oracle: Oracle::new(options, own.upgrade_after.is_none()),
+            oracle: Oracle::new(options, own.first_version),
             writers: (0..options.clients).map(writer).collect(),
             producers: Producers::new(options.seed, now.after(own.plain_for)),
+            groups: Groups::new(options.seed, now.after(own.plain_for)),
             readers: (0..options.clients.min(2)).map(|_| (now, None)).collect(),
             attempts: BTreeMap::new(),
             keyed: Vec::new(),
@@ -96,6 +101,7 @@ impl Clients {
             moments: BTreeMap::new(),
             streams_at: now.after(own.plain_for),
             upgrade_at: own.upgrade_after.map(|after| now.after(after)),
+            begins_with_streams: own.first_version >= VERSION_STREAMS,
             rest_ms: (15 + random.below(40)) * options.clients as u64,
             names: 0,
             is_closed: false,
@@ -104,8 +110,9 @@ impl Clients {
     }
 
     /// Stops the clients from beginning anything new.
-    pub(in crate::swarm) const fn close(&mut self) {
+    pub(in crate::swarm) fn close(&mut self, now: Time) {
         self.is_closed = true;
+        self.groups.iter_mut().for_each(|groups| groups.close(now));
     }
 
     /// Returns whether all requests are decided.
@@ -116,7 +123,7 @@ impl Clients {
     /// Returns whether producers may make batches. They could not finish any without an upgrade.
     fn may_produce(&self) -> bool {
         let has_streams =
-            self.upgrade_at.is_none() || self.oracle.has_catalog_at(self.oracle.index());
+            self.begins_with_streams || self.oracle.has_catalog_at(self.oracle.index());
         has_streams && !self.is_closed
     }
 
@@ -125,6 +132,7 @@ impl Clients {
         let writers = self.writers.iter().filter(|it| !self.is_closed || !it.open.is_empty());
         let readers = self.readers.iter().filter(|(_, read)| !self.is_closed || read.is_some());
         let times = writers.map(|writer| writer.next_at).chain(readers.map(|(at, _)| *at));
+        let times = times.chain(self.groups.as_ref().map(Groups::next_at));
         times.chain(self.producers.next_at(self.may_produce())).min()
     }
 
@@ -169,21 +177,27 @@ impl Clients {
         }
         // If its first node is wiped at once, a new cluster has version 1 and refuses all batches.
         // Producers retry for ever, so an operator must upgrade it.
-        if self.is_closed && !self.producers.is_done() {
+        if self.is_closed
+            && !self.producers.is_done()
+            && leader(world).is_some_and(|id| version(world, id) < VERSION_STREAMS)
+        {
             self.upgrade(world, watch);
+        }
+        if let Some(groups) = &mut self.groups {
+            groups.act(world, &mut self.oracle, watch)?;
         }
         self.producers.act(self.may_produce(), world, &mut self.oracle);
         self.producers.listen(world, &mut self.oracle, watch)
     }
 
-    /// Asks the leader for the version with streams, if it has an older one.
-    fn upgrade(&mut self, world: &mut World, watch: &mut Watch) {
-        let is_old = |id: &NodeId| version(world, *id) < VERSION_STREAMS && !watch.is_failing(*id);
-        if let Some(id) = leader(world).filter(is_old)
-            && world.upgrade(id).is_ok()
-        {
-            self.oracle.is_upgraded = true;
-            watch.count("an upgrade to streams");
+    /// Asks the leader for the newest version, if it has an older one.
+    pub(super) fn upgrade(&mut self, world: &mut World, watch: &mut Watch) {
+        let is_old = |id: &NodeId| version(world, *id) < VERSION_GROUPS && !watch.is_failing(*id);
+        let Some(id) = leader(world).filter(is_old) else { return };
+        let has_streams = version(world, id) >= VERSION_STREAMS;
+        if world.upgrade(id).is_ok() {
+            self.oracle.version = VERSION_GROUPS;
+            watch.count(if has_streams { "an upgrade to groups" } else { "an upgrade to streams" });
         }
     }
 
@@ -262,6 +276,7 @@ impl Clients {
                 && matches!(why, SubmitError::Stream(_) | SubmitError::Conflict { .. })
             {
                 watch.count("a refusal by a stream");
+                rare_refusal(why).into_iter().for_each(|state| watch.count(state));
                 let after = self.committed(world).max(before);
                 self.oracle.check(Seen::Refusal(
                     Label::anonymous(&name),
@@ -418,8 +433,11 @@ impl Clients {
             if self.moments.insert(id, moment) == Some(moment) {
                 continue;
             }
-            match replica.streams("") {
-                Ok(infos) => self.oracle.check(Seen::Catalog(id, moment, infos.collect()))?,
+            match replica
+                .streams("")
+                .and_then(|infos| Ok((infos.collect(), Extension::of(replica)?)))
+            {
+                Ok((infos, more)) => self.oracle.check(Seen::Catalog(id, moment, infos, more))?,
                 Err(_) => watch.count("an incomplete node"),
             }
             if replica.streams_problem().is_some_and(|problem| problem.contains("is indexing")) {
@@ -428,6 +446,18 @@ impl Clients {
         }
         self.producers.listen(world, &mut self.oracle, watch)?;
         self.listen(world, watch)
+    }
+}
+
+/// Returns the state of `sometimes.rs` that a refusal shows.
+#[allow(clippy::wildcard_enum_match_arm, reason = "other refusals show no rare state")]
+const fn rare_refusal(why: &SubmitError) -> Option<&'static str> {
+    let SubmitError::Stream(error) = why else { return None };
+    match error.why {
+        StreamRefusal::OtherGeneration => Some("a commit of another generation refused"),
+        StreamRefusal::UpgradeNeeded => Some("a setting or a name refused before the upgrade"),
+        StreamRefusal::BatchTooLarge { .. } => Some("a batch refused for its size"),
+        _ => None,
     }
 }
 

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_raft::Invariant;
-use tercet_replica::{Request, RequestName};
+use tercet_replica::{Command, Request, RequestName, StreamError, StreamRefusal, SubmitError};
 
 use super::model::Outcome;
 use super::oracle::{Label, ensure};
@@ -62,7 +62,7 @@ impl Delivery {
             Invariant::Linearizability,
             || format!("{label:?} with {:?} is appended in term {term}", request.order),
         )?;
-        if let [Outcome::Appended(list, seq)] = *outcomes {
+        if let [Outcome::Appended(list, seq) | Outcome::Stamped(list, seq)] = *outcomes {
             ensure(self.appended.insert((label.clone(), list)), Invariant::ExactlyOnce, || {
                 format!("{label:?} is in its stream again, at {seq}")
             })?;
@@ -72,12 +72,27 @@ impl Delivery {
     }
 
     /// Checks an attempt that was refused or acknowledged. The answers may come in any order.
-    pub(super) fn check_answer(&mut self, op: OpId, request: &Request, is_refused: bool) -> Found {
-        if is_refused && request.name == RequestName::None && !request.operations().is_empty() {
+    pub(super) fn check_answer(
+        &mut self,
+        op: OpId,
+        request: &Request,
+        refusal: Option<&SubmitError>,
+    ) -> Found {
+        let is_refused = refusal.is_some();
+        if is_refused
+            && request.name == RequestName::None
+            && !matches!(request.command, Command::Register { .. })
+        {
             self.refused.insert(Label::of(request));
             self.check_not_both(&Label::of(request))?;
         }
-        let Some((connection, _)) = request.order.place else { return Ok(()) };
+        let is_missing = matches!(
+            refusal,
+            Some(SubmitError::Stream(StreamError { why: StreamRefusal::NotFound, .. }))
+        );
+        let Some((connection, _)) = request.order.place.filter(|_| !is_missing) else {
+            return Ok(());
+        };
         let answered = self.connections.entry(connection).or_default();
         if is_refused {
             answered.first_refused = Some(answered.first_refused.map_or(op, |first| first.min(op)));

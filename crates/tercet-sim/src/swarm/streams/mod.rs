@@ -1,13 +1,15 @@
 //! Runs with named streams. They have the faults of all runs, and clients and checks of their own.
 //!
 //! ```text
-//!  ├── faults ──┤ heal ├─ calm ─┤ full disks ├─ calm ─┤ power cut, an index is lost ├─ calm ─┤
+//!  ├── faults ──┤ heal ├─ groups ─┤─ calm ─┤ full disks ├─ calm ─┤ power cut, an index is lost ├─ calm ─┤
 //! ```
 //! The oracle checks every catalog, answer and read as it appears. In each calm, cleaning must end with
 //! a small log, retention must have acted, and each node must return all records.
 
 mod clients;
 mod delivery;
+mod extended;
+mod groups;
 mod model;
 mod oracle;
 mod producers;
@@ -18,11 +20,12 @@ use std::time::Duration;
 use tercet_raft::{Invariant, NodeId, Profile, Random, Violation};
 use tercet_replica::{
     Action, Name, Operation, Replica, Request, RequestId, Retention, Start, StreamInfo,
-    SubmitError, escape_value, lines_from,
+    SubmitError, VERSION_GROUPS, VERSION_STREAMS, escape_value, lines_from,
 };
 use tercet_wal::{CrashSurvival, Disk as _};
 
 pub(super) use self::clients::{Clients, count_merges};
+use self::extended::{Extension, read_members};
 use self::oracle::{Label, Moment, Query, Seen};
 use self::requests::{AGE_MAX, name};
 use super::faults::{Fault, leader};
@@ -47,7 +50,9 @@ const SPARE_SEGMENTS: u64 = 3;
 pub struct StreamOptions {
     /// How long the clients send only plain requests.
     pub plain_for: Duration,
-    /// If set, the cluster begins with a version without streams, and is upgraded after this time.
+    /// The version with which the cluster begins.
+    pub first_version: u32,
+    /// If that is not the newest: when an operator begins to upgrade it.
     pub upgrade_after: Option<Duration>,
     /// Whether all disks fill up after the faults.
     pub fills_disks: bool,
@@ -81,7 +86,15 @@ pub(super) fn add_to(options: &mut Options, limits: &Limits) {
     }
     let plain_for = millis(random.below(3) * random.below(1_500));
     let upgrade_after = random.chance(15).then(|| millis(random.below(3_000)));
-    options.streams = Some(StreamOptions { plain_for, upgrade_after, fills_disks });
+    let mut groups = Random::new(options.seed ^ 0x7665_7273);
+    let (first_version, upgrade_after) = match upgrade_after {
+        Some(_) => (VERSION_STREAMS - 1, upgrade_after),
+        // In some runs the faults end first, and the cluster keeps its version.
+        None if groups.chance(30) => (VERSION_STREAMS, Some(millis(groups.below(16_000)))),
+        None => (VERSION_GROUPS, None),
+    };
+    world.group_retention = groups.chance(50).then(|| millis(300 + groups.below(2_500)));
+    options.streams = Some(StreamOptions { plain_for, first_version, upgrade_after, fills_disks });
     options.forms &= upgrade_after.is_none();
     (options.bridge, options.beyond, options.trial) = (false, None, None);
     let length = millis(8_000 + random.below(12_000));
@@ -104,6 +117,7 @@ impl SimulationRun<'_> {
 
     /// Runs the phases after a cluster with streams has healed.
     pub(super) fn finish_with_streams(&mut self, own: StreamOptions) -> Found {
+        self.finish_groups()?;
         self.calm()?;
         if own.fills_disks && self.world.replica(self.led()?).is_some_and(Replica::uses_streams) {
             self.fill_and_delete()?;
@@ -211,6 +225,14 @@ impl SimulationRun<'_> {
             match replica.read_page(clients::reading_of(&query)) {
                 Ok(page) => oracle.check(Seen::Read(id, query, [moment; 2], Ok(page)))?,
                 Err(error) => return Ok(Err(format!("{name}: {error}"))),
+            }
+        }
+        for (group, info, _) in Extension::of(replica).map(|it| it.groups).unwrap_or_default() {
+            match info.members.map(|stream| read_members(replica, stream)).transpose() {
+                Ok(record) => {
+                    oracle.check(Seen::Members(id, moment.catalog, group, record.flatten()))?;
+                }
+                Err(error) => return Ok(Err(format!("the members of {group}: {error}"))),
             }
         }
         Ok(replica.streams_problem().map_or(Ok(infos), Err))

@@ -5,14 +5,23 @@
 //!
 //! A leader chooses when retention acts. So the first record of a stream is known only within bounds.
 
+mod groups;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tercet_replica::{
-    Action, Command, ConsumerName, Name, NewRecord, Operation, Position, Request, RequestName,
-    Retention, Sequence, StreamError, StreamRecord, StreamRefusal, TrimTo,
+    Action, Command, ConsumerName, NOTE_BYTES_MAX, Name, NewRecord, Operation, Position, Request,
+    RequestName, Retention, Sequence, StreamError, StreamRecord, StreamRefusal, TrimTo,
 };
 
+use self::groups::Group;
+
+/// The settings of a topic that have an effect, and the value that gives records the leader's time.
+pub(super) const BATCH_BYTES: &str = "max.message.bytes";
+pub(super) const RETENTION_BYTES: &str = "retention.bytes";
+pub(super) const TIMESTAMP_TYPE: &str = "message.timestamp.type";
+pub(super) const APPEND_TIME: &str = "LogAppendTime";
 /// The bounds of what a request adds to the size of a stream apart from its records, in bytes.
 const OVERHEAD: (u64, u64) = (256, 400);
 /// The most that a record adds apart from its parts, in bytes.
@@ -47,12 +56,12 @@ impl List {
         &mut self,
         (records, name): (&[NewRecord], &RequestName),
         times: (u64, u64),
-        is_estimated: bool,
+        (is_estimated, is_stamped): (bool, bool),
     ) {
         let first = self.records.len() as u64 + 1;
         self.records.extend((first..).zip(records).map(|(seq, new)| StreamRecord {
             seq,
-            time_ms: new.time_ms.unwrap_or(times.1),
+            time_ms: new.time_ms.filter(|_| !is_stamped).unwrap_or(times.1),
             value: new.value.clone(),
             key: new.key.clone(),
             headers: new.headers.to_vec(),
@@ -102,12 +111,44 @@ pub(super) struct Stream {
     pub(super) first: (u64, u64),
     pub(super) next: u64,
     pub(super) limits: Retention,
+    /// The settings of its topic.
+    pub(super) settings: BTreeMap<String, String>,
     pub(super) consumers: BTreeMap<ConsumerName, Position>,
 }
 
 impl Stream {
     fn new(list: usize, limits: Retention) -> Self {
-        Self { list, first: (1, 1), next: 1, limits, consumers: BTreeMap::new() }
+        let (settings, consumers) = Default::default();
+        Self { list, first: (1, 1), next: 1, limits, settings, consumers }
+    }
+
+    /// Appends records unless they exceed a limit, and returns the number of the first.
+    fn append(&mut self, records: &[NewRecord], limit: Option<u64>) -> Result<u64, StreamRefusal> {
+        // No client sends a size between the two bounds.
+        if let Some(limit) = limit.filter(|limit| size_of_batch(records).0 > *limit) {
+            return Err(StreamRefusal::TooLarge { bytes: 0, limit });
+        }
+        self.next += records.len() as u64;
+        Ok(self.next - records.len() as u64)
+    }
+
+    fn produce(&mut self, records: &[NewRecord], bytes: usize) -> Result<Outcome, StreamRefusal> {
+        let limit = self.settings.get(BATCH_BYTES).map(|it| it.parse().expect("it is a number"));
+        if let Some(limit) = limit.filter(|limit| bytes > *limit) {
+            return Err(StreamRefusal::BatchTooLarge { bytes, limit });
+        }
+        let limit = self.limits.bytes.filter(|_| !self.settings.contains_key(RETENTION_BYTES));
+        let first = self.append(records, limit)?;
+        Ok(match self.settings.get(TIMESTAMP_TYPE).is_some_and(|it| it == APPEND_TIME) {
+            true => Outcome::Stamped(self.list, first),
+            false => Outcome::Appended(self.list, first),
+        })
+    }
+
+    fn set_offset(&mut self, consumer: &ConsumerName, next_seq: Option<u64>, note: &str) {
+        self.consumers.remove(consumer);
+        let new = next_seq.map(|next_seq| Position { next_seq, note: note.to_owned() });
+        self.consumers.extend(new.map(|new| (consumer.clone(), new)));
     }
 
     /// Returns where a trim before this record cuts. `default` keeps whole requests.
@@ -145,7 +186,14 @@ impl Stream {
             batches.iter().rev().find(is_too_much).map(|batch| batch.next)
         };
         let first = |by_size: Option<u64>| cut.max(by_size).unwrap_or(1);
-        (first(by_size(|batch| batch.bytes.0)), first(by_size(|batch| batch.bytes.1)))
+        // With this setting the newest batch stays, unless the search for the cut began before it was made.
+        let newest = list
+            .batches(1, self.next)
+            .last()
+            .filter(|_| self.settings.contains_key(RETENTION_BYTES));
+        let least =
+            by_size(|batch| batch.bytes.0).min(Some(newest.map_or(u64::MAX, |it| it.first)));
+        (first(least), first(by_size(|batch| batch.bytes.1)))
     }
 }
 
@@ -154,6 +202,8 @@ impl Stream {
 pub(super) enum Outcome {
     /// The records of the operation go to this list, from this number on.
     Appended(usize, u64),
+    /// The same, and they get the leader's time.
+    Stamped(usize, u64),
     /// The batch is in its stream already, from this number on.
     Repeated(u64),
     /// The first record is within these bounds.
@@ -166,6 +216,9 @@ pub(super) enum Outcome {
 #[derive(Clone, Debug)]
 pub(super) struct State {
     pub(super) streams: BTreeMap<Name, Stream>,
+    pub(super) groups: BTreeMap<ConsumerName, Group>,
+    /// Whether the log has what cluster version 4 adds.
+    pub(super) is_extended: bool,
     /// The number of streams that have ever been created.
     pub(super) list_count: usize,
     /// The known producers, and whether each must begin with 0 in a stream that has no batch of it. That
@@ -178,6 +231,8 @@ impl State {
         let default = Stream::new(0, Retention::default());
         Self {
             streams: [(Name::default_stream(), default)].into(),
+            groups: BTreeMap::new(),
+            is_extended: false,
             list_count: 1,
             producers: BTreeMap::new(),
         }
@@ -197,6 +252,10 @@ impl State {
         let operations = request.operations();
         if let Command::Register { producer } = request.command {
             self.producers.entry(producer).or_insert(true);
+        }
+        if let Command::Group(change) = &request.command {
+            let refuse = |why| StreamError { stream: Name::default_stream(), why };
+            self.change_group(change, log_ms).map_err(refuse)?;
         }
         if let (RequestName::Producer(sequence), [append]) = (&request.name, operations) {
             let refuse = |why| StreamError { stream: append.stream.clone(), why };
@@ -223,8 +282,8 @@ impl State {
         append: &Operation,
         lists: &[List],
     ) -> Result<Option<u64>, StreamRefusal> {
-        let stream = self.streams.get(&append.stream).into_iter();
-        let earlier = stream.flat_map(|it| lists[it.list].batches_of(sequence.producer, it.next));
+        let stream = self.streams.get(&append.stream).ok_or(StreamRefusal::NotFound)?;
+        let earlier = lists[stream.list].batches_of(sequence.producer, stream.next);
         let latest: Vec<_> = earlier.take(REPEATABLE).collect();
         let count = |batch: &Batch| u32::try_from(batch.next - batch.first).expect("few");
         let expected = match latest.first() {
@@ -249,7 +308,9 @@ impl State {
     }
 
     fn create(&mut self, name: Name, limits: Retention) {
-        self.streams.insert(name, Stream::new(self.list_count, limits));
+        let topic = self.streams.get(name.split().0);
+        let settings = topic.map(|topic| topic.settings.clone()).unwrap_or_default();
+        self.streams.insert(name, Stream { settings, ..Stream::new(self.list_count, limits) });
         self.list_count += 1;
     }
 
@@ -294,6 +355,12 @@ impl State {
         lists: &[List],
         log_ms: u64,
     ) -> Result<Outcome, StreamRefusal> {
+        if let Action::Commit { group, generation, .. } = action
+            && self.is_extended
+            && !self.admits_commit(group, *generation)
+        {
+            return Err(StreamRefusal::OtherGeneration);
+        }
         let stream = self.streams.get_mut(name).expect("it was found or created");
         let (list, next_seq) = (stream.list, stream.next);
         match action {
@@ -301,24 +368,34 @@ impl State {
                 if expect_next.is_some_and(|expected| expected != next_seq) {
                     return Err(StreamRefusal::Conflict { next_seq });
                 }
-                // No client sends a size between the two bounds.
-                let bytes = size_of_batch(records).0;
-                if let Some(limit) = stream.limits.bytes.filter(|limit| bytes > *limit) {
-                    return Err(StreamRefusal::TooLarge { bytes: 0, limit });
-                }
-                stream.next += records.len() as u64;
-                return Ok(Outcome::Appended(list, next_seq));
+                return Ok(Outcome::Appended(list, stream.append(records, stream.limits.bytes)?));
             }
+            Action::Produce { records, sent_bytes } => return stream.produce(records, *sent_bytes),
             Action::Position { consumer, next_seq: wanted, expect_seq, note } => {
-                let position = stream.consumers.remove(consumer).map_or(0, |old| old.next_seq);
+                let position = stream.consumers.get(consumer).map_or(0, |old| old.next_seq);
                 if expect_seq.is_some_and(|expected| expected != position) {
                     return Err(StreamRefusal::Moved { consumer: consumer.clone(), position });
                 }
                 if wanted.is_some_and(|wanted| wanted > next_seq) {
                     return Err(StreamRefusal::Future { next_seq });
                 }
-                let new = wanted.map(|next_seq| Position { next_seq, note: note.clone() });
-                stream.consumers.extend(new.map(|new| (consumer.clone(), new)));
+                stream.set_offset(consumer, *wanted, note);
+                if wanted.is_some() {
+                    self.note_offset(consumer, false, log_ms);
+                }
+            }
+            Action::Commit { group, next_seq: wanted, note, .. } => {
+                let is_new =
+                    group.as_str().contains(' ') || wanted.is_some() && note.len() > NOTE_BYTES_MAX;
+                if !self.is_extended && wanted.is_some_and(|wanted| wanted > next_seq) {
+                    return Err(StreamRefusal::Future { next_seq });
+                } else if !self.is_extended && is_new {
+                    return Err(StreamRefusal::UpgradeNeeded);
+                }
+                stream.set_offset(group, *wanted, note);
+                if wanted.is_some() {
+                    self.note_offset(group, self.is_extended, log_ms);
+                }
             }
             Action::Trim(TrimTo::Before(seq)) if *seq > next_seq => {
                 return Err(StreamRefusal::Future { next_seq });
@@ -332,8 +409,20 @@ impl State {
                 return Err(StreamRefusal::Exists);
             }
             Action::Create(_) => {}
-            Action::Produce { .. } | Action::Commit { .. } | Action::Settings { .. } => {
-                unreachable!("no simulated client sends {action:?}")
+            Action::Settings { changes, replaces } => {
+                let mut new = if *replaces { BTreeMap::new() } else { stream.settings.clone() };
+                for (name, value) in changes {
+                    match value {
+                        Some(value) => new.insert(name.clone(), value.clone()),
+                        None => new.remove(name),
+                    };
+                }
+                if new != stream.settings && !self.is_extended {
+                    return Err(StreamRefusal::UpgradeNeeded);
+                }
+                for partition in self.partitions(name) {
+                    self.streams.entry(partition).and_modify(|it| it.settings.clone_from(&new));
+                }
             }
             Action::Configure(limits) => {
                 let limits = changed(stream.limits, limits);
@@ -358,16 +447,15 @@ impl State {
 
 fn is_invalid(operation: &Operation, earlier: &[Operation]) -> bool {
     match operation.action {
-        Action::Append { .. } => operation.records().is_empty(),
-        Action::Position { next_seq, .. } => next_seq == Some(0),
+        Action::Append { .. } | Action::Produce { .. } => operation.records().is_empty(),
+        Action::Position { next_seq, .. } | Action::Commit { next_seq, .. } => next_seq == Some(0),
         Action::Trim(_) => earlier
             .iter()
             .any(|other| other.stream == operation.stream && !other.records().is_empty()),
-        Action::Create(_) | Action::Configure(_) | Action::Delete => operation.stream.is_default(),
-        Action::Partition { .. }
-        | Action::Produce { .. }
-        | Action::Commit { .. }
-        | Action::Settings { .. } => false,
+        Action::Create(_) | Action::Configure(_) | Action::Settings { .. } | Action::Delete => {
+            operation.stream.is_default()
+        }
+        Action::Partition { .. } => false,
     }
 }
 

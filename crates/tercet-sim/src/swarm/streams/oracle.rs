@@ -5,23 +5,27 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use tercet_raft::{Invariant, Message, NodeId, Violation};
 use tercet_replica::{
-    Action, ClientName, Name, Operation, ReadError, RecordPage, Replica, Request, RequestId,
-    Retention, Start, StreamError, StreamInfo, StreamRefusal, SubmitError, Submitted, TrimTo,
-    Unlisted, head_message, records_of,
+    Action, ClientName, Command, ConsumerName, GroupChange, Name, Operation, ReadError, RecordPage,
+    Replica, Request, RequestId, Retention, Start, StreamError, StreamInfo, StreamRefusal,
+    SubmitError, Submitted, TrimTo, Unlisted, VERSION_GROUPS, VERSION_STREAMS, head_message,
+    records_of,
 };
 use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 
 use super::delivery::Delivery;
+use super::extended::{Extension, Initiative};
 use super::model::{List, Outcome, State, Stream};
 use crate::swarm::faults::Fault;
 use crate::swarm::load::Load;
 use crate::swarm::options::Options;
 use crate::swarm::run::Found;
 use crate::swarm::watch::Watch;
-use crate::world::World;
+use crate::world::{Answer, OpId, World};
 
 /// The kind of the entry that begins the catalog (docs/internals/data-format.md).
 const KIND_CATALOG: u8 = 7;
@@ -80,7 +84,9 @@ pub(super) struct Query {
 /// An observation.
 #[derive(Debug)]
 pub(super) enum Seen {
-    Catalog(NodeId, Moment, Vec<StreamInfo>),
+    Catalog(NodeId, Moment, Vec<StreamInfo>, Extension),
+    /// The record of a group's members, as a node has read it at a catalog index.
+    Members(NodeId, u64, ConsumerName, Option<Bytes>),
     Answer(Label, Submitted),
     /// A refusal, with the indexes that were committed when the request was sent and when it was answered.
     Refusal(Label, SubmitError, u64, u64),
@@ -92,9 +98,9 @@ impl Seen {
     /// Returns the index up to which the oracle must know the log.
     const fn index(&self) -> u64 {
         match self {
-            Self::Catalog(_, moment, _) | Self::Read(_, _, [_, moment], _) => moment.applied,
+            Self::Catalog(_, moment, ..) | Self::Read(_, _, [_, moment], _) => moment.applied,
             Self::Answer(_, done) => done.index,
-            Self::Refusal(.., last) => *last,
+            Self::Refusal(.., index) | Self::Members(_, index, ..) => *index,
         }
     }
 }
@@ -117,16 +123,17 @@ pub(super) struct Oracle {
     /// The observations of entries that the oracle does not know yet.
     early: Vec<Seen>,
     default_limits: Retention,
+    group_retention: Option<Duration>,
     /// Whether the times of day never fall. A search among records from before the catalog needs that.
     has_true_clocks: bool,
     /// Whether no fault corrupts an index. A read may be the first to notice that.
     has_sound_indexes: bool,
-    /// Whether an operator has asked for a version with streams.
-    pub(super) is_upgraded: bool,
+    /// The version with which the cluster has begun, or to which an operator has raised it.
+    pub(super) version: u32,
 }
 
 impl Oracle {
-    pub(super) fn new(options: &Options, is_upgraded: bool) -> Self {
+    pub(super) fn new(options: &Options, version: u32) -> Self {
         let lacks = |fault| options.plan.iter().all(|planned| planned.fault != fault);
         let config = &options.world;
         let bytes = config.retention.bytes.map(|bytes| bytes.max(config.segment_bytes));
@@ -143,7 +150,8 @@ impl Oracle {
             default_limits: Retention { bytes, ..config.retention },
             has_true_clocks: [Fault::Jump, Fault::Freeze, Fault::Rate].into_iter().all(lacks),
             has_sound_indexes: lacks(Fault::CorruptIndex),
-            is_upgraded,
+            group_retention: config.group_retention,
+            version,
         }
     }
 
@@ -162,7 +170,12 @@ impl Oracle {
         &self.entries[usize::try_from(index).expect("the entries are in memory")]
     }
 
-    fn state_at(&self, index: u64) -> &State {
+    /// Returns the last entry up to `index` whose term is not after this one.
+    pub(super) fn last_of_term(&self, term: u64, index: u64) -> u64 {
+        index.min(self.entries.partition_point(|entry| entry.0 <= term) as u64 - 1)
+    }
+
+    pub(super) fn state_at(&self, index: u64) -> &State {
         &self.entry(index).2
     }
 
@@ -213,10 +226,30 @@ impl Oracle {
     fn apply(&mut self, entry: &Entry, load: &Load, watch: &mut Watch) -> Found {
         let (header, mut state) = (entry.header, Rc::clone(&self.entry(self.index()).2));
         let default = Name::default_stream();
+        if Initiative::of(entry).extends {
+            ensure(
+                self.version >= VERSION_GROUPS && !state.is_extended,
+                Invariant::NodeState,
+                || {
+                    format!(
+                        "entry {} extends the catalog again, or before the upgrade",
+                        header.index
+                    )
+                },
+            )?;
+            Rc::make_mut(&mut state).is_extended = true;
+        }
         if header.kind == KIND_CATALOG {
-            ensure(self.is_upgraded && self.since.is_none(), Invariant::NodeState, || {
-                format!("entry {} begins the catalog again, or before the upgrade", header.index)
-            })?;
+            ensure(
+                self.version >= VERSION_STREAMS && self.since.is_none(),
+                Invariant::NodeState,
+                || {
+                    format!(
+                        "entry {} begins the catalog again, or before the upgrade",
+                        header.index
+                    )
+                },
+            )?;
             let stream = Rc::make_mut(&mut state).streams.get_mut(&default).expect("it stays");
             stream.first.0 = stream.first.1;
             self.since = Some((header.index, stream.next));
@@ -258,6 +291,12 @@ impl Oracle {
         let label = Label(logged.client, logged.request);
         let request = match &label.1 {
             RequestId::OpenSession { .. } => return Ok(()),
+            RequestId::Trim { before: 0 } if Initiative::of(entry).removes_consumer => {
+                watch.count("an idle group swept");
+                let idle = state.idle_groups(self.group_retention, log_ms);
+                idle.iter().for_each(|group| state.remove_consumer(group));
+                return Ok(());
+            }
             RequestId::Trim { before: 0 } => {
                 watch.count("a trim by retention");
                 for stream in state.streams.values_mut() {
@@ -292,13 +331,20 @@ impl Oracle {
         if matches!(label.1, RequestId::Unlisted(_)) {
             self.delivery.check_entry(&request, entry.header.term, &outcomes)?;
         }
+        if let Command::Group(GroupChange::Delete(_)) = request.command {
+            watch.count("a group deleted");
+        }
         self.lists.resize_with(state.list_count, List::default);
         for (operation, outcome) in request.operations().iter().zip(&outcomes) {
             match outcome {
-                Outcome::Appended(list, _) => {
+                Outcome::Appended(list, _) | Outcome::Stamped(list, _) => {
                     let batch = (operation.records(), &request.name);
                     let times = (log_ms, logged.time_of_day_ms);
-                    self.lists[*list].push(batch, times, self.since.is_none());
+                    let is_stamped = matches!(outcome, Outcome::Stamped(..));
+                    self.lists[*list].push(batch, times, (self.since.is_none(), is_stamped));
+                    if is_stamped {
+                        watch.count("a batch with the leader's time");
+                    }
                 }
                 Outcome::Repeated(_) => watch.count("a repeated batch recognised"),
                 Outcome::Trimmed(..) | Outcome::Id(_) => {}
@@ -323,10 +369,18 @@ impl Oracle {
             return Ok(());
         }
         match seen {
-            Seen::Catalog(id, moment, infos) => {
-                self.check_catalog(moment, &infos).map_err(|error| {
+            Seen::Catalog(id, moment, infos, extension) => {
+                let found = self.check_catalog(moment, &infos);
+                found.and_then(|()| self.check_extension(moment, &extension)).map_err(|error| {
                     let facts = format!("the streams of {id} at {moment:?}: {}", error.facts);
                     Violation::new(error.invariant, facts)
+                })
+            }
+            Seen::Members(id, index, name, record) => {
+                let group = self.state_at(index).groups.get(&name);
+                let right = group.map(|group| group.members.as_ref().map(|(_, record)| record));
+                ensure(right == Some(record.as_ref()), Invariant::SameContent, || {
+                    format!("{id} reads {record:?} for {name} at {index}, and not {right:?}")
                 })
             }
             Seen::Answer(name, done) => self.check_answer(&name, &done),
@@ -340,6 +394,28 @@ impl Oracle {
         }
     }
 
+    /// Checks the answer to an attempt that nobody repeats. `before` was committed when it was sent.
+    pub(super) fn check_attempt(
+        &mut self,
+        (op, request, before): (OpId, &Request, u64),
+        answer: &Answer,
+        world: &World,
+    ) -> Found {
+        match answer {
+            Answer::Submitted(done) => {
+                self.delivery.check_answer(op, request, None)?;
+                self.check(Seen::Answer(Label::of(request), done.clone()))
+            }
+            Answer::Refused { why: why @ SubmitError::Stream(_), .. } => {
+                self.delivery.check_answer(op, request, Some(why))?;
+                let after = self.committed(world).max(before);
+                self.check(Seen::Refusal(Label::of(request), why.clone(), before, after))
+            }
+            Answer::Refused { why, .. } => self.delivery.check_answer(op, request, Some(why)),
+            Answer::Unknown | Answer::Read(_) => Ok(()),
+        }
+    }
+
     /// Checks that the log has every request that was acknowledged.
     pub(super) fn check_nothing_waits(&self) -> Found {
         let lost = self.early.first();
@@ -348,9 +424,11 @@ impl Oracle {
         })
     }
 
-    /// Checks that retention has deleted all that it must, `idle_ms` after the last entry.
+    /// Checks that retention and the sweep have deleted all that they must, `idle_ms` after the last entry.
     pub(super) fn check_expired(&self, infos: &[StreamInfo], idle_ms: u64) -> Found {
         let log_ms = self.entry(self.index()).1 + idle_ms;
+        let idle = self.latest().idle_groups(self.group_retention, log_ms);
+        ensure(idle.is_empty(), Invariant::Liveness, || format!("a sweep must remove {idle:?}"))?;
         infos.iter().filter(|_| self.since.is_some()).try_for_each(|info| {
             let least = self.kept(&self.latest().streams[&info.name], log_ms).0;
             ensure(info.first_seq >= least, Invariant::Liveness, || {
@@ -414,6 +492,34 @@ impl Oracle {
         Ok(())
     }
 
+    fn check_extension(&mut self, moment: Moment, found: &Extension) -> Found {
+        ensure(
+            !found.is_extended || found.version >= VERSION_GROUPS,
+            Invariant::NodeState,
+            || format!("its catalog is extended, and it has version {}", found.version),
+        )?;
+        let state = Rc::clone(&self.entry(moment.catalog).2);
+        let topics =
+            state.streams.iter().filter(|it| it.0.split().1 == 0 && !it.1.settings.is_empty());
+        let settings = topics.map(|(name, stream)| (name, &stream.settings));
+        let is_same = found.is_extended == state.is_extended
+            && found.settings.iter().map(|(name, settings)| (name, settings)).eq(settings)
+            && found.groups.iter().map(|(name, ..)| name).eq(state.groups.keys());
+        ensure(is_same, Invariant::SameContent, || format!("{found:?} must be {state:?}"))?;
+        for ((name, info, stream), group) in found.groups.iter().zip(state.groups.values()) {
+            let records = stream.as_ref().map(|(_, seqs)| seqs.end - seqs.start);
+            let is_same = (info.generation, &info.protocol_type, records)
+                == (group.generation, &group.protocol_type, group.members.as_ref().map(|_| 1));
+            ensure(is_same, Invariant::SameContent, || {
+                format!("{name} is {info:?} with the stream {stream:?}, and must be {group:?}")
+            })?;
+            if let Some(((list, _), (id, _))) = group.members.as_ref().zip(stream.as_ref()) {
+                self.check_id(*list, *id)?;
+            }
+        }
+        Ok(())
+    }
+
     fn check_answer(&mut self, name: &Label, done: &Submitted) -> Found {
         let (index, entries) = (done.index, self.done.get(name));
         let Some(outcomes) = entries.and_then(|entries| entries.get(&index)).cloned() else {
@@ -421,14 +527,22 @@ impl Oracle {
                 format!("{name:?} was acknowledged as {done:?}, and the log has {entries:?}");
             return Err(Violation::new(Invariant::Durability, facts));
         };
-        let mut is_right = done.results.len() == outcomes.len();
+        let (mut is_right, mut results) = (true, done.results.iter());
         // The service `Log` answers with these two numbers.
         if let [Outcome::Appended(0, first)] = outcomes[..] {
             let count = self.requests[name].record_count() as u64;
             is_right &= (done.first_seq, done.last_seq + 1) == (first, first + count);
         }
-        for (outcome, result) in outcomes.iter().zip(&done.results) {
+        for outcome in &outcomes {
+            let Some(result) = results.next() else {
+                is_right = false;
+                break;
+            };
             match *outcome {
+                Outcome::Stamped(list, first) => {
+                    let time_ms = &self.lists[list].between(first, first + 1)[0].time_ms;
+                    is_right &= (*result, results.next()) == (first, Some(time_ms));
+                }
                 Outcome::Appended(_, first) | Outcome::Repeated(first) => {
                     is_right &= *result == first;
                 }
@@ -436,7 +550,7 @@ impl Oracle {
                 Outcome::Id(list) => self.check_id(list, *result)?,
             }
         }
-        ensure(is_right, Invariant::ExactlyOnce, || {
+        ensure(is_right && results.next().is_none(), Invariant::ExactlyOnce, || {
             format!("{name:?} is entry {index} with {outcomes:?}, and the answer is {done:?}")
         })
     }
@@ -458,15 +572,21 @@ impl Oracle {
             why => why,
         };
         let (refused, request) = (StreamError { why, ..refused }, &self.requests[name]);
-        let try_at = |index| {
+        // After an upgrade, a leader decides as if the request's own entry had extended the catalog.
+        let try_at = |index, may_extend: bool| {
             let (_, log_ms, state) = self.entry(index);
-            State::clone(state).execute(request, (&self.lists, &self.ids), *log_ms).err()
+            let mut state = State::clone(state);
+            state.is_extended |= may_extend;
+            state.execute(request, (&self.lists, &self.ids), *log_ms).err()
         };
         let entries = self.done.get(name).filter(|_| !name.may_repeat());
         let is_repeated = entries.is_some_and(|entries| entries.keys().any(|it| *it <= from));
-        let is_true = (from..=last).any(|index| try_at(index).as_ref() == Some(&refused));
+        let is_true_if = |may_extend| {
+            (from..=last).any(|index| try_at(index, may_extend).as_ref() == Some(&refused))
+        };
+        let is_true = is_true_if(false) || self.version >= VERSION_GROUPS && is_true_if(true);
         ensure(is_true && !is_repeated, Invariant::Linearizability, || {
-            let right = if is_repeated { None } else { try_at(from) };
+            let right = if is_repeated { None } else { try_at(from, false) };
             format!("{name:?} was refused after entry {from} with {refused:?}, and not {right:?}")
         })
     }

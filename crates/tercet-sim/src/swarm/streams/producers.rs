@@ -20,8 +20,8 @@ use tercet_replica::{
     StreamError, StreamRefusal, SubmitError,
 };
 
-use super::model::SEQUENCES;
-use super::oracle::{Label, Oracle, Seen};
+use super::model::{APPEND_TIME, SEQUENCES, TIMESTAMP_TYPE};
+use super::oracle::{Label, Oracle};
 use super::requests::{Requests, limits, name};
 use crate::swarm::faults::leader;
 use crate::swarm::run::Found;
@@ -99,6 +99,7 @@ struct Connection {
     next_number: u64,
     /// An attempt for each of the first open batches, with its answer if that has come early.
     in_flight: VecDeque<(OpId, Option<Answer>)>,
+    /// The last attempt for the topic that is never deleted.
     last_sent: Option<Label>,
     timeout_at: Time,
 }
@@ -151,21 +152,7 @@ impl Producers {
         for (op, (id, request, before)) in answered {
             let answer = world.answer(op).cloned().expect("it was answered");
             world.forget(op);
-            let label = Label::of(&request);
-            match &answer {
-                Answer::Submitted(done) => {
-                    oracle.delivery.check_answer(op, &request, false)?;
-                    oracle.check(Seen::Answer(label, done.clone()))?;
-                }
-                Answer::Refused { why, .. } => {
-                    oracle.delivery.check_answer(op, &request, true)?;
-                    if matches!(why, SubmitError::Stream(_)) {
-                        let after = oracle.committed(world).max(before);
-                        oracle.check(Seen::Refusal(label, why.clone(), before, after))?;
-                    }
-                }
-                Answer::Unknown | Answer::Read(_) => {}
-            }
+            oracle.check_attempt((op, &request, before), &answer, world)?;
             rare_state(&request, &answer).into_iter().for_each(|state| watch.count(state));
             let producer = self.producers.iter_mut().find(|it| it.id == id).expect("it stays");
             producer.take_answer(op, &request, answer, world.now());
@@ -280,13 +267,16 @@ impl Producer {
             (connection.next_number, connection.timeout_at) = (0, now.after(self.timeout));
         }
         let mut attempts = Vec::new();
-        for (_, batch) in self.open.iter().skip(connection.in_flight.len()) {
+        for (at, batch) in self.open.iter().skip(connection.in_flight.len()) {
             let order = Order { term: None, place: Some((connection.id, connection.next_number)) };
             let attempt = shared.attempt(Request { order, ..batch.clone() });
             connection.next_number += 1;
             if !self.is_idempotent {
-                let predecessor = connection.last_sent.replace(Label::of(&attempt));
-                oracle.delivery.expect_after(predecessor, &attempt);
+                oracle.delivery.expect_after(connection.last_sent.clone(), &attempt);
+                // A batch for a deleted topic is refused, and holds up no other.
+                if self.partitions[*at].is_lasting() {
+                    connection.last_sent = Some(Label::of(&attempt));
+                }
             }
             attempts.push(attempt);
         }
@@ -314,13 +304,19 @@ impl Producer {
             return vec![Request::new(Command::Register { producer: self.id })];
         }
         let Some(topic) = self.missing.take() else { return Vec::new() };
-        // An append may have created the topic with only one partition.
-        let creates = [Some(limits(&mut shared.requests.random)), None];
-        creates.map(|create| on(&topic, Action::Partition { count: PARTITIONS, create })).into()
+        let create = Some(limits(&mut shared.requests.random));
+        let steps = [(1, create), (PARTITIONS, None)];
+        steps.map(|(count, create)| on(&topic, Action::Partition { count, create })).into()
     }
 
     fn make_batch(&mut self, shared: &mut Shared, oracle: &mut Oracle) {
         let at = shared.any_of(self.partitions.len());
+        // A producer asks for the metadata first. Those of the other topic may be outdated.
+        let partition = &self.partitions[at];
+        if partition.is_lasting() && !oracle.latest().streams.contains_key(&partition.stream) {
+            self.missing = partition.stream.partition(0);
+            return;
+        }
         if shared.chance(5) && self.open.iter().all(|(other, _)| *other != at) {
             self.raise_epoch(at);
         }
@@ -329,8 +325,8 @@ impl Producer {
             let bytes = shared.requests.random.below(200);
             shared.requests.value(bytes).into()
         };
-        let append =
-            Action::Append { records: (0..count).map(record).collect(), expect_next: None };
+        // No topic of a producer has a limit for its batches, because it would retry for ever.
+        let append = Action::Produce { records: (0..count).map(record).collect(), sent_bytes: 0 };
         let partition = &mut self.partitions[at];
         let mut batch = on(&partition.stream, append);
         if self.is_idempotent {
@@ -367,15 +363,23 @@ impl Producer {
         Some(match random.below(100) {
             0..2 => on(&name(TRANSIENT), Action::Delete),
             2 => on(&name(TRANSIENT), Action::Configure(limits(random))),
-            3..15 if !self.strays.is_empty() => {
+            3 => {
+                let changes = vec![(
+                    TIMESTAMP_TYPE.to_owned(),
+                    random.chance(70).then(|| APPEND_TIME.to_owned()),
+                )];
+                let topic = if random.chance(50) { LASTING } else { TRANSIENT };
+                on(&name(topic), Action::Settings { changes, replaces: false })
+            }
+            4..15 if !self.strays.is_empty() => {
                 self.strays[shared.any_of(self.strays.len())].clone()
             }
             15..27 => {
                 let partition = &self.partitions[shared.any_of(self.partitions.len())];
-                let action = Action::Position {
-                    consumer: "group".parse().expect("it is a name"),
+                let action = Action::Commit {
+                    group: "group".parse().expect("it is a name"),
+                    generation: None,
                     next_seq: Some(partition.acknowledged_end?),
-                    expect_seq: None,
                     note: String::new(),
                 };
                 let stream = partition.stream.clone();
@@ -459,8 +463,8 @@ fn rare_state(request: &Request, answer: &Answer) -> Option<&'static str> {
         }
         (Answer::Submitted(_), _) => match action {
             None => "a producer registered",
-            Some(Action::Append { .. }) => "a batch without idempotence",
-            Some(Action::Position { .. }) => "an offset committed",
+            Some(Action::Produce { .. }) => "a batch without idempotence",
+            Some(Action::Commit { .. }) => "an offset committed",
             Some(Action::Partition { create: None, .. }) => "partitions added",
             Some(Action::Delete) => "a topic deleted",
             Some(_) => return None,

@@ -5,10 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::Random;
 use tercet_replica::{
-    Action, Header, Name, NewRecord, Operation, Request, RequestId, Retention, Start, TrimTo,
+    Action, Header, NOTE_BYTES_MAX, Name, NewRecord, Operation, Request, RequestId, Retention,
+    Start, TrimTo,
 };
 
-use super::model::Stream;
+use super::groups::GROUPS;
+use super::model::{APPEND_TIME, BATCH_BYTES, RETENTION_BYTES, Stream, TIMESTAMP_TYPE};
 use super::oracle::{Oracle, Query};
 
 /// The longest limit of age.
@@ -127,12 +129,41 @@ impl Requests {
         oracle.id_of(&Stream { list: earlier, ..stream.clone() })
     }
 
+    fn settings(&mut self) -> Action {
+        let all = [(TIMESTAMP_TYPE, APPEND_TIME), (BATCH_BYTES, "2000"), (RETENTION_BYTES, "1")];
+        let change = |_| {
+            let (name, value) = self.any(&all);
+            (name.to_owned(), self.random.chance(70).then(|| value.to_owned()))
+        };
+        Action::Settings { changes: (0..2).map(change).collect(), replaces: self.random.chance(20) }
+    }
+
+    /// Draws a commit that no coordinator has allowed, so only the log can refuse it.
+    fn commit(&mut self, oracle: &Oracle, stream: Option<&Stream>) -> Action {
+        let group = self.any(&["x", GROUPS[0], GROUPS[1]]);
+        let stored = oracle.latest().groups.get(group).map_or(0, |group| group.generation);
+        let generation = stored + self.any(&[0, 0, -1, 1]);
+        Action::Commit {
+            group: group.parse().expect("it is a name"),
+            generation: self.random.chance(50).then_some(generation),
+            next_seq: self.random.chance(85).then(|| self.seq_in(stream) + self.any(&[0, 0, 9])),
+            note: "n".repeat(self.any(&[0, 0, 5, NOTE_BYTES_MAX + 1])),
+        }
+    }
+
     fn operation(&mut self, oracle: &Oracle, now_ms: u64) -> Operation {
         let stream = self.stream();
         let found = oracle.latest().streams.get(&stream);
         let is_kept = stream.as_str() == KEPT || stream.is_default() && !self.trims_default;
         let action = match self.random.below(if is_kept { 80 } else { 100 }) {
-            0..70 => {
+            0..8 => {
+                let values = self.values().into_iter();
+                let records = values.map(|value| self.record(value, now_ms)).collect();
+                Action::Produce { records, sent_bytes: self.any(&[1_999, 2_000, 2_001]) }
+            }
+            8..11 => self.settings(),
+            11..16 => self.commit(oracle, found),
+            16..72 => {
                 let values = self.values().into_iter();
                 let next = found.map_or(1, |found| found.next);
                 Action::Append {
@@ -140,7 +171,7 @@ impl Requests {
                     expect_next: self.random.chance(15).then(|| self.about(next)),
                 }
             }
-            70..80 => {
+            72..80 => {
                 let consumer = self.any(&["x", "y"]).parse().expect("it is a name");
                 let old = found.and_then(|found| found.consumers.get(&consumer));
                 let old = old.map_or(0, |old| old.next_seq);

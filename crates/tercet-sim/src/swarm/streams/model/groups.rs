@@ -1,0 +1,87 @@
+//! The meaning of the requests for groups. A group is a generation and the bytes of its members. Its offsets
+//! are with their streams.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tercet_replica::{ConsumerName, GroupChange, StreamRefusal};
+
+use super::State;
+
+/// How long a group without members and offsets stays.
+const EMPTY_KEPT: Duration = Duration::from_mins(10);
+
+/// A group after some entry of the log.
+#[derive(Clone, Default, Debug)]
+pub(in crate::swarm::streams) struct Group {
+    pub(in crate::swarm::streams) generation: i32,
+    pub(in crate::swarm::streams) protocol_type: String,
+    /// The number of its internal stream among the lists, and the one record there.
+    pub(in crate::swarm::streams) members: Option<(usize, Bytes)>,
+    /// The log time of its last change.
+    used_ms: u64,
+}
+
+impl State {
+    fn has_offsets(&self, name: &ConsumerName) -> bool {
+        self.streams.values().any(|stream| stream.consumers.contains_key(name))
+    }
+
+    /// Returns whether a commit may name this generation, or none.
+    pub(super) fn admits_commit(&self, name: &ConsumerName, generation: Option<i32>) -> bool {
+        match (self.groups.get(name), generation) {
+            (Some(group), Some(generation)) => group.generation == generation,
+            (Some(group), None) => group.members.is_none(),
+            (None, generation) => generation.is_none(),
+        }
+    }
+
+    /// Records that an offset is stored. A commit makes a group of its consumer.
+    pub(super) fn note_offset(&mut self, name: &ConsumerName, is_commit: bool, log_ms: u64) {
+        if self.groups.contains_key(name) || is_commit {
+            self.groups.entry(name.clone()).or_default().used_ms = log_ms;
+        }
+    }
+
+    pub(super) fn change_group(
+        &mut self,
+        change: &GroupChange,
+        log_ms: u64,
+    ) -> Result<(), StreamRefusal> {
+        match change {
+            _ if !self.is_extended => return Err(StreamRefusal::UpgradeNeeded),
+            GroupChange::Store { group: name, generation, protocol_type, members } => {
+                let had = self.groups.get(name).and_then(|old| Some(old.members.as_ref()?.0));
+                let members = members.clone().map(|bytes| (had.unwrap_or(self.list_count), bytes));
+                self.list_count += usize::from(had.is_none() && members.is_some());
+                let (generation, protocol_type) = (*generation, protocol_type.clone());
+                let group = Group { generation, protocol_type, members, used_ms: log_ms };
+                self.groups.insert(name.clone(), group);
+            }
+            GroupChange::Delete(name) if !self.admits_commit(name, None) => {
+                return Err(StreamRefusal::OtherGeneration);
+            }
+            GroupChange::Delete(name) => self.remove_consumer(name),
+        }
+        Ok(())
+    }
+
+    pub(in crate::swarm::streams) fn remove_consumer(&mut self, name: &ConsumerName) {
+        self.groups.remove(name);
+        self.streams.values_mut().for_each(|stream| drop(stream.consumers.remove(name)));
+    }
+
+    /// Returns the groups that a sweep removes at a log time.
+    pub(in crate::swarm::streams) fn idle_groups(
+        &self,
+        retention: Option<Duration>,
+        log_ms: u64,
+    ) -> Vec<ConsumerName> {
+        let is_idle = |(name, group): &(&ConsumerName, &Group)| {
+            let kept = if self.has_offsets(name) { retention } else { Some(EMPTY_KEPT) };
+            let idle = Duration::from_millis(log_ms.saturating_sub(group.used_ms));
+            group.members.is_none() && kept.is_some_and(|kept| idle > kept)
+        };
+        self.groups.iter().filter(is_idle).map(|(name, _)| name.clone()).collect()
+    }
+}
