@@ -30,7 +30,7 @@ pub(super) fn without_repetitions<T, K: Ord + Clone>(
         match results.get_mut(place) {
             Some((_, result)) => {
                 *result =
-                    Err(Code::InvalidRequest.because("the request names this twice: name it once"))
+                    Err(Code::InvalidRequest.because("the request names this twice: name it once"));
             }
             None => results.push((key(&change), Ok(change))),
         }

@@ -15,7 +15,7 @@ use tercet_kafka::{BatchLimits, Code, RawBatch, Refusal, Response, Topics};
 use tercet_replica::{Action, Command, Name, Operation, Order, Request, RequestName, Submitted};
 use tokio::sync::Semaphore;
 
-use super::errors::{group_code, refusal_of};
+use super::errors::refusal_of;
 use super::gaps::Attempt;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
@@ -243,17 +243,7 @@ impl Client {
         let (begun, request) = (Instant::now(), Request::new(Command::Register { producer: id }));
         let submission = Submission::new(request, begun + 2 * BARRIER_TIMEOUT);
         let done = submit::run(self.node(), submission, begun, &mut None).await;
-        let result = done.map(|_| id).map_err(|error| {
-            let refusal = self.logged(refusal_of(error));
-            let may_pass = matches!(
-                group_code(&refusal),
-                Code::NotCoordinator | Code::CoordinatorNotAvailable
-            );
-            Refusal {
-                code: if may_pass { Code::CoordinatorLoadInProgress } else { refusal.code },
-                ..refusal
-            }
-        });
+        let result = done.map(|_| id).map_err(|error| self.logged(refusal_of(error)));
         // This node may be cut off, and the client would ask it again and again.
         Reply { is_last: result.is_err(), response: Some(Response::InitProducerId(result)) }
     }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
-use tercet_kafka::{Code, Refusal};
+use tercet_kafka::{BATCH_HEAD_BYTES, Code, RECORD_BYTES_MIN, Refusal};
 use tercet_raft::quorum;
 use tercet_replica::{Action, Retention};
 
@@ -27,7 +27,7 @@ use crate::command::steps::{check_size_limit, millis};
 use crate::config::APPEND_BYTES_MIN;
 
 /// The bytes of a batch with one record, besides the content of that record, at least.
-const FRAMING_BYTES: usize = 68;
+const FRAMING_BYTES: usize = BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
 
 /// The settings that are stored with a topic, by name.
 pub(super) type Stored = BTreeMap<String, String>;
