@@ -3,7 +3,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,10 +12,8 @@ use super::io::{Answer, InLog, Joiner, Rights};
 use super::memory::Memory;
 use super::snapshot::{ELEMENT_BYTES, GROUP_BYTES_MAX, PROTOCOLS_MAX, Profile};
 use crate::code::Code;
-use crate::groups::{Join, Joined, MemberId};
+use crate::groups::{Join, Joined, MemberId, SESSION_TIMEOUTS};
 
-/// The session timeouts that a member may choose.
-const SESSION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_mins(30);
 /// How long a newcomer may wait for its first generation. Its client may have died without a trace.
 const NEWCOMER_TIMEOUT: Duration = Duration::from_mins(5);
 
