@@ -240,6 +240,8 @@ pub(crate) fn encode_left<'w>(
 pub struct Committed {
     /// The next offset to read. A client commits a negative one, here `None`, to forget it.
     pub offset: Option<u64>,
+    /// The leader epoch that the client has given. It means nothing here.
+    pub leader_epoch: Option<u32>,
     /// A text of the client.
     pub note: String,
 }
@@ -249,11 +251,12 @@ pub(crate) fn decode_commits(r: &mut Reader) -> Option<Topics<Committed>> {
         let _retention = r.i64()?;
     }
     r.topics(|r| {
-        let (offset, _leader_epoch) = (r.i64()?.try_into().ok(), r.since(6, Reader::i32)?);
+        let offset = r.i64()?.try_into().ok();
+        let leader_epoch = r.since(6, |r| Some(r.i32()?.try_into().ok()))?;
         if r.version == 1 {
             let _time = r.i64()?;
         }
-        Some(Committed { offset, note: r.string()? })
+        Some(Committed { offset, leader_epoch, note: r.string()? })
     })
 }
 
@@ -285,8 +288,9 @@ impl Offsets {
             let found = result.as_ref().ok().and_then(Option::as_ref);
             let code =
                 if w.version < 2 && self.code != Code::None { self.code } else { code_of(result) };
+            let leader_epoch = found.and_then(|found| found.leader_epoch);
             w.number(found.and_then(|found| found.offset))
-                .since(5, |w| w.i32(-1))
+                .since(5, |w| w.i32(leader_epoch.map_or(-1, u32::cast_signed)))
                 .string(found.map_or("", |found| &found.note))
                 .code(code)
         })

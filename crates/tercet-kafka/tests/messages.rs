@@ -99,7 +99,7 @@ fn resource() -> Resource {
 const OFFSETS: [(i32, i64, &str, i16); 3] = [(3, 70, "note", 0), (4, -1, "", 0), (5, -1, "", 29)];
 
 fn offsets(code: Code) -> Offsets {
-    let found = Committed { offset: Some(70), note: "note".into() };
+    let found = Committed { offset: Some(70), leader_epoch: None, note: "note".into() };
     let topics = topic([Ok(Some(found)), Ok(None), Err(Code::TopicAuthorizationFailed)]);
     Offsets { group: "g".into(), code, topics }
 }
@@ -486,8 +486,10 @@ impl Case {
             group_instance_id: self.instance(7),
             topics: vec![data]
         });
-        let ours =
-            topic([Committed { offset: Some(70), note: "note".into() }, Committed::default()]);
+        let ours = topic([
+            Committed { offset: Some(70), leader_epoch: None, note: "note".into() },
+            Committed::default(),
+        ]);
         self.reads(theirs, Request::OffsetCommit(self.membership(7), ours));
 
         let partition = make!(offset_commit_response::OffsetCommitResponsePartition {
@@ -1383,7 +1385,7 @@ fn the_oldest_versions_have_other_fields() {
         ),
     );
     let of = Membership { generation: 1, ..Case::new(Api::OffsetCommit, 1).membership(7) };
-    let committed = topic([Committed { offset: Some(70), note: "t".into() }]);
+    let committed = topic([Committed { offset: Some(70), leader_epoch: None, note: "t".into() }]);
     check(
         Api::OffsetCommit,
         1,

@@ -213,7 +213,7 @@ pub(crate) fn answer(command: Command) {
             }]));
         }
         Command::Inspect { look, .. } => {
-            look.0(Ok((&tercet_replica::Catalog::plain(0, NEXT_SEQ), 0)))
+            look.0(Ok((&tercet_replica::Catalog::plain(0, NEXT_SEQ), 0)));
         }
         Command::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
         Command::Status { reply } => {

@@ -74,10 +74,15 @@ impl Change<'_> {
             if deletes_all {
                 return vec![submit(Request::new(Command::Group(GroupChange::Delete(group))))];
             }
-            let operation = |(stream, stream_id, Committed { offset, note })| {
+            let operation = |(stream, stream_id, Committed { offset, leader_epoch, note })| {
                 let (group, next_seq) = (group.clone(), offset.map(|offset| offset + 1));
-                let action =
-                    Action::Commit { group, generation: permit.generation, next_seq, note };
+                let action = Action::Commit {
+                    group,
+                    generation: permit.generation,
+                    next_seq,
+                    note,
+                    leader_epoch,
+                };
                 Operation { stream_id, ..Operation::new(stream, action) }
             };
             let allowed =
@@ -99,7 +104,8 @@ fn may_pass(error: &ApiError) -> bool {
 }
 
 fn committed(position: OffsetInfo<'_>) -> Committed {
-    Committed { offset: Some(position.next_seq - 1), note: position.note.to_owned() }
+    let OffsetInfo { next_seq, leader_epoch, note, .. } = position;
+    Committed { offset: Some(next_seq - 1), leader_epoch, note: note.to_owned() }
 }
 
 /// Returns the offsets of a group in some partitions, or else all that the client may read.

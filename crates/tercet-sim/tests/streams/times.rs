@@ -82,7 +82,13 @@ fn only_offsets_that_can_expire_keep_a_quiet_log_moving() {
         Action::Position { consumer: name("c"), next_seq, expect_seq: None, note: note() };
     cluster.ask(vec![on("default", position)]).unwrap();
     assert!(!grows(&mut cluster), "the position of a consumer never expires");
-    let commit = Action::Commit { group: name("g"), generation: None, next_seq, note: note() };
+    let commit = Action::Commit {
+        group: name("g"),
+        generation: None,
+        next_seq,
+        note: note(),
+        leader_epoch: None,
+    };
     cluster.ask(vec![on("default", commit)]).unwrap();
     assert!(grows(&mut cluster), "the log keeps the time for the group");
     run_ms(&mut cluster.world, 30_000);

@@ -23,19 +23,24 @@ use crate::{ClientName, ConsumerName, NOTE_BYTES_MAX, Name, Position, Retention}
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Offset {
     pub(crate) next_seq: u64,
-    #[expect(clippy::box_collection, reason = "most offsets have no note")]
-    note: Option<Box<String>>,
+    /// Its note and its leader epoch. Most offsets have neither.
+    extra: Option<Box<(String, Option<u32>)>>,
     /// Whether a group may have committed it. Cluster version 3 does not say, so then it is true.
     pub(crate) is_of_group: bool,
 }
 
 impl Offset {
-    pub(crate) fn new(next_seq: u64, note: &str, is_of_group: bool) -> Self {
-        Self { next_seq, note: (!note.is_empty()).then(|| note.to_owned().into()), is_of_group }
+    pub(crate) fn new(next_seq: u64, note: &str, epoch: Option<u32>, is_of_group: bool) -> Self {
+        let extra = (!note.is_empty() || epoch.is_some()).then(|| (note.to_owned(), epoch).into());
+        Self { next_seq, extra, is_of_group }
     }
 
     pub(crate) fn note(&self) -> &str {
-        self.note.as_deref().map_or("", String::as_str)
+        self.extra.as_ref().map_or("", |extra| &extra.0)
+    }
+
+    pub(crate) fn leader_epoch(&self) -> Option<u32> {
+        self.extra.as_ref()?.1
     }
 
     pub(crate) fn position(&self) -> Position {
@@ -44,23 +49,27 @@ impl Offset {
 
     /// Returns whether cluster version 3 can store it.
     pub(crate) fn is_simple(&self) -> bool {
-        self.is_of_group && self.note().len() <= NOTE_BYTES_MAX && self.next_seq < u64::MAX / 2
+        let fits = self.note().len() <= NOTE_BYTES_MAX && self.next_seq < u64::MAX / 2;
+        fits && self.is_of_group && self.leader_epoch().is_none()
     }
 
-    fn length_and_flag(&self) -> u64 {
-        (self.note().len() as u64) << 1 | u64::from(self.is_of_group)
+    fn length_and_flags(&self) -> u64 {
+        let has_epoch = self.leader_epoch().is_some();
+        (self.note().len() as u64) << 2 | u64::from(has_epoch) << 1 | u64::from(self.is_of_group)
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.next_seq);
-        put_varint(out, self.length_and_flag());
+        put_varint(out, self.length_and_flags());
         out.put_slice(self.note().as_bytes());
+        self.leader_epoch().into_iter().for_each(|epoch| out.put_u32_le(epoch));
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let (next_seq, length_and_flag) = (rest.try_get_u64_le().ok()?, get_varint(rest)?);
-        let note = get_utf8(rest, usize::try_from(length_and_flag >> 1).ok()?)?;
-        Some(Self::new(next_seq, note, length_and_flag & 1 == 1))
+        let (next_seq, length_and_flags) = (rest.try_get_u64_le().ok()?, get_varint(rest)?);
+        let note = get_utf8(rest, usize::try_from(length_and_flags >> 2).ok()?)?;
+        let epoch = (length_and_flags & 2 != 0).then(|| rest.try_get_u32_le()).transpose().ok()?;
+        Some(Self::new(next_seq, note, epoch, length_and_flags & 1 != 0))
     }
 }
 
@@ -149,10 +158,10 @@ impl Consumers {
     /// Returns the size of an offset in an encoded catalog. Version 3 repeats the name in each.
     pub(super) fn offset_bytes(&self, id: u64, name: &ConsumerName, offset: &Offset) -> usize {
         let framing = match self.usage.is_extended {
-            true => varint_bytes(id) + varint_bytes(offset.length_and_flag()),
+            true => varint_bytes(id) + varint_bytes(offset.length_and_flags()),
             false => 1 + name.as_str().len() + 1,
         };
-        framing + 8 + offset.note().len()
+        framing + 8 + offset.note().len() + offset.leader_epoch().map_or(0, |_| 4)
     }
 
     /// Returns the size there of a consumer with its offsets.

@@ -66,6 +66,8 @@ pub struct OffsetInfo<'a> {
     pub next_seq: u64,
     /// The text that was stored with it.
     pub note: &'a str,
+    /// The leader epoch that a Kafka client has committed with it.
+    pub leader_epoch: Option<u32>,
     /// Whether a group may have committed it. That is true of all offsets from before cluster version 4.
     pub is_of_group: bool,
 }
@@ -95,8 +97,8 @@ impl<'a> ConsumerInfo<'a> {
 
     fn offset_in(&self, stream_id: u64, stream: &'a Stream) -> Option<OffsetInfo<'a>> {
         let offset @ &Offset { next_seq, is_of_group, .. } = stream.offset(self.name)?;
-        let (stream, note) = (&stream.name, offset.note());
-        Some(OffsetInfo { stream, stream_id, next_seq, note, is_of_group })
+        let (stream, note, leader_epoch) = (&stream.name, offset.note(), offset.leader_epoch());
+        Some(OffsetInfo { stream, stream_id, next_seq, note, leader_epoch, is_of_group })
     }
 
     /// Returns how long it has had neither members nor a commit, at a log time. Only cluster version 4 knows.

@@ -103,7 +103,7 @@ pub(crate) fn put_position(out: &mut Vec<u8>, offset: &Offset) {
 }
 
 pub(crate) fn get_position(rest: &mut &[u8]) -> Option<Offset> {
-    Some(Offset::new(get_number(rest)?, get_text(rest)?, true))
+    Some(Offset::new(get_number(rest)?, get_text(rest)?, None, true))
 }
 
 pub(crate) fn put_settings(out: &mut Vec<u8>, settings: &BTreeMap<String, String>) {

@@ -181,9 +181,15 @@ impl<'a> Draft<'a> {
                 (Some((id, _)), Action::Produce { records, sent_bytes }) => {
                     self.produce((id, stream), records, *sent_bytes)
                 }
-                (Some((id, _)), Action::Commit { group, generation, next_seq, note }) => {
-                    self.commit(id, (group, *generation), next_seq.map(|seq| (seq, &**note)))
-                }
+                (
+                    Some((id, _)),
+                    Action::Commit { group, generation, next_seq, note, leader_epoch },
+                ) => self.commit(
+                    id,
+                    (group, *generation),
+                    next_seq.map(|seq| (seq, &**note)),
+                    *leader_epoch,
+                ),
                 (Some((id, _)), Action::Settings { changes, replaces }) => {
                     self.settings(id, changes, *replaces)
                 }

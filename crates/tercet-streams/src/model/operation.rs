@@ -53,6 +53,8 @@ pub enum Action {
         next_seq: Option<u64>,
         /// A text of at most [`GROUP_NOTE_BYTES_MAX`] bytes.
         note: String,
+        /// A number of the client that is only stored, from cluster version 4 on.
+        leader_epoch: Option<u32>,
     },
     /// Stores or deletes the position of a consumer. The result is the id of the stream.
     Position {

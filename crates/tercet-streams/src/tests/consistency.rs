@@ -52,7 +52,7 @@ fn an_entry_that_does_not_fit_is_an_error() {
     let (total, none) = (extent.total_bytes, Retention::default());
     let trim = |first_seq| Change::Trim(Cut { first_seq, ..extent.cut });
     let offset = |name: &str, next_seq| {
-        Change::Offset(name.parse().unwrap(), Some(Offset::new(next_seq, "", true)))
+        Change::Offset(name.parse().unwrap(), Some(Offset::new(next_seq, "", None, true)))
     };
     let at = |next_seq| offset("c", next_seq);
     let group = |members| {

@@ -33,7 +33,7 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
             Action::Position { consumer, next_seq, expect_seq, note }
         }),
         2 => (consumer(), number(), ".{0,2}").prop_map(|(group, next_seq, note)| {
-            Action::Commit { group, generation: None, next_seq, note }
+            Action::Commit { group, generation: None, next_seq, leader_epoch: (next_seq == Some(2)).then_some(7), note }
         }),
         1 => (records(), 0..4_usize).prop_map(|(records, sent_bytes)| Action::Produce { records, sent_bytes }),
         1 => (prop::option::of("[0-3]"), any::<bool>()).prop_map(|(value, replaces)| {

@@ -62,7 +62,7 @@ impl Pair {
 
 fn commit(group: &str, generation: Option<i32>, next_seq: u64, note: &str) -> Action {
     let (group, note) = (group.parse().unwrap(), note.to_owned());
-    Action::Commit { group, generation, next_seq: Some(next_seq), note }
+    Action::Commit { group, generation, next_seq: Some(next_seq), note, leader_epoch: None }
 }
 
 fn position(consumer: &str) -> Action {

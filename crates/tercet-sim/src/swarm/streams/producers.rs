@@ -379,6 +379,7 @@ impl Producer {
                 let action = Action::Commit {
                     group: "group".parse().expect("it is a name"),
                     generation: None,
+                    leader_epoch: None,
                     next_seq: Some(partition.acknowledged_end?),
                     note: String::new(),
                 };

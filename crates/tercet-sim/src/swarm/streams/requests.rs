@@ -148,6 +148,7 @@ impl Requests {
             generation: self.random.chance(50).then_some(generation),
             next_seq: self.random.chance(85).then(|| self.seq_in(stream) + self.any(&[0, 0, 9])),
             note: "n".repeat(self.any(&[0, 0, 5, NOTE_BYTES_MAX + 1])),
+            leader_epoch: None,
         }
     }
 

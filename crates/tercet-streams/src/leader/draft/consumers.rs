@@ -33,7 +33,7 @@ impl<'a> Draft<'a> {
             return Err(StreamRefusal::Future { next_seq });
         }
         let is_of_group = old.map_or(!self.catalog().is_extended(), |old| old.is_of_group);
-        let new = new.map(|(next_seq, note)| Offset::new(next_seq, note, is_of_group));
+        let new = new.map(|(next_seq, note)| Offset::new(next_seq, note, None, is_of_group));
         self.offset(id, consumer, new, false)
     }
 
@@ -43,6 +43,7 @@ impl<'a> Draft<'a> {
         id: u64,
         (name, generation): (&ConsumerName, Option<i32>),
         new: NewOffset<'_>,
+        leader_epoch: Option<u32>,
     ) -> Result<u64, StreamRefusal> {
         if !self.catalog().is_extended() {
             return self.position(id, name, new, None);
@@ -55,7 +56,12 @@ impl<'a> Draft<'a> {
         if !is_current {
             return Err(StreamRefusal::OtherGeneration);
         }
-        self.offset(id, name, new.map(|(next_seq, note)| Offset::new(next_seq, note, true)), true)
+        self.offset(
+            id,
+            name,
+            new.map(|(next_seq, note)| Offset::new(next_seq, note, leader_epoch, true)),
+            true,
+        )
     }
 
     fn offset(

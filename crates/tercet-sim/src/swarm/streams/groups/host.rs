@@ -280,7 +280,8 @@ fn change_of(waiter: &Waiter, permit: &Permit, oracle: &Oracle) -> Command {
     }
     let next_seq = Some(oracle.latest().default_stream().next);
     let note = format!("m{}-{}", waiter.caller.member, waiter.caller.serial);
-    let commit = Action::Commit { group, generation: permit.generation, next_seq, note };
+    let commit =
+        Action::Commit { group, generation: permit.generation, next_seq, note, leader_epoch: None };
     Command::Operations([Operation::new(Name::default_stream(), commit)].into())
 }
 
