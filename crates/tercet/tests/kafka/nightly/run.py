@@ -23,7 +23,7 @@ from pathlib import Path
 import install
 import tomllib
 from cluster import Cluster
-from suites import SCENARIOS, SUITES
+from suites import INITIAL_DELAY, SCENARIOS, SUITES
 
 LOGS = install.TOOLS / "logs" / time.strftime("%Y%m%d-%H%M%S")
 PROGRAMS = {"quix": install.quix, "rsyslog": install.rsyslog, "sarama": install.sarama}
@@ -116,15 +116,15 @@ def run_suite(args, suite, tests):
     with contextlib.ExitStack() as stack:
         clusters = {}
         for index, scenario in enumerate(sorted({test.scenario for test in tests})):
-            settings = SCENARIOS[scenario] | STABLE_LEADER
+            settings = SCENARIOS[scenario] | INITIAL_DELAY | STABLE_LEADER
             cluster = Cluster(args.tercet, 10000 + 100 * index, LOGS / suite / scenario, settings)
             clusters[scenario] = stack.enter_context(cluster)
         jobs = [(test, test.variables(clusters[test.scenario].brokers)) for test in tests]
-        rows = [run_test(suite, *job) for job in jobs if job[0].is_heavy]
+        rows = [run_test(suite, *job) for job in jobs if job[0].runs_alone]
         # A test in Python computes for a second or two, and has timeouts of that length.
         with ThreadPoolExecutor(args.jobs if suite == "librdkafka" else -(-args.jobs // 4)) as pool:
             rows += pool.map(
-                lambda job: run_test(suite, *job), (it for it in jobs if not it[0].is_heavy)
+                lambda job: run_test(suite, *job), (it for it in jobs if not it[0].runs_alone)
             )
         for cluster in clusters.values():
             cluster.check()

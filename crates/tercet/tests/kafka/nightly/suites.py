@@ -17,9 +17,10 @@ KAFKA = "3.9.0"
 SCENARIOS = {
     "default": {"TERCET_KAFKA_PARTITIONS": "4"},
     "noautocreate": {"TERCET_KAFKA_PARTITIONS": "4", "TERCET_KAFKA_AUTO_CREATE_TOPICS": "false"},
-    # Kafka's default. One test counts on a second without an assignment.
-    "confluent": {"TERCET_KAFKA_INITIAL_REBALANCE_DELAY": "3s"},
+    "confluent": {},
 }
+# Kafka's default. Tests count on it to get two consumers into the first generation.
+INITIAL_DELAY = {"TERCET_KAFKA_INITIAL_REBALANCE_DELAY": "3s"}
 
 
 @dataclass
@@ -32,13 +33,13 @@ class Test:
     # A test that ends with 0 has skipped itself, unless its output matches this.
     passed: str
     scenario: str = "default"
-    # It saturates the nodes, so tests beside it would time out.
-    is_heavy: bool = False
+    runs_alone: bool = False
 
 
 # These are run one function at a time: the first obstacle would hide the rest, or they take long.
 SPLIT = {"0011", "0081", "0113"}
-HEAVY = {"0038", "0041"}
+# The first two saturate the nodes, and the others measure time.
+ALONE = {"0038", "0041", "0127", "0137"}
 # Each variation of this function takes minutes, so it is run by itself.
 VARIATIONS = {
     "u_multiple_subscription_changes": [
@@ -116,7 +117,7 @@ def librdkafka_test(directory, name, scenario, function=None, variation=""):
         name += f"[{variation}]" if variation else ""
     else:
         passed = rf"Test {name} PASSED"
-    return Test(name, command, directory, variables, passed, scenario, number in HEAVY)
+    return Test(name, command, directory, variables, passed, scenario, number in ALONE)
 
 
 def pytest(directory, paths, variables, scenario="default"):
