@@ -175,6 +175,8 @@ def main():
         namespaces = ["--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
         os.execvp("unshare", ["unshare", *namespaces, sys.executable, *sys.argv, "--is-isolated"])
     install.call("ip", "link", "set", "lo", "up")
+    # With 127.0.0.1 alone, glibc resolves nothing for a client that asks for IPv4.
+    install.call("ip", "address", "add", "127.0.0.2/8", "dev", "lo")
     # The nodes' data ends with the namespace, also if the run is killed.
     install.call("mount", "--types=tmpfs", "tmpfs", "/dev/shm")
     print(f"logs: {LOGS}", flush=True)
