@@ -13,10 +13,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_raft::Invariant;
-use tercet_replica::{Command, Request, RequestName, StreamError, StreamRefusal, SubmitError};
+use tercet_replica::{Command, Operation, Request, RequestName};
 
 use super::model::Outcome;
 use super::oracle::{Label, ensure};
+use super::producers::TRANSIENT;
 use crate::swarm::run::Found;
 use crate::world::OpId;
 
@@ -72,13 +73,7 @@ impl Delivery {
     }
 
     /// Checks an attempt that was refused or acknowledged. The answers may come in any order.
-    pub(super) fn check_answer(
-        &mut self,
-        op: OpId,
-        request: &Request,
-        refusal: Option<&SubmitError>,
-    ) -> Found {
-        let is_refused = refusal.is_some();
+    pub(super) fn check_answer(&mut self, op: OpId, request: &Request, is_refused: bool) -> Found {
         if is_refused
             && request.name == RequestName::None
             && !matches!(request.command, Command::Register { .. })
@@ -86,11 +81,10 @@ impl Delivery {
             self.refused.insert(Label::of(request));
             self.check_not_both(&Label::of(request))?;
         }
-        let is_missing = matches!(
-            refusal,
-            Some(SubmitError::Stream(StreamError { why: StreamRefusal::NotFound, .. }))
-        );
-        let Some((connection, _)) = request.order.place.filter(|_| !is_missing) else {
+        // A batch for a missing topic holds up no other. Until that refusal is proved, it may turn into another.
+        let is_transient = |it: &Operation| it.stream.split().0 == TRANSIENT;
+        let may_be_missing = is_refused && request.operations().iter().any(is_transient);
+        let Some((connection, _)) = request.order.place.filter(|_| !may_be_missing) else {
             return Ok(());
         };
         let answered = self.connections.entry(connection).or_default();

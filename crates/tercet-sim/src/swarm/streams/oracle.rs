@@ -403,15 +403,15 @@ impl Oracle {
     ) -> Found {
         match answer {
             Answer::Submitted(done) => {
-                self.delivery.check_answer(op, request, None)?;
+                self.delivery.check_answer(op, request, false)?;
                 self.check(Seen::Answer(Label::of(request), done.clone()))
             }
             Answer::Refused { why: why @ SubmitError::Stream(_), .. } => {
-                self.delivery.check_answer(op, request, Some(why))?;
+                self.delivery.check_answer(op, request, true)?;
                 let after = self.committed(world).max(before);
                 self.check(Seen::Refusal(Label::of(request), why.clone(), before, after))
             }
-            Answer::Refused { why, .. } => self.delivery.check_answer(op, request, Some(why)),
+            Answer::Refused { .. } => self.delivery.check_answer(op, request, true),
             Answer::Unknown | Answer::Read(_) => Ok(()),
         }
     }

@@ -36,7 +36,7 @@ const TIMEOUT: (Duration, Duration) = (Duration::from_millis(300), Duration::fro
 /// The topic that is never deleted, so that no batch for it may be doubled or lost.
 const LASTING: &str = "orders";
 /// The topic that is deleted and created again.
-const TRANSIENT: &str = "clicks";
+pub(super) const TRANSIENT: &str = "clicks";
 const PARTITIONS: u32 = 3;
 /// The number of batches of which a stray copy may come. It is more than the catalog remembers.
 const STRAYS_KEPT: usize = 16;
