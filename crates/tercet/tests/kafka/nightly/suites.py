@@ -159,10 +159,13 @@ def confluent_kafka():
     paths = [f"tests/integration/{part}" for part in ["consumer", "producer", "serialization"]]
     yield from pytest(directory, paths, variables, "confluent")
     script = [install.python() / "bin/python", "tests/integration/integration_test.py"]
-    for modes in [["--producer", "--consumer"], ["--admin"]]:
+    # The consumers read what the producers of `--performance` write.
+    for modes in [["--producer", "--consumer", "--performance"], ["--admin"]]:
         command = [*script, *modes, "tests/integration/testconf.json"]
         name = f"integration_test::{modes[0][2:]}"
-        yield Test(name, command, directory, variables, "= Done =", "confluent")
+        yield Test(
+            name, command, directory, variables, "= Done =", "confluent", "--performance" in modes
+        )
 
 
 SUITES = {
