@@ -155,7 +155,7 @@ pub(crate) fn logged_entry(entry: &Entry) -> Result<LoggedEntry, RecordsError> {
             LoggedContent::Member(MemberChange { node, state, fresh })
         }
         EntryKind::Payload if entry.header.kind == KIND_TRIM => {
-            let first_seq = LogHead::of(entry).map_or(1, |head| head.first_seq());
+            let first_seq = LogHead::outline(entry).map_or(1, |head| head.first_seq());
             LoggedContent::Trim { first_seq }
         }
         EntryKind::Payload if entry.header.kind == KIND_REVOKE => LoggedContent::Revoke,

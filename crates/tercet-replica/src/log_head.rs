@@ -41,7 +41,10 @@ pub(crate) struct LogHead {
     /// The last entry that goes, and the requests up to there.
     pub(crate) requests: Checkpoint,
     /// The catalog as of a later entry. Each of its records has a batch between that one and those that go.
+    /// [`Self::unless_seen`] may leave it out.
     pub(crate) catalog: Option<Catalog>,
+    /// The first record of `default` in that catalog, if the head has one.
+    pub(crate) catalog_first_seq: Option<u64>,
 }
 
 impl LogHead {
@@ -52,8 +55,7 @@ impl LogHead {
 
     /// Returns the first record of `default` that is left, in its own entry or as a copy.
     pub(crate) fn first_seq(&self) -> u64 {
-        let first = self.catalog.as_ref().map(|catalog| catalog.default_seqs().start);
-        first.map_or(self.next_seq, |first| first.min(self.next_seq))
+        self.catalog_first_seq.map_or(self.next_seq, |first| first.min(self.next_seq))
     }
 
     /// Returns the body of a head with a catalog in the place of the one that it has, if any.
@@ -108,11 +110,29 @@ impl LogHead {
     /// Decodes the head in an entry. Returns `None` if the entry trims nothing, or if no leader can
     /// have made it.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
+        Self::unless_seen(entry, 0)
+    }
+
+    /// Decodes a head that was checked before, perhaps without its catalog.
+    pub(crate) fn outline(entry: &Entry) -> Option<Self> {
+        Self::unless_seen(entry, u64::MAX)
+    }
+
+    /// Does the same, but keeps a catalog that is as of a later entry than `seen`. Decoding a large one at each
+    /// step of a trim would keep the driver from its heartbeats.
+    pub(crate) fn unless_seen(entry: &Entry, seen: u64) -> Option<Self> {
         if entry.header.kind != KIND_TRIM || entry.header.record_count > 0 {
             return None;
         }
         let rest = &mut entry.body();
-        let catalog = Self::take_catalog(rest)?;
+        let skipped = rest.strip_prefix(&[0; 8]).and_then(|mut after| {
+            let (_, first_seq) =
+                Catalog::skip(&mut after).filter(|(index, _)| (1..=seen).contains(index))?;
+            *rest = after;
+            Some(first_seq)
+        });
+        let catalog = if skipped.is_some() { None } else { Self::take_catalog(rest)? };
+        let catalog_first_seq = skipped.or(catalog.as_ref().map(|it| it.default_seqs().start));
         let next_seq = rest.try_get_u64_le().ok()?;
         let time_ms = rest.try_get_u64_le().ok().filter(|ms| *ms <= LogClock::MS_MAX)?;
         let (mut table, mut addresses) = (Table::default(), BTreeMap::new());
@@ -134,7 +154,16 @@ impl LogHead {
             }
         }
         let requests = Checkpoint::decode(rest)?;
-        let head = Self { next_seq, time_ms, table, addresses, revoked, requests, catalog };
+        let head = Self {
+            next_seq,
+            time_ms,
+            table,
+            addresses,
+            revoked,
+            requests,
+            catalog,
+            catalog_first_seq,
+        };
         let to = head.to();
         let is_possible = to.index > Index::ZERO
             && to.index.0 < entry.header.index
@@ -150,12 +179,22 @@ impl LogHead {
 /// # Errors
 /// Returns [`WalError::Corrupt`] if the stored head is not one. The node has lost its state.
 pub(crate) fn trimmed_head<D: Disk>(wal: &Wal<D>) -> Result<Option<LogHead>, WalError> {
+    trimmed_head_unless_seen(wal, 0)
+}
+
+/// Does the same with [`LogHead::unless_seen`].
+pub(crate) fn trimmed_head_unless_seen<D: Disk>(
+    wal: &Wal<D>,
+    seen: u64,
+) -> Result<Option<LogHead>, WalError> {
     let Some(stored) = wal.head() else { return Ok(None) };
     let entry = Entry::parse(stored.content.clone()).ok();
-    entry.as_ref().and_then(LogHead::of).map(Some).ok_or_else(|| WalError::Corrupt {
-        segment: "wal/head".to_owned(),
-        offset: 0,
-        what: "the head of the log is not one".to_owned(),
+    entry.and_then(|entry| LogHead::unless_seen(&entry, seen)).map(Some).ok_or_else(|| {
+        WalError::Corrupt {
+            segment: "wal/head".to_owned(),
+            offset: 0,
+            what: "the head of the log is not one".to_owned(),
+        }
     })
 }
 

@@ -416,7 +416,8 @@ impl<D: Disk> Log<D> {
         let caller = Caller { wait_all: caller.wait_all && request.is_some(), ..caller };
         let record = request.unwrap_or_else(|| {
             // The answer to a trim names the first record that is left in the log.
-            let first_seq = LogHead::of(entry).map_or(entry.header.first_seq, |head| head.next_seq);
+            let first_seq =
+                LogHead::outline(entry).map_or(entry.header.first_seq, |head| head.next_seq);
             RequestRecord { index: entry.header.index, first_seq, ..RequestRecord::default() }
         });
         self.waiters.push(PendingSubmit {

@@ -16,7 +16,7 @@ use super::{Host, Log};
 use crate::content::KIND_TRIM;
 use crate::error::{Fatal, fatal};
 use crate::io::{Effect, SubmitError};
-use crate::log_head::{LogHead, head_message, trimmed_head};
+use crate::log_head::{LogHead, head_message, trimmed_head_unless_seen};
 use crate::values::LogStart;
 
 impl<D: Disk> Log<D> {
@@ -94,7 +94,7 @@ impl<D: Disk> Log<D> {
     /// Records a head that the leader sent, although this log goes beyond it. The leader does that for a
     /// node that has no space for the entries up to the one that trims.
     pub(super) fn note_offered_head(&mut self, entry: &Entry) {
-        let to = LogHead::of(entry).expect("checked when it arrived").to();
+        let to = LogHead::outline(entry).expect("checked when it arrived").to();
         if to.index.0 >= self.wal.first_index() && self.raft.term_at(to.index) == Some(to.term) {
             self.offered_head = Some((to, entry.clone()));
         }
@@ -120,7 +120,7 @@ impl<D: Disk> Log<D> {
                 }
                 read => read.map_err(fatal)?.remove(0),
             };
-            let to = LogHead::of(&entry).expect("checked when it arrived").to();
+            let to = LogHead::outline(&entry).expect("checked when it arrived").to();
             if to.index.0 >= first {
                 self.request_trim(to, entry);
                 break;
@@ -136,14 +136,17 @@ impl<D: Disk> Log<D> {
 
     /// Forgets what the log has trimmed, now that its head is durable.
     pub(super) fn end_trim(&mut self, host: &mut Host<'_, D>) -> Result<(), Fatal> {
-        let mut head = trimmed_head(&self.wal).map_err(fatal)?.expect("it was stored");
+        let own = self.streams.catalog();
+        let head =
+            trimmed_head_unless_seen(&self.wal, if own.is_plain() { 0 } else { own.index() });
+        let mut head = head.map_err(fatal)?.expect("it was stored");
         let (to, table) = (head.to().index, head.table.clone());
         if to <= self.raft.base().index {
             // A head of the leader has replaced the whole log meanwhile.
             return Ok(());
         }
         // Cleaning goes on all the time, and changes nothing that a reader sees.
-        if head.catalog.is_none() {
+        if head.catalog_first_seq.is_none() {
             let text = format!("the log was trimmed, and begins with record {}", head.next_seq);
             host.effects.push_back(Effect::info(text));
         }

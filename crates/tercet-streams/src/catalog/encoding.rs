@@ -51,9 +51,13 @@ impl Catalog {
         let count = self.streams.len() as u64
             | if has_producers { HAS_PRODUCERS } else { 0 }
             | if self.is_extended() { IS_EXTENDED } else { 0 };
-        out.reserve(84 + self.bytes());
+        out.reserve(88 + self.bytes());
         let numbers = [term, index, since, plain_bytes, cleaned, changed, next_id, count];
         numbers.into_iter().chain(self.extended_ms).for_each(|number| out.put_u64_le(number));
+        let length_at = self.is_extended().then(|| {
+            out.put_u32_le(0);
+            out.len() - 4
+        });
         for (id, stream @ Stream { extent, offsets, .. }) in &self.streams {
             out.put_u64_le(*id);
             put_text(out, stream.stored_name());
@@ -79,6 +83,10 @@ impl Catalog {
         if has_producers {
             self.producers.encode(out, |id| &self.streams[&id].name);
         }
+        if let Some(at) = length_at {
+            let length = u32::try_from(out.len() - at - 4).expect("the tables are limited");
+            out[at..at + 4].copy_from_slice(&length.to_le_bytes());
+        }
     }
 
     /// The offsets of each stream are in the order of the consumers, so none has to be searched.
@@ -98,6 +106,24 @@ impl Catalog {
         }
     }
 
+    /// Moves past an extended catalog without decoding or checking it, which can take tens of milliseconds.
+    /// Returns its index and the first record of `default`, or `None` for another catalog.
+    pub fn skip(rest: &mut &[u8]) -> Option<(u64, u64)> {
+        let mut header = *rest;
+        let [_, index, .., count, _] = [(); 9].map(|()| get_number(&mut header));
+        let length = header
+            .try_get_u32_le()
+            .ok()
+            .filter(|_| count.is_some_and(|it| it & IS_EXTENDED != 0))?;
+        let (mut body, after) =
+            header.split_at_checked(length as usize).filter(|_| crate::IS_COMPLETE)?;
+        // `default` has the lowest id.
+        let (_id, _name, cut) =
+            (get_number(&mut body)?, get_name(&mut body)?, Cut::decode(&mut body)?);
+        *rest = after;
+        Some((index?, cut.first_seq))
+    }
+
     /// Takes a catalog from the beginning of `rest`. Returns `None` if no log can have led to it.
     pub fn decode(rest: &mut &[u8]) -> Option<Self> {
         let (term, index) = (get_number(rest).filter(|_| crate::IS_COMPLETE)?, get_number(rest)?);
@@ -112,8 +138,11 @@ impl Catalog {
             ..Self::EMPTY
         };
         let count = get_number(rest)?;
+        let mut bytes_after = None;
         if count & IS_EXTENDED != 0 {
             catalog.edit(Edit::Extend(Some(get_number(rest)?)));
+            let length = rest.try_get_u32_le().ok()? as usize;
+            bytes_after = Some(rest.len().checked_sub(length)?);
         }
         for _ in 0..count & !(HAS_PRODUCERS | IS_EXTENDED) {
             catalog.decode_stream(rest)?;
@@ -124,7 +153,8 @@ impl Catalog {
         if count & HAS_PRODUCERS != 0 {
             catalog.producers = Producers::decode(rest, &catalog)?;
         }
-        catalog.check().is_ok().then_some(catalog)
+        let ends_right = bytes_after.is_none_or(|bytes| bytes == rest.len());
+        (ends_right && catalog.check().is_ok()).then_some(catalog)
     }
 
     fn decode_stream(&mut self, rest: &mut &[u8]) -> Option<()> {

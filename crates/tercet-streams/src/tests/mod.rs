@@ -122,11 +122,14 @@ impl Pair {
         let mut bytes = Vec::new();
         follower.encode(&mut bytes);
         let has_producers = follower.producers.usage.bytes() > 0;
-        let header = 64 + 8 * usize::from(has_producers) + 12 * usize::from(follower.is_extended());
+        let header = 64 + 8 * usize::from(has_producers) + 16 * usize::from(follower.is_extended());
         // The windows of an extended catalog count for more than they take.
         let is_exact = !(follower.is_extended() && has_producers);
         assert!(bytes.len() == header + follower.bytes() || !is_exact);
         assert!(bytes.len() <= header + follower.bytes());
+        let (mut rest, outline) = (&bytes[..], (follower.index, follower.default_seqs().start));
+        assert_eq!(Catalog::skip(&mut rest), follower.is_extended().then_some(outline));
+        assert_eq!(rest.len(), if follower.is_extended() { 0 } else { bytes.len() });
         assert!(Catalog::decode(&mut &bytes[..]).as_ref() == Some(follower));
     }
 }
