@@ -304,6 +304,8 @@ impl Catalog {
 
     /// Applies a change if it fits, and returns the edit that takes it back.
     pub(crate) fn change(&mut self, id: u64, change: Change) -> Checked<Edit> {
+        let is_plain = matches!(change, Change::Trim(_));
+        require(crate::IS_COMPLETE || is_plain, "this build has only the stream default")?;
         let stream = self.get(id).ok_or("it changes a stream that does not exist");
         let edit = match change {
             Change::Create(name, retention) => {
@@ -370,6 +372,8 @@ impl Catalog {
     /// Makes an edit, and returns its inverse.
     pub(crate) fn edit(&mut self, edit: Edit) -> Edit {
         let is_extended = self.is_extended();
+        let is_plain = matches!(edit, Edit::Insert(..) | Edit::Extent(..));
+        assert!(crate::IS_COMPLETE || is_plain, "this build has only the stream default");
         match edit {
             Edit::Insert(id, stream) => {
                 self.next_id = self.next_id.max(id + 1);

@@ -154,7 +154,11 @@ impl<'a> Draft<'a> {
             let found = self.catalog().find(stream.as_str()).map(|(id, found)| (id, found.extent));
             check(operation, &operations[..at])
                 .map_err(|why| refuse(StreamRefusal::Invalid(why)))?;
+            let is_plain = matches!(action, Action::Append { .. } | Action::Trim(_));
             let result = match (found, action) {
+                _ if !(crate::IS_COMPLETE || is_plain && found.is_some()) => {
+                    Err(StreamRefusal::Invalid("this build has only the stream default"))
+                }
                 (Some((id, _)), _) if stream_id.is_some_and(|named| named != id) => {
                     Err(StreamRefusal::Recreated)
                 }
