@@ -12,8 +12,8 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{LogEnd, Replay, VERSION_MAX, batches_of, first_seq_after};
-use tercet_wal::{Entry, KIND_RELOCATE};
+use tercet_replica::{LogEnd, Replay, VERSION_MAX, batches_of, first_seq_after, has_new_records};
+use tercet_wal::Entry;
 use tokio::task::JoinHandle;
 
 use crate::StreamGaps;
@@ -261,7 +261,7 @@ impl Copier {
             tercet_replica::check_known(&entry).map_err(|_| too_new())?;
             self.end.append(&entry).map_err(|_| self.forked())?;
             (self.last_crc, self.copied.records.end) = (crc, self.end.next_seq);
-            let is_new = index > self.counted && entry.header.kind != KIND_RELOCATE;
+            let is_new = index > self.counted && has_new_records(&entry);
             let named = batches_of(&entry).into_iter().filter(|(id, _)| is_new && *id != 0);
             self.copied.stream_records += named.map(|(_, seqs)| seqs.end - seqs.start).sum::<u64>();
             self.entry_bytes += entry.frame.len();

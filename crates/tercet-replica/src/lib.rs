@@ -86,7 +86,7 @@ pub use restore::{
 };
 pub use revocations::Revoked;
 pub use roster::Roster;
-pub use tercet_streams::format::{plain, time_of_day_ms};
+pub use tercet_streams::format::{has_new_records, plain, time_of_day_ms};
 pub use tercet_streams::{
     Action, CONSUMER_BYTES_MAX, Catalog, CleaningStatus, ClientName, ConsumerInfo, ConsumerName,
     DEFAULT_STREAM, EntryEffects, FoundRecords, GROUP_NOTE_BYTES_MAX, GroupChange, GroupInfo,
