@@ -15,7 +15,7 @@ pub use encoding::{
 pub use lines::{LineError, Lines};
 pub use time::{Time, interpret_time, parse_time, show_time, suspect_age_millis, suspect_millis};
 pub use units::{parse_duration, parse_size, show_duration, show_size, suspect_size};
-pub use visible::{visible, visible_json, visible_lines};
+pub use visible::{shortened, visible, visible_json, visible_lines};
 
 /// The configuration of the property tests: quick, and the same in every run.
 #[cfg(test)]

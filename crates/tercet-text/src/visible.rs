@@ -14,6 +14,13 @@ pub fn visible_lines(text: &str) -> Cow<'_, str> {
     escaped(text, |c| is_control(c) && !matches!(c, '\n' | '\t'))
 }
 
+/// Cuts a name after 256 characters, so that a long one floods neither a table nor a log.
+pub fn shortened(name: &str) -> Cow<'_, str> {
+    name.char_indices()
+        .nth(256)
+        .map_or_else(|| name.into(), |(at, _)| format!("{}…", &name[..at]).into())
+}
+
 /// Escapes the control characters that JSON allows in a string, as `\u009b`. A document keeps its
 /// meaning.
 pub fn visible_json(text: &str) -> String {
@@ -53,6 +60,13 @@ fn escaped(text: &str, needs_escape: fn(char) -> bool) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_long_name_is_cut() {
+        let longest = "ä".repeat(256);
+        assert_eq!(shortened(&longest), longest);
+        assert_eq!(shortened(&format!("{longest}ö")), format!("{longest}…"));
+    }
 
     #[test]
     fn control_characters_become_text() {

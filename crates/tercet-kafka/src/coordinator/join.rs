@@ -55,7 +55,8 @@ impl Applicant {
             return Err(Answer::Refused(Code::InconsistentGroupProtocol));
         }
         if let Some(topic) = topics.iter().find(|topic| !rights.may_read(topic)) {
-            let why = format!("this client may not read the topic {topic:.249?}: see tercet token");
+            let topic = &topic[..topic.floor_char_boundary(249)];
+            let why = format!("this client may not read the topic {topic:?}: see tercet token");
             return Err(Answer::Denied(Code::GroupAuthorizationFailed.because(why)));
         }
         let with_id = |topic: String| {

@@ -15,6 +15,7 @@ use tercet_replica::{
     Catalog, ClientName, Command, ConsumerName, GroupChange, GroupInfo, Order, Request, Start,
     VERSION_GROUPS,
 };
+use tercet_text::shortened;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{BARRIER_TIMEOUT, Port};
@@ -129,7 +130,8 @@ impl Port {
             Output::Discover(ticket) => drop(tokio::spawn(Arc::clone(self).discover(ticket))),
             Output::MembersLost { group, why } => {
                 tracing::warn!(
-                    "the members of the Kafka group {group:.256?} must join again: {why}"
+                    "the members of the Kafka group {:?} must join again: {why}",
+                    shortened(&group)
                 );
             }
         }
@@ -159,9 +161,9 @@ impl Port {
         if let Err(error) = &result
             && failures % 64 == LOGGED_FAILURES
         {
-            let why = &error.message;
+            let (group, why) = (shortened(&group), &error.message);
             tracing::warn!(
-                "the Kafka group {group:.256?} cannot be stored, so its members wait: {why}"
+                "the Kafka group {group:?} cannot be stored, so its members wait: {why}"
             );
         }
         self.coordinate(|groups, now| groups.stored(now, ticket, &group, result.is_ok()));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use comfy_table::{Table, presets};
 use serde_json::json;
 use tercet_client::{Client, ListOptions, Position, v1};
-use tercet_text::{show_duration, show_size, visible};
+use tercet_text::{shortened, show_duration, show_size, visible};
 
 use super::client::open;
 use crate::args::{ConsumerCommand, Place, StreamCommand, StreamLimits, StreamsArgs};
@@ -75,7 +75,7 @@ fn consumers_table(info: &v1::StreamInfo) -> String {
     let row = |consumer: &v1::ConsumerInfo| {
         let trimmed = if consumer.next_seq < info.first_seq { " (trimmed)" } else { "" };
         [
-            visible(&consumer.name).into_owned(),
+            visible(&shortened(&consumer.name)).into_owned(),
             format!("{}{trimmed}", consumer.next_seq),
             consumer.lag.to_string(),
             visible(&consumer.note).into_owned(),
@@ -110,7 +110,7 @@ fn consumers_text(consumers: &[v1::ConsumerInfo]) -> String {
     by_lag.sort_by_key(|consumer| std::cmp::Reverse(consumer.lag));
     let shown = by_lag.iter().take(CONSUMERS_SHOWN);
     let mut parts: Vec<String> =
-        shown.map(|it| format!("{} (lag {})", visible(&it.name), it.lag)).collect();
+        shown.map(|it| format!("{} (lag {})", visible(&shortened(&it.name)), it.lag)).collect();
     if consumers.len() > CONSUMERS_SHOWN {
         parts.push(format!("and {} more", consumers.len() - CONSUMERS_SHOWN));
     }
@@ -197,8 +197,8 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
         _ if json => {
             json!({ "stream": stream, "consumer": name, "next_seq": next_seq }).to_string()
         }
-        Some(seq) => format!("{name} goes on with record {seq} of {stream}"),
-        None => format!("{name} has no position in {stream}"),
+        Some(seq) => format!("{} goes on with record {seq} of {stream}", visible(&name)),
+        None => format!("{} has no position in {stream}", visible(&name)),
     })?;
     Ok(0)
 }
