@@ -15,6 +15,7 @@ use tercet_kafka::groups::{
     SyncRequest, Synced,
 };
 use tercet_replica::{Catalog, ConsumerInfo, ConsumerName, VERSION_GROUPS};
+use tercet_text::shortened;
 
 use super::coordination::{LOADS_MAX, Outcome};
 use super::{BARRIER_TIMEOUT, Client, distinct};
@@ -24,13 +25,15 @@ use crate::service::rights;
 /// The most bytes of a client's own name that are kept.
 const CLIENT_ID_BYTES: usize = 128;
 
-/// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out.
+/// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out,
+/// and let nobody in.
 pub(super) fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
     let Some(consumer) = consumer else { return InLog::Missing };
-    if consumer.positions().any(|it| rights.may_read(it.stream.split().0)) {
-        InLog::Visible
-    } else if consumer.positions().any(|it| it.is_of_group) {
+    let readable = || consumer.positions().filter(|it| rights.may_read(it.stream.split().0));
+    if consumer.positions().any(|it| it.is_of_group) && !readable().any(|it| it.is_of_group) {
         InLog::Foreign
+    } else if readable().next().is_some() {
+        InLog::Visible
     } else {
         consumer.group().map_or(InLog::Missing, |_| InLog::Visible)
     }
@@ -55,7 +58,8 @@ impl Client {
         let group: ConsumerName = name.parse().map_err(refuse)?;
         if !group.is_simple() && self.node().condition.borrow().version < VERSION_GROUPS {
             return Err(refuse(format!(
-                "the group {name:.256?} needs a name like that of a stream until you run tercet upgrade"
+                "the group {:?} needs a name like that of a stream until you run tercet upgrade",
+                shortened(name)
             )));
         }
         Ok(group)
@@ -84,7 +88,7 @@ impl Client {
         match answer {
             Answer::Refused(code) => code,
             Answer::Denied(refusal) => {
-                self.log(&format_args!("the group {group:.256?}: {refusal}"));
+                self.log(&format_args!("the group {:?}: {refusal}", shortened(group)));
                 refusal.code
             }
             Answer::MemberIdRequired(_) => Code::MemberIdRequired,

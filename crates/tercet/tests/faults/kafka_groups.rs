@@ -344,6 +344,9 @@ fn a_neighbour_neither_takes_nor_sees_a_group() {
         a.call(&write("a.t", "own"))?;
         b.call(&format!("{}; {}", write("b.t", "first"), read("first")))?;
 
+        // The position of a reader on another port gives no right to the group.
+        let nodes = at(cluster, &[1, 2, 3]);
+        says(&format!("consumer set workers first --stream a.t {config} {nodes}"), 0, "goes on")?;
         a.refuses("confluent.consume('a.t', 'workers', 1)", "GROUP_AUTHORIZATION_FAILED")?;
         await_logged_anywhere(
             cluster,
