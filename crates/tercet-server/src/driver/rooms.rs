@@ -21,7 +21,9 @@ fn describe(Room { table, used, limit, largest }: &Room, version: u32) -> String
     let remedy = match table {
         _ if version < VERSION_GROUPS => "tercet upgrade makes more room",
         Table::Streams => "delete those that are not needed (tercet stream delete)",
-        Table::Offsets => "delete those of idle consumers (tercet consumer prune --idle 7d)",
+        Table::Offsets => {
+            "delete those of idle consumers (tercet consumer prune --idle 7d, or a shorter time)"
+        }
         Table::Producers => {
             "keep Kafka producers open instead of making new ones; idle ones go within ten minutes"
         }
