@@ -6,6 +6,7 @@ use std::net::TcpStream;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::{Buf as _, BufMut as _, Bytes};
+use tercet_client::Position;
 use tercet_kafka::{Api, Code};
 use tercet_testkit::Cluster;
 
@@ -345,8 +346,8 @@ fn a_neighbour_neither_takes_nor_sees_a_group() {
         b.call(&format!("{}; {}", write("b.t", "first"), read("first")))?;
 
         // The position of a reader on another port gives no right to the group.
-        let nodes = at(cluster, &[1, 2, 3]);
-        says(&format!("consumer set workers first --stream a.t {config} {nodes}"), 0, "goes on")?;
+        let (client, position) = (cluster.client(), Position::at("workers", 1));
+        cluster.run(client.atomic().position(&client.stream("a.t"), position).send())?;
         a.refuses("confluent.consume('a.t', 'workers', 1)", "GROUP_AUTHORIZATION_FAILED")?;
         await_logged_anywhere(
             cluster,
