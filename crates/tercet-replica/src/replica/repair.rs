@@ -219,6 +219,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_suspect_is_forgotten_when_its_entry_is_truncated() {
+        let mut repairs = Repairs::new(Time::default());
+        repairs.suspect(5);
+        for (from, left) in [(6, Some(5)), (5, None)] {
+            repairs.truncate(from);
+            assert_eq!(repairs.suspect.get(), left);
+        }
+    }
+
+    #[test]
     fn a_long_log_is_read_faster() {
         const MIB: u64 = 1 << 20;
         assert_eq!(scrub_rate(MIB, 0), MIB);

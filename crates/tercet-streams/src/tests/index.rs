@@ -1,7 +1,9 @@
 //! The index against a plain list.
 
+use std::time::Duration;
+
 use tercet_raft::Random;
-use tercet_wal::{Disk as _, EntryPlace, KIND_RELOCATE, MemDisk, MemFile};
+use tercet_wal::{Disk as _, EntryPlace, KIND_RELOCATE, MemDisk, MemFile, Wal, WalOptions};
 
 use super::*;
 use crate::format::{Batch, Span};
@@ -80,4 +82,21 @@ fn the_index_finds_what_a_list_has() {
     let mut of_another_disk: Index<MemFile> = Index::new(8, catalog.index());
     of_another_disk.open_files(&mut disk, |_| true);
     assert_eq!(disk.list("streams").unwrap(), ["catalog"]);
+}
+
+#[test]
+fn a_checkpoint_that_cannot_be_written_is_a_problem_only_until_its_backoff_ends() {
+    let mut disk = MemDisk::new();
+    let options = WalOptions { segment_bytes: 64 << 10, ..WalOptions::default() };
+    let (wal, mut streams) = (Wal::create(&mut disk, options).unwrap(), Streams::new(7, 1, 1));
+    streams.catalog = begun();
+    streams.index.request_checkpoint(&streams.catalog);
+    disk.fail_sync(1);
+    let mut job = streams.begin_job(&wal, Duration::ZERO, None).unwrap();
+    job.run(&mut disk);
+    streams.end_job(&wal, Duration::ZERO, None, job).unwrap();
+    for (now, has_problem) in [(Duration::ZERO, true), (Duration::from_mins(1), false)] {
+        assert!(streams.begin_job(&wal, now, None).is_none());
+        assert_eq!(streams.problem(&wal).is_some(), has_problem);
+    }
 }

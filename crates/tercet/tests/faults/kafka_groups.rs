@@ -252,8 +252,13 @@ fn members_outlive_a_restart_of_all_nodes_but_no_restore() {
         ensure!(member.stranger("billing").commit(cluster, 0, "")? == UNKNOWN_MEMBER);
         ensure!(member.commit(cluster, 1, "kept")? == NONE);
 
+        // The record with the members does not count.
         let backup = cluster.dir().join("b");
-        says(&format!("backup {} {}", backup.display(), at(cluster, &[1, 2, 3])), 0, "backed up")?;
+        says(
+            &format!("backup {} {}", backup.display(), at(cluster, &[1, 2, 3])),
+            0,
+            "backed up record 1 (",
+        )?;
         restore(cluster, &[1, 2, 3], "")?;
         ensure!(member.codes(cluster)? == [UNKNOWN_MEMBER; 2]);
         await_logged_anywhere(cluster, "\"billing\" must join again: the cluster was restored")?;

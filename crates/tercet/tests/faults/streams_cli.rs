@@ -164,6 +164,7 @@ fn a_consumer_goes_on_where_it_ended() {
                 ("tercet read --consumer c", "c\n"),
                 ("tercet read --consumer 'team/für $all' --limit 2", "a\nb\n"),
                 ("tercet read --consumer 'team/für $all'", "c\n"),
+                ("tercet consumer set 'a\nb' 1", "a[..]nb goes on with record 1 of default\n"),
             ],
         )?;
 
