@@ -38,7 +38,7 @@ services:
     <<: *node
     environment:
       TERCET_ID: "1"
-      # Those on the host come through a listener of their own, which sends them to the published ports.
+      # Clients on the host come through a listener of their own, which sends them to the published ports.
       TERCET_KAFKA_LISTENERS: host=0.0.0.0:19092/127.0.0.1:9092
     ports: ["127.0.0.1:7101:7101", "127.0.0.1:9092:19092"]
     volumes: ["tercet-1:/var/lib/tercet"]

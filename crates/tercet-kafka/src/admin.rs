@@ -129,7 +129,7 @@ pub struct LogDir {
     pub sizes: Topics<u64>,
     /// The size of its volume in bytes, if that is known.
     pub total_bytes: Option<u64>,
-    /// The same for the free space.
+    /// The free space of its volume in bytes, if that is known.
     pub usable_bytes: Option<u64>,
 }
 
@@ -176,7 +176,7 @@ impl Resource {
 pub struct Edit {
     /// The name of the setting.
     pub name: String,
-    /// What is done with the value, such as [`Self::SET`].
+    /// The operation, such as [`Self::SET`].
     pub operation: i8,
     /// The value.
     pub value: Option<String>,
@@ -244,6 +244,10 @@ impl DescribeConfigs {
 pub enum Source {
     /// It was set for the topic.
     Topic = 1,
+    /// A client has set it for this broker.
+    Broker = 2,
+    /// A client has set it for all brokers.
+    AllBrokers = 3,
     /// It follows from the configuration of the node.
     Node = 4,
     /// Nobody has set it.

@@ -92,7 +92,7 @@ impl MetadataRequest {
 /// A question about the coordinators of groups or of transactions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FindCoordinator {
-    /// What the keys name, such as [`Self::GROUP`].
+    /// The kind of the keys, such as [`Self::GROUP`].
     pub kind: i8,
     /// The names. Before version 4 there is one.
     pub keys: Vec<String>,
@@ -175,7 +175,7 @@ pub struct Metadata {
     pub in_sync: Vec<i32>,
     /// The topics.
     pub topics: Vec<TopicMetadata>,
-    /// What the client may do with the cluster, if it has asked.
+    /// The client's permissions for the cluster, if it has asked for them.
     pub operations: Option<Operations>,
 }
 
@@ -188,7 +188,9 @@ pub struct TopicMetadata {
     pub id: TopicId,
     /// The number of its partitions.
     pub partitions: Result<u32, Code>,
-    /// What the client may do with it, if it has asked.
+    /// The replicas that the first partitions list before the others.
+    pub assignments: Vec<Vec<i32>>,
+    /// The client's permissions for the topic, if it has asked for them.
     pub operations: Option<Operations>,
 }
 
@@ -207,19 +209,31 @@ impl Metadata {
                     .nullable_since(12, topic.name.as_deref())
                     .since(10, |w| w.topic_id(topic.id))
                     .since(1, |w| w.bool(false))
-                    .structs(&numbers, |w, number| self.encode_partition(w, *number))
+                    .structs(&numbers, |w, number| self.encode_partition(w, topic, *number))
                     .since(8, |w| w.operations(topic.operations))
             });
         if (8..=10).contains(&w.version) { w.operations(self.operations) } else { w }
     }
 
     /// Without a leader epoch, clients do not ask whether the log was truncated. It never is.
-    fn encode_partition<'w>(&self, w: &'w mut Writer, number: i32) -> &'w mut Writer {
+    fn encode_partition<'w>(
+        &self,
+        w: &'w mut Writer,
+        topic: &TopicMetadata,
+        number: i32,
+    ) -> &'w mut Writer {
+        let assigned = topic.assignments.get(number.cast_unsigned() as usize);
+        let ordered = assigned.map(|assigned| {
+            let mut replicas = self.replicas.clone();
+            replicas
+                .sort_by_key(|id| assigned.iter().position(|it| it == id).unwrap_or(usize::MAX));
+            replicas
+        });
         w.code(if self.leader.is_some() { Code::None } else { Code::LeaderNotAvailable })
             .i32(number)
             .i32(self.leader.unwrap_or(-1))
             .since(7, |w| w.i32(-1))
-            .array(&self.replicas, |w, id| w.i32(*id))
+            .array(ordered.as_ref().unwrap_or(&self.replicas), |w, id| w.i32(*id))
             .array(&self.in_sync, |w, id| w.i32(*id))
             .since(5, Writer::empty_array)
     }

@@ -21,7 +21,7 @@ const RETRIABLE: [Code; 9] = [
     Code::OffsetNotAvailable,
 ];
 
-/// The same for a lack of permission.
+/// The codes for a lack of permission, which can stand in for each other, too.
 const FORBIDDEN: [Code; 3] = [
     Code::GroupAuthorizationFailed,
     Code::TopicAuthorizationFailed,

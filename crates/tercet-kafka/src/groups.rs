@@ -171,7 +171,7 @@ pub struct SyncRequest {
     pub of: Membership,
     /// The type of the protocol that the member takes the group to have, if it says so.
     pub protocol_type: Option<String>,
-    /// The same for the chosen protocol.
+    /// The protocol that the member takes the group to have, if it says so.
     pub protocol: Option<String>,
     /// From the leader of the group: the assignments of all members, by their ids.
     pub assignments: Vec<(String, Bytes)>,
@@ -366,7 +366,7 @@ pub struct Description {
     pub protocol: String,
     /// The members.
     pub members: Vec<MemberDescription>,
-    /// What the client may do with the group, if it has asked.
+    /// The client's permissions for the group, if it has asked for them.
     pub operations: Option<Operations>,
 }
 

@@ -19,7 +19,7 @@ fn address_of<'a>(status: &'a StatusResponse, listener: &str) -> Option<&'a str>
     status.kafka_listeners.iter().find(|it| it.name == listener).map(|it| it.address.as_str())
 }
 
-/// What keeps clients from a node.
+/// A mistake in a node's configuration because of which clients cannot reach it.
 struct Fault {
     what: String,
     /// The clients that it concerns.

@@ -27,7 +27,7 @@ const LINGER: Duration = Duration::from_secs(2);
 /// The longest name for which it does. That memory is charged to nobody.
 const LINGER_NAME_BYTES: usize = 256;
 
-/// What all groups share.
+/// The state that all groups share.
 #[derive(Debug)]
 pub(super) struct Shared<W> {
     /// The coordinator's own time, which leaves out the pauses of the process.
@@ -77,7 +77,7 @@ impl Attempts {
 pub(super) struct Durable<W> {
     /// `None` until it is loaded.
     pub(super) group: Option<Group<W>>,
-    /// Those of the load, and then those of the stores.
+    /// The attempts to load the group, and after that the attempts to store it.
     attempts: Attempts,
     unreadable_since: Option<Duration>,
     /// The latest revision that the log is known to hold.

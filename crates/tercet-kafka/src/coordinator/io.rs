@@ -1,4 +1,4 @@
-//! What the coordinator is told, and what it asks its caller to do.
+//! The inputs and the outputs of the coordinator.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub struct Leadership {
     pub stores_groups: bool,
 }
 
-/// Who a client is, and which topics it may read.
+/// The name of a client, and the topics that it may read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rights {
     /// The name to which its memory is charged. Anonymous clients have the empty one.
@@ -39,7 +39,7 @@ impl Rights {
     }
 }
 
-/// What the log holds of a group, as one client may see it.
+/// Whether the log has a group, and whether one client may see it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InLog {
     /// Nothing.
@@ -57,7 +57,7 @@ pub struct Call {
     pub group: String,
     /// The client.
     pub rights: Rights,
-    /// What the log holds. It is ignored for a member's sync, heartbeat and commit.
+    /// Whether the log has the group. This is ignored for a member's sync, heartbeat and commit.
     pub in_log: InLog,
     /// The request.
     pub ask: Ask,
@@ -121,7 +121,7 @@ pub enum Answer {
     Denied(Refusal),
 }
 
-/// Tells the answer to an [`Output`] from the answers to earlier ones, also of other terms.
+/// Identifies an [`Output`], so that a late result of an earlier one is ignored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Ticket(pub(super) u64);
 
@@ -179,7 +179,7 @@ pub enum Output<W> {
         group: String,
         /// The [name](Rights::name) of the client in whose share of the catalog a new group counts.
         owner: String,
-        /// What to store.
+        /// The state to store.
         stored: Stored,
         /// How many attempts in a row have failed before this one.
         failures: u32,

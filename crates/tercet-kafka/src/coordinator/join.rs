@@ -327,7 +327,7 @@ impl<W> Group<W> {
     }
 
     /// Returns the answer for a static member that was restarted. It must not assign, because a stable group
-    /// would ignore that. A client that cannot be told so does not learn that it leads.
+    /// would ignore that. If the response has no field to say so, it hides that the member leads.
     fn resumed(&self, id: &str, old_leader: String, may_skip_assignment: bool) -> Joined {
         if may_skip_assignment {
             Joined { skips_assignment: id == self.leader, ..self.joined(id) }

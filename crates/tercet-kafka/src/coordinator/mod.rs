@@ -40,7 +40,7 @@ pub use self::snapshot::{GROUP_BYTES_MAX, Phase, Profile, Snapshot};
 
 /// The interval at which [`Coordinator::tick`] should be called.
 pub const TICK: Duration = Duration::from_millis(50);
-/// The most time that counts between two inputs. In a longer gap the process was paused, and could hear nobody.
+/// The most time that counts between two inputs. In a longer gap the process was paused, and received no heartbeats.
 pub const GAP_MAX: Duration = Duration::from_millis(250);
 
 /// The groups of one node. `W` is a client that waits for an answer. `now` is the time since any fixed start.

@@ -1,4 +1,4 @@
-//! Who may change the offsets of a group. Each function returns the topics that must be left out.
+//! The rules for changing the offsets of a group. Each function returns the topics that must be left out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

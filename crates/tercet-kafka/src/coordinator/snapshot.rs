@@ -21,8 +21,8 @@ const VERSION: u8 = 1;
 pub const GROUP_BYTES_MAX: usize = 4 << 20;
 /// The most protocols that a member may offer.
 pub(super) const PROTOCOLS_MAX: usize = 16;
-/// What a member, and an element of its lists, counts besides its content. That covers their memory, which is
-/// more than their framing here.
+/// The overhead that is charged for a member, and for each element of its lists. It is their overhead in
+/// memory, which exceeds their framing here.
 const MEMBER_BYTES: usize = 1024;
 pub(super) const ELEMENT_BYTES: usize = 64;
 
@@ -46,13 +46,13 @@ pub struct Snapshot {
 pub enum Phase {
     /// The members must join again.
     Preparing = 1,
-    /// They have joined, and wait for the leader's assignments.
+    /// The members have joined, and wait for the leader's assignments.
     Completing = 2,
-    /// They have their assignments.
+    /// The members have their assignments.
     Stable = 3,
 }
 
-/// What a member has joined with.
+/// The settings and subscriptions with which a member has joined.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Profile {
     /// The name that a static member keeps when it is restarted.
@@ -61,7 +61,7 @@ pub struct Profile {
     pub client_id: String,
     /// The address of its client.
     pub host: String,
-    /// What its client may read.
+    /// The permissions of its client.
     pub rights: Rights,
     /// How long it may be silent.
     pub session_timeout: Duration,

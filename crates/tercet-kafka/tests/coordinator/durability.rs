@@ -1,4 +1,4 @@
-//! What is stored, when it is answered, and what a new leader makes of it.
+//! Tests of storing groups, of holding answers until the commit, and of loading groups at a new leader.
 
 use tercet_kafka::coordinator::{UNREADABLE_MAX, WAIT_MAX};
 

@@ -30,7 +30,7 @@ struct World {
     now: Duration,
     lead: Leadership,
     log: BTreeMap<String, Stored>,
-    /// What the coordinator has asked of the log, while that `is_slow`.
+    /// The coordinator's loads and stores, which wait here while `is_slow` is set.
     queued: VecDeque<Output<usize>>,
     is_slow: bool,
     /// Whether the log refuses stores.

@@ -103,8 +103,6 @@ pub(crate) struct Setting {
     stream_id: Option<u64>,
     #[prost(message, repeated, tag = "3")]
     changes: Vec<NamedValue>,
-    #[prost(bool, tag = "4")]
-    replaces: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -181,9 +179,8 @@ impl Step {
             Self::Partition(Partitioning { count, create, .. }) => {
                 Action::Partition { count, create: create.map(retention_of) }
             }
-            Self::Settings(Setting { changes, replaces, .. }) => {
-                let changes = changes.into_iter().map(|it| (it.name, it.value)).collect();
-                Action::Settings { changes, replaces }
+            Self::Settings(Setting { changes, .. }) => {
+                Action::Settings(changes.into_iter().map(|it| (it.name, it.value)).collect())
             }
             Self::Change(request) => match request.change {
                 Some(Change::Create(limits)) => {
@@ -241,11 +238,10 @@ impl From<&Operation> for Step {
                 let (count, create) = (*count, create.map(retention_message));
                 return Self::Partition(Partitioning { stream, stream_id, count, create });
             }
-            Action::Settings { changes, replaces } => {
+            Action::Settings(changes) => {
                 let changes =
                     changes.iter().cloned().map(|(name, value)| NamedValue { name, value });
-                let (changes, replaces) = (changes.collect(), *replaces);
-                return Self::Settings(Setting { stream, stream_id, changes, replaces });
+                return Self::Settings(Setting { stream, stream_id, changes: changes.collect() });
             }
             Action::Produce { .. } | Action::Commit { .. } => unreachable!("it is not forwarded"),
             Action::Create(limits) => Change::Create(retention_message(*limits)),
@@ -276,7 +272,7 @@ pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
         Action::Append { .. }
         | Action::Produce { .. }
         | Action::Commit { .. }
-        | Action::Settings { .. }
+        | Action::Settings(_)
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Partition { .. }
@@ -352,10 +348,7 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
         Action::Create(Retention { age: Some(age), bytes: None, records: Some(5) }),
         Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
         Action::Delete,
-        Action::Settings {
-            changes: vec![("a".to_owned(), Some(String::new())), ("b".to_owned(), None)],
-            replaces: true,
-        },
+        Action::Settings(vec![("a".to_owned(), Some(String::new())), ("b".to_owned(), None)]),
         Action::Partition {
             count: 7,
             create: Some(Retention { bytes: Some(0), ..Retention::default() }),

@@ -52,9 +52,9 @@ pub struct KafkaListener {
 /// The addresses that Kafka's clients are given for a node.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct KafkaAddresses {
-    /// That of the first listener; empty if the node serves no such clients.
+    /// The address of the first listener; empty if the node serves no such clients.
     pub(crate) first: String,
-    /// Those of the further listeners, by their names in lower case.
+    /// The addresses of the further listeners, by their names in lower case.
     pub(crate) named: BTreeMap<String, String>,
 }
 

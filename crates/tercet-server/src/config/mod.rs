@@ -116,7 +116,7 @@ pub struct ClassicOutput {
 /// two heartbeats.
 pub const BUSY_POLL_MAX: Duration = Duration::from_millis(5);
 
-/// What the smallest append adds to the size of a stream: one record without a value.
+/// The size of the smallest append in a stream, which is one record without a value.
 pub(crate) const APPEND_BYTES_MIN: u64 = 313;
 
 /// The timing of the protocol.

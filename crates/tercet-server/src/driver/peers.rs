@@ -30,7 +30,7 @@ pub(super) struct PeerLink {
     pub(super) up: u32,
     /// The address at which the peer serves clients; empty until the peer has announced it.
     pub(super) client_address: String,
-    /// The same for Kafka's clients.
+    /// The peer's addresses for Kafka's clients.
     pub(super) kafka: KafkaAddresses,
     /// Why a link failed last; empty if all links are up.
     pub(super) error: String,

@@ -1,4 +1,4 @@
-//! Tells an operator that a table of the catalog fills, before and when it refuses a client.
+//! Warns when a table of the catalog is nearly full, and when it refuses a client.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +46,7 @@ impl Driver<'_> {
         full.map(|room| describe(&room, self.replica.versions().cluster))
     }
 
-    /// Logs a refusal for want of room. Kafka's responses cannot carry the cause.
+    /// Logs that a full table has refused a request. Kafka's responses cannot carry the cause.
     pub(super) fn log_lack_of_room(&mut self, error: &SubmitError) {
         let SubmitError::Stream(StreamError { why, .. }) = error else { return };
         let table = [

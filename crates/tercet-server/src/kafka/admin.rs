@@ -7,10 +7,9 @@ use tercet_client::Reason;
 use tercet_kafka::admin::{Changes, Created, Deletion, NewPartitions, NewTopic};
 use tercet_kafka::cluster::Metadata;
 use tercet_kafka::{Code, Refusal, TopicId, Topics};
-use tercet_replica::{
-    Action, Name, Operation, PARTITIONS_MAX, Request, TopicInfo, TrimTo, VERSION_GROUPS,
-};
+use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, Request, TopicInfo, TrimTo};
 
+use super::assignments::Assignments;
 use super::errors::refusal_of;
 use super::settings::{Facts, Plan, Stored};
 use super::topic_id::TopicIds;
@@ -51,25 +50,6 @@ fn check_count(count: impl TryInto<u32>) -> Result<u32, Refusal> {
     })
 }
 
-/// Checks the nodes that a client has chosen for partitions. They mean nothing: each node holds each partition.
-fn check_assignments<'a>(
-    mut all: impl Iterator<Item = &'a Vec<i32>>,
-    nodes: &Metadata,
-) -> Result<(), Refusal> {
-    let known: BTreeSet<i32> =
-        nodes.brokers.iter().map(|it| it.id).chain(nodes.replicas.clone()).collect();
-    let mut factor = None;
-    let is_valid = all.all(|chosen| {
-        let valid = known.iter().filter(|id| chosen.contains(id)).count();
-        valid > 0 && valid == chosen.len() && *factor.get_or_insert(valid) == valid
-    });
-    is_valid.then_some(()).ok_or_else(|| {
-        Code::InvalidReplicaAssignment.because(format!(
-            "give each partition the same number of different brokers of {known:?}, or assign none"
-        ))
-    })
-}
-
 /// Returns the number of partitions of a new topic, unless it leaves that to the node.
 fn count_of(topic: &NewTopic, nodes: &Metadata) -> Result<Option<u32>, Refusal> {
     let (NewTopic { partitions, replicas, assignments, .. }, voters) =
@@ -92,7 +72,6 @@ fn count_of(topic: &NewTopic, nodes: &Metadata) -> Result<Option<u32>, Refusal> 
     if !numbers.into_iter().eq((0..).take(assignments.len())) {
         return Err(Code::InvalidReplicaAssignment.because("assign each partition once, from 0 on"));
     }
-    check_assignments(assignments.iter().map(|(_, chosen)| chosen), nodes)?;
     check_count(assignments.len()).map(Some)
 }
 
@@ -149,12 +128,8 @@ impl Client {
         Facts {
             voters: nodes.replicas.len(),
             record_bytes_max: self.context.intake.limits.value_bytes_max,
-            stores: self.stores_settings(),
+            stores: self.is_upgraded(),
         }
-    }
-
-    pub(super) fn stores_settings(&self) -> bool {
-        self.node().condition.borrow().version >= VERSION_GROUPS
     }
 
     pub(super) async fn create_topics(
@@ -186,9 +161,14 @@ impl Client {
         let facts = self.facts(&nodes);
         let plan = facts.plan(&topic.configs, &Stored::new(), false)?;
         let count = count_of(topic, &nodes)?.unwrap_or(self.port.options.partitions);
+        let assigned = BTreeMap::from_iter(topic.assignments.clone());
+        let assign =
+            Assignments::default().add(0, &Vec::from_iter(assigned.into_values()), &nodes)?;
         let mut id = TopicId::NONE;
         if !validate_only {
-            let stream_id = self.change(creation(&name, count, &plan), deadline).await?;
+            let mut operations = creation(&name, count, &plan);
+            operations.extend(assign.filter(|_| facts.stores).map(|it| Operation::new(name, it)));
+            let stream_id = self.change(operations, deadline).await?;
             id = TopicIds::of(self.node()).topic_id(stream_id);
         }
         let (limits, stored) = plan.outcome();
@@ -221,7 +201,8 @@ impl Client {
     ) -> Result<(), Refusal> {
         let name = self.stream(Right::Operate, &topic.name, 0)?;
         let (found, nodes) = self.look_up(&name, deadline).await?;
-        let present = found.ok_or_else(no_such_partition)?.partitions.len();
+        let found = found.ok_or_else(no_such_partition)?;
+        let present = found.partitions.len();
         let count = check_count(topic.partitions)?;
         let added = (count as usize).saturating_sub(present);
         if added == 0 {
@@ -233,10 +214,12 @@ impl Client {
             let why = format!("{added} partitions are added: assign each of them, or none");
             return Err(Code::InvalidReplicaAssignment.because(why));
         }
-        check_assignments(assignments.iter(), &nodes)?;
+        let assign = Assignments::of(&found.settings).add(present, assignments, &nodes)?;
         if !validate_only {
-            let grow = Operation::new(name, Action::Partition { count, create: None });
-            self.change(vec![grow], deadline).await?;
+            let actions = std::iter::once(Action::Partition { count, create: None })
+                .chain(assign.filter(|_| self.is_upgraded()));
+            self.change(actions.map(|it| Operation::new(name.clone(), it)).collect(), deadline)
+                .await?;
         }
         Ok(())
     }

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use tercet_kafka::admin::{Alteration, Changes, DescribeConfigs, Resource, Setting};
+use tercet_kafka::cluster::{Broker, Metadata};
 use tercet_kafka::{Code, Refusal};
 use tercet_replica::{Action, Name, Operation, TopicInfo};
 
 use super::admin::without_repetitions;
 use super::errors::refusal_of;
-use super::settings::Facts;
+use super::settings::{Facts, Node};
 use super::{Client, no_such_partition};
-use crate::security::Right;
+use crate::security::{Right, Scope};
 
 /// The most resources whose settings one request asks for.
 const RESOURCES_MAX: usize = 10_000;
@@ -28,18 +29,17 @@ impl Client {
         let DescribeConfigs { mut resources, with_synonyms } = request;
         let mut seen = BTreeSet::new();
         resources.retain(|(resource, _)| seen.insert(resource.clone()));
-        // A node without a leader can still tell its own settings.
-        let has_topic = resources.iter().any(|(resource, _)| resource.kind == Resource::TOPIC);
-        let barrier = if has_topic { self.barrier().await.map_err(refusal_of) } else { Ok(()) };
-        let facts = self.nodes(false).await.map(|nodes| self.facts(&nodes)).map_err(refusal_of);
-        let (facts, mut results) = (barrier.and(facts), Vec::new());
+        // A node without a leader can still describe itself.
+        let barrier = self.barrier().await.map_err(refusal_of);
+        let (nodes, mut results) = (self.nodes(false).await.map_err(refusal_of), Vec::new());
         for (resource, names) in resources {
-            let mut found = match &facts {
+            let mut found = match (&nodes, &barrier) {
                 _ if results.len() >= RESOURCES_MAX => {
                     Err(Code::InvalidRequest.because("ask for fewer topics"))
                 }
-                Ok(facts) => self.settings_of(&resource, facts).await,
-                Err(refusal) => Err(refusal.clone()),
+                (Err(refusal), _) => Err(refusal.clone()),
+                (_, Err(refusal)) if resource.kind == Resource::TOPIC => Err(refusal.clone()),
+                (Ok(nodes), _) => self.settings_of(&resource, nodes).await,
             };
             if let Ok(found) = &mut found {
                 found.retain(|setting| {
@@ -55,26 +55,50 @@ impl Client {
     async fn settings_of(
         &self,
         resource: &Resource,
-        facts: &Facts,
+        nodes: &Metadata,
     ) -> Result<Vec<Setting>, Refusal> {
-        let id = self.node().id();
+        let find = async |name: Name| {
+            let found =
+                self.node().inspect(false, self.deadline(), move |it| it.topic(name.as_str()));
+            found.await.map_err(refusal_of)
+        };
         match resource.kind {
             Resource::TOPIC => {
-                let name = self.stream(Right::Read, &resource.name, 0)?;
-                let found =
-                    self.node().inspect(false, self.deadline(), move |it| it.topic(name.as_str()));
-                let topic = found.await.map_err(refusal_of)?.ok_or_else(no_such_partition)?;
-                Ok(facts.of_topic(topic.retention, &topic.settings))
+                let topic = find(self.stream(Right::Read, &resource.name, 0)?).await?;
+                let topic = topic.ok_or_else(no_such_partition)?;
+                Ok(self.facts(nodes).of_topic(topic.retention, &topic.settings))
             }
-            // These would be the defaults that clients have set for all brokers.
-            Resource::BROKER if resource.name.is_empty() => Ok(Vec::new()),
-            Resource::BROKER if resource.name.parse() == Ok(id) => {
-                Ok(facts.of_broker(id, &self.port.options))
+            Resource::BROKER => {
+                let broker = self.broker_of(resource)?;
+                let stored = find(Name::default_stream()).await?.map(|it| it.settings);
+                let stored = stored.unwrap_or_default();
+                let Some(id) = broker else { return Ok(Facts::of_all_brokers(&stored)) };
+                let node =
+                    Node { id, options: &self.port.options, listener: self.advertised(nodes) };
+                Ok(self.facts(nodes).of_broker(node, &stored))
             }
-            Resource::BROKER => Err(Code::InvalidRequest
-                .because(format!("this is broker {id}: ask each broker for its own settings"))),
             _ => Err(no_settings()),
         }
+    }
+
+    /// Returns the id of this node if the resource names it, and `None` if it names all brokers.
+    fn broker_of(&self, resource: &Resource) -> Result<Option<u8>, Refusal> {
+        let id = self.node().id();
+        if !resource.name.is_empty() && resource.name.parse() != Ok(id) {
+            let why = format!("this is broker {id}: ask each broker for its own settings");
+            return Err(Code::InvalidRequest.because(why));
+        }
+        Ok((!resource.name.is_empty()).then_some(id))
+    }
+
+    /// Returns this node's address for this client, in the form of `advertised.listeners`.
+    fn advertised(&self, nodes: &Metadata) -> String {
+        let name = self.listener.as_deref().unwrap_or("client").to_ascii_uppercase();
+        let own = nodes.brokers.iter().find(|it| it.id == i32::from(self.node().id()));
+        own.map_or_else(String::new, |Broker { host, port, .. }| match host.contains(':') {
+            true => format!("{name}://[{host}]:{port}"),
+            false => format!("{name}://{host}:{port}"),
+        })
     }
 
     pub(super) async fn alter_configs(
@@ -96,25 +120,31 @@ impl Client {
         deadline: Instant,
     ) -> Result<(), Refusal> {
         let Alteration { resource, edits, is_incremental } = change;
-        let name: Name = match resource.kind {
-            Resource::TOPIC => self.stream(Right::Operate, &resource.name, 0)?,
-            Resource::BROKER => {
-                let why = "the settings of a node are in its configuration file: change them there";
-                return Err(Code::InvalidRequest.because(why));
-            }
-            _ => return Err(no_settings()),
-        };
         if BTreeSet::from_iter(edits.iter().map(|edit| &edit.name)).len() < edits.len() {
             return Err(Code::InvalidRequest.because("a setting is named twice: name each once"));
         }
-        let (topic, nodes) = self.look_up(&name, deadline).await?;
-        let TopicInfo { settings, .. } = topic.ok_or_else(no_such_partition)?;
-        let plan = self.facts(&nodes).plan(edits, &settings, !is_incremental)?;
-        if validate_only {
+        let (name, actions) = match resource.kind {
+            Resource::TOPIC => {
+                let name = self.stream(Right::Operate, &resource.name, 0)?;
+                let (topic, nodes) = self.look_up(&name, deadline).await?;
+                let TopicInfo { settings, .. } = topic.ok_or_else(no_such_partition)?;
+                let plan = self.facts(&nodes).plan(edits, &settings, !is_incremental)?;
+                // `default` refuses this action, and with it the whole request.
+                (name, [Some(Action::Configure(plan.limits)), plan.store()])
+            }
+            Resource::BROKER => {
+                self.allow(Right::Operate, Scope::Cluster)?;
+                let (broker, name) = (self.broker_of(resource)?, Name::default_stream());
+                let facts = self.facts(&self.look_up(&name, deadline).await?.1);
+                (name, [facts.plan_of_broker(broker, edits, !is_incremental)?, None])
+            }
+            _ => return Err(no_settings()),
+        };
+        let operations: Vec<_> =
+            actions.into_iter().flatten().map(|it| Operation::new(name.clone(), it)).collect();
+        if validate_only || operations.is_empty() {
             return Ok(());
         }
-        let actions = std::iter::once(Action::Configure(plan.limits)).chain(plan.store());
-        let operations = actions.map(|action| Operation::new(name.clone(), action));
-        self.change(operations.collect(), deadline).await.map(drop)
+        self.change(operations, deadline).await.map(drop)
     }
 }

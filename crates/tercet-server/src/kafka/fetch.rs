@@ -1,7 +1,7 @@
 //! Answers `Fetch`: finds the partitions, waits until they have enough records, and reads them in turn.
 //!
 //! The leader shows a partition with all that it has acknowledged. It may be deposed without knowing it, though,
-//! and a consumer that hears `OFFSET_OUT_OF_RANGE` jumps to the end. So such an answer comes after a read barrier.
+//! and a consumer that gets `OFFSET_OUT_OF_RANGE` jumps to the end. So such an answer comes after a read barrier.
 
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -26,10 +26,10 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for memory and the disk. Clients give up on a request after 30 s.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What a connection keeps from one `Fetch` to the next.
+/// The state that a connection keeps from one `Fetch` to the next.
 #[derive(Default, Debug)]
 pub(super) struct Consumer {
-    /// They make it a follower of the partitions of its last request.
+    /// Its subscriptions to the partitions of its last request. Subscribers share the pages that are read.
     subscriptions: Vec<Arc<Subscription>>,
     turns: Turns,
 }
@@ -131,7 +131,7 @@ impl Client {
         }
         let mut is_first = true;
         while Instant::now() < until {
-            // The driver wakes those who wait when this node stops leading, and when a stream is deleted.
+            // The driver wakes waiting requests when this node stops leading, and when a stream is deleted.
             // `refresh` consumes that signal, so it comes first.
             if !located.iter_mut().flatten().all(Wanted::refresh) || !self.leads() {
                 *located = self.locate_for_certain(request).await;
@@ -230,7 +230,7 @@ impl Client {
             let found = found.as_ref().map_err(Refusal::clone);
             let found = found.and_then(|found| found[at].as_ref().ok_or_else(|| unknown(topic)));
             let wanted = |(at, (number, from)): (_, &(i32, _))| {
-                // Whether a name exists is told only to a client that may read it.
+                // Only a client that may read a topic learns whether it exists.
                 let name = match topic {
                     Topic::Name(name) => name,
                     Topic::Id(_) => found.clone()?.name.as_str(),

@@ -14,7 +14,7 @@ use tercet_kafka::groups::{
     CONSUMER, Description, Filter, Join, Joined, Listed, MemberId, Membership, NotJoined,
     SyncRequest, Synced,
 };
-use tercet_replica::{Catalog, ConsumerInfo, ConsumerName, VERSION_GROUPS};
+use tercet_replica::{Catalog, ConsumerInfo, ConsumerName};
 use tercet_text::shortened;
 
 use super::coordination::{LOADS_MAX, Outcome};
@@ -56,7 +56,7 @@ impl Client {
             .map_err(|_| Code::GroupAuthorizationFailed)?;
         let refuse = |why: String| self.logged(Code::InvalidGroupId.because(why)).code;
         let group: ConsumerName = name.parse().map_err(refuse)?;
-        if !group.is_simple() && self.node().condition.borrow().version < VERSION_GROUPS {
+        if !group.is_simple() && !self.is_upgraded() {
             return Err(refuse(format!(
                 "the group {:?} needs a name like that of a stream until you run tercet upgrade",
                 shortened(name)

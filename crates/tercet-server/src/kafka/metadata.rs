@@ -12,6 +12,7 @@ use tercet_kafka::{Code, Response, Topic, TopicId};
 use tercet_replica::{Catalog, Name, Request, TopicInfo};
 
 use super::admin::creation;
+use super::assignments::Assignments;
 use super::errors::refusal_of;
 use super::settings::Plan;
 use super::topic_id::TopicIds;
@@ -28,14 +29,16 @@ struct Found {
     name: Name,
     stream_id: u64,
     partitions: u32,
+    assignments: Assignments,
 }
 
 impl From<TopicInfo> for Found {
-    fn from(TopicInfo { name, id, partitions, .. }: TopicInfo) -> Self {
+    fn from(TopicInfo { name, id, partitions, settings, .. }: TopicInfo) -> Self {
         Self {
             name,
             stream_id: id,
             partitions: partitions.len().try_into().expect("there are few"),
+            assignments: Assignments::of(&settings),
         }
     }
 }
@@ -61,11 +64,12 @@ impl Client {
             self.node().inspect(false, deadline, move |it| find(it, asked.as_deref(), ids)).await;
         let Ok(mut metadata) = self.nodes(is_current).await else { return Reply::HANG_UP };
         let is_current = is_current && found.is_ok();
-        let describe = |Found { name, stream_id, partitions }| TopicMetadata {
+        let describe = |Found { name, stream_id, partitions, assignments }| TopicMetadata {
             operations: with_topic_operations.then(|| self.topic_operations(&name)),
             name: Some(name.to_string()),
             id: ids.topic_id(stream_id),
             partitions: Ok(partitions),
+            assignments: assignments.0,
         };
         match (wanted, found) {
             (None, Ok(all)) => {
@@ -166,10 +170,15 @@ impl Client {
             return Err(Code::LeaderNotAvailable);
         }
         let partitions = self.port.options.partitions;
-        let plan = Plan::of_limits(self.port.options.retention, self.stores_settings());
+        let plan = Plan::of_limits(self.port.options.retention, self.is_upgraded());
         let submission = Submission::new(Request::of(creation(&name, partitions, &plan)), deadline);
         match self.context.submit(submission, self.node().budget.nothing(), Instant::now()).await {
-            Ok(done) => Ok(Found { name, stream_id: done.results[0], partitions }),
+            Ok(done) => Ok(Found {
+                name,
+                stream_id: done.results[0],
+                partitions,
+                assignments: Assignments::default(),
+            }),
             // Another client was faster.
             Err(error) if error.reason == Reason::Exists => Err(Code::LeaderNotAvailable),
             Err(error) => {
@@ -186,5 +195,5 @@ fn refused(topic: &Topic, code: Code) -> TopicMetadata {
         Topic::Name(name) => (Some(name.clone()), TopicId::NONE),
         Topic::Id(id) => (None, *id),
     };
-    TopicMetadata { name, id, partitions: Err(code), operations: None }
+    TopicMetadata { name, id, partitions: Err(code), assignments: Vec::new(), operations: None }
 }

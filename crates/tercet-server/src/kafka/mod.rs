@@ -7,6 +7,7 @@
 //! A client shares the budget, the places and the rights with those of the client port.
 
 mod admin;
+mod assignments;
 mod cluster;
 mod configs;
 mod coordination;
@@ -35,7 +36,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
 use tercet_kafka::{Code, Header, Refusal, Request, Response, Topics};
-use tercet_replica::{Catalog, Name, StreamInfo};
+use tercet_replica::{Catalog, Name, StreamInfo, VERSION_GROUPS};
 use tokio::sync::watch;
 
 use self::coordination::Groups;
@@ -116,6 +117,11 @@ impl From<Response> for Reply {
 impl Client {
     const fn node(&self) -> &NodeHandle {
         &self.context.node
+    }
+
+    /// Returns whether the cluster's version stores groups and settings.
+    fn is_upgraded(&self) -> bool {
+        self.node().condition.borrow().version >= VERSION_GROUPS
     }
 
     /// Carries out a request, except `Produce`, which does not wait for its turn.

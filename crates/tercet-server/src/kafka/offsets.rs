@@ -13,7 +13,7 @@ use tercet_kafka::groups::{Committed, Membership, Offsets};
 use tercet_kafka::{Code, Topics};
 use tercet_replica::{
     Action, Catalog, Command, ConsumerName, GROUP_NOTE_BYTES_MAX, GroupChange, NOTE_BYTES_MAX,
-    Name, OPERATIONS_MAX, OffsetInfo, Operation, Order, Request, VERSION_GROUPS,
+    Name, OPERATIONS_MAX, OffsetInfo, Operation, Order, Request,
 };
 
 use super::coordination::{LOADS_MAX, Outcome, Write};
@@ -35,7 +35,7 @@ enum Purpose<'a> {
     DeleteGroup,
 }
 
-/// What the catalog says about a change.
+/// The facts from the catalog that a change depends on.
 struct Facts {
     in_log: InLog,
     /// The ids of the streams that exist, and of their topics.
@@ -45,7 +45,7 @@ struct Facts {
     own_streams: Option<Vec<Name>>,
 }
 
-/// A change that is under way.
+/// A change in progress.
 struct Change<'a> {
     group: ConsumerName,
     purpose: Purpose<'a>,
@@ -133,10 +133,6 @@ fn offsets_in(
 }
 
 impl Client {
-    fn stores_groups(&self) -> bool {
-        self.node().condition.borrow().version >= VERSION_GROUPS
-    }
-
     fn readable(&self, topic: &str, partition: i32) -> Result<Name, Code> {
         self.stream(Right::Read, topic, partition).map_err(|refusal| refusal.code)
     }
@@ -165,7 +161,7 @@ impl Client {
         if note.len() > GROUP_NOTE_BYTES_MAX {
             return Err(Code::OffsetMetadataTooLarge);
         }
-        if note.len() > NOTE_BYTES_MAX && !self.stores_groups() {
+        if note.len() > NOTE_BYTES_MAX && !self.is_upgraded() {
             let why = format!(
                 "the metadata of an offset has at most {NOTE_BYTES_MAX} bytes until you run tercet upgrade"
             );
@@ -255,7 +251,7 @@ impl Client {
         let (group, streams): (_, Vec<_>) =
             (change.group.clone(), change.left.keys().cloned().collect());
         let (deletes, stores_groups) =
-            (matches!(change.purpose, Purpose::DeleteGroup), self.stores_groups());
+            (matches!(change.purpose, Purpose::DeleteGroup), self.is_upgraded());
         let look = move |catalog: &Catalog, rights: &Rights| {
             let consumer = catalog.consumer(group.as_str());
             let stream_ids =

@@ -10,7 +10,7 @@ use crate::service::NodeHandle;
 pub(super) struct TopicIds(u128);
 
 impl TopicIds {
-    /// Returns those of the node's present generation.
+    /// Returns the ids of the node's present generation.
     pub(super) fn of(node: &NodeHandle) -> Self {
         Self::of_cluster(node.condition.borrow().cluster_id.unwrap_or_default())
     }

@@ -1,4 +1,4 @@
-//! Words for a request that is not supported. The protocol has no response for it, so the node's log is the
+//! The message for an unsupported request. The protocol has no response for it, so the node's log is the
 //! only place where a person can learn why the connection ended.
 
 use tercet_kafka::Api;

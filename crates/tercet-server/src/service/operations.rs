@@ -198,7 +198,7 @@ const fn right_for(action: &Action) -> Right {
         Action::Trim(_)
         | Action::Create(_)
         | Action::Configure(_)
-        | Action::Settings { .. }
+        | Action::Settings(_)
         | Action::Delete
         | Action::Partition { .. } => Right::Operate,
     }
@@ -211,7 +211,10 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
         | Action::Position { .. }
         | Action::Produce { .. }
         | Action::Commit { .. } => return None,
-        Action::Settings { .. } => format!("change the settings of the topic {stream}"),
+        Action::Settings(_) if stream.is_default() => {
+            "change the settings of a Kafka broker".into()
+        }
+        Action::Settings(_) => format!("change the settings of the topic {stream}"),
         Action::Trim(to) => {
             format!("delete {} in the stream {stream}", which_records(trim_of(*to)))
         }

@@ -73,7 +73,7 @@ impl Offset {
     }
 }
 
-/// What an entry states of a consumer, apart from its offsets.
+/// The stored state of a consumer, apart from its offsets.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Consumer {
     /// The log time of its last change.

@@ -66,7 +66,7 @@ pub(crate) struct Stream {
     pub(crate) offsets: Vec<(ConsumerName, Offset)>,
     /// The client in whose share it counts.
     pub(crate) owner: ClientName,
-    /// The settings of the topic, if this is its partition 0.
+    /// The settings of the topic, if this is its partition 0. `default` has those of Kafka's brokers.
     pub(crate) settings: BTreeMap<String, String>,
 }
 

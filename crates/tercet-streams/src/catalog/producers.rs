@@ -20,10 +20,10 @@ use crate::{ClientName, Name, Sequence, StreamRefusal};
 
 /// The log time for which an unused producer is remembered, in milliseconds.
 const KEPT_MS: u64 = 24 * 60 * 60 * 1000;
-/// The same, when the room is short.
+/// The shorter time that applies when the table is full.
 const KEPT_WHEN_FULL_MS: u64 = 10 * 60 * 1000;
-/// The same in an extended catalog, when its own client needs the room. Clients retry a batch within this time,
-/// and the retry of a forgotten producer would be appended again.
+/// The time that applies in an extended catalog when its own client needs the room. Clients retry a batch
+/// within it, and the retry of a forgotten producer would be appended again.
 const KEPT_FOR_RETRIES_MS: u64 = 30 * 1000;
 
 /// Each client has its own producers, so that it cannot disturb those of another.
@@ -36,7 +36,7 @@ pub(crate) struct Producer {
     /// Whether `windows` has each stream that it has ever written to. Otherwise its first batch for a
     /// stream may have any sequence.
     is_registered: bool,
-    /// They are in the order of their streams' ids. Only streams that exist have one.
+    /// Its windows, in the order of their streams' ids. Only streams that exist have one.
     windows: Vec<Window>,
 }
 

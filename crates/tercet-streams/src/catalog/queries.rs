@@ -1,4 +1,4 @@
-//! What a catalog tells about topics and consumers. Unlike a [`StreamInfo`](crate::StreamInfo), these views copy
+//! Views of the topics and the consumers in a catalog. Unlike a [`StreamInfo`](crate::StreamInfo), they copy
 //! no offsets that were not asked for.
 
 use std::collections::BTreeMap;

@@ -122,12 +122,12 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
                 small.put_slice(note.as_bytes());
                 (1, [*next_seq, None, None])
             }
-            Action::Settings { changes, replaces } => {
+            Action::Settings(changes) => {
                 for text in changes.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]) {
                     small.put_u64_le(text.map_or(u64::MAX, |text| text.len() as u64));
                     small.put_slice(text.map_or(&[], |text| text.as_bytes()));
                 }
-                (10, [Some(u64::from(*replaces)), None, None])
+                (10, [None; 3])
             }
             Action::Trim(TrimTo::Before(seq)) => (2, [Some(*seq), None, None]),
             Action::Trim(TrimTo::Keep(count)) => (3, [Some(*count), None, None]),

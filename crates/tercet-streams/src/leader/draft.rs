@@ -14,7 +14,6 @@
 mod consumers;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tercet_wal::{KIND_APPEND, KIND_RECORDS};
@@ -194,9 +193,7 @@ impl<'a> Draft<'a> {
                     next_seq.map(|seq| (seq, &**note)),
                     *leader_epoch,
                 ),
-                (Some((id, _)), Action::Settings { changes, replaces }) => {
-                    self.settings(id, changes, *replaces)
-                }
+                (Some((id, _)), Action::Settings(changes)) => self.settings(id, changes),
                 (Some((id, _)), Action::Position { consumer, next_seq, expect_seq, note }) => {
                     self.position(id, consumer, next_seq.map(|seq| (seq, &**note)), *expect_seq)
                 }
@@ -243,7 +240,7 @@ impl<'a> Draft<'a> {
     /// Makes a producer known, unless it is.
     pub(crate) fn register(&mut self, producer: u64) -> Result<(), Refusal> {
         let key = (self.receipt.client.clone(), producer);
-        self.admit(&key, None).map_err(refuse(&Name::default_stream()))
+        self.admit(&key, None).map_err(|why| Refusal::Stream(StreamError::without_stream(why)))
     }
 
     /// Adds the append of a producer. A repetition adds only the earlier result: when this entry is
@@ -350,10 +347,9 @@ impl<'a> Draft<'a> {
         &mut self,
         id: u64,
         changes: &[(String, Option<String>)],
-        replaces: bool,
     ) -> Result<u64, StreamRefusal> {
         let old = &self.catalog().get(id).expect("the stream was looked up").settings;
-        let mut new = if replaces { BTreeMap::new() } else { old.clone() };
+        let mut new = old.clone();
         for (name, value) in changes {
             new.remove(name);
             new.extend(value.clone().map(|value| (name.clone(), value)));
@@ -367,7 +363,7 @@ impl<'a> Draft<'a> {
             return Err(StreamRefusal::UpgradeNeeded);
         } else if new.len() > count_max || !new.iter().all(fits) {
             return Err(StreamRefusal::Invalid(
-                "a topic has up to 100 settings of 4096 bytes each",
+                "a topic has up to 100 settings of 4096 bytes each, and so have all brokers together",
             ));
         }
         let before = self.catalog().stream_usage.bytes();
@@ -460,9 +456,7 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
             "the metadata of an offset has at most 4096 bytes"
         }
         Action::Trim(_) if earlier.iter().any(appends) => "a trim must come before the appends",
-        Action::Create(_) | Action::Configure(_) | Action::Settings { .. }
-            if operation.stream.is_default() =>
-        {
+        Action::Create(_) | Action::Configure(_) if operation.stream.is_default() => {
             "it always exists, and its limits are in [retention] of the nodes' configuration"
         }
         Action::Delete if operation.stream.is_default() => "it cannot be deleted: trim it instead",
@@ -472,10 +466,7 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         Action::Partition { count, .. } if !(1..=PARTITIONS_MAX).contains(count) => {
             "a stream has 1 to 100 partitions"
         }
-        Action::Configure(_)
-        | Action::Settings { .. }
-        | Action::Delete
-        | Action::Partition { .. }
+        Action::Configure(_) | Action::Settings(_) | Action::Delete | Action::Partition { .. }
             if operation.stream.split().1 > 0 =>
         {
             "it is a partition: name the stream without its number, which changes all partitions"
@@ -484,7 +475,7 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         | Action::Append { .. }
         | Action::Produce { .. }
         | Action::Commit { .. }
-        | Action::Settings { .. }
+        | Action::Settings(_)
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Create(_)

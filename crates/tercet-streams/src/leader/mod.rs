@@ -373,7 +373,7 @@ pub(crate) fn draft<'a>(
         Receipt { digest, ..Receipt::new(lead.time_of_day_ms, write.client.clone(), write.label) };
     let mut draft = Draft::new(tip, receipt, lead);
     if let Some(change) = write.group.filter(|_| crate::IS_COMPLETE) {
-        let refuse = |why| Refusal::Stream(StreamError { stream: Name::default_stream(), why });
+        let refuse = |why| Refusal::Stream(StreamError::without_stream(why));
         draft.change_group(change).map_err(refuse)?;
     }
     match (write.producer.filter(|_| crate::IS_COMPLETE), &write.operations[..]) {

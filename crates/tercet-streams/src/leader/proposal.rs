@@ -20,7 +20,7 @@ pub struct Write<'a> {
     pub is_remembered: bool,
     /// What the request does for an idempotent producer.
     pub producer: Option<Producer>,
-    /// What it does for the coordinator of groups. It has no operations then.
+    /// The change of a group. A request that has one has no operations.
     pub group: Option<&'a GroupChange>,
     /// The steps, of which all happen or none.
     pub operations: &'a Arc<[Operation]>,

@@ -8,7 +8,7 @@ use super::{ConsumerName, Name, NewRecord};
 
 /// The maximum length of the note of a position, in bytes.
 pub const NOTE_BYTES_MAX: usize = 255;
-/// The same for the note of a group's offset, as in Kafka.
+/// The maximum length of the note of a group's offset, as in Kafka.
 pub const GROUP_NOTE_BYTES_MAX: usize = 4096;
 /// The maximum number of operations in a request: 100 each of appends, positions and trims.
 pub const OPERATIONS_MAX: usize = 300;
@@ -75,13 +75,9 @@ pub enum Action {
     /// Changes the limits that are set here, and removes those that are 0, for all partitions. The result is
     /// the id.
     Configure(Retention),
-    /// Stores settings of a topic, which need cluster version 4. The result is the id.
-    Settings {
-        /// The new values by name. `None` removes one.
-        changes: Vec<(String, Option<String>)>,
-        /// Whether all other settings are removed.
-        replaces: bool,
-    },
+    /// Stores settings of a topic by name; `None` removes one. `default` holds those of Kafka's brokers. They
+    /// need cluster version 4. The result is the id.
+    Settings(Vec<(String, Option<String>)>),
     /// Deletes the stream with its positions and its partitions. The result is its id.
     Delete,
     /// Adds partitions with the limits of the stream. The result is its id.

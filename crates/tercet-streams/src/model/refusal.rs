@@ -1,16 +1,31 @@
 //! Why a stream says no. A refusal is a fact about the stream, such as "the next sequence number is 7", so
 //! the same request would get it again. It has changed nothing.
 
+use std::fmt;
+
 use super::{ConsumerName, Name};
 
 /// The reason why a stream refuses a request or a read. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("stream {stream}: {why}")]
 pub struct StreamError {
-    /// The stream.
+    /// The stream. It is internal if the request is about a group or a producer.
     pub stream: Name,
     /// The reason.
     pub why: StreamRefusal,
+}
+
+impl StreamError {
+    /// Returns the refusal of a request that names no stream.
+    pub(crate) fn without_stream(why: StreamRefusal) -> Self {
+        Self { stream: Name::internal(0), why }
+    }
+}
+
+impl fmt::Display for StreamError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { stream, why } = self;
+        if stream.is_internal() { why.fmt(f) } else { write!(f, "stream {stream}: {why}") }
+    }
 }
 
 /// The reason in a [`StreamError`].

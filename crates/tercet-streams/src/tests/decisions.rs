@@ -36,8 +36,8 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
             Action::Commit { group, generation: None, next_seq, leader_epoch: (next_seq == Some(2)).then_some(7), note }
         }),
         1 => (records(), 0..4_usize).prop_map(|(records, sent_bytes)| Action::Produce { records, sent_bytes }),
-        1 => (prop::option::of("[0-3]"), any::<bool>()).prop_map(|(value, replaces)| {
-            Action::Settings { changes: vec![("max.message.bytes".to_owned(), value)], replaces }
+        1 => prop::option::of("[0-3]").prop_map(|value| {
+            Action::Settings(vec![("max.message.bytes".to_owned(), value)])
         }),
         1 => Just(Action::Trim(TrimTo::Keep(0))),
         1 => limits().prop_map(Action::Create),

@@ -71,7 +71,7 @@ fn position(consumer: &str) -> Action {
 }
 
 fn set(name: &str, value: &str) -> Action {
-    Action::Settings { changes: vec![(name.to_owned(), Some(value.to_owned()))], replaces: false }
+    Action::Settings(vec![(name.to_owned(), Some(value.to_owned()))])
 }
 
 fn topic(count: u32) -> Action {
@@ -240,8 +240,9 @@ fn a_batch_obeys_the_settings_of_its_topic_and_creates_none() {
         produce(&mut pair, 601),
         Err(StreamRefusal::BatchTooLarge { bytes: 601, limit: 600 })
     );
-    let changes = vec![("retention.bytes".to_owned(), Some("400".to_owned()))];
-    pair.run("a", Action::Settings { changes, replaces: true }).unwrap();
+    let changes =
+        ["max.message.bytes", "message.timestamp.type"].map(|name| (name.to_owned(), None));
+    pair.run("a", Action::Settings(changes.into())).unwrap();
     assert_eq!(produce(&mut pair, 601), Ok((vec![2], 99)));
     assert_eq!(pair.follower.topic("a").unwrap().settings.len(), 1);
     pair.check();

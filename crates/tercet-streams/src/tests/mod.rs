@@ -97,7 +97,11 @@ impl Pair {
             Write { client, label: b"\x02\x01k", is_remembered: true, producer, group, operations };
         let new = match leader::draft(&mut self.tip, &lead, &write, &|_, it, _| Ok(it.end())) {
             Ok(draft) => draft.finish()?,
-            Err(Refusal::Stream(error)) => return Err(error.why),
+            Err(Refusal::Stream(error)) => {
+                let names_stream = error.to_string().starts_with("stream ");
+                assert!(!(names_stream && operations.is_empty()), "{error}");
+                return Err(error.why);
+            }
             Err(Refusal::NotReady) => unreachable!("each cut is known"),
         };
         Ok(self.commit(&new))

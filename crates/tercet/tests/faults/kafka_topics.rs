@@ -19,7 +19,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{self as k, BrokerId};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
-use tercet_kafka::admin::{Edit, Resource};
+use tercet_kafka::admin::{Edit, Resource, Source};
 use tercet_kafka::{Api, Code};
 use tercet_testkit::Cluster;
 
@@ -287,7 +287,9 @@ fn new_topics_and_partitions_are_checked_as_in_kafka() {
         ] {
             ensure!(admin.grow(name, count, chosen)? == code as i16, "{name} {count} {chosen:?}");
         }
-        ensure!(admin.topic(named("t"), false)?.partitions.len() == 3);
+        let replicas =
+            admin.topic(named("t"), false)?.partitions.into_iter().map(|it| it.replica_nodes);
+        ensure!(replicas.eq([[1, 2, 3], [3, 1, 2], [2, 3, 1]].map(|ids| brokers(&ids))));
         Ok(())
     });
 }
@@ -336,6 +338,14 @@ fn settings_are_stored_and_shown_again() {
         admin.has_set("t", &[("flush.ms", "9")])?;
         let all = admin.settings(Resource::TOPIC, "t")?.unwrap_or_default();
         ensure!(all["min.insync.replicas"] == ("2".to_owned(), DEFAULT));
+
+        let (own, threads) = (admin.node.to_string(), [("num.io.threads", Edit::SET, "5")]);
+        ensure!(admin.alter((Resource::BROKER, &own), &threads, false)? == 0);
+        ensure!(admin.alter((Resource::TOPIC, "default"), &edits, false)? != 0);
+        let all = admin.settings(Resource::BROKER, &own)?.unwrap_or_default();
+        ensure!(all["num.io.threads"] == ("5".to_owned(), Source::Broker as i8));
+        ensure!(all["advertised.listeners"].0.starts_with("CLIENT://127.0.0.1:"), "{all:?}");
+        admin.has_set("default", &[])?;
         Ok(())
     });
 }

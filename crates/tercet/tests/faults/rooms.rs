@@ -1,4 +1,4 @@
-//! A table of the catalog fills. An operator is told before and when it does, and one command frees it.
+//! A table of the catalog fills. The node warns before and when it is full, and one command frees it.
 
 use anyhow::ensure;
 use tercet_client::Reason;

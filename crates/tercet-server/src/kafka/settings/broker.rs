@@ -1,17 +1,101 @@
-//! The settings of a node under Kafka's names. They follow from its configuration, so no client changes them.
+//! The settings of a node under Kafka's names.
+//!
+//! A setting that Tercet obeys follows from the node's configuration, so no client changes it. One that only
+//! tunes Kafka is stored and shown again, for one broker or for all. The stream `default` holds these, because
+//! it always exists and has no settings of its own.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tercet_kafka::admin::{Setting, Source, ValueType};
+use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
 use tercet_kafka::groups::SESSION_TIMEOUTS;
-use tercet_replica::{GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX};
+use tercet_kafka::{Code, Refusal};
+use tercet_replica::{Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX};
 
-use super::{Facts, known, limit_text};
+use super::known::TUNING;
+use super::{Facts, NEEDS_UPGRADE, NO_LIST, Stored, known, limit_text, refuse};
 use crate::command::steps::millis;
 use crate::config::KafkaOptions;
 
+/// The node that describes itself.
+#[derive(Debug)]
+pub(in crate::kafka) struct Node<'a> {
+    pub(in crate::kafka) id: u8,
+    pub(in crate::kafka) options: &'a KafkaOptions,
+    /// The client's listener, as `NAME://HOST:PORT`.
+    pub(in crate::kafka) listener: String,
+}
+
+/// Returns the name under which a setting is stored for one broker, or for all.
+fn key(broker: Option<u8>, name: &str) -> String {
+    broker.map_or_else(|| format!("brokers/{name}"), |id| format!("broker {id}/{name}"))
+}
+
+/// Returns the settings that only tune Kafka, with the value of the most specific source.
+fn tuning(broker: Option<u8>, stored: &Stored) -> impl Iterator<Item = Setting> {
+    TUNING.into_iter().map(move |(name, values, default)| {
+        let find = |broker, source| Some((name, stored.get(&key(broker, name))?.clone(), source));
+        let synonyms: Vec<_> = [
+            broker.and_then(|id| find(Some(id), Source::Broker)),
+            find(None, Source::AllBrokers),
+            Some((name, default.to_owned(), Source::Default)),
+        ]
+        .into_iter()
+        .flatten()
+        .collect();
+        let (_, value, source) = synonyms[0].clone();
+        let value_type = values.value_type();
+        Setting { name, value, value_type, source, is_read_only: false, synonyms }
+    })
+}
+
 impl Facts {
-    pub(in crate::kafka) fn of_broker(&self, id: u8, options: &KafkaOptions) -> Vec<Setting> {
+    /// Checks changes of one broker, or of all. With `replaces`, its other stored settings are removed.
+    pub(in crate::kafka) fn plan_of_broker(
+        &self,
+        broker: Option<u8>,
+        edits: &[Edit],
+        replaces: bool,
+    ) -> Result<Option<Action>, Refusal> {
+        let removed = TUNING.iter().filter(|_| replaces && self.stores);
+        let mut texts: BTreeMap<_, _> =
+            removed.map(|(name, ..)| (key(broker, name), None)).collect();
+        for edit in edits {
+            let value = self
+                .value_of_broker(edit)
+                .map_err(|why| refuse(Code::InvalidRequest, edit, &why))?;
+            texts.insert(key(broker, &edit.name), value);
+        }
+        Ok((!texts.is_empty()).then(|| Action::Settings(texts.into_iter().collect())))
+    }
+
+    fn value_of_broker(&self, edit: &Edit) -> Result<Option<String>, String> {
+        let Some((_, values, _)) = TUNING.iter().find(|(name, ..)| *name == edit.name) else {
+            let of_topic =
+                known::ALL.iter().find(|it| it.of_broker == edit.name && !edit.name.is_empty());
+            return Err(of_topic.map_or_else(
+                || {
+                    "no client can change this: a node's settings are in its configuration file"
+                        .into()
+                },
+                |it| format!("no client can change this default: set {} of each topic", it.name),
+            ));
+        };
+        match (edit.operation, &edit.value) {
+            _ if !self.stores => Err(NEEDS_UPGRADE.to_owned()),
+            (Edit::DELETE, _) | (Edit::SET, None) => Ok(None),
+            (Edit::SET, Some(text)) => values.parse(text).map(Some),
+            _ => Err(NO_LIST.to_owned()),
+        }
+    }
+
+    /// Returns the settings that clients have stored for all brokers.
+    pub(in crate::kafka) fn of_all_brokers(stored: &Stored) -> Vec<Setting> {
+        tuning(None, stored).filter(|it| it.source == Source::AllBrokers).collect()
+    }
+
+    pub(in crate::kafka) fn of_broker(&self, node: Node<'_>, stored: &Stored) -> Vec<Setting> {
+        let Node { id, options, listener } = node;
         let setting = |name, value_type, value: String, source| Setting {
             name,
             synonyms: vec![(name, value.clone(), source)],
@@ -30,6 +114,12 @@ impl Facts {
         let kept = options.offsets_retention.unwrap_or(Duration::MAX);
         let note_bytes = if self.stores { GROUP_NOTE_BYTES_MAX } else { NOTE_BYTES_MAX };
         let mut all = vec![
+            // Kafka 3.9, too, calls this writable and then refuses a change.
+            Setting {
+                is_read_only: false,
+                synonyms: Vec::new(),
+                ..setting("advertised.listeners", ValueType::String, listener, Source::Default)
+            },
             flag("auto.create.topics.enable", options.auto_create_topics),
             int("broker.id", id.into()),
             int("default.replication.factor", self.voters as u64),
@@ -48,7 +138,76 @@ impl Facts {
         all.extend(known::ALL.iter().filter(|it| !it.of_broker.is_empty()).map(|it| {
             setting(it.of_broker, it.values.value_type(), self.default_of(it), Source::Default)
         }));
+        all.extend(tuning(Some(id), stored));
         all.sort_by_key(|setting| setting.name);
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FACTS: Facts = Facts { voters: 3, record_bytes_max: 1 << 20, stores: true };
+    const THREADS: &str = "num.io.threads";
+
+    fn edit(name: &str, operation: i8, value: &str) -> Edit {
+        Edit { name: name.to_owned(), operation, value: Some(value.to_owned()) }
+    }
+
+    fn apply(stored: &mut Stored, broker: Option<u8>, edits: &[Edit], replaces: bool) {
+        let Ok(Some(Action::Settings(changes))) = FACTS.plan_of_broker(broker, edits, replaces)
+        else {
+            panic!("nothing is stored");
+        };
+        for (name, value) in changes {
+            stored.remove(&name);
+            stored.extend(value.map(|value| (name, value)));
+        }
+    }
+
+    fn threads(id: u8, stored: &Stored) -> (String, Source) {
+        let node = Node { id, options: &KafkaOptions::default(), listener: String::new() };
+        let setting = FACTS.of_broker(node, stored).into_iter().find(|it| it.name == THREADS);
+        setting.map(|it| (it.value, it.source)).unwrap()
+    }
+
+    #[test]
+    fn the_value_of_one_broker_hides_that_of_all() {
+        let mut stored = Stored::new();
+        apply(&mut stored, Some(1), &[edit(THREADS, Edit::SET, "5")], false);
+        assert_eq!(threads(2, &stored), ("8".to_owned(), Source::Default));
+        assert_eq!(Facts::of_all_brokers(&stored), []);
+        apply(&mut stored, None, &[edit(THREADS, Edit::SET, "6")], true);
+        assert_eq!(threads(1, &stored), ("5".to_owned(), Source::Broker));
+        assert_eq!(threads(2, &stored), ("6".to_owned(), Source::AllBrokers));
+        assert_eq!(Facts::of_all_brokers(&stored).len(), 1);
+        apply(&mut stored, Some(1), &[], true);
+        assert_eq!(threads(1, &stored), ("6".to_owned(), Source::AllBrokers));
+        apply(&mut stored, None, &[edit(THREADS, Edit::DELETE, "")], false);
+        assert_eq!(stored, Stored::new());
+    }
+
+    #[test]
+    fn a_change_that_would_not_be_obeyed_is_refused() {
+        for (stores, edit, says) in [
+            (true, edit("log.retention.ms", Edit::SET, "1"), "configuration file"),
+            (true, edit("", Edit::SET, "1"), "configuration file"),
+            (
+                true,
+                edit("message.max.bytes", Edit::SET, "1"),
+                "set max.message.bytes of each topic",
+            ),
+            (true, edit(THREADS, Edit::SET, "0"), "from 1 to"),
+            (true, edit(THREADS, Edit::APPEND, "1"), "no list"),
+            (false, edit(THREADS, Edit::SET, "1"), "tercet upgrade"),
+        ] {
+            let refusal =
+                Facts { stores, ..FACTS }.plan_of_broker(None, &[edit], false).unwrap_err();
+            assert!(
+                refusal.code == Code::InvalidRequest && refusal.message.contains(says),
+                "{refusal}"
+            );
+        }
     }
 }

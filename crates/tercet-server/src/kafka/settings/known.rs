@@ -1,4 +1,4 @@
-//! The settings that a topic has in Kafka 3.9, with the values that Kafka takes for each.
+//! The settings that topics and brokers have in Kafka 3.9, with the values that Kafka takes for each.
 
 use tercet_kafka::admin::ValueType;
 
@@ -27,7 +27,7 @@ const CODECS: &[&str] = &["uncompressed", "producer", "gzip", "snappy", "lz4", "
 pub(super) struct Known {
     pub(super) name: &'static str,
     pub(super) values: Values,
-    /// What is true here, or else Kafka's default. `Facts::default_of` knows those that depend on the node.
+    /// The value that describes Tercet, or else Kafka's default. It is empty if it depends on the node.
     pub(super) default: &'static str,
     /// The setting of a broker that gives it its default; empty if there is none.
     pub(super) of_broker: &'static str,
@@ -99,6 +99,31 @@ pub(super) const ALL: [Known; 36] = [
     known("segment.jitter.ms", Long(0), "0", "log.roll.jitter.ms"),
     known("segment.ms", Long(1), "604800000", "log.roll.ms"),
     known("unclean.leader.election.enable", Bool, "false", "unclean.leader.election.enable"),
+];
+
+/// The settings of a broker that Kafka changes at run time, and that tune only what Tercet does not have.
+#[rustfmt::skip]
+pub(super) const TUNING: [(&str, Values, &str); 20] = [
+    ("background.threads", Int(1, INT_MAX), "10"),
+    ("follower.replication.throttled.rate", Long(0), NEVER),
+    ("leader.replication.throttled.rate", Long(0), NEVER),
+    ("log.cleaner.backoff.ms", Long(0), "15000"),
+    ("log.cleaner.dedupe.buffer.size", Long(0), "134217728"),
+    ("log.cleaner.io.buffer.load.factor", Ratio, "0.9"),
+    ("log.cleaner.io.buffer.size", Int(0, INT_MAX), "524288"),
+    ("log.cleaner.threads", Int(0, INT_MAX), "1"),
+    ("num.io.threads", Int(1, INT_MAX), "8"),
+    ("num.network.threads", Int(1, INT_MAX), "3"),
+    ("num.recovery.threads.per.data.dir", Int(1, INT_MAX), "1"),
+    ("num.replica.fetchers", Int(1, INT_MAX), "1"),
+    ("replica.alter.log.dirs.io.max.bytes.per.second", Long(0), NEVER),
+    ("sasl.kerberos.min.time.before.relogin", Long(0), "60000"),
+    ("sasl.kerberos.ticket.renew.jitter", Ratio, "0.05"),
+    ("sasl.kerberos.ticket.renew.window.factor", Ratio, "0.8"),
+    ("sasl.login.refresh.buffer.seconds", Int(0, 3600), "300"),
+    ("sasl.login.refresh.min.period.seconds", Int(0, 900), "60"),
+    ("sasl.login.refresh.window.factor", Ratio, "0.8"),
+    ("sasl.login.refresh.window.jitter", Ratio, "0.05"),
 ];
 
 /// Returns the items of a list.

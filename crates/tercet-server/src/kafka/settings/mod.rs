@@ -18,6 +18,7 @@ use tercet_kafka::{BATCH_HEAD_BYTES, Code, RECORD_BYTES_MIN, Refusal};
 use tercet_raft::quorum;
 use tercet_replica::{Action, Retention};
 
+pub(super) use self::broker::Node;
 use self::known::{
     COMPRESSION, Known, MESSAGE_BYTES, MIN_REPLICAS, POLICY, REMOTE, RETENTION_BYTES, RETENTION_MS,
     TIME_BOUNDS, items,
@@ -29,10 +30,13 @@ use crate::config::APPEND_BYTES_MIN;
 /// The bytes of a batch with one record, besides the content of that record, at least.
 const FRAMING_BYTES: usize = BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
 
+const NEEDS_UPGRADE: &str = "this needs cluster version 4: run tercet upgrade, or leave it out";
+const NO_LIST: &str = "this is no list: set or delete it";
+
 /// The settings that are stored with a topic, by name.
 pub(super) type Stored = BTreeMap<String, String>;
 
-/// What the values of settings depend on.
+/// The facts about the cluster that the values of settings depend on.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Facts {
     pub(super) voters: usize,
@@ -49,8 +53,6 @@ pub(super) struct Plan {
     pub(super) limits: Retention,
     /// The texts to store or remove.
     texts: BTreeMap<String, Option<String>>,
-    /// Whether all other texts are removed.
-    replaces: bool,
 }
 
 impl Plan {
@@ -61,14 +63,12 @@ impl Plan {
             .bytes
             .filter(|_| stores)
             .map(|it| (RETENTION_BYTES.to_owned(), Some(it.to_string())));
-        Self { limits, texts: text.into_iter().collect(), replaces: false }
+        Self { limits, texts: text.into_iter().collect() }
     }
 
     /// Returns the action that stores the texts, unless there is nothing to do.
     pub(super) fn store(&self) -> Option<Action> {
-        let Self { texts, replaces, .. } = self.clone();
-        (replaces || !texts.is_empty())
-            .then(|| Action::Settings { changes: texts.into_iter().collect(), replaces })
+        (!self.texts.is_empty()).then(|| Action::Settings(self.texts.clone().into_iter().collect()))
     }
 
     /// Returns the limits and the texts of a topic that is created by this plan.
@@ -93,6 +93,11 @@ fn limit_of(name: &str, value: &str) -> Option<u64> {
     value.parse().ok().map(|limit: u64| limit.max(least))
 }
 
+fn refuse(code: Code, edit: &Edit, why: &str) -> Refusal {
+    let (name, value) = (quoted(&edit.name), quoted(edit.value.as_deref().unwrap_or_default()));
+    code.because(format!("{name} = {value}: {why}"))
+}
+
 fn limit_text(limit: Option<u64>) -> String {
     limit.map_or("-1".to_owned(), |limit| limit.to_string())
 }
@@ -114,13 +119,13 @@ impl Facts {
         replaces: bool,
     ) -> Result<Plan, Refusal> {
         let unnamed = replaces.then_some(0);
-        let (mut age_ms, mut bytes, mut texts) = (unnamed, unnamed, BTreeMap::new());
+        let (mut age_ms, mut bytes) = (unnamed, unnamed);
+        let removed = known::ALL.iter().filter(|_| replaces && self.stores);
+        let mut texts: BTreeMap<_, _> = removed.map(|it| (it.name.to_owned(), None)).collect();
         for edit in edits {
-            let value = self.value_after(edit, stored).map_err(|why| {
-                let (name, value) =
-                    (quoted(&edit.name), quoted(edit.value.as_deref().unwrap_or_default()));
-                Code::InvalidConfig.because(format!("{name} = {value}: {why}"))
-            })?;
+            let value = self
+                .value_after(edit, stored)
+                .map_err(|why| refuse(Code::InvalidConfig, edit, &why))?;
             let limit = || value.as_ref().and_then(|value| limit_of(&edit.name, value)).or(Some(0));
             match edit.name.as_str() {
                 RETENTION_MS => age_ms = limit(),
@@ -132,7 +137,7 @@ impl Facts {
             }
         }
         let limits = Retention { age: age_ms.map(Duration::from_millis), bytes, records: None };
-        Ok(Plan { limits, texts, replaces: replaces && self.stores })
+        Ok(Plan { limits, texts })
     }
 
     /// Returns the value of a setting after an edit; `None` for its default.
@@ -151,7 +156,7 @@ impl Facts {
         let text = match edit.operation {
             Edit::SET => text.to_owned(),
             Edit::APPEND | Edit::SUBTRACT if setting.values.value_type() != ValueType::List => {
-                return Err("this is no list: set or delete it".to_owned());
+                return Err(NO_LIST.to_owned());
             }
             Edit::APPEND => {
                 Vec::from_iter(items(before).chain(items(text).filter(|it| lacks(before, it))))
@@ -203,8 +208,7 @@ impl Facts {
             COMPRESSION if value == "producer" => true,
             _ => value == self.default_of(setting),
         };
-        let why = "this needs cluster version 4: run tercet upgrade, or leave it out";
-        if is_true { Ok(()) } else { Err(why.to_owned()) }
+        if is_true { Ok(()) } else { Err(NEEDS_UPGRADE.to_owned()) }
     }
 
     /// Returns all settings of a topic with these limits and stored settings.

@@ -1,4 +1,4 @@
-//! What cluster version 4 adds to a catalog, as the oracle finds it on a node and in an entry.
+//! Reads the parts of cluster version 4 from a node's catalog and from an entry, for the oracle.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -55,7 +55,7 @@ pub(super) fn read_members(
     Ok(page.records.pop().and_then(|record| record.value))
 }
 
-/// What a leader has done in an entry without a request. No label says so, but the first changes do.
+/// The changes that a leader has made in an entry without a request. They have no label, and come first.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Initiative {
     pub(super) extends: bool,

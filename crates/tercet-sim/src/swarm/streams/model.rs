@@ -202,7 +202,7 @@ impl Stream {
 pub(super) enum Outcome {
     /// The records of the operation go to this list, from this number on.
     Appended(usize, u64),
-    /// The same, and they get the leader's time.
+    /// Like `Appended`, and the records get the leader's time.
     Stamped(usize, u64),
     /// The batch is in its stream already, from this number on.
     Repeated(u64),
@@ -409,8 +409,8 @@ impl State {
                 return Err(StreamRefusal::Exists);
             }
             Action::Create(_) => {}
-            Action::Settings { changes, replaces } => {
-                let mut new = if *replaces { BTreeMap::new() } else { stream.settings.clone() };
+            Action::Settings(changes) => {
+                let mut new = stream.settings.clone();
                 for (name, value) in changes {
                     match value {
                         Some(value) => new.insert(name.clone(), value.clone()),
@@ -452,10 +452,8 @@ fn is_invalid(operation: &Operation, earlier: &[Operation]) -> bool {
         Action::Trim(_) => earlier
             .iter()
             .any(|other| other.stream == operation.stream && !other.records().is_empty()),
-        Action::Create(_) | Action::Configure(_) | Action::Settings { .. } | Action::Delete => {
-            operation.stream.is_default()
-        }
-        Action::Partition { .. } => false,
+        Action::Create(_) | Action::Configure(_) | Action::Delete => operation.stream.is_default(),
+        Action::Partition { .. } | Action::Settings(_) => false,
     }
 }
 

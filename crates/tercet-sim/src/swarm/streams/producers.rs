@@ -369,7 +369,7 @@ impl Producer {
                     random.chance(70).then(|| APPEND_TIME.to_owned()),
                 )];
                 let topic = if random.chance(50) { LASTING } else { TRANSIENT };
-                on(&name(topic), Action::Settings { changes, replaces: false })
+                on(&name(topic), Action::Settings(changes))
             }
             4..15 if !self.strays.is_empty() => {
                 self.strays[shared.any_of(self.strays.len())].clone()

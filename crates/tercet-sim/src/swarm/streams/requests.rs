@@ -135,7 +135,7 @@ impl Requests {
             let (name, value) = self.any(&all);
             (name.to_owned(), self.random.chance(70).then(|| value.to_owned()))
         };
-        Action::Settings { changes: (0..2).map(change).collect(), replaces: self.random.chance(20) }
+        Action::Settings((0..2).map(change).collect())
     }
 
     /// Draws a commit that no coordinator has allowed, so only the log can refuse it.

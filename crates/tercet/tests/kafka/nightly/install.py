@@ -161,7 +161,7 @@ def quix(directory):
 
 @installs("rsyslog")
 def rsyslog(directory):
-    """It is of this machine's release, whose libraries it needs."""
+    """Takes the build for this machine's release of Debian, whose libraries it needs."""
     extract_packages(directory, "rsyslog", "rsyslog-kafka")
 
 

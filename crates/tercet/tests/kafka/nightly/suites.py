@@ -13,7 +13,7 @@ import install
 
 ADAPTERS = install.HERE / "adapters"
 KAFKA = "3.9.0"
-# What the suites assume of their brokers. The first two have librdkafka's names.
+# The settings that the suites assume of their brokers. The first two have librdkafka's names.
 SCENARIOS = {
     "default": {"TERCET_KAFKA_PARTITIONS": "4"},
     "noautocreate": {"TERCET_KAFKA_PARTITIONS": "4", "TERCET_KAFKA_AUTO_CREATE_TOPICS": "false"},

@@ -22,7 +22,7 @@ use crate::swarm::run::Found;
 use crate::swarm::streams::oracle::ensure;
 use crate::swarm::watch::Watch;
 
-/// All times are those in which the process was not paused.
+/// The causes for a change of each group. Its times leave out the pauses of the process.
 #[derive(Default, Debug)]
 pub(super) struct Causes(BTreeMap<String, Group>);
 

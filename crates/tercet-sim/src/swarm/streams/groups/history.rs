@@ -22,9 +22,9 @@ use crate::swarm::run::Found;
 use crate::swarm::streams::oracle::{Oracle, ensure};
 use crate::swarm::watch::Watch;
 
-/// What a coordinator has told a client. Without an answer, it has acknowledged a write.
+/// A coordinator's response to a client. Without an answer, it acknowledges a write.
 #[derive(Debug)]
-pub(super) struct Told {
+pub(super) struct Response {
     pub(super) call: Call,
     pub(super) answer: Option<Answer>,
     pub(super) term: u64,
@@ -35,8 +35,8 @@ pub(super) struct History {
     groups: BTreeMap<&'static str, Group>,
     /// The last entry that it has seen.
     index: u64,
-    /// What is not checked yet, each with the index that was committed then. That of a write is its entry.
-    unchecked: Vec<(u64, Told)>,
+    /// The unchecked responses, each with the commit index at its time, or with the index of its write.
+    unchecked: Vec<(u64, Response)>,
 }
 
 #[derive(Default, Debug)]
@@ -46,7 +46,7 @@ struct Group {
     is_deleted: bool,
     /// How often it was deleted. Its generations then begin anew.
     deletions: u64,
-    /// What anybody has learned of each generation, by the deletions before it and its number.
+    /// The known facts of each generation, by the number of deletions before it and its own number.
     generations: BTreeMap<(u64, i32), Generation>,
 }
 
@@ -130,9 +130,9 @@ impl Generation {
 }
 
 impl History {
-    /// Checks what was told, as soon as the oracle knows the entry at `index`.
-    pub(super) fn expect(&mut self, index: u64, told: Told) {
-        self.unchecked.push((index, told));
+    /// Checks a response as soon as the oracle knows the entry at `index`.
+    pub(super) fn expect(&mut self, index: u64, response: Response) {
+        self.unchecked.push((index, response));
     }
 
     /// Returns the generation and the members that the log has for a group.
@@ -158,13 +158,13 @@ impl History {
                 })?;
             }
         }
-        for (index, told) in self.unchecked.extract_if(.., |(index, _)| *index <= self.index) {
-            let Some(group) = self.groups.get_mut(told.call.group.as_str()) else { continue };
-            let index = oracle.last_of_term(told.term, index);
+        for (index, response) in self.unchecked.extract_if(.., |(index, _)| *index <= self.index) {
+            let Some(group) = self.groups.get_mut(response.call.group.as_str()) else { continue };
+            let index = oracle.last_of_term(response.term, index);
             // Cluster version 3 fences no commit.
-            if told.answer.is_some() || oracle.state_at(index).is_extended {
-                group.check(index, &told, watch).map_err(|mut error| {
-                    error.facts = format!("{} after entry {index}: {told:?}", error.facts);
+            if response.answer.is_some() || oracle.state_at(index).is_extended {
+                group.check(index, &response, watch).map_err(|mut error| {
+                    error.facts = format!("{} after entry {index}: {response:?}", error.facts);
                     error
                 })?;
             }
@@ -201,16 +201,16 @@ impl Group {
         Ok(())
     }
 
-    fn check(&mut self, index: u64, told: &Told, watch: &mut Watch) -> Found {
+    fn check(&mut self, index: u64, response: &Response, watch: &mut Watch) -> Found {
         let none = State::default();
         let state = self.states.iter().rfind(|state| state.index <= index).unwrap_or(&none);
-        let Some((member, claimed)) = member_of(&told.call) else { return Ok(()) };
+        let Some((member, claimed)) = member_of(&response.call) else { return Ok(()) };
         let is_current = state.generation == claimed && state.has(&member.id);
         let has_reached = |generation, phase| state.progress() >= (generation, rank(Some(phase)));
         let holds = |holds: bool, invariant, what: &str| {
             ensure(holds, invariant, || format!("{what}, and the log has {state:?}"))
         };
-        match &told.answer {
+        match &response.answer {
             Some(Answer::Joined(joined)) => {
                 let is_stored = has_reached(joined.generation, Phase::Completing);
                 holds(is_stored, Invariant::Durability, "a generation is given")?;
@@ -248,7 +248,7 @@ impl Group {
             }
             // A sync gets this code also while its group cannot be loaded.
             Some(Answer::Refused(Code::RebalanceInProgress))
-                if matches!(told.call.ask, Ask::Heartbeat(_)) =>
+                if matches!(response.call.ask, Ask::Heartbeat(_)) =>
             {
                 holds(
                     has_reached(claimed, Phase::Preparing),

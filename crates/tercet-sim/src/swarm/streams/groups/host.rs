@@ -17,7 +17,7 @@ use tercet_wal::MemDisk;
 
 use super::Caller;
 use super::causes::Causes;
-use super::history::{History, Told};
+use super::history::{History, Response};
 use crate::swarm::run::Found;
 use crate::swarm::streams::extended::read_members;
 use crate::swarm::streams::oracle::{Oracle, Seen};
@@ -159,8 +159,9 @@ impl Host {
                     self.causes.note_answer(&call, Some(&answer), arrived);
                     if let Some(lead) = self.lead.filter(|lead| lead.stores_groups) {
                         let committed = context.oracle.committed(context.world);
-                        let told = Told { call, answer: Some(answer.clone()), term: lead.term };
-                        context.history.expect(committed, told);
+                        let response =
+                            Response { call, answer: Some(answer.clone()), term: lead.term };
+                        context.history.expect(committed, response);
                     }
                     context.replies.push((caller, Reply::Answer(answer)));
                 }
@@ -247,7 +248,7 @@ impl Host {
                 let moved = Reply::Answer(Answer::Refused(Code::NotCoordinator));
                 replies.push((caller, if is_decided { Reply::Written } else { moved }));
                 if let Some(index) = index {
-                    history.expect(index, Told { call, answer: None, term: task.term });
+                    history.expect(index, Response { call, answer: None, term: task.term });
                 }
             }
             Purpose::Load(ticket, group) => {

@@ -35,7 +35,7 @@ use crate::world::World;
 const RUNS_PERCENT: u64 = 50;
 /// The names of the groups. Cluster version 3 can store no offset of the second.
 pub(super) const GROUPS: [&str; 2] = ["billing", "audit log"];
-/// How long the groups must stay as they are to count as stable. A change may still be on its way to the log.
+/// How long the groups must stay as they are to count as stable. A store may still be in flight.
 const STABLE_FOR: Duration = Duration::from_millis(500);
 
 /// One call of one member. Its connection is closed when the member makes the next.
@@ -45,9 +45,9 @@ struct Caller {
     serial: u64,
 }
 
-/// A call on its way to a process.
+/// A call that is in flight to a process.
 #[derive(Debug)]
-struct Letter {
+struct Envelope {
     due: Time,
     to: (NodeId, u64),
     from: Caller,
@@ -60,7 +60,7 @@ pub(super) struct Groups {
     random: Random,
     members: Vec<Member>,
     hosts: BTreeMap<NodeId, Host>,
-    letters: Vec<Letter>,
+    envelopes: Vec<Envelope>,
     history: History,
     initial_delay: Duration,
     /// The percentage of the calls that are late, and that of the answers that are lost.
@@ -85,7 +85,7 @@ impl Groups {
         Some(Self {
             members,
             hosts: BTreeMap::new(),
-            letters: Vec::new(),
+            envelopes: Vec::new(),
             history: History::default(),
             initial_delay: Duration::from_millis(random.below(3) * 100),
             mishap_percent: random.below(3) * random.below(5),
@@ -102,7 +102,7 @@ impl Groups {
     /// Ends the faults of the members and of their network. The dead ones stay dead.
     pub(super) fn close(&mut self, now: Time) {
         self.mishap_percent = 0;
-        self.letters.iter_mut().for_each(|letter| letter.due = now);
+        self.envelopes.iter_mut().for_each(|envelope| envelope.due = now);
         self.members.iter_mut().for_each(|member| member.close(now));
     }
 
@@ -128,7 +128,7 @@ impl Groups {
             }
             let host =
                 self.hosts.entry(id).or_insert_with(|| Host::new(id, life, self.initial_delay));
-            let arrived = self.letters.extract_if(.., |it| it.to.0 == id && it.due <= now);
+            let arrived = self.envelopes.extract_if(.., |it| it.to.0 == id && it.due <= now);
             let calls = arrived.filter(|it| it.to.1 == life).map(|it| (it.from, it.call)).collect();
             let (history, serial, replies) = (&mut self.history, &mut self.serial, &mut replies);
             let context = &mut Context { world, oracle, watch, history, serial, replies };
@@ -144,7 +144,7 @@ impl Groups {
             let Some((to, serial, call)) = member.act(world, &mut self.random) else { continue };
             let delay_ms = if self.random.chance(self.mishap_percent) { 1_500 } else { 20 };
             let due = now.after(Duration::from_millis(self.random.below(delay_ms)));
-            self.letters.push(Letter { due, to, from: Caller { member: at, serial }, call });
+            self.envelopes.push(Envelope { due, to, from: Caller { member: at, serial }, call });
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-"""What librdkafka's suite asks of kafka-topics.sh."""
+"""Stands in for the part of kafka-topics.sh that librdkafka's suite uses."""
 
 import argparse
 
