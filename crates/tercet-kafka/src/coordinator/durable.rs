@@ -259,17 +259,22 @@ impl<W> Durable<W> {
             let answer = Answer::Refused(Code::CoordinatorNotAvailable);
             self.respond(step, held.waiter, held.member.as_deref(), answer);
         }
+        self.expire(step, is_gone);
+        self.group.as_ref().is_none_or(|group| {
+            let is_idle = group.state == State::Empty && group.pending.is_empty();
+            !is_idle || self.committed < group.revision || now < self.lingers_until
+        })
+    }
+
+    /// Removes the members whose time is up.
+    pub(super) fn expire(&mut self, step: &mut Step<'_, W>, is_gone: &impl Fn(&W) -> bool) {
         if let Some(group) = &mut self.group {
-            group.expire(now, is_gone, |id| {
+            group.expire(step.shared.now, is_gone, |id| {
                 self.held.iter().any(|held| held.member.as_deref() == Some(id))
                     || self.deferred.iter().any(|(_, call, _)| call.ask.member() == Some(id))
             });
         }
         self.settle(step);
-        self.group.as_ref().is_none_or(|group| {
-            let is_idle = group.state == State::Empty && group.pending.is_empty();
-            !is_idle || self.committed < group.revision || now < self.lingers_until
-        })
     }
 
     /// Returns all clients that wait.

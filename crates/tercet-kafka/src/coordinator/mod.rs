@@ -109,7 +109,12 @@ impl<W> Coordinator<W> {
         };
         let (name, deadline) = (call.group.clone(), self.shared.now + WAIT_MAX);
         let step = &mut Step { name: &name, lead: term.lead, shared: &mut self.shared };
-        term.groups.entry(name.clone()).or_default().call(step, waiter, call, deadline);
+        let durable = term.groups.entry(name.clone()).or_default();
+        // A tool may wait for exactly one session timeout, so its answer must not lag by a tick.
+        if matches!(call.ask, Ask::Describe | Ask::DeleteOffsets(_) | Ask::Delete) {
+            durable.expire(step, &|_| false);
+        }
+        durable.call(step, waiter, call, deadline);
     }
 
     /// Takes the result of an [`Output::Discover`]: the groups with members, or `None` if the barrier failed.

@@ -157,6 +157,15 @@ fn a_session_timeout_begins_a_generation() {
 }
 
 #[test]
+fn a_tool_sees_the_end_of_a_session_before_the_next_tick() {
+    let mut world = World::new().stable(&[fixed("a", "one")]);
+    world.pass(SESSION - MS);
+    assert_eq!(world.ask(Ask::Delete), Code::NonEmptyGroup);
+    world.now += MS;
+    assert_eq!(world.ask(Ask::Delete), Code::None);
+}
+
+#[test]
 fn the_rebalance_timeout_removes_a_member_that_only_sends_heartbeats() {
     let mut world = World::new().stable(&two());
     let (a, _c) = (world.rejoin("a"), world.enter("c"));
