@@ -33,8 +33,10 @@ impl<W> Group<W> {
         let is_recreated = |(topic, id): &(&String, &u64)| {
             joined_with.get(*topic).copied().flatten().is_some_and(|old| old < **id)
         };
+        // This code makes clients drop their positions and join again. After UNKNOWN_TOPIC_OR_PARTITION,
+        // Java's would repeat the commit for five minutes instead.
         let refused: BTreeMap<_, _> = (topic_ids.iter().filter(is_recreated))
-            .map(|(topic, _)| (topic.clone(), Code::UnknownTopicOrPartition))
+            .map(|(topic, _)| (topic.clone(), Code::IllegalGeneration))
             .collect();
         if self.state == State::Completing {
             return Err(Answer::Refused(Code::RebalanceInProgress));

@@ -242,7 +242,7 @@ fn a_commit_belongs_to_the_topic_that_its_member_joined_with() {
     let mut world = World::new().stable(&[named("a")]);
     world.change_leader();
     world.topic_ids.insert("t".to_owned(), 8);
-    assert_eq!(world.commit("a", 1), Code::UnknownTopicOrPartition);
+    assert_eq!(world.commit("a", 1), Code::IllegalGeneration);
     assert_eq!(world.heartbeat(named("a"), 1), Code::RebalanceInProgress);
     world.rejoin("a");
     world.sync(named("a"), 2, &[]);

@@ -152,12 +152,10 @@ impl Client {
         deadline: Instant,
     ) -> Result<Created, Refusal> {
         let name = self.stream(Right::Operate, &topic.name, 0)?;
+        let exists =
+            || Code::TopicAlreadyExists.because(format!("the topic {name} exists already"));
         // Programs create their topics at each start, and expect this refusal before any other.
-        let (None, nodes) = self.look_up(&name, deadline).await? else {
-            return Err(
-                Code::TopicAlreadyExists.because(format!("the topic {name} exists already"))
-            );
-        };
+        let (None, nodes) = self.look_up(&name, deadline).await? else { return Err(exists()) };
         let facts = self.facts(&nodes);
         let plan = facts.plan(&topic.configs, &Stored::new(), false)?;
         let count = count_of(topic, &nodes)?.unwrap_or(self.port.options.partitions);
@@ -167,8 +165,12 @@ impl Client {
         let mut id = TopicId::NONE;
         if !validate_only {
             let mut operations = creation(&name, count, &plan);
-            operations.extend(assign.filter(|_| facts.stores).map(|it| Operation::new(name, it)));
-            let stream_id = self.change(operations, deadline).await?;
+            operations
+                .extend(assign.filter(|_| facts.stores).map(|it| Operation::new(name.clone(), it)));
+            let created = self.change(operations, deadline).await;
+            // Another client may have created it since the look-up.
+            let stream_id = created
+                .map_err(|it| if it.code == Code::TopicAlreadyExists { exists() } else { it })?;
             id = TopicIds::of(self.node()).topic_id(stream_id);
         }
         let (limits, stored) = plan.outcome();

@@ -15,6 +15,7 @@ use tercet_replica::{
     Action, Catalog, Command, ConsumerName, GROUP_NOTE_BYTES_MAX, GroupChange, NOTE_BYTES_MAX,
     Name, OPERATIONS_MAX, OffsetInfo, Operation, Order, Request,
 };
+use tercet_text::shortened;
 
 use super::coordination::{LOADS_MAX, Outcome, Write};
 use super::errors::{group_code, refusal_of};
@@ -293,6 +294,13 @@ impl Client {
             Outcome::Written(permit, requests) => (permit, requests),
             Outcome::Answered(answer) => return Err(self.refusal(change.group.as_str(), answer)),
         };
+        if let Some((topic, _)) = permit.refused.iter().find(|it| *it.1 == Code::IllegalGeneration)
+        {
+            self.log(&format_args!(
+                "the topic {topic} was created again, so the group {:?} must join again before it commits",
+                shortened(change.group.as_str())
+            ));
+        }
         change.fail(|stream| permit.refused.get(stream.split().0).copied());
         for request in requests {
             match request.answer(deadline).await {

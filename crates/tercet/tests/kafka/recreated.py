@@ -22,13 +22,15 @@ def poll_for(consumer, values):
     assert not left, f"skipped: {left}"
 
 
-for topic, is_restarted in [("restarted", True), ("running", False)]:
+for topic, is_restarted in [("restarted", True), ("running", False), ("cooperative", False)]:
     settings = {
         "group.id": topic,
         "auto.offset.reset": "earliest",
         "auto.commit.interval.ms": 600_000 if is_restarted else 100,
         "heartbeat.interval.ms": 200,
     }
+    if topic == "cooperative":
+        settings["partition.assignment.strategy"] = "cooperative-sticky"
     old = fill(topic, "old", 5)
     consumer = kafka.Consumer(librdkafka() | settings)
     consumer.subscribe([topic])
