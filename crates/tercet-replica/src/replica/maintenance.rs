@@ -117,6 +117,7 @@ impl<D: Disk> Log<D> {
             has_full_peers: !self.space.full_peers().is_empty(),
             refuses_records: self.refuses_records(),
             has_lost_entry: self.raft.finds_no_copy(),
+            has_unrepairable_entry: self.raft.unrepairable().is_some(),
         }
     }
 

@@ -1,5 +1,7 @@
 //! An entry that is corrupt on all nodes stops nothing once its records are deleted.
 
+use tercet_replica::{Command, GroupChange, Request};
+
 use super::*;
 
 /// The time in which the scrubber finds a corrupt entry.
@@ -147,4 +149,30 @@ fn retention_passes_a_corrupt_record_in_a_plain_log() {
     cluster.world.reconfigure(|config| config.retention = Retention::default());
     cluster.restart();
     cluster.check_intact("default", 11);
+}
+
+#[test]
+fn a_group_loses_its_members_only_when_no_node_can_have_their_record() {
+    let (mut cluster, record) = (Cluster::new(config(1)), Bytes::from("members ".repeat(100)));
+    cluster.write("kept", 1, 10);
+    let (group, members) = ("g".parse().unwrap(), Some(record.clone()));
+    let store = GroupChange::Store { group, generation: 1, protocol_type: String::new(), members };
+    let leader = await_leader(&mut cluster.world);
+    let op = cluster.world.submit_all(leader, vec![Request::new(Command::Group(store))])[0];
+    assert!(matches!(await_answer(&mut cluster.world, op), Answer::Submitted(_)));
+    cluster.write("kept", 20, LARGE);
+    cluster.settle();
+    let has_members_later = |world: &mut World| {
+        run_ms(world, 2 * SCRUB_MS);
+        let leader = await_leader(world);
+        let group = world.replica(leader).unwrap().inspect(|it| it.consumer("g")?.group());
+        group.unwrap().unwrap().members.is_some()
+    };
+    let absent = cluster.follower();
+    cluster.world.crash(absent, CrashSurvival::All);
+    cluster.corrupt(&record);
+    assert!(has_members_later(&mut cluster.world));
+    start(&mut cluster.world, absent);
+    assert!(!has_members_later(&mut cluster.world));
+    cluster.check_intact("kept", 1);
 }

@@ -19,7 +19,7 @@ const EMPTY_KEPT: Duration = Duration::from_mins(10);
 /// The most groups, and the most producers, that one entry removes.
 const REMOVED_MAX: usize = 256;
 
-/// Adds what is due to a draft. `lost` has the streams with records of which no node has an intact copy.
+/// Adds what is due to a draft. `lost` has the streams with records of which no intact copy was found.
 pub(crate) fn sweep(draft: &mut Draft<'_>, node: &NodeView, lost: &BTreeMap<u64, Range<u64>>) {
     if !draft.catalog().is_extended() {
         return;
@@ -28,7 +28,9 @@ pub(crate) fn sweep(draft: &mut Draft<'_>, node: &NodeView, lost: &BTreeMap<u64,
     let due = catalog.consumers.rows.iter().filter_map(|(name, row)| {
         if let Some(id) = row.consumer.group.as_ref()?.members {
             // Such a record would keep the log from being cleaned. Its members can join again.
-            let is_lost = lost.get(&id).is_some_and(|seqs| seqs.end == catalog.extent(id).next_seq);
+            // But a node that is down may have it, and `lost` is not updated after a repair.
+            let is_lost = node.has_unrepairable_entry
+                && lost.get(&id).is_some_and(|seqs| seqs.end == catalog.extent(id).next_seq);
             let without = || Change::Consumer(name.clone(), Some(row.consumer.without_members()));
             return is_lost.then(without);
         }

@@ -52,8 +52,10 @@ pub struct NodeView {
     pub has_full_peers: bool,
     /// Whether new records are refused because of full disks.
     pub refuses_records: bool,
-    /// Whether no node has an intact copy of some corrupt entry.
+    /// Whether no node that answers has an intact copy of some corrupt entry.
     pub has_lost_entry: bool,
+    /// Whether all members have answered that they have none.
+    pub has_unrepairable_entry: bool,
 }
 
 /// The sizes of a log, in bytes.

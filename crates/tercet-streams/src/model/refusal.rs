@@ -16,7 +16,7 @@ pub struct StreamError {
 
 impl StreamError {
     /// Returns the refusal of a request that names no stream.
-    pub(crate) fn without_stream(why: StreamRefusal) -> Self {
+    pub fn without_stream(why: StreamRefusal) -> Self {
         Self { stream: Name::internal(0), why }
     }
 }

@@ -44,7 +44,16 @@ impl Pair {
     ) -> bool {
         let (lead, log_ms) = (self.lead(), self.log_ms);
         let mut draft = Draft::new(&mut self.tip, Receipt::own(0), &lead);
-        sweep(&mut draft, &NodeView { log_ms, group_retention, ..NodeView::default() }, lost);
+        sweep(
+            &mut draft,
+            &NodeView {
+                log_ms,
+                group_retention,
+                has_unrepairable_entry: true,
+                ..NodeView::default()
+            },
+            lost,
+        );
         let new = (!draft.is_empty()).then(|| draft.finish().unwrap());
         new.map(|new| self.commit(&new)).is_some()
     }

@@ -254,8 +254,7 @@ impl State {
             self.producers.entry(producer).or_insert(true);
         }
         if let Command::Group(change) = &request.command {
-            let refuse = |why| StreamError { stream: Name::default_stream(), why };
-            self.change_group(change, log_ms).map_err(refuse)?;
+            self.change_group(change, log_ms).map_err(StreamError::without_stream)?;
         }
         if let (RequestName::Producer(sequence), [append]) = (&request.name, operations) {
             let refuse = |why| StreamError { stream: append.stream.clone(), why };
