@@ -76,6 +76,12 @@ fn dependencies() -> anyhow::Result<()> {
     let crates: BTreeSet<&str> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
     let count = crates.len();
     ensure!(count <= SERVER_CRATES_MAX, "a server has {count} crates: at most {SERVER_CRATES_MAX}");
+    // Only the nightly builds these, and it would be the first to meet a stale lock file.
+    for workspace in ["bench/compare", "bench/core", "fuzz/engine"] {
+        let manifest = format!("--manifest-path={workspace}/Cargo.toml");
+        let check = ["update", "--workspace", "--locked", "--quiet", &manifest];
+        step(&format!("the lock file of {workspace}"), &mut cargo(&check))?;
+    }
     if has_tool("licences and bans", "cargo-deny")? {
         let deny = ["deny", "--workspace", "--locked", "check", "bans", "licenses", "sources"];
         step("licences and bans", &mut cargo(&deny))?;
