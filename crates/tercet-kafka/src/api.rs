@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use crate::code::{Code, Refusal, code_of};
-use crate::wire::{ELEMENTS_MAX, Reader, Topic, Topics, Writer, length};
+use crate::wire::{ELEMENTS_MAX, Reader, Topic, Topics, Writer};
 use crate::{admin, cluster, data, groups};
 
 /// A kind of request, with its key.
@@ -352,18 +352,22 @@ fn decode_body(api: Api, r: &mut Reader) -> Option<Request> {
 impl Response {
     /// Returns the frame that answers the request with this header, with its length.
     pub fn encode(&self, to: &Header) -> Vec<u8> {
+        self.encode_in_pieces(to).concat()
+    }
+
+    /// Returns the same frame in pieces, which share the memory of large batches.
+    pub fn encode_in_pieces(&self, to: &Header) -> Vec<Bytes> {
         let Header { api, version, correlation_id, .. } = *to;
         let is_flexible = api.is_flexible(version);
-        let mut w = Writer { api, version, is_flexible, out: Vec::with_capacity(128) };
+        let mut w =
+            Writer { api, version, is_flexible, out: Vec::with_capacity(128), shared: Vec::new() };
         w.i32(0).i32(correlation_id);
         // A client reads this header before it knows which versions the node has.
         if api != Api::ApiVersions {
             w.tags();
         }
         self.encode_body(&mut w).tags();
-        let size = length(w.out.len() - 4);
-        w.out[..4].copy_from_slice(&size.to_be_bytes());
-        w.out
+        w.finish()
     }
 
     fn encode_body<'w>(&self, w: &'w mut Writer) -> &'w mut Writer {

@@ -17,6 +17,9 @@ pub type Topics<T, N = String> = Vec<(N, Vec<(i32, T)>)>;
 /// The longest string, in bytes.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
+/// From this size on, copying records costs more than a write of their own.
+const SHARED_BYTES_MIN: usize = 64 << 10;
+
 /// The id of a topic. A topic that is created again gets another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct TopicId(pub u128);
@@ -194,6 +197,8 @@ pub(crate) struct Writer {
     pub(crate) version: i16,
     pub(crate) is_flexible: bool,
     pub(crate) out: Vec<u8>,
+    /// The parts that are not copied, each with its place in `out`.
+    pub(crate) shared: Vec<(usize, Bytes)>,
 }
 
 impl Writer {
@@ -300,16 +305,34 @@ impl Writer {
     }
 
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
-        self.joined(&[bytes])
+        self.length(Some(bytes.len())).out.put_slice(bytes);
+        self
     }
 
-    /// Appends these parts as one field of bytes.
-    pub(crate) fn joined(&mut self, parts: &[impl AsRef<[u8]>]) -> &mut Self {
-        let size = parts.iter().map(|part| part.as_ref().len()).sum();
-        // The fields that follow a large one must not cause a copy of it.
-        self.length(Some(size)).out.reserve(size + 16);
-        parts.iter().for_each(|part| self.out.put_slice(part.as_ref()));
+    /// Appends these parts as one field of bytes. Large ones are not copied.
+    pub(crate) fn joined(&mut self, parts: &[Bytes]) -> &mut Self {
+        self.length(Some(parts.iter().map(Bytes::len).sum()));
+        for part in parts {
+            if part.len() < SHARED_BYTES_MIN {
+                self.out.put_slice(part);
+            } else {
+                self.shared.push((self.out.len(), part.clone()));
+            }
+        }
         self
+    }
+
+    /// Returns the pieces of the frame, whose first four bytes get the length of the rest.
+    pub(crate) fn finish(self) -> Vec<Bytes> {
+        let Self { mut out, shared, .. } = self;
+        let size = out.len() - 4 + shared.iter().map(|(_, part)| part.len()).sum::<usize>();
+        out[..4].copy_from_slice(&length(size).to_be_bytes());
+        let (out, mut pieces, mut start) = (Bytes::from(out), Vec::new(), 0);
+        for (end, part) in shared {
+            pieces.extend([out.slice(std::mem::replace(&mut start, end)..end), part]);
+        }
+        pieces.push(out.slice(start..));
+        pieces
     }
 
     /// Appends an array of primitive values.

@@ -484,6 +484,21 @@ fn all_arrays_of_a_request_share_one_limit() {
 }
 
 #[test]
+fn large_batches_are_sent_without_a_copy() {
+    let parts = [(1, 70_000), (2, 70_000), (3, 9), (4, 70_000)];
+    let records = parts.map(|(byte, size)| Bytes::from(vec![byte; size]));
+    let fetched = Ok(Fetched { first_offset: 0, end_offset: 9, records: records.to_vec() });
+    let partitions = vec![(0, fetched.clone()), (1, fetched)];
+    let response = Response::Fetch(Ok(vec![(Topic::Name("t".into()), partitions)]));
+    let case = Case::new(Api::Fetch, 11);
+    let theirs = k::FetchResponse::decode(&mut case.body_of(&response), 11).unwrap();
+    let found = theirs.responses[0].partitions.iter().map(|it| it.records.clone().unwrap());
+    assert!(found.eq([records.concat(), records.concat()]));
+    let pieces = response.encode_in_pieces(&case.header());
+    assert_eq!(pieces.iter().filter(|it| it.as_ptr() == records[3].as_ptr()).count(), 2);
+}
+
+#[test]
 fn a_long_message_is_cut_between_characters() {
     let response =
         Response::SaslAuthenticate(Err(Code::UnknownServerError.because("é".repeat(20_000))));

@@ -94,12 +94,15 @@ impl Input {
 }
 
 impl Output {
-    pub(super) async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
-        let (_taken, mut rest) = (self.connection.budget().take_anyway(frame.len()), frame);
-        while !rest.is_empty() {
-            let _awaited = PeerWait::new(&self.connection);
-            if self.socket.write_buf(&mut rest).await? == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
+    /// Sends the pieces of a frame.
+    pub(super) async fn send(&mut self, pieces: Vec<Bytes>) -> io::Result<()> {
+        let _taken = self.connection.budget().take_anyway(pieces.iter().map(Bytes::len).sum());
+        for mut rest in pieces {
+            while !rest.is_empty() {
+                let _awaited = PeerWait::new(&self.connection);
+                if self.socket.write_buf(&mut rest).await? == 0 {
+                    return Err(io::ErrorKind::WriteZero.into());
+                }
             }
         }
         let _awaited = PeerWait::new(&self.connection);

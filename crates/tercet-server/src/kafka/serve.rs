@@ -134,7 +134,7 @@ async fn log_in(
         let bytes_max = client.as_ref().map_or(LOGIN_BYTES_MAX, |client| client.frame_bytes_max());
         let (header, request, taken) = next_request(input, bytes_max).await?;
         if request == Request::ApiVersions {
-            output.send(&Response::ApiVersions.encode(&header)).await?;
+            output.send(Response::ApiVersions.encode_in_pieces(&header)).await?;
             continue;
         }
         let Request::SaslHandshake(mechanism) = request else {
@@ -147,7 +147,7 @@ async fn log_in(
             _ => (mechanism != "PLAIN").then_some("the only SASL mechanism is PLAIN"),
         };
         let code = refusal.map_or(Code::None, |_| Code::UnsupportedSaslMechanism);
-        output.send(&Response::SaslHandshake(code).encode(&header)).await?;
+        output.send(Response::SaslHandshake(code).encode_in_pieces(&header)).await?;
         refusal.map_or(Ok(()), |why| Err(invalid(why)))?;
         client = Ok(authenticate(endpoint, arrival, header.version, input, output).await?);
     }
@@ -191,7 +191,7 @@ async fn authenticate(
                 .into()
         }
     };
-    output.send(&response).await?;
+    output.send(vec![response]).await?;
     client.map_err(|error| invalid(error.message))
 }
 
@@ -293,9 +293,9 @@ async fn send_responses(
         if is_last {
             closes_at.get_or_insert_with(|| Instant::now() + GRACE);
         }
-        let frame = response.map(|response| response.encode(&header));
+        let frame = response.map(|response| response.encode_in_pieces(&header));
         match frame {
-            Some(frame) if sent.is_ok() => sent = output.send(&frame).await,
+            Some(frame) if sent.is_ok() => sent = output.send(frame).await,
             None if is_last => break,
             Some(_) | None => {}
         }
