@@ -217,7 +217,9 @@ impl<'a> RecordRef<'a> {
     /// Returns the record with slices of `owner`, which holds its bytes.
     pub(crate) fn to_record(self, seq: u64, owner: &Bytes) -> StreamRecord {
         let slice = |bytes: Option<&[u8]>| bytes.map(|bytes| owner.slice_ref(bytes));
-        let headers = decode_headers(self.headers, owner);
+        // Most records have no headers, and a read makes millions of them.
+        let headers =
+            if self.headers.is_empty() { Vec::new() } else { decode_headers(self.headers, owner) };
         StreamRecord {
             seq,
             time_ms: self.time_ms,

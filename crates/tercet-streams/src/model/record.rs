@@ -75,11 +75,13 @@ pub struct StreamRecord {
 
 impl StreamRecord {
     /// Returns the size as [`NewRecord::bytes`] counts it.
+    #[inline]
     pub fn bytes(&self) -> usize {
         bytes_of(&self.value, &self.key, &self.headers)
     }
 }
 
+#[inline]
 fn bytes_of(value: &Option<Bytes>, key: &Option<Bytes>, headers: &[Header]) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     length(value) + length(key) + headers.iter().map(Header::bytes).sum::<usize>()
