@@ -20,6 +20,8 @@ const VALUE_BYTES: usize = 256;
 const BATCH_RECORDS: u64 = 1000;
 const TOPIC: &str = "t";
 const KILLS: u32 = 20;
+/// How often each program's records are read in a comparison.
+const READS: usize = 4;
 
 /// A client that writes all records, and then reads them.
 #[derive(Clone, Copy)]
@@ -92,12 +94,8 @@ fn with_rust(cluster: &Cluster, in_flight: u64) -> anyhow::Result<[f64; 2]> {
     Ok([written, rate(|| cluster.run(read))?])
 }
 
-/// Does the same with librdkafka.
-fn with_librdkafka(
-    cluster: &Cluster,
-    brokers: &str,
-    is_idempotent: bool,
-) -> anyhow::Result<[f64; 2]> {
+/// Returns the records per second that librdkafka writes.
+fn produce(cluster: &Cluster, brokers: &str, is_idempotent: bool) -> anyhow::Result<f64> {
     let mut producer = Command::new("python3");
     producer.args(["-c", include_str!("producer.py"), TOPIC]);
     producer.args(
@@ -116,15 +114,15 @@ fn with_librdkafka(
     let written = per_second(RECORDS as f64, Duration::from_secs_f64(seconds));
     ensure!(next_seq(cluster)? == RECORDS + 1, "librdkafka has not written all records");
     write_back(cluster)?;
+    Ok(written)
+}
+
+/// Returns the records per second that librdkafka reads.
+fn consume(brokers: &str) -> anyhow::Result<f64> {
     // With its default queue, the library pauses for up to a second whenever it is ahead of its program.
     let queue = ["-Xqueued.min.messages=10000000", "-Xqueued.max.messages.kbytes=1000000"];
     let count = format!("-c{RECORDS}");
-    Ok([
-        written,
-        rate(|| {
-            run_kcat(brokers, &[&["-C", "-obeginning", "-f", "", &count], &queue[..]].concat())
-        })?,
-    ])
+    rate(|| run_kcat(brokers, &[&["-C", "-obeginning", "-f", "", &count], &queue[..]].concat()))
 }
 
 pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<()> {
@@ -136,7 +134,7 @@ pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<
             let rates = match CONTENDERS[at] {
                 Contender::Rust { in_flight } => with_rust(&cluster, in_flight),
                 Contender::Librdkafka { is_idempotent } => {
-                    with_librdkafka(&cluster, &brokers, is_idempotent)
+                    Ok([produce(&cluster, &brokers, is_idempotent)?, consume(&brokers)?])
                 }
             }?;
             written[at].push(rates[0]);
@@ -167,15 +165,21 @@ fn cell(rates: &[f64]) -> Cell {
 pub(crate) fn against(program: &Path, settings: &Settings) -> anyhow::Result<()> {
     let other = settings.against.as_deref().context("name the other program with --against")?;
     let [mut plain, mut idempotent, mut read] = <[[Vec<f64>; 2]; 3]>::default();
+    let turns = |round: usize| [round % 2, 1 - round % 2];
     for run in 0..settings.runs as usize {
         note(&format!("run {} of {}", run + 1, settings.runs));
         for (is_idempotent, written) in [(false, &mut plain), (true, &mut idempotent)] {
-            for at in [run % 2, 1 - run % 2] {
-                let (cluster, brokers) = started([program, other][at])?;
-                let rates = with_librdkafka(&cluster, &brokers, is_idempotent)?;
-                written[at].push(rates[0]);
-                read[at].push(rates[1]);
+            let clusters = [started(program)?, started(other)?];
+            for at in turns(run) {
+                let (cluster, brokers) = &clusters[at];
+                written[at].push(produce(cluster, brokers, is_idempotent)?);
             }
+            // A machine's speed can change within seconds, so the reads follow each other closely.
+            let mut means = [0.0; 2];
+            for at in (run..run + READS).flat_map(turns) {
+                means[at] += consume(&clusters[at].1)? / READS as f64;
+            }
+            read.iter_mut().zip(means).for_each(|(rates, mean)| rates.push(mean));
         }
     }
     let mut table = Table::new("records/s of librdkafka", &["", "this", "the other", "ratio"]);
