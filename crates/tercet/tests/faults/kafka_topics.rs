@@ -102,6 +102,13 @@ impl Admin {
         Ok(Self { node, socket })
     }
 
+    /// Opens a further connection to the same node.
+    fn another(&self) -> anyhow::Result<Self> {
+        let socket = TcpStream::connect(self.socket.peer_addr()?)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        Ok(Self { node: self.node, socket })
+    }
+
     fn ask<R: Request>(&mut self, request: &R) -> anyhow::Result<R::Response> {
         let (_, versions) =
             Api::ALL.into_iter().find(|it| it.0 == R::API).context("it is offered")?;
@@ -227,6 +234,31 @@ fn a_topic_that_is_created_again_has_another_id() {
         ensure!(admin.ask(&delete(of_id))?.responses[0].error_code == Code::UnknownTopicId as i16);
         let deleted = admin.ask(&delete(DeleteTopicState::default().with_name(Some(text("t")))))?;
         ensure!(deleted.responses[0].topic_id == again.topic_id, "{deleted:?}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn of_clients_that_create_one_topic_at_once_the_others_hear_that_it_exists() {
+    let name = "of_clients_that_create_one_topic_at_once_the_others_hear_that_it_exists";
+    on_three(name, 1, |cluster, _| {
+        let first = Admin::start(cluster)?;
+        let mut admins = (0..8).map(|_| first.another()).collect::<anyhow::Result<Vec<_>>>()?;
+        for name in (0..10).map(|number| format!("t{number}")) {
+            let topic = [new_topic(&name, 3, &[])];
+            let results: anyhow::Result<Vec<_>> = std::thread::scope(|scope| {
+                let threads = admins.iter_mut().map(|it| scope.spawn(|| it.create(&topic, false)));
+                Vec::from_iter(threads).into_iter().map(|it| it.join().unwrap()).collect()
+            });
+            let (results, why) = (results?, format!("the topic {name} exists already"));
+            let exists = |it: &&CreatableTopicResult| {
+                it.error_code == Code::TopicAlreadyExists as i16
+                    && it.error_message == Some(text(&why))
+            };
+            ensure!(results.iter().filter(exists).count() == 7, "{results:?}");
+            ensure!(results.iter().any(|it| it.error_code == 0), "{results:?}");
+        }
         Ok(())
     });
 }
