@@ -116,6 +116,7 @@ impl<W> Group<W> {
         (memory, initial_delay): (&mut Memory, Duration),
     ) -> Result<(), Answer> {
         let old_id = self.check_applicant(&applicant, in_log)?;
+        self.check_topics(now, &applicant)?;
         let old = old_id.as_ref().map(|id| &self.members[id]);
         if let Some(old) = old {
             // Older versions of the request have no room for the instance.
@@ -224,6 +225,22 @@ impl<W> Group<W> {
         let agrees = (*protocol_type == self.protocol_type || others().next().is_none())
             && profile.protocols.iter().any(|(name, _)| is_common(name));
         agrees.then(|| old_id.cloned()).ok_or(Answer::Refused(Code::InconsistentGroupProtocol))
+    }
+
+    /// Removes a member that joins again after its topic was created again. A cooperative member would keep its
+    /// old positions in the next generation, and skip records. As a new member, it drops them.
+    fn check_topics(&mut self, now: Duration, applicant: &Applicant) -> Result<(), Answer> {
+        let Some(member) = self.members.get(&applicant.named.id) else { return Ok(()) };
+        let is_recreated = |(topic, id): &(&String, &Option<u64>)| {
+            id.is_some_and(|id| member.profile.had_older(topic, id))
+        };
+        let Some((topic, _)) = applicant.profile.topics.iter().find(is_recreated) else {
+            return Ok(());
+        };
+        self.remove(now, &applicant.named.id);
+        Err(Answer::Denied(Code::UnknownMemberId.because(format!(
+            "the topic {topic} was created again, so a member must join as a new one"
+        ))))
     }
 
     /// Adds a newcomer. In a group that was empty each one prolongs the wait, up to the rebalance timeout.

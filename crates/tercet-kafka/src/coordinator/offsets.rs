@@ -28,11 +28,9 @@ impl<W> Group<W> {
         if self.state == State::Empty && self.generation == 0 {
             return Err(Answer::Refused(Code::IllegalGeneration));
         }
-        let joined_with = &self.hear(now, of).map_err(Answer::Refused)?.profile.topics;
-        // Ids only grow. A lower one comes from a catalog that lags, and the log refuses it.
-        let is_recreated = |(topic, id): &(&String, &u64)| {
-            joined_with.get(*topic).copied().flatten().is_some_and(|old| old < **id)
-        };
+        let profile = &self.hear(now, of).map_err(Answer::Refused)?.profile;
+        // An id that is too low comes from a catalog that lags, and the log refuses it.
+        let is_recreated = |(topic, id): &(&String, &u64)| profile.had_older(topic, **id);
         // This code makes clients drop their positions and join again. After UNKNOWN_TOPIC_OR_PARTITION,
         // Java's would repeat the commit for five minutes instead.
         let refused: BTreeMap<_, _> = (topic_ids.iter().filter(is_recreated))

@@ -74,6 +74,11 @@ pub struct Profile {
 }
 
 impl Profile {
+    /// Returns whether the member has joined with an earlier topic of this name. Ids only grow.
+    pub(super) fn had_older(&self, topic: &str, id: u64) -> bool {
+        self.topics.get(topic).copied().flatten().is_some_and(|old| old < id)
+    }
+
     pub(super) fn subscription(&self, protocol: &str) -> Option<&Bytes> {
         self.protocols.iter().find(|(name, _)| name == protocol).map(|(_, bytes)| bytes)
     }

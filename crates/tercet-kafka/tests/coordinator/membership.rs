@@ -244,9 +244,28 @@ fn a_commit_belongs_to_the_topic_that_its_member_joined_with() {
     world.topic_ids.insert("t".to_owned(), 8);
     assert_eq!(world.commit("a", 1), Code::IllegalGeneration);
     assert_eq!(world.heartbeat(named("a"), 1), Code::RebalanceInProgress);
-    world.rejoin("a");
-    world.sync(named("a"), 2, &[]);
-    assert_eq!(world.commit("a", 2), Code::None);
+    assert_eq!(world.refusal(request(named("a"), &["range"])), Code::UnknownMemberId);
+    let waiter = world.enter("b");
+    world.pass(DELAY);
+    let generation = world.joined(waiter).generation;
+    world.sync(named("b"), generation, &[]);
+    assert_eq!(world.commit("b", generation), Code::None);
+}
+
+#[test]
+fn no_member_carries_its_positions_into_a_topic_that_was_created_again() {
+    let mut world = World::new().stable(&[named("a"), fixed("b", "i")]);
+    world.topic_ids.insert("t".to_owned(), 8);
+    let newcomer = world.enter("c");
+    for member in [named("a"), fixed("b", "i")] {
+        assert_eq!(world.refusal(request(member, &["range"])), Code::UnknownMemberId);
+    }
+    assert_eq!(ids(&world.joined(newcomer)), ["c"]);
+    world.sync(named("c"), 2, &[]);
+    // A catalog that lags shows the old topic.
+    world.topic_ids.insert("t".to_owned(), 7);
+    let waiter = world.rejoin("c");
+    assert_eq!(world.joined(waiter).generation, 3);
 }
 
 #[test]

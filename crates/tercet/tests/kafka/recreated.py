@@ -22,14 +22,15 @@ def poll_for(consumer, values):
     assert not left, f"skipped: {left}"
 
 
-for topic, is_restarted in [("restarted", True), ("running", False), ("cooperative", False)]:
+confluent.create("further", 1, {})
+for topic in ["restarted", "running", "cooperative", "rejoining"]:
     settings = {
         "group.id": topic,
         "auto.offset.reset": "earliest",
-        "auto.commit.interval.ms": 600_000 if is_restarted else 100,
+        "auto.commit.interval.ms": 600_000 if topic in ["restarted", "rejoining"] else 100,
         "heartbeat.interval.ms": 200,
     }
-    if topic == "cooperative":
+    if topic in ["cooperative", "rejoining"]:
         settings["partition.assignment.strategy"] = "cooperative-sticky"
     old = fill(topic, "old", 5)
     consumer = kafka.Consumer(librdkafka() | settings)
@@ -39,11 +40,14 @@ for topic, is_restarted in [("restarted", True), ("running", False), ("cooperati
     consumer.pause(consumer.assignment())
     confluent.delete(topic)
     new = fill(topic, "new", 8)
-    if is_restarted:
+    if topic == "restarted":
         consumer.close()
         consumer = kafka.Consumer(librdkafka() | settings)
         consumer.subscribe([topic])
     else:
         consumer.resume(consumer.assignment())
+    if topic == "rejoining":
+        # It joins the next generation before it commits, and would keep its partitions.
+        consumer.subscribe([topic, "further"])
     poll_for(consumer, new)
     consumer.close()
