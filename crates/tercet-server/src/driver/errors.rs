@@ -215,10 +215,14 @@ impl Driver<'_> {
                 Reason::Invalid,
                 "no such node can take over: it must be another voter, and not quarantined",
             ),
-            TransferError::TimedOut => ApiError::new(
-                Reason::Deadline,
-                "the target did not take over in time, and may still do so: see tercet status",
-            ),
+            TransferError::TimedOut => {
+                let what = "the target did not take over in time, and may still do so";
+                let hint = match self.replica.full_peers().is_empty() {
+                    true => "see tercet status".to_owned(),
+                    false => format!("{}; see tercet explain", self.full_disks()),
+                };
+                ApiError::new(Reason::Deadline, format!("{what}: {hint}"))
+            }
             TransferError::Busy => {
                 ApiError::new(Reason::Overloaded, "another transfer is in progress")
             }

@@ -14,6 +14,7 @@ use tercet_replica::StreamRecord;
 use tercet_testkit::Cluster;
 
 use crate::disks::SmallDisk;
+use crate::operator::{at, says};
 use crate::partitions::{Gates, node};
 use crate::{PATIENCE, await_logged, await_metric, not_run, on_three, on_three_with};
 
@@ -236,6 +237,7 @@ fn a_full_node_that_falls_behind_refuses_connections() {
             cluster.run(client.stream("t").append([vec![0; 100_000]]))?;
         }
         await_port(cluster, &addresses[0], false)?;
+        says(&format!("transfer 1 {}", at(cluster, &[2, 3])), 4, "the disk is full on n1")?;
         std::fs::remove_file(ballast)?;
         await_port(cluster, &addresses[0], true)
     });
