@@ -37,6 +37,9 @@ pub(crate) struct Range {
     pub(crate) limit: u64,
     /// The most bytes of records to return, approximately. At least one record is returned.
     pub(crate) bytes_max: u64,
+    /// Whether the page may end before a corrupt entry. A client that reads only one page gets an error
+    /// instead, because it could take a short page for the end of the stream.
+    pub(crate) up_to_damage: bool,
 }
 
 /// Committed records of a stream, and its bounds when they were read.

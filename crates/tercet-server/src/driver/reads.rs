@@ -132,13 +132,14 @@ impl Driver<'_> {
         }
         let limit = usize::try_from(range.limit).unwrap_or(usize::MAX);
         let bytes_max = usize::try_from(range.bytes_max).unwrap_or(usize::MAX);
-        let Range { source, start, .. } = range;
+        let Range { source, start, up_to_damage, .. } = range;
         if !source.name.is_default()
             && let Err(error) = self.check_streams()
         {
             return reply.send(Err(error));
         }
-        self.go_on_reading(Reading::of(source.name, source.id, start, limit, bytes_max), reply);
+        let reading = Reading::of(source.name, source.id, start, limit, bytes_max);
+        self.go_on_reading(if up_to_damage { reading.up_to_damage() } else { reading }, reply);
     }
 
     /// Continues a read until it has enough records for an answer. Long reads from the disk are

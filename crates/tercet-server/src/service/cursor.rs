@@ -93,7 +93,13 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     pub(crate) const fn new(node: NodeHandle, source: Source, start: Start) -> Self {
-        let range = Range { source, start, limit: PAGE_RECORDS, bytes_max: PAGE_BYTES };
+        let range = Range {
+            source,
+            start,
+            limit: PAGE_RECORDS,
+            bytes_max: PAGE_BYTES,
+            up_to_damage: false,
+        };
         let (left, end) = (u64::MAX, u64::MAX);
         Self { node, range, left, end, subscription: None, bounds: None, ended: None }
     }
@@ -181,6 +187,7 @@ impl Cursor {
         mode: Mode,
         format: Format,
     ) -> Result<Encoded, ApiError> {
+        self.range.up_to_damage = true;
         let mut taken = self.node.budget.nothing();
         while let (Some(subscription), Some(bounds)) = (&self.subscription, &self.bounds)
             && let Some(mut shared) = subscription.page(&self.range(), bounds, format).await
@@ -254,6 +261,7 @@ impl Cursor {
         follows: bool,
         format: Format,
     ) -> Result<(Page, impl Stream<Item = Result<Bytes, ApiError>> + use<>), ApiError> {
+        self.range.up_to_damage = true;
         let first = self.read(mode).await?;
         if follows {
             self.follow(context, !mode.is_linearizable);

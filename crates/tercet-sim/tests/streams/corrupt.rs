@@ -32,6 +32,17 @@ impl Cluster {
             .sum()
     }
 
+    /// Checks that the records before a corrupt one can be saved, and that no read passes it.
+    fn check_readable_before(&self, stream: &str, seq: u64) {
+        for replica in self.world.node_ids().into_iter().map(|id| self.world.replica(id).unwrap()) {
+            let from = |start| Reading::of(name(stream), None, start, usize::MAX, usize::MAX);
+            let page = replica.read_page(from(Start::First).up_to_damage()).unwrap();
+            assert_eq!((page.records.len() as u64, page.resume_seq), (seq - 1, seq));
+            assert!(replica.read_page(from(Start::Seq(seq)).up_to_damage()).is_err());
+            assert!(replica.read_page(from(Start::First)).is_err());
+        }
+    }
+
     /// Checks that the cluster commits, and that a backup can read all entries, also after a restart.
     fn check_intact(&mut self, kept: &str, first: u64) {
         for _ in 0..2 {
@@ -126,6 +137,7 @@ fn a_corrupt_entry_hides_no_other_records_from_a_new_index() {
             };
             assert!(run_until(&mut cluster.world, 20_000, |world| is_named(world)));
             assert_eq!(cluster.corrupt_count(), usize::from(nodes), "a live record stays");
+            cluster.check_readable_before(goes, seq);
             let trim = vec![on(goes, Action::Trim(TrimTo::Before(seq + 1)))];
             assert_eq!(cluster.ask(trim), Ok(vec![seq + 1]));
             run_ms(&mut cluster.world, 20_000);

@@ -166,9 +166,10 @@ impl<F: DiskFile> Streams<F> {
         mut reading: Reading,
     ) -> Result<FoundRecords<F>, ReadError> {
         loop {
-            if let Some(error) = reading.failed {
-                return Err(error);
-            }
+            let is_cut_short = match reading.failed.take() {
+                Some(error) if !reading.ends_before(&error) => return Err(error),
+                failed => failed.is_some(),
+            };
             let held = self.held_records(&mut reading)?;
             reading.resolve(&held);
             self.skip_zones(&mut reading);
@@ -182,18 +183,19 @@ impl<F: DiskFile> Streams<F> {
                     }
                 });
             }
-            if reading.is_enough() || next_seq >= held.end {
+            if is_cut_short || reading.is_enough() || next_seq >= held.end {
                 return Ok(FoundRecords::All(reading.into_page(&held)));
             }
-            match self.next_source(wal, &mut reading)? {
-                Some(source) if source.is_in_memory() => source.read(&mut reading),
-                Some(source) => {
+            match self.next_source(wal, &mut reading) {
+                Ok(Some(source)) if source.is_in_memory() => source.read(&mut reading),
+                Ok(Some(source)) => {
                     return Ok(FoundRecords::OnDisk(PendingRecords {
                         reading: Box::new(reading),
                         source,
                     }));
                 }
-                None => {}
+                Ok(None) => {}
+                Err(error) => reading.failed = Some(error),
             }
         }
     }

@@ -75,6 +75,8 @@ pub struct Reading {
     headers: usize,
     /// Whether the read may return trimmed records that the log still holds.
     pub(super) reads_trimmed: bool,
+    /// Whether the records before an unreadable entry are a result.
+    may_end_early: bool,
     /// The next batches, as the index has named them.
     pub(super) rows: VecDeque<Row>,
     /// The record for which the index was searched last, until the result is used.
@@ -141,11 +143,19 @@ impl Reading {
             bytes: 0,
             headers: 0,
             reads_trimmed: false,
+            may_end_early: false,
             rows: VecDeque::new(),
             looked_up: None,
             misplaced: None,
             failed: None,
         }
+    }
+
+    /// Lets the read end before a corrupt or missing entry, if it has found records. This is for a reader that
+    /// goes on to the end of its stream: it gets the error with its next page.
+    #[must_use]
+    pub fn up_to_damage(self) -> Self {
+        Self { may_end_early: true, ..self }
     }
 
     /// Returns the name of the stream.
@@ -238,6 +248,13 @@ impl Reading {
     pub(super) fn is_enough(&self) -> bool {
         self.since_ms.is_none()
             && (self.is_full() || (!self.records.is_empty() && self.bytes >= self.bytes_min()))
+    }
+
+    /// Returns whether the records so far are the result despite this error.
+    pub(super) const fn ends_before(&self, error: &ReadError) -> bool {
+        self.may_end_early
+            && !self.records.is_empty()
+            && matches!(error, ReadError::Damaged { .. } | ReadError::Repairing)
     }
 
     fn is_full(&self) -> bool {

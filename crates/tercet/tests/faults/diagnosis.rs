@@ -3,6 +3,8 @@
 use std::os::unix::fs::FileExt as _;
 
 use anyhow::Context as _;
+use tercet_client::Start;
+use tercet_testkit::Cluster;
 
 use crate::operator::{Running, add, at, gets, on_nodes, says, soon};
 use crate::{has, is_root, not_run};
@@ -50,7 +52,16 @@ fn probes_fail_while_the_driver_is_stuck() {
     });
 }
 
-/// A clean stop stores checkpoints, so the next start passes an entry that has become corrupt.
+/// Changes a value on the only node. A clean stop stores checkpoints, so the next start passes its entry.
+pub(crate) fn corrupt_at_restart(cluster: &mut Cluster, value: &str) -> anyhow::Result<()> {
+    cluster.stop(1)?;
+    let path = cluster.data(1).join("wal/00000001.seg");
+    let found = std::fs::read(&path)?.windows(value.len()).position(|it| it == value.as_bytes());
+    let offset = found.context("the record is there")? as u64;
+    std::fs::File::options().write(true).open(path)?.write_all_at(b"y", offset)?;
+    cluster.start_all()
+}
+
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_corrupt_record_is_named_with_its_deletion() {
@@ -61,14 +72,14 @@ fn a_corrupt_record_is_named_with_its_deletion() {
         for (stream, value) in [("a", "first"), ("a", &corrupt), ("a", "last"), ("b", "other")] {
             says(&format!("submit --stream {stream} {value} {node}"), 0, "")?;
         }
-        cluster.stop(1)?;
-        let path = cluster.data(1).join("wal/00000001.seg");
-        let found = std::fs::read(&path)?.windows(100).position(|it| it == corrupt.as_bytes());
-        let offset = found.context("the record is there")? as u64;
-        std::fs::File::options().write(true).open(path)?.write_all_at(b"y", offset)?;
-        cluster.start_all()?;
+        corrupt_at_restart(cluster, &corrupt)?;
         let deletion = "trim --stream a --before 3";
         soon(|| says(&format!("explain {node}"), 3, deletion))?;
+        // The record before it can be saved.
+        let page = cluster.run(async {
+            cluster.client().stream("a").read(Start::First).await?.next_page().await
+        })?;
+        anyhow::ensure!(page.is_some_and(|records| records.len() == 1));
         says(&format!("{deletion} {node}"), 0, "")?;
         soon(|| says(&format!("explain {node}"), 0, "healthy"))?;
         says(&format!("read --stream a {node}"), 0, "last")?;

@@ -10,7 +10,9 @@ use tercet_kafka::{Api, BatchLimits, Code, RawBatch, encode_batch};
 use tercet_replica::StreamRecord;
 use tercet_testkit::Cluster;
 
+use crate::diagnosis::corrupt_at_restart;
 use crate::kafka_frames::start_empty;
+use crate::operator::{on_nodes, soon};
 use crate::{PATIENCE, await_metric, on_three};
 
 const MIB: i32 = 1 << 20;
@@ -415,5 +417,29 @@ fn records_are_found_by_their_times_or_get_the_leaders() {
         let (attributes, greatest_ms) = (fetched.batches[22], (&fetched.batches[35..]).get_u64());
         ensure!(fetched.times()? == times && (attributes, greatest_ms) == (8, times[0]));
         Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn the_records_before_a_corrupt_one_are_fetched() {
+    on_nodes("the_records_before_a_corrupt_one_are_fetched", (1, 0), &[], |cluster, _| {
+        let mut connection = Connection::start(cluster, 1, &[])?;
+        for (value_bytes, time_ms) in [(1, 1), (1, 2), (100, 3), (1, 4)] {
+            connection.produce(0, &batch(value_bytes, [time_ms]))?;
+        }
+        let address = connection.0.peer_addr()?.to_string();
+        corrupt_at_restart(cluster, &"x".repeat(100))?;
+        let check = |offset, code: Code, times: &[u64]| {
+            soon(|| {
+                let fetch = Fetch { offsets: &[offset], ..AT_ONCE };
+                let fetched = Connection::to(&address)?.fetch(fetch)?.remove(0);
+                ensure!(fetched.code == code as i16 && fetched.times()? == times, "{fetched:?}");
+                Ok(())
+            })
+        };
+        check(0, Code::None, &[1, 2])?;
+        check(2, Code::NotLeaderOrFollower, &[])?;
+        check(3, Code::None, &[4])
     });
 }

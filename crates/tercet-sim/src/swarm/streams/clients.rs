@@ -473,7 +473,10 @@ pub(in crate::swarm) fn count_merges(world: &mut World, watch: &mut Watch) {
 }
 
 pub(super) fn reading_of(query: &Query) -> Reading {
-    Reading::of(query.stream.clone(), query.stream_id, query.start, query.limit, query.bytes_max)
+    let Query { stream_id, start, limit, bytes_max, .. } = *query;
+    let reading = Reading::of(query.stream.clone(), stream_id, start, limit, bytes_max);
+    // The oracle expects all records of a read that has no limit of bytes.
+    if bytes_max == usize::MAX { reading } else { reading.up_to_damage() }
 }
 
 fn version(world: &World, id: NodeId) -> u32 {
