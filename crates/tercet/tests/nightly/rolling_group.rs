@@ -19,10 +19,12 @@ impl Drop for Member {
     }
 }
 
-/// Returns the lines in the file that the members write to.
-fn lines(cluster: &Cluster, file: &str) -> Vec<String> {
-    let text = fs::read_to_string(cluster.dir().join(file)).unwrap_or_default();
-    text.lines().map(str::to_owned).collect()
+/// Returns the lines that each member has written. kcat writes a line in pieces, so they share no file.
+fn lines(cluster: &Cluster, file: &str) -> [Vec<String>; 2] {
+    [0, 1].map(|member| {
+        let path = cluster.dir().join(format!("{file}{member}"));
+        fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
+    })
 }
 
 /// Appends a record to each topic, and waits until the group has read and committed both.
@@ -56,8 +58,8 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
     for topic in ["a", "b"] {
         cluster.run(cluster.client().stream(topic).create(Default::default()))?;
     }
-    let member = |_| {
-        let file = |name| File::options().create(true).append(true).open(cluster.dir().join(name));
+    let member = |number| {
+        let file = |name| File::create(cluster.dir().join(format!("{name}{number}")));
         let mut kcat = Command::new("kcat");
         kcat.args([
             "-b",
@@ -76,23 +78,22 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
         roll(cluster, program, count)?;
     }
     let assignments = |cluster: &Cluster| {
-        Vec::from_iter(
-            lines(cluster, "said").into_iter().filter(|line| line.contains("rebalanced")),
-        )
+        lines(cluster, "said")
+            .map(|said| Vec::from_iter(said.into_iter().filter(|line| line.contains("rebalanced"))))
     };
     cluster.await_statuses("each member has one topic", |_| {
-        let has_one =
-            |line: &&String| line.contains("assigned: ") && line.matches('[').count() == 1;
-        assignments(cluster).iter().rev().take(2).filter(has_one).count() == 2
+        let has_one = |line: &String| line.contains("assigned: ") && line.matches('[').count() == 1;
+        assignments(cluster).iter().all(|said| said.last().is_some_and(has_one))
     })?;
     pass_records(cluster, count)?;
-    let (assigned, read, passed) = (assignments(cluster), lines(cluster, "read").len(), *count);
+    let (assigned, read, passed) =
+        (assignments(cluster), lines(cluster, "read").concat().len(), *count);
     let mut raise = Command::new(TERCET);
     ensure!(raise.args(["upgrade", "--node", &cluster.addresses().join(",")]).status()?.success());
     pass_records(cluster, count)?;
     roll(cluster, TERCET, count)?;
     ensure!(assignments(cluster) == assigned, "a rebalance: {:#?}", lines(cluster, "said"));
-    let all = lines(cluster, "read");
+    let all = lines(cluster, "read").concat();
     ensure!((all.len() - read) as u64 == 2 * (*count - passed), "a record came twice: {all:?}");
     ensure!(BTreeSet::from_iter(&all).len() as u64 == 2 * *count, "a record is missing: {all:?}");
     Ok(())
