@@ -230,12 +230,13 @@ impl Raft {
     ///
     /// Without this rule, two nodes that start a pre-vote at the same time could grant it to each
     /// other, split the votes and lose an election timeout. The rule does not apply when this
-    /// node's own pre-vote has timed out.
+    /// node's own pre-vote has timed out. Nor does it apply to a node that has already granted it:
+    /// this node may be unable to get the other votes, and would then block all elections.
     fn goes_before(&self, from: NodeId, term: Term, last: LogPos) -> Option<DenyReason> {
         let is_due = self.running_election_timer().is_some_and(|at| at <= self.now);
-        let asks = matches!(self.role, Role::PreCandidate { .. }) && !is_due;
+        let asks = matches!(self.role, Role::PreCandidate { granted } if !granted.contains(from));
         let is_tie = term == self.hard_state.term.next() && last == self.log.last();
-        (asks && is_tie && self.config.node < from).then_some(DenyReason::Rival)
+        (asks && !is_due && is_tie && self.config.node < from).then_some(DenyReason::Rival)
     }
 
     /// Processes a request for a pre-vote (thesis §9.6).

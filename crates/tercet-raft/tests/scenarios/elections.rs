@@ -318,6 +318,26 @@ fn rivals_do_not_split_the_votes() {
     }
 }
 
+/// The lower slot must not hold up an election that only the higher one can win.
+#[test]
+fn a_rival_that_cannot_win_gives_way() {
+    let mut net = Net::new(5, Modern);
+    net.elect(5);
+    net.beat(5);
+    net.crash(4);
+    net.crash(5);
+    // Each candidate needs all three votes, and n1 cannot hear n3.
+    net.cut.insert((node(3), node(1)));
+    net.run_ms(149);
+    net.now = net.now.after(Duration::from_millis(1));
+    net.step(1, Input::Campaign);
+    net.settle();
+    assert_eq!(net.leader(), None);
+    net.step(2, Input::Campaign);
+    net.settle();
+    assert_eq!(net.leader(), Some(2));
+}
+
 /// If two nodes campaign at the same time, the one with the longer log goes first.
 #[test]
 fn of_two_rivals_the_longer_log_goes_first() {
