@@ -310,8 +310,18 @@ impl SimulationRun<'_> {
             self.commits_within(WRITABLE_MS, "a majority with right files does not commit")?;
         }
         self.heal("the others start");
-        for node in ids {
-            let request = MemberRequest::Move { node, address: self.world.home(node).into() };
+        self.wait_ms(100)?;
+        // Machines that have lost their state come first: a bare majority refuses to move one of its own.
+        let is_lost = |id: &NodeId| {
+            self.world.status(*id).is_some_and(|raft| raft.role == RoleKind::Quarantined)
+        };
+        let (lost, whole): (Vec<_>, Vec<_>) = ids.into_iter().partition(is_lost);
+        for node in lost.iter().chain(&whole).copied() {
+            let address = self.world.home(node).into();
+            let request = match lost.contains(&node) {
+                true => MemberRequest::Replace { node, address, even_if_alive: false },
+                false => MemberRequest::Move { node, address },
+            };
             let ask = |world: &mut World, at| world.change_member(at, request.clone());
             let is_done = |answer: &Answer| matches!(answer, Answer::Submitted(_));
             self.ask((STABLE_MS, "an address cannot be corrected"), ask, is_done)?;

@@ -221,7 +221,9 @@ impl Faults {
 
     /// Schedules the restart of a node that stopped by itself.
     pub(crate) fn note_stopped(&mut self, world: &World, id: NodeId) {
-        let later = Duration::from_millis(20) + up_to(&mut self.random, Duration::from_secs(3));
+        let pause = up_to(&mut self.random, Duration::from_secs(3));
+        // A write can fail before the faults end, and stop its node only while an election is timed.
+        let later = Duration::from_millis(20) + if self.is_healed { Duration::ZERO } else { pause };
         self.stand(world.now(), later, State::Down(id));
     }
 
