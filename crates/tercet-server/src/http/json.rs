@@ -324,6 +324,7 @@ mod tests {
                 start: tercet_replica::Start::First,
                 limit: 1,
                 bytes_max: 1,
+                up_to_damage: false,
             };
             let page = page_to_json(
                 &Page::of_stand_in(&range, 2, |_| document.clone().into()),
