@@ -189,7 +189,14 @@ function handOf(page, way) {
  * @param {Page} page
  * @param {RegExp} text
  */
-const tells = (page, text) => page.locator('.steps', { hasText: text }).waitFor()
+async function tells(page, text) {
+  try {
+    await page.locator('.steps', { hasText: text }).waitFor()
+  } catch (cause) {
+    const story = await page.locator('.steps').allInnerTexts()
+    throw new Error(`The story lacks ${text}:\n${story.join('\n')}`, { cause })
+  }
+}
 
 for (const way of ['clicks', 'keys']) {
   test(`the lab sheet can be played on live nodes by ${way} alone`, async context => {
@@ -225,6 +232,8 @@ for (const way of ['clicks', 'keys']) {
       await press(other, 'heal')
       await says(page, `n${old} is down. 2 of 3 are enough.`)
       await give(await leaderOf(page), 'kept')
+      // Until then, the old leader has the longest log, and could win again.
+      await tells(page, /kept: ok/)
       await press(old, 'restart')
       await tells(page, new RegExp(`n${old} cut entry`))
       await level(page)
