@@ -134,9 +134,10 @@ const PARTITION: &[u8] = b"\0\0\0\x01\0\x07default\0\0\0\x01\0\0\0\0";
 /// Returns a `Produce` 3 with a compressed batch that has the most headers and bytes.
 fn produce() -> anyhow::Result<Bytes> {
     let headers = vec![Header { name: "h".repeat(8), value: None }; 64];
-    let record = StreamRecord { seq: 1, time_ms: 1, value: None, key: None, headers };
+    let record =
+        |seq| StreamRecord { seq, time_ms: 1, value: None, key: None, headers: headers.clone() };
     let mut plain = Vec::new();
-    tercet_kafka::encode_batch(&mut plain, &vec![record; 8192]);
+    tercet_kafka::encode_batch(&mut plain, &(1..=8192).map(record).collect::<Vec<_>>());
     // The records begin at byte 61. The codec, the length and the checksum must match them.
     let mut batch = [&plain[..61], &gzip(&plain[61..])?].concat();
     batch[22] = 1;

@@ -320,7 +320,7 @@ impl Copier {
         let gap = before.next_seq..first_seq_after(&head).unwrap_or(self.end.next_seq);
         (self.head, self.last_crc) = (Some(head), None);
         let named = streams.streams().into_iter().filter(|stream| !stream.name.is_default());
-        self.copied.stream_records = named.map(|stream| stream.next_seq - stream.first_seq).sum();
+        self.copied.stream_records = named.map(|stream| stream.records()).sum();
         self.counted = streams.catalog_index().unwrap_or(0);
         if before == LogEnd::EMPTY {
             self.begin_here();

@@ -268,7 +268,8 @@ impl<'a> Plan<'a> {
             ));
         }
         if self.log.remove_limits().map_err(failed(self.data))? > 0 {
-            let text = "no stream has a limit any more, so that it keeps its records: see tercet stream set";
+            let text = "no stream has a limit any more, or is compacted, so that it keeps its records: see \
+                        tercet stream set";
             warnings.push(text.to_owned());
         }
         Ok(warnings)

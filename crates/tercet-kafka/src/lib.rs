@@ -16,16 +16,15 @@ pub mod cluster;
 mod code;
 pub mod coordinator;
 pub mod data;
-mod decompress;
 mod expected;
+mod fetched;
 pub mod groups;
 mod records;
 mod wire;
 
 pub use api::{Api, DecodeError, Header, Request, Response, decode};
 pub use code::{Code, Refusal};
-pub use records::{
-    BATCH_HEAD_BYTES, Batch, BatchLimits, RECORD_BYTES_MIN, RawBatch, cut_batches, encode_batch,
-    encode_with_append_time,
-};
+pub use fetched::{cut_batches, encode_batch, encode_page};
+pub use records::{Batch, BatchLimits, RawBatch};
+pub use tercet_streams::format::kafka::{HEAD_BYTES as BATCH_HEAD_BYTES, RECORD_BYTES_MIN};
 pub use wire::{ELEMENTS_MAX, Topic, TopicId, Topics};

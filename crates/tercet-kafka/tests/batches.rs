@@ -10,9 +10,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
-use tercet_kafka::{
-    Batch, BatchLimits, Code, RawBatch, cut_batches, encode_batch, encode_with_append_time,
-};
+use tercet_kafka::{Batch, BatchLimits, Code, RawBatch, cut_batches, encode_batch, encode_page};
 use tercet_streams::{Header, NewRecord, Sequence, StreamRecord};
 
 use crate::seeded;
@@ -71,11 +69,15 @@ fn record(value: impl Into<Bytes>) -> StreamRecord {
     StreamRecord { seq: 1, time_ms: 7, value: Some(value.into()), key: None, headers: Vec::new() }
 }
 
+fn numbered(records: impl IntoIterator<Item = StreamRecord>) -> Vec<StreamRecord> {
+    (1..).zip(records).map(|(seq, record)| StreamRecord { seq, ..record }).collect()
+}
+
 fn sample() -> Vec<StreamRecord> {
     let headers = vec![Header { name: "name".to_owned(), value: Some("header".into()) }];
     vec![
         StreamRecord { key: Some("key".into()), headers, ..record("one") },
-        record("two ".repeat(8)),
+        StreamRecord { seq: 2, ..record("two ".repeat(8)) },
     ]
 }
 
@@ -87,7 +89,7 @@ fn encoded(records: &[StreamRecord]) -> Vec<u8> {
 
 fn with_append_time(records: &[StreamRecord]) -> Vec<u8> {
     let mut out = Vec::new();
-    encode_with_append_time(&mut out, records);
+    encode_page(&mut out, records, &[], true);
     out
 }
 
@@ -125,11 +127,11 @@ fn compressed(batch: &[u8], codec: u8, compress: impl Fn(&[u8]) -> Vec<u8>) -> V
 
 fn decode_within(batch: &[u8], limits: BatchLimits) -> Result<Batch, Code> {
     let raw = RawBatch::new(&Bytes::copy_from_slice(batch), limits);
-    raw.and_then(RawBatch::decode).map_err(|refusal| refusal.code)
+    raw.and_then(|raw| raw.check(true)).map_err(|refusal| refusal.code)
 }
 
 fn decode(batch: &[u8]) -> Result<Vec<NewRecord>, Code> {
-    decode_within(batch, LIMITS).map(|batch| batch.records)
+    decode_within(batch, LIMITS).map(|batch| batch.records.to_records())
 }
 
 /// Lengths around 64 need a second byte. Names of headers often repeat.
@@ -190,7 +192,7 @@ proptest! {
     #[test]
     fn records_come_back_as_they_were(records in records()) {
         let batch = decode_within(&encoded(&records), LIMITS).unwrap();
-        prop_assert_eq!((batch.sequence, batch.records), (None, as_new(&records)));
+        prop_assert_eq!((batch.sequence, batch.records.to_records()), (None, as_new(&records)));
     }
 
     #[test]
@@ -218,7 +220,7 @@ proptest! {
         let fitting = (0..=records.len()).rfind(|count| encode(*count).len() <= bytes_max);
         let expected = fitting.unwrap().max(keeps_first.into());
         let mut cut = encode(records.len());
-        prop_assert_eq!(cut_batches(&mut cut, bytes_max, keeps_first), expected);
+        prop_assert_eq!(cut_batches(&mut cut, bytes_max, keeps_first), records[..expected].last().map(|it| it.seq + 1));
         prop_assert_eq!(cut, encode(expected));
     }
 
@@ -246,7 +248,7 @@ proptest! {
         RecordBatchEncoder::encode(&mut out, &written, &options).unwrap();
         let batch = decode_within(&out, LIMITS).unwrap();
         prop_assert_eq!(batch.sequence, Some(Sequence { producer: 1 << 40, epoch: 3, first: 50 }));
-        prop_assert_eq!(batch.records, as_new(&records));
+        prop_assert_eq!(batch.records.to_records(), as_new(&records));
     }
 }
 
@@ -257,16 +259,19 @@ fn no_records_make_no_batch() {
 
 #[test]
 fn a_record_without_a_time_is_left_to_the_leader() {
-    for (time_ms, is_early) in [(-1_i64, false), (-2, true)] {
+    for time_ms in [-1_i64, -2] {
         let batch = patched(encoded(&[record("a")]), FIRST_TIME, &time_ms.to_be_bytes());
         let batch = decode_within(&batch, LIMITS).unwrap();
-        assert_eq!((batch.records[0].time_ms, batch.has_early_times), (None, is_early));
+        assert_eq!(
+            (batch.records.to_records()[0].time_ms, batch.records.has_times()),
+            (None, false)
+        );
     }
 }
 
 #[test]
 fn each_compression_is_decoded_up_to_the_limit() {
-    let records = [sample(), vec![record("long ".repeat(500))]].concat();
+    let records = [sample(), vec![StreamRecord { seq: 3, ..record("long ".repeat(500)) }]].concat();
     let plain = encoded(&records);
     let limits = |bytes_max| BatchLimits { bytes_max, ..LIMITS };
     // The framing does not count, as in a batch without compression.
@@ -274,8 +279,11 @@ fn each_compression_is_decoded_up_to_the_limit() {
     for (name, codec, compress) in COMPRESSIONS {
         let batch = compressed(&plain, codec, compress);
         let decoded = decode_within(&batch, limits(size)).expect(name);
-        assert_eq!(decoded.records, as_new(&records), "{name}");
-        assert!(decoded.memory > size, "{name}");
+        assert_eq!(decoded.records.to_records(), as_new(&records), "{name}");
+        assert_eq!((decoded.records.bytes(), decoded.memory), (batch.len(), 0), "{name}");
+        let unpacked = RawBatch::new(&batch.clone().into(), LIMITS).unwrap().check(false).unwrap();
+        assert_eq!((unpacked.records.bytes(), unpacked.memory), (plain.len(), plain.len()));
+        assert_eq!(unpacked.records.to_records(), as_new(&records), "{name}");
         assert_eq!(decode_within(&batch, limits(size / 2)), Err(Code::MessageTooLarge), "{name}");
         let cut = repaired(batch[..RECORDS.midpoint(batch.len())].to_vec());
         assert_eq!(decode(&cut), Err(Code::InvalidRecord), "{name}");
@@ -323,14 +331,15 @@ fn the_headers_of_all_records_share_one_limit() {
         StreamRecord { headers, ..record("") }
     };
     let most = LIMITS.bytes_max / 16;
-    let full = [with(most - 1), with(1)];
+    let full = numbered([with(most - 1), with(1)]);
     assert_eq!(decode(&encoded(&full)), Ok(as_new(&full)));
-    assert_eq!(decode(&encoded(&[with(most), with(1)])), Err(Code::MessageTooLarge));
+    assert_eq!(decode(&encoded(&numbered([with(most), with(1)]))), Err(Code::MessageTooLarge));
 }
 
 #[test]
 fn the_number_of_records_is_limited_and_must_be_true() {
-    let of = |count| decode(&encoded(&vec![record("a"); count])).map(|records| records.len());
+    let of =
+        |count| decode(&encoded(&numbered(vec![record("a"); count]))).map(|records| records.len());
     assert_eq!(of(LIMITS.records_max), Ok(LIMITS.records_max));
     assert_eq!(of(LIMITS.records_max + 1), Err(Code::MessageTooLarge));
     for count in [-1_i32, 0, 1, 3] {
@@ -344,18 +353,41 @@ fn the_number_of_records_is_limited_and_must_be_true() {
 }
 
 #[test]
+fn the_offsets_and_the_sizes_in_a_batch_must_be_true() {
+    let at = |seqs: [u64; 3]| encoded(&seqs.map(|seq| StreamRecord { seq, ..record("a") }));
+    let whole = at([1, 2, 3]);
+    let (first, size) = (RECORDS, whole.len());
+    let lies = [
+        ("a hole", patched(at([1, 3, 4]), LAST_DELTA, &2_i32.to_be_bytes())),
+        ("a repetition", at([1, 1, 3])),
+        ("another order", patched(at([1, 3, 2]), LAST_DELTA, &2_i32.to_be_bytes())),
+        ("a short record", patched(whole.clone(), first, &[whole[first] - 2])),
+        ("a long record", patched(whole.clone(), first, &[whole[first] + 2])),
+        ("a null of -2", patched(whole.clone(), first + 4, &[3])),
+        ("a byte too many", repaired([&whole[..], &[0]].concat())),
+        ("a byte too few", repaired(whole[..size - 1].to_vec())),
+    ];
+    assert_eq!(decode(&whole).unwrap().len(), 3);
+    for (lie, batch) in lies {
+        assert_eq!(decode(&batch), Err(Code::InvalidRecord), "{lie}");
+        for (name, codec, compress) in COMPRESSIONS {
+            let batch = compressed(&batch, codec, compress);
+            assert_eq!(decode(&batch), Err(Code::InvalidRecord), "{lie} in {name}");
+        }
+    }
+}
+
+#[test]
 fn a_megabyte_may_consist_of_the_smallest_records_or_headers() {
     let (limits, room) = (BatchLimits::of_bytes(8 << 20), 1_048_588 - RECORDS);
     let empty = encoded(&[record("")]);
     let count = room / (empty.len() - RECORDS);
-    let batch = [&empty[..RECORDS], &empty[RECORDS..].repeat(count)].concat();
-    let number = |count| u32::try_from(count).unwrap().to_be_bytes();
-    let batch = patched(patched(batch, COUNT, &number(count)), LAST_DELTA, &number(count - 1));
-    assert_eq!(decode_within(&batch, limits).unwrap().records.len(), count);
+    let batch = encoded(&numbered(vec![record(""); count]));
+    assert_eq!(decode_within(&batch, limits).unwrap().records.count(), count);
 
     let headers = vec![Header { name: String::new(), value: None }; room / 2 - 10];
     let batch = encoded(&[StreamRecord { headers, ..record("") }]);
-    assert_eq!(decode_within(&batch, limits).unwrap().records[0].headers.count(), room / 2 - 10);
+    assert_eq!(decode_within(&batch, limits).unwrap().records.header_count, room / 2 - 10);
 }
 
 #[test]

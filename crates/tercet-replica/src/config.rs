@@ -63,6 +63,8 @@ pub struct ReplicaConfig {
     pub retention: Retention,
     /// How long this node keeps the offsets of a group without members when it leads; `None` for ever.
     pub group_retention: Option<Duration>,
+    /// The most keys that one pass of a compaction maps. Tests lower it, so that a stream needs several passes.
+    pub compaction_keys_max: Option<usize>,
     /// The options of the write-ahead log.
     pub wal: WalOptions,
     /// The newest version of a cluster that this node speaks. Tests lower it to play an older program.
@@ -96,6 +98,7 @@ impl ReplicaConfig {
             slow_disk_hand_over: true,
             retention: Retention::default(),
             group_retention: None,
+            compaction_keys_max: None,
             wal: WalOptions::default(),
             version_max: crate::VERSION_MAX,
         }

@@ -86,15 +86,16 @@ pub use restore::{
 };
 pub use revocations::Revoked;
 pub use roster::Roster;
-pub use tercet_streams::format::{has_new_records, plain, time_of_day_ms};
+pub use tercet_streams::format::{has_new_records, is_readable, plain, time_of_day_ms};
 pub use tercet_streams::{
-    Action, CONSUMER_BYTES_MAX, Catalog, CleaningStatus, ClientName, ConsumerInfo, ConsumerName,
-    DEFAULT_STREAM, EntryEffects, FoundRecords, GROUP_NOTE_BYTES_MAX, GroupChange, GroupInfo,
-    Header, Headers, InconsistentEntry, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord,
-    OPERATIONS_MAX, OffsetInfo, Operation, PARTITIONS_MAX, PartitionInfo, PendingRecords, Position,
-    ReadError, Reading, RecordPage, RecordsError, Retention, Room, Sequence, Start, StreamError,
-    StreamInfo, StreamLoss, StreamRecord, StreamRefusal, Table, TopicInfo, TrimTo, Unsupported,
-    batches_of, copied_values,
+    Action, CONSUMER_BYTES_MAX, Catalog, CleaningStatus, ClientName, Compaction, CompactionInfo,
+    ConsumerInfo, ConsumerName, DEFAULT_STREAM, EntryEffects, FoundRecords, GROUP_NOTE_BYTES_MAX,
+    GroupChange, GroupInfo, Header, Headers, InconsistentEntry, NAME_BYTES_MAX, NOTE_BYTES_MAX,
+    Name, NewRecord, OPERATIONS_MAX, Obstacle, OffsetInfo, Operation, PARTITIONS_MAX,
+    PartitionInfo, PendingRecords, Position, ReadError, Reading, RecordBatch, RecordPage,
+    RecordsError, Retention, Room, Sequence, SettingChanges, Start, StoredBatch, StreamError,
+    StreamInfo, StreamLoss, StreamRecord, StreamRefusal, Table, TopicInfo, TrimTo, Undecoded,
+    Unsupported, batches_of, copied_values,
 };
 pub use values::{escape_line, escape_value, lines_from, unescape_value};
 pub use version::{

@@ -19,7 +19,6 @@ use tercet_wal::{
     Wal, WalError, WalOptions,
 };
 
-use crate::Retention;
 use crate::content::{KIND_NOOP, KIND_REVOKE, KIND_TRIM, can_be_applied, check_known};
 use crate::identity::Identity;
 use crate::log_head::LogHead;
@@ -252,7 +251,7 @@ impl<D: Disk> Restoring<D> {
         Ok(())
     }
 
-    /// Appends an entry, but leaves out what it trims, and the copies that would prepare a trim.
+    /// Appends an entry, but leaves out what it trims or compacts, and the copies that would prepare a trim.
     ///
     /// # Errors
     /// As [`Self::append`].
@@ -270,17 +269,16 @@ impl<D: Disk> Restoring<D> {
         self.append(body.map_or(entry, |body| Entry::new(&header, &[&body])))
     }
 
-    /// Removes the limits of all streams, and returns how many had some.
+    /// Removes the limits and the compaction of all streams, and returns how many had either.
     ///
     /// # Errors
     /// As [`Self::append`].
     pub fn remove_limits(&mut self) -> Result<usize, RestoreError> {
-        let streams = self.replay.streams();
-        let limited = || streams.iter().filter(|stream| stream.retention != Retention::default());
-        if limited().next().is_some() {
-            self.append_own(KIND_APPEND, &[&format::without_limits(limited().map(|it| it.id))])?;
+        let (body, count) = self.replay.catalog().map(format::without_limits).unwrap_or_default();
+        if count > 0 {
+            self.append_own(KIND_APPEND, &[&body])?;
         }
-        Ok(limited().count())
+        Ok(count)
     }
 
     /// Replaces the log by the head in an entry that trims more than the log has.

@@ -210,6 +210,7 @@ pub(crate) fn answer(command: Command) {
                 bytes: 300,
                 retention: tercet_replica::Retention::default(),
                 consumers: vec![("c".parse().expect("it is a name"), position)],
+                compaction: None,
             }]));
         }
         Command::Inspect { look, .. } => {

@@ -301,6 +301,8 @@ struct Space {
     index: Gauge<u64, AtomicU64>,
     reserve: Gauge<u64, AtomicU64>,
     relocated: Counter,
+    compacted: Counter,
+    passes: Counter,
 }
 
 impl Space {
@@ -317,6 +319,9 @@ impl Space {
         }
         let help = "What log cleaning has copied";
         registry.register_with_unit("relocated", help, Unit::Bytes, self.relocated.clone());
+        let help = "What compaction has copied";
+        registry.register_with_unit("compacted", help, Unit::Bytes, self.compacted.clone());
+        registry.register("compactions", "Completed passes of compaction", self.passes.clone());
     }
 }
 
@@ -546,12 +551,12 @@ impl Metrics {
         self.memory.requests_max.set((count + room) as u64);
     }
 
-    /// Notes the use of the disk. `relocated_before` is what the same replica reported last.
+    /// Notes the use of the disk. `before` is what the same replica reported last.
     pub(crate) fn note_space(
         &self,
         free: Option<u64>,
         cleaning: &CleaningStatus,
-        relocated_before: u64,
+        before: &CleaningStatus,
     ) {
         if let Some(free) = free {
             self.space.free.set(free);
@@ -560,7 +565,13 @@ impl Metrics {
         self.space.live.set(cleaning.live_bytes);
         self.space.index.set(cleaning.index_bytes);
         self.space.reserve.set(cleaning.reserve_bytes);
-        self.space.relocated.inc_by(cleaning.relocated_bytes.saturating_sub(relocated_before));
+        self.space
+            .relocated
+            .inc_by(cleaning.relocated_bytes.saturating_sub(before.relocated_bytes));
+        self.space
+            .compacted
+            .inc_by(cleaning.compacted_bytes.saturating_sub(before.compacted_bytes));
+        self.space.passes.inc_by(cleaning.passes.saturating_sub(before.passes));
     }
 
     /// Counts the events that no other metric covers.

@@ -455,6 +455,7 @@ impl World {
         config.seed = Some(self.config.seed);
         config.retention = self.config.retention;
         config.group_retention = self.config.group_retention;
+        config.compaction_keys_max = self.config.compaction_keys_max;
         config.message_bytes_max = self.config.message_bytes_max;
         config.uncommitted_bytes_max = self.config.uncommitted_bytes_max;
         config.wal = self.config.wal();

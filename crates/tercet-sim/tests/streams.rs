@@ -207,7 +207,10 @@ fn every_invariant_holds_with_streams() {
     let again = swarm::run(&Options::draw(once.seed, &limits));
     assert_eq!((once.hash, once.met), (again.hash, again.met), "the same seed gives the same run");
     if seeds.end == 501 {
-        let missing = sometimes::RARE_WITH_GROUPS.iter().filter(|it| !met.contains_key(*it));
+        let missing = sometimes::RARE_WITH_GROUPS
+            .iter()
+            .chain(sometimes::RARE_WITH_COMPACTION)
+            .filter(|it| !met.contains_key(*it));
         assert_eq!(Vec::from_iter(missing), [&""; 0], "{met:#?}");
     }
 }

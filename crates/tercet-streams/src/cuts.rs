@@ -11,7 +11,7 @@ use tercet_wal::{Disk, DiskFile, EntryHeader, Wal};
 use crate::catalog::{Catalog, Cut, Extent};
 use crate::format::{Body, Span, millis};
 use crate::index::{Bounds, Index};
-use crate::{DEFAULT_ID, TrimTo};
+use crate::{DEFAULT_ID, Reading, Start, Streams, TrimTo};
 
 /// The headers of a log's entries. A test can supply them without a disk.
 pub(crate) trait LogHeaders {
@@ -120,8 +120,9 @@ impl<F: DiskFile> Batches<'_, F> {
         is_first.then_some(found).ok_or(Unknown)
     }
 
-    /// Returns where a trim at this log time cuts a stream, which has this extent at the end of the log.
-    pub(crate) fn find_cut<D: Disk>(
+    /// Returns where a trim at this log time cuts the batches of one id, which have this extent at the end of
+    /// the log.
+    fn find_cut<D: Disk>(
         &self,
         wal: &Wal<D>,
         (stream, extent): (u64, &Extent),
@@ -151,5 +152,46 @@ impl<F: DiskFile> Batches<'_, F> {
             span = batches.map(|batch| batch.span).find(|span| bounds.are_reached(span));
         }
         Ok(cut_at(span, bounds, extent))
+    }
+}
+
+impl<F: DiskFile> Streams<F> {
+    /// Returns where a trim at this log time cuts a stream of the tip: in its base, or else in its tail.
+    pub(crate) fn find_cut<D: Disk<File = F>>(
+        &self,
+        wal: &Wal<D>,
+        (tip, id): (&Catalog, u64),
+        mut to: TrimTo,
+        log_ms: u64,
+    ) -> Result<Cut, Unknown> {
+        // Until the catalog has seen its beginning, it does not know what the plain records count for.
+        let is_current = !self.catalog.is_plain() && self.applied >= self.catalog.index;
+        let batches = Batches { catalog: &self.catalog, index: is_current.then_some(&self.index) };
+        let stream = tip.get(id).expect("the stream was looked up");
+        if let Some(base) = stream.base() {
+            let next_seq = stream.extent.next_seq;
+            to = match to {
+                TrimTo::Keep(count) if count <= next_seq - base.horizon => {
+                    TrimTo::Before(next_seq - count)
+                }
+                TrimTo::Keep(count) if count - (next_seq - base.horizon) >= base.records => {
+                    TrimTo::Before(0)
+                }
+                TrimTo::Keep(count) => {
+                    // Only the records can say where the holes are. This reads a few small batches.
+                    let applied = self.catalog.get(id).filter(|it| it.base() == Some(base));
+                    let count = count - (next_seq - applied.ok_or(Unknown)?.extent.next_seq);
+                    let reading =
+                        Reading::of(stream.name.clone(), Some(id), Start::Last(count), 0, 0);
+                    TrimTo::Before(self.read_here(wal, reading).map_err(|_| Unknown)?.resume_seq)
+                }
+                TrimTo::Before(_) | TrimTo::OlderThan(_) => to,
+            };
+            let cut = batches.find_cut(wal, (base.id, &tip.extent(base.id)), to, log_ms)?;
+            if cut.first_seq < base.horizon {
+                return Ok(cut);
+            }
+        }
+        batches.find_cut(wal, (id, &stream.extent), to, log_ms)
     }
 }

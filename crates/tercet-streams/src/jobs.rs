@@ -17,6 +17,7 @@ use crate::catalog::Catalog;
 use crate::format::check_kind;
 use crate::index::IndexJob;
 use crate::leader::census::CensusJob;
+use crate::leader::compactor::Pass;
 use crate::leader::expiry::ExpiryJob;
 use crate::{DEFAULT_ID, Failure, IS_COMPLETE, Lead, Proposal, Streams};
 
@@ -29,13 +30,14 @@ const DELETION_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(500), Duration::from_mins(1));
 
 /// The kinds of jobs, in the order of their turns.
-const TURNS: [Turn; 6] = [
+const TURNS: [Turn; 7] = [
     Turn::Load(Purpose::Catalog),
     Turn::Index,
     Turn::Load(Purpose::Gap),
     Turn::Expiry,
     Turn::Census,
     Turn::Load(Purpose::Cleaning),
+    Turn::Compaction,
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +46,7 @@ enum Turn {
     Index,
     Expiry,
     Census,
+    Compaction,
 }
 
 /// Who needs the entries that a job reads.
@@ -104,6 +107,7 @@ enum Work<F> {
     Index(IndexJob<F>),
     Expiry(ExpiryJob<F>),
     Census(Box<CensusJob<F>>),
+    Compaction(Box<Pass<F>>),
 }
 
 impl<F: DiskFile> Job<F> {
@@ -115,6 +119,7 @@ impl<F: DiskFile> Job<F> {
             Work::Index(job) => job.run(disk),
             Work::Expiry(job) => job.run(),
             Work::Census(job) => job.run(),
+            Work::Compaction(pass) => pass.run(),
         }
     }
 }
@@ -171,6 +176,7 @@ impl<F: DiskFile> Streams<F> {
                 }
                 Turn::Expiry => Work::Expiry(self.leader.as_mut()?.expiry.take_job()?),
                 Turn::Census => Work::Census(self.leader.as_mut()?.census.take_job()?),
+                Turn::Compaction => Work::Compaction(self.begin_compaction_job(wal)?),
             };
             self.schedule.turn = turn + 1;
             Some(Job(work))
@@ -205,7 +211,7 @@ impl<F: DiskFile> Streams<F> {
     ///
     /// # Errors
     /// Returns a [`Failure`] if the job has read an entry that cannot be used.
-    pub fn end_job<D: Disk>(
+    pub fn end_job<D: Disk<File = F>>(
         &mut self,
         wal: &Wal<D>,
         now: Duration,
@@ -237,6 +243,10 @@ impl<F: DiskFile> Streams<F> {
             }
             Work::Expiry(job) => {
                 return Ok(Vec::from_iter(lead.and_then(|it| self.expire(wal, &it, job))));
+            }
+            Work::Compaction(pass) => {
+                let Some(lead) = lead else { return Ok(Vec::new()) };
+                return self.end_compaction_job(wal, now, &lead, pass).map(Vec::from_iter);
             }
             Work::Census(job) => {
                 if let Some(leader) = &mut self.leader {

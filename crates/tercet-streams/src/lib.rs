@@ -20,6 +20,9 @@
 //! space, a leader **cleans** the log. It appends copies of the *live* batches of the oldest segments, and then
 //! trims the log (`leader/cleaner.rs`).
 //!
+//! A **compacted** stream keeps only the latest record of each key. Its leader appends those to an internal
+//! stream, and then trims the stream itself (`leader/compactor/`).
+//!
 //! [`Streams`] holds all this for one node. Its caller, the replica, tells it what happens to the log, and
 //! asks it for proposals while the node leads:
 //!
@@ -56,14 +59,20 @@ pub use catalog::{
     Catalog, ConsumerInfo, GroupInfo, InconsistentEntry, OffsetInfo, PartitionInfo, Room, Table,
     TopicInfo,
 };
+pub use format::kafka::RecordBatch;
 pub use format::{RecordsError, Unsupported};
 pub use index::remove_files;
 pub use jobs::Job;
-pub use leader::{CleaningStatus, Lead, NewEntry, NodeView, Producer, Proposal, Refusal, Write};
+pub use leader::{
+    CleaningStatus, KEYS_MAX, Lead, NewEntry, NodeView, Obstacle, Producer, Proposal, Refusal,
+    Write,
+};
 pub use machine::{Failure, Streams, Ticked};
 pub use model::*;
 pub use offline::{EntryEffects, Replay, StreamLoss, batches_of, copied_values, salvage};
-pub use read::{FoundRecords, PendingRecords, ReadError, Reading, RecordPage, Start};
+pub use read::{
+    FoundRecords, PendingRecords, ReadError, Reading, RecordPage, Start, StoredBatch, Undecoded,
+};
 
 /// The id of the stream `default`.
 pub const DEFAULT_ID: u64 = 0;

@@ -44,6 +44,8 @@ pub struct Streams<F> {
     pub(crate) plain_check_at: Duration,
     pub(crate) schedule: Schedule,
     pub(crate) relocated_bytes: u64,
+    /// The passes that this node has completed since its start, and the size of their survivors.
+    pub(crate) compacted: (u64, u64),
     /// Reads fill it, too.
     pub(crate) zones: RefCell<Zones>,
     incarnation: u128,
@@ -90,6 +92,7 @@ impl<F: DiskFile> Streams<F> {
             member_wait: MemberWait::default(),
             plain_check_at: Duration::ZERO,
             relocated_bytes: 0,
+            compacted: (0, 0),
             zones: RefCell::default(),
             incarnation,
         }
@@ -281,7 +284,8 @@ impl<F: DiskFile> Streams<F> {
         if name == crate::DEFAULT_STREAM {
             return Ok(Some((DEFAULT_ID, self.default_seqs())));
         }
-        Ok(self.complete_catalog()?.find(name).map(|(id, stream)| (id, stream.extent.seqs())))
+        let catalog = self.complete_catalog()?;
+        Ok(catalog.find(name).map(|(id, stream)| (id, catalog.seqs_of(stream))))
     }
 
     /// Returns the next sequence number of the stream with an id, or `None` if this node knows none.
@@ -338,15 +342,21 @@ impl<F: DiskFile> Streams<F> {
         Ok(found.map_err(|_| ReadError::Repairing)?.map_or(seqs.end, |span| span.first_seq))
     }
 
-    /// Returns the shortest limit of age among the streams that hold records, and the idle groups.
+    /// Returns the shortest limit of age among the streams that hold records, the tombstones that wait to be
+    /// removed, and the idle groups.
     pub fn shortest_age(
         &self,
         of_default: Option<Duration>,
         of_groups: Option<Duration>,
     ) -> Option<Duration> {
         let of_groups = of_groups.filter(|_| self.catalog.consumers.has_idle_offsets());
-        let named = self.catalog.by_id(DEFAULT_ID + 1).map(|(_, stream)| stream.extent);
-        let named = named.filter(|it| !it.seqs().is_empty()).filter_map(|it| it.retention.age);
+        let named = self.catalog.by_id(DEFAULT_ID + 1).flat_map(|(_, stream)| {
+            let waiting = stream.compacted().outcome.tombstones;
+            let of_tombstones = waiting.and_then(|_| self.catalog.compaction_of(stream));
+            let own =
+                stream.extent.retention.age.filter(|_| !self.catalog.seqs_of(stream).is_empty());
+            own.into_iter().chain(of_tombstones.map(|it| it.tombstone_retention))
+        });
         named.chain(of_default.filter(|_| !self.default_seqs().is_empty())).chain(of_groups).min()
     }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tercet_kafka::{Api, BatchLimits, RawBatch, Request, decode, encode_batch};
 use tercet_replica::{Header, NewRecord, StreamRecord};
+use tercet_streams::format::kafka::{Head, Record};
 
 use super::{KIB, MIB, no_words};
 use crate::Target;
@@ -40,7 +41,19 @@ fn records_of(batch: &[u8]) -> Option<Vec<NewRecord>> {
     let (length, mut batch) = (u32::try_from(batch.len() - 12).ok()?, batch.to_vec());
     batch[8..12].copy_from_slice(&length.to_be_bytes());
     batch[ATTRIBUTES_AT - 4..ATTRIBUTES_AT].copy_from_slice(&checksum.to_be_bytes());
-    Some(RawBatch::new(&batch.into(), LIMITS).ok()?.decode().ok()?.records)
+    let batch = Bytes::from(batch);
+    let check =
+        |may_stay_compressed| RawBatch::new(&batch, LIMITS).ok()?.check(may_stay_compressed).ok();
+    let (stored, unpacked) = (check(true)?.records, check(false).expect("the same check").records);
+    // A consumer gets these bytes as they are, so all that they state must be true.
+    let (records, head) = (stored.to_records(), Head::of(&batch).expect("it was checked"));
+    assert_eq!((head.bytes, head.last_delta + 1), (batch.len(), head.count));
+    assert_eq!((Ok(records.len()), &records), (head.count.try_into(), &unpacked.to_records()));
+    assert_eq!(stored.content_bytes, records.iter().map(NewRecord::bytes).sum::<usize>());
+    let mut rest = if head.is_compressed() { &[] } else { &batch[RECORDS_AT..] };
+    let offsets = std::iter::from_fn(|| Record::decode(&mut rest)).map(|it| it.offset_delta);
+    assert!(offsets.eq(0..head.count) || head.is_compressed());
+    Some(records)
 }
 
 fn batch_of(records: &[NewRecord]) -> Vec<u8> {

@@ -8,8 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{NodeId, Time};
 use tercet_replica::{
-    Action, ClientName, Header, Name, NewRecord, Operation, Reading, Replica, ReplicaConfig,
-    RestoreError, Restoring, Retention, Start, Submit, TrimTo, VERSION_MAX, first_seq_after,
+    Action, ClientName, Header, Name, NewRecord, Operation, Reading, RecordBatch, RecordPage,
+    Replica, ReplicaConfig, RestoreError, Restoring, Retention, Start, Submit, TrimTo, VERSION_MAX,
+    first_seq_after,
 };
 use tercet_wal::{Entry, MemDisk, Wal, WalOptions};
 
@@ -103,9 +104,15 @@ fn run(input: &[u8]) {
     for name in names {
         for start in [Start::First, Start::Since(1000), Start::Last(1)] {
             let page = node.replica.read_page(Reading::of(name.clone(), None, start, 100, MIB));
-            let records = page.map(|page| page.records).unwrap_or_default();
-            assert!(records.is_sorted_by(|a, b| a.seq + 1 == b.seq), "a read has no holes");
+            let Ok(RecordPage { records, compacted_seq, .. }) = page else { continue };
+            assert!(
+                records.is_sorted_by(
+                    |a, b| a.seq + 1 == b.seq || a.seq < b.seq && b.seq <= compacted_seq
+                ),
+                "only compaction leaves holes"
+            );
         }
+        node.change(name.as_str(), Action::Compact);
         node.change(name.as_str(), append(NewRecord::default()));
         node.change(name.as_str(), Action::Trim(TrimTo::Keep(1)));
     }
@@ -164,5 +171,35 @@ fn seeds() -> Vec<Vec<u8>> {
     }
     node.change("b", Action::Delete);
     (0..10).for_each(|_| node.settle());
-    vec![young, log_of(&disk)]
+    vec![young, log_of(&disk), compacted()]
+}
+
+/// Returns a log with a base, a tombstone, and batches of a producer with and without compression.
+fn compacted() -> Vec<u8> {
+    let disk = MemDisk::new();
+    let mut node = Node::start(disk.clone());
+    let policy = ("cleanup.policy".to_owned(), Some("compact".to_owned()));
+    node.change("t", Action::CreateWith(Retention::default(), vec![policy]));
+    let record = |key: &'static str, value: Option<&'static str>| NewRecord {
+        key: Some(key.into()),
+        value: value.map(Bytes::from),
+        time_ms: Some(7),
+        ..NewRecord::default()
+    };
+    let records = [record("a", Some("1")), record("b", None), record("a", Some("2"))];
+    for is_compressed in [false, true] {
+        let batch = Box::new(RecordBatch::of(&records, is_compressed));
+        node.change("t", Action::Produce { batch, sent_bytes: 0 });
+    }
+    node.change("t", Action::Compact);
+    (0..10).for_each(|_| node.settle());
+    let page = node.replica.read_page(Reading::of(
+        "t".parse().expect("a name"),
+        None,
+        Start::First,
+        9,
+        MIB,
+    ));
+    assert_eq!(page.expect("the disk is well").records.len(), 2);
+    log_of(&disk)
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 18] = [
+const SENT_AS_JSON: [&str; 19] = [
     "StatusResponse",
     "PeerStatus",
     "CertificateStatus",
@@ -24,6 +24,7 @@ const SENT_AS_JSON: [&str; 18] = [
     "ListStreamsResponse",
     "StreamInfo",
     "ConsumerInfo",
+    "CompactionInfo",
     "ChangeStreamResponse",
 ];
 const JSON_TRAITS: &str =

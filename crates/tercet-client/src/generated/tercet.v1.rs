@@ -190,10 +190,10 @@ pub struct Header {
 /// A record to append.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NewRecord {
-    /// The value. An absent one differs from an empty one.
+    /// The value. An absent one differs from an empty one: in a compacted stream, it deletes the key.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
-    /// The record key, which only readers interpret.
+    /// The record key. A compacted stream needs one, and keeps the latest record of each.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub key: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(message, repeated, tag = "3")]
@@ -205,7 +205,7 @@ pub struct NewRecord {
 /// A committed record of a stream.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StreamRecord {
-    /// The sequence number in the stream, from 1, without gaps.
+    /// The sequence number in the stream, from 1. Only compaction leaves holes between these numbers.
     #[prost(uint64, tag = "1")]
     pub seq: u64,
     #[prost(bytes = "bytes", optional, tag = "2")]
@@ -386,6 +386,10 @@ pub struct ReadRecordsRequest {
     /// created again has another one, and other records under the same numbers.
     #[prost(uint64, optional, tag = "9")]
     pub stream_id: ::core::option::Option<u64>,
+    /// Whether the client goes on across the holes of a compacted stream. Otherwise the read fails with
+    /// INVALID at the first one.
+    #[prost(bool, tag = "10")]
+    pub with_holes: bool,
     /// Where the read begins. If it is absent, at the first record that is kept.
     #[prost(oneof = "read_records_request::Start", tags = "2, 3, 4")]
     pub start: ::core::option::Option<read_records_request::Start>,
@@ -422,6 +426,14 @@ pub struct ReadRecordsResponse {
     /// The sequence number after the stream's last committed record on this node.
     #[prost(uint64, tag = "5")]
     pub next_seq: u64,
+    /// As in `CompactionInfo`. A read without `follow` goes on to this number, even if the stream ended
+    /// earlier when it began: a record that it has passed may have given way to one up to there.
+    #[prost(uint64, tag = "6")]
+    pub compacted_seq: u64,
+    /// As in `CompactionInfo`. If it has risen beyond the reader's position since the message before, the
+    /// reader may have missed the deletion of a key.
+    #[prost(uint64, tag = "7")]
+    pub purged_seq: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListStreamsRequest {
@@ -467,7 +479,7 @@ pub struct StreamInfo {
     /// A number that no other stream of the cluster has had. That of `default` is 0.
     #[prost(uint64, tag = "2")]
     pub id: u64,
-    /// The first sequence number that is kept.
+    /// The first sequence number that is kept. Compaction may have removed its record.
     #[prost(uint64, tag = "3")]
     pub first_seq: u64,
     /// The sequence number that the next record will get.
@@ -482,6 +494,47 @@ pub struct StreamInfo {
     /// The stored positions, by name.
     #[prost(message, repeated, tag = "7")]
     pub consumers: ::prost::alloc::vec::Vec<ConsumerInfo>,
+    /// The number of records that the stream holds. Release 0.2.0 leaves it out, and has no holes.
+    #[prost(uint64, optional, tag = "8")]
+    pub records: ::core::option::Option<u64>,
+    /// It is absent unless the stream is compacted, or has holes from the time when it was.
+    #[prost(message, optional, tag = "9")]
+    pub compaction: ::core::option::Option<CompactionInfo>,
+}
+/// The settings by which a stream keeps only the latest record of each key. Those that are absent stay as
+/// they are, or get their defaults. All times are the log's own.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Compaction {
+    /// Whether the stream is compacted. For a stream to create, the default is true.
+    #[prost(bool, optional, tag = "1")]
+    pub enabled: ::core::option::Option<bool>,
+    /// How long a tombstone stays after its first compaction, at least, in milliseconds. The default is a day.
+    #[prost(uint64, optional, tag = "2")]
+    pub tombstone_retention_ms: ::core::option::Option<u64>,
+    /// The age before which no record is removed, in milliseconds. The default is 0.
+    #[prost(uint64, optional, tag = "3")]
+    pub min_lag_ms: ::core::option::Option<u64>,
+}
+/// The compaction of a stream. The first three fields are those of `Compaction`.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CompactionInfo {
+    #[prost(bool, tag = "1")]
+    pub enabled: bool,
+    #[prost(uint64, tag = "2")]
+    pub tombstone_retention_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub min_lag_ms: u64,
+    /// Holes are only before this sequence number. It is 0 if there are none.
+    #[prost(uint64, tag = "4")]
+    pub compacted_seq: u64,
+    /// The number after the last tombstone that was removed at the end of its retention, or 0.
+    #[prost(uint64, tag = "5")]
+    pub purged_seq: u64,
+    /// Whether a pass that somebody has asked for is not complete yet.
+    #[prost(bool, tag = "6")]
+    pub pending: bool,
 }
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -516,6 +569,12 @@ pub struct ChangeStreamRequest {
     pub key: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "7")]
     pub in_session: ::core::option::Option<SessionRequest>,
+    /// With `create` or `configure`: the compaction. It needs version 4 of the cluster.
+    #[prost(message, optional, tag = "8")]
+    pub compaction: ::core::option::Option<Compaction>,
+    /// In the place of a change: begins a pass of the compaction, up to the present end of each partition.
+    #[prost(bool, tag = "9")]
+    pub compact: bool,
     #[prost(oneof = "change_stream_request::Change", tags = "2, 3, 4")]
     pub change: ::core::option::Option<change_stream_request::Change>,
 }
@@ -540,6 +599,9 @@ pub mod change_stream_request {
 pub struct ChangeStreamResponse {
     #[prost(uint64, tag = "1")]
     pub stream_id: u64,
+    /// It is false on release 0.2.0, which ignores the field `compaction`.
+    #[prost(bool, tag = "2")]
+    pub knows_compaction: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadEntriesRequest {
@@ -2397,7 +2459,7 @@ pub mod streams_client {
                 .insert(GrpcMethod::new("tercet.v1.Streams", "GetStream"));
             self.inner.unary(req, path, codec).await
         }
-        /// Creates, configures or deletes a stream.
+        /// Creates, configures, compacts or deletes a stream.
         pub async fn change_stream(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeStreamRequest>,
@@ -2482,7 +2544,7 @@ pub mod streams_server {
             &self,
             request: tonic::Request<super::GetStreamRequest>,
         ) -> std::result::Result<tonic::Response<super::StreamInfo>, tonic::Status>;
-        /// Creates, configures or deletes a stream.
+        /// Creates, configures, compacts or deletes a stream.
         async fn change_stream(
             &self,
             request: tonic::Request<super::ChangeStreamRequest>,

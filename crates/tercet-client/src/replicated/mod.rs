@@ -39,7 +39,7 @@ pub type Load<S> = fn(&[u8]) -> Result<S, Box<dyn std::error::Error + Send + Syn
 /// ```
 ///
 /// [With snapshots](Self::with_snapshots), a new process need not apply every record, and the stream
-/// can be trimmed.
+/// can be trimmed. A state with one value for each key needs none: [its stream is compacted](Self::of_compacted).
 #[derive(Debug)]
 pub struct Replicated<S> {
     source: StreamHandle,
@@ -49,6 +49,8 @@ pub struct Replicated<S> {
     applied: RwLock<Applied<S>>,
     snapshot_stream: StreamHandle,
     codec: Option<(Save<S>, Load<S>)>,
+    /// Makes the initial state again.
+    initial: Option<fn() -> S>,
     /// Whether a read has looked for a snapshot. It is locked during a load, so that reads share one.
     has_loaded: Mutex<bool>,
 }
@@ -73,8 +75,28 @@ enum Applier<S> {
 #[derive(Debug)]
 struct Applied<S> {
     state: S,
-    /// The sequence number of the next record to apply. It never falls.
+    /// The sequence number of the next record to apply. It falls only when the state begins again.
     next_seq: u64,
+    /// How often it has done so.
+    restarts: u64,
+    /// Before this number, the state lacks keys: compaction has replaced their records by later ones.
+    whole_seq: u64,
+    /// The `purged_seq` of the stream when the last records were read.
+    purged_seq: u64,
+}
+
+impl<S> Applied<S> {
+    const fn new(state: S, next_seq: u64) -> Self {
+        Self { state, next_seq, restarts: 0, whole_seq: 0, purged_seq: 0 }
+    }
+
+    fn step(&mut self, seq: u64, apply: impl FnOnce(&mut S)) {
+        // Another read that runs at the same time may have applied it already.
+        if seq >= self.next_seq {
+            apply(&mut self.state);
+            self.next_seq = seq + 1;
+        }
+    }
 }
 
 impl<S> Replicated<S> {
@@ -91,13 +113,27 @@ impl<S> Replicated<S> {
         Self::of(stream, initial, Applier::Records(apply))
     }
 
+    /// Returns a state as [`Self::of_stream`] does, for a [compacted](StreamHandle::create_compacted)
+    /// stream. `apply` must give the same result without the earlier records of a key, and treat a record
+    /// without a value as the deletion of its key.
+    ///
+    /// A state that is not read for longer than tombstones are kept may miss some. This one notices that,
+    /// and is computed again from its default. One from [`Self::of_stream`] fails with [`Reason::Trimmed`].
+    pub fn of_compacted(stream: StreamHandle, apply: ApplyRecord<S>) -> Self
+    where
+        S: Default,
+    {
+        Self { initial: Some(S::default), ..Self::of_stream(stream, S::default(), apply) }
+    }
+
     fn of(source: StreamHandle, initial: S, apply: Applier<S>) -> Self {
         Self {
             source_id: source.id().map(OnceLock::from).unwrap_or_default(),
             apply,
-            applied: RwLock::new(Applied { state: initial, next_seq: 1 }),
+            applied: RwLock::new(Applied::new(initial, 1)),
             snapshot_stream: source.client().stream(format!("{}.snapshot", source.name())),
             codec: None,
+            initial: None,
             has_loaded: Mutex::new(false),
             source,
         }
@@ -129,11 +165,12 @@ impl<S> Replicated<S> {
     /// If `apply` panicked on a record. The state is then unknown.
     pub async fn read<T>(&self, look: impl FnOnce(&S) -> T) -> Result<T, ApiError> {
         match self.find_source().await {
-            Ok(source) => self.catch_up(&source).await?,
-            Err(error) if error.reason == Reason::NotFound => {}
-            Err(error) => return Err(error),
+            Ok(source) => self.look_at(&source, |applied| look(&applied.state)).await,
+            Err(error) if error.reason == Reason::NotFound => {
+                Ok(look(&self.applied.read().expect(WHOLE).state))
+            }
+            Err(error) => Err(error),
         }
-        Ok(look(&self.applied.read().expect(WHOLE).state))
     }
 
     /// Brings the state up to date, and writes it as a snapshot that replaces the older one. It needs
@@ -141,7 +178,7 @@ impl<S> Replicated<S> {
     ///
     /// # Errors
     /// [`Reason::Conflict`] if another snapshot was begun meanwhile. [`Reason::Invalid`] without
-    /// [`Self::with_snapshots`], or if the stream for the snapshots has limits or other records. After any
+    /// [`Self::with_snapshots`], or if the stream for the snapshots has limits, compaction or other records. After any
     /// error, the older snapshot or the new one is complete.
     ///
     /// # Panics
@@ -172,11 +209,7 @@ impl<S> Replicated<S> {
         }
         let source = self.find_source().await?;
         let writer = snapshot::Writer::prepare(&self.snapshot_stream, source.name()).await?;
-        self.catch_up(&source).await?;
-        let (state, next_seq) = {
-            let applied = self.applied.read().expect(WHOLE);
-            (save(&applied.state), applied.next_seq)
-        };
+        let (state, next_seq) = self.look_at(&source, |it| (save(&it.state), it.next_seq)).await?;
         let snapshot = Snapshot { next_seq, bytes: state.len() };
         writer.write(state.into(), &source, next_seq, trims_source).await?;
         Ok(snapshot)
@@ -189,6 +222,22 @@ impl<S> Replicated<S> {
             None => self.source.info().await?.id,
         };
         Ok(self.source.with_id(*self.source_id.get_or_init(|| id)))
+    }
+
+    /// Brings the state up to date, and calls `look` with it.
+    async fn look_at<T>(
+        &self,
+        source: &StreamHandle,
+        look: impl FnOnce(&Applied<S>) -> T,
+    ) -> Result<T, ApiError> {
+        loop {
+            self.catch_up(source).await?;
+            // Another read may have taken the state into the middle of a newer compaction.
+            let applied = self.applied.read().expect(WHOLE);
+            if applied.next_seq >= applied.whole_seq {
+                return Ok(look(&applied));
+            }
+        }
     }
 
     /// Applies all that was acknowledged before the call.
@@ -223,7 +272,7 @@ impl<S> Replicated<S> {
             let state = load(&bytes).map_err(unusable)?;
             let mut applied = self.applied.write().expect(WHOLE);
             if next_seq > applied.next_seq {
-                *applied = Applied { state, next_seq };
+                *applied = Applied { restarts: applied.restarts, ..Applied::new(state, next_seq) };
             }
         }
         *has_loaded = true;
@@ -232,39 +281,70 @@ impl<S> Replicated<S> {
 
     /// Applies the records up to the end of the source. The node confirms that end with a majority.
     async fn apply_new(&self, source: &StreamHandle) -> Result<(), ApiError> {
-        let from_seq = self.next_seq();
         match self.apply {
             Applier::Values(apply) => {
-                let request = v1::ReadRequest { from_seq, ..v1::ReadRequest::default() };
+                let request =
+                    v1::ReadRequest { from_seq: self.next_seq(), ..v1::ReadRequest::default() };
                 let mut records = source.client().read_stream(request).await?;
                 while let Some(record) = records.next().await {
                     let record = record?;
-                    self.step(record.seq, |state| apply(state, &record));
+                    let mut applied = self.applied.write().expect(WHOLE);
+                    assert!(record.seq <= applied.next_seq, "default has no holes");
+                    applied.step(record.seq, |state| apply(state, &record));
                 }
             }
-            Applier::Records(apply) => {
-                let mut records = source.read(Start::Seq(from_seq)).await?;
-                while let Some(record) = records.next().await? {
-                    self.step(record.seq, |state| apply(state, &record));
-                }
-            }
+            Applier::Records(apply) => while !self.apply_records(source, apply).await? {},
         }
         Ok(())
     }
 
-    fn step(&self, seq: u64, apply: impl FnOnce(&mut S)) {
-        let mut applied = self.applied.write().expect(WHOLE);
-        assert!(seq <= applied.next_seq, "records come in order and without gaps");
-        // Another read that runs at the same time may have applied it already.
-        if seq == applied.next_seq {
-            apply(&mut applied.state);
-            applied.next_seq += 1;
+    /// Does the same for a named stream. Returns `false` if the state has begun again meanwhile.
+    async fn apply_records(
+        &self,
+        source: &StreamHandle,
+        apply: ApplyRecord<S>,
+    ) -> Result<bool, ApiError> {
+        let (from_seq, restarts) = {
+            let applied = self.applied.read().expect(WHOLE);
+            (applied.next_seq, applied.restarts)
+        };
+        let mut reader = source.read(Start::Seq(from_seq)).await?;
+        loop {
+            let (page, (compacted_seq, purged_seq)) =
+                (reader.next_page().await?, reader.compaction());
+            let mut applied = self.applied.write().expect(WHOLE);
+            if applied.restarts != restarts {
+                return Ok(false);
+            }
+            if applied.next_seq > 1 && purged_seq > applied.purged_seq.max(applied.next_seq) {
+                let state = self.initial.ok_or_else(|| missed_tombstones(source))?();
+                let (restarts, whole_seq) = (restarts + 1, applied.next_seq.max(applied.whole_seq));
+                *applied = Applied { restarts, whole_seq, ..Applied::new(state, 1) };
+                return Ok(false);
+            }
+            if reader.position() > applied.next_seq {
+                page.iter().flatten().for_each(|it| applied.step(it.seq, |state| apply(state, it)));
+                (applied.next_seq, applied.purged_seq) = (reader.position(), purged_seq);
+                applied.whole_seq = applied.whole_seq.max(compacted_seq);
+            }
+            if page.is_none() {
+                return Ok(true);
+            }
         }
     }
 
     fn next_seq(&self) -> u64 {
         self.applied.read().expect(WHOLE).next_seq
     }
+}
+
+fn missed_tombstones(source: &StreamHandle) -> ApiError {
+    let why = format!(
+        "{} has removed tombstones that this state has not seen, so it may have keys that were deleted: \
+         make a new one with `Replicated::of_compacted`, which then begins again by itself",
+        source.name()
+    );
+    ApiError::new(Reason::Trimmed, why).with_stream(source.name(), None)
 }
 
 const WHOLE: &str = "no record made `apply` panic";

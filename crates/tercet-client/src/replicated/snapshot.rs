@@ -156,6 +156,10 @@ impl Writer {
             let why = "a limit would delete the snapshot. Remove it with `tercet stream set`";
             return Err(unfit(&stream, why));
         }
+        if info.compaction.is_some_and(|compaction| compaction.enabled) {
+            let why = "it is compacted. Turn that off with `tercet stream set --no-compact`";
+            return Err(unfit(&stream, why));
+        }
         match check_owner(&stream, source).await {
             Err(error) if error.reason == Reason::Trimmed => Err(overtaken(&stream)),
             checked => checked.map(|()| Self { stream, next_seq: info.next_seq }),

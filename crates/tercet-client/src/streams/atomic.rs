@@ -177,7 +177,12 @@ impl v1::NewRecord {
         Self { value: Some(value.into()), ..Self::default() }
     }
 
-    /// Returns the record with a record key, which only readers interpret.
+    /// Returns a record without a value. In a compacted stream, it deletes its key.
+    pub fn tombstone(key: impl Into<Bytes>) -> Self {
+        Self::default().with_key(key)
+    }
+
+    /// Returns the record with a record key. A compacted stream keeps the latest record of each.
     #[must_use]
     pub fn with_key(self, key: impl Into<Bytes>) -> Self {
         Self { key: Some(key.into()), ..self }

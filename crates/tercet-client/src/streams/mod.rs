@@ -14,7 +14,7 @@ pub use reader::{ReadOptions, Reader, Start};
 
 use crate::client::{Client, Node, SubmitOptions, Submitted};
 use crate::connection::streams_client;
-use crate::error::{ApiError, Reason};
+use crate::error::{ApiError, Outcome, Reason};
 use crate::operate::explain_older;
 use crate::retry::Repeatable;
 use crate::v1;
@@ -235,7 +235,7 @@ impl StreamHandle {
     /// # Errors
     /// [`Reason::Exists`] if it exists with other limits.
     pub async fn create(&self, retention: v1::Retention) -> Result<u64, ApiError> {
-        self.change(Change::Create(retention), None).await
+        self.change(Change::Create(retention), None, None).await
     }
 
     /// Changes the limits that are set in `retention`. A value of 0 removes a limit.
@@ -243,7 +243,43 @@ impl StreamHandle {
     /// # Errors
     /// [`Reason::NotFound`] if there is no such stream.
     pub async fn configure(&self, retention: v1::Retention) -> Result<(), ApiError> {
-        self.change(Change::Configure(retention), self.id).await.map(drop)
+        self.change(Change::Configure(retention), None, self.id).await.map(drop)
+    }
+
+    /// Creates a stream that keeps only the latest record of each key, within these limits, and returns
+    /// its id. It also succeeds if the stream exists with the same compaction and limits.
+    ///
+    /// # Errors
+    /// [`Reason::Exists`] if it exists with others. [`Reason::UpgradeNeeded`] before version 4 of the
+    /// cluster.
+    pub async fn create_compacted(
+        &self,
+        compaction: v1::Compaction,
+        retention: v1::Retention,
+    ) -> Result<u64, ApiError> {
+        self.change(Change::Create(retention), Some(compaction), None).await
+    }
+
+    /// Changes what is set in `compaction` and in `retention`, in one step.
+    ///
+    /// # Errors
+    /// As [`Self::configure`]. [`Reason::UpgradeNeeded`] before version 4 of the cluster.
+    pub async fn configure_compaction(
+        &self,
+        compaction: v1::Compaction,
+        retention: v1::Retention,
+    ) -> Result<(), ApiError> {
+        self.change(Change::Configure(retention), Some(compaction), self.id).await.map(drop)
+    }
+
+    /// Lets the leader compact all partitions of the stream now. [`v1::CompactionInfo::pending`] says
+    /// whether it is still at work.
+    ///
+    /// # Errors
+    /// [`Reason::Invalid`] if the stream is not compacted.
+    pub async fn compact(&self) -> Result<(), ApiError> {
+        let request = v1::ChangeStreamRequest { compact: true, ..self.change_request(self.id) };
+        self.client.write(request, SubmitOptions::default()).await.map(drop)
     }
 
     /// Deletes the stream with its records and positions.
@@ -251,21 +287,44 @@ impl StreamHandle {
     /// # Errors
     /// [`Reason::NotFound`] if there is no such stream.
     pub async fn delete(&self) -> Result<(), ApiError> {
-        self.change(Change::Delete(true), self.id).await.map(drop)
+        self.change(Change::Delete(true), None, self.id).await.map(drop)
     }
 
-    async fn change(&self, change: Change, stream_id: Option<u64>) -> Result<u64, ApiError> {
+    async fn change(
+        &self,
+        change: Change,
+        compaction: Option<v1::Compaction>,
+        stream_id: Option<u64>,
+    ) -> Result<u64, ApiError> {
         let request = v1::ChangeStreamRequest {
-            stream: self.name().to_owned(),
             change: Some(change),
-            stream_id,
-            ..v1::ChangeStreamRequest::default()
+            compaction,
+            ..self.change_request(stream_id)
         };
-        Ok(self.client.write(request, SubmitOptions::default()).await?.stream_id)
+        let done = self.client.write(request, SubmitOptions::default()).await?;
+        if compaction.is_some() && !done.knows_compaction {
+            let why = format!(
+                "the node has stored only the limits of {}, because its program is too old for \
+                 compaction: install a newer one on all nodes, run `tercet upgrade`, and then \
+                 `tercet stream set {0} --compact`",
+                self.name
+            );
+            return Err(ApiError::new(Reason::UpgradeNeeded, why).with_outcome(Outcome::Unknown));
+        }
+        Ok(done.stream_id)
+    }
+
+    fn change_request(&self, stream_id: Option<u64>) -> v1::ChangeStreamRequest {
+        v1::ChangeStreamRequest { stream: self.name().to_owned(), stream_id, ..Default::default() }
     }
 }
 
 impl v1::StreamInfo {
+    /// Returns the number of records that the stream holds.
+    pub fn record_count(&self) -> u64 {
+        self.records.unwrap_or(self.next_seq - self.first_seq)
+    }
+
     /// Returns the next record that a consumer reads, if it has stored a position.
     pub fn position(&self, consumer: &str) -> Option<u64> {
         self.consumers.iter().find(|known| known.name == consumer).map(|known| known.next_seq)

@@ -41,7 +41,7 @@ pub enum Start {
     /// The first record that is kept.
     #[default]
     First,
-    /// The record with this sequence number.
+    /// The record with this sequence number, or the next one if compaction has removed it.
     Seq(u64),
     /// The first record whose time is this or later, in milliseconds since 1970.
     SinceMs(u64),
@@ -67,7 +67,7 @@ pub struct ReadOptions {
     pub values_only: bool,
 }
 
-/// The records of a stream, in order and without gaps. If its node fails or is repairing the stream,
+/// The records of a stream, in order, and with no holes but those of compaction. If its node fails or is repairing the stream,
 /// it goes on at another one. The memory use does not grow with the number of records.
 ///
 /// Its calls can be cancelled, as in `select!`, and can be repeated after an error: no record is lost.
@@ -79,8 +79,12 @@ pub struct Reader {
     /// The records that have arrived and were not returned yet. They end before `resume_seq`.
     arrived: VecDeque<v1::StreamRecord>,
     resume_seq: u64,
-    /// The sequence number before which the read ends.
+    /// The sequence number before which the read ends, and the number of records that may still arrive.
     end_seq: u64,
+    left: u64,
+    /// The numbers of the compaction in the last page.
+    compacted_seq: u64,
+    purged_seq: u64,
     call: Option<Call>,
     /// The number of calls in a row that broke without a record.
     breaks: u32,
@@ -100,22 +104,23 @@ enum Pages {
 }
 
 impl Pages {
-    async fn next(&mut self) -> Result<Vec<v1::StreamRecord>, Status> {
-        let records = match self {
-            Self::Records(pages) => pages.message().await?.map(|page| page.records),
-            Self::Values(pages) => pages.message().await?.map(records_of),
+    async fn next(&mut self) -> Result<v1::ReadRecordsResponse, Status> {
+        let page = match self {
+            Self::Records(pages) => pages.message().await?,
+            Self::Values(pages) => pages.message().await?.map(page_of),
         };
-        records.ok_or_else(ended_early)
+        page.ok_or_else(ended_early)
     }
 }
 
-fn records_of(page: v1::ReadResponse) -> Vec<v1::StreamRecord> {
+fn page_of(page: v1::ReadResponse) -> v1::ReadRecordsResponse {
     let record = |v1::Record { seq, value }| v1::StreamRecord {
         seq,
         value: Some(value),
         ..Default::default()
     };
-    page.records.into_iter().map(record).collect()
+    let records = page.records.into_iter().map(record).collect();
+    v1::ReadRecordsResponse { records, ..Default::default() }
 }
 
 impl StreamHandle {
@@ -145,17 +150,19 @@ impl StreamHandle {
     pub async fn read_with(&self, start: Start, options: ReadOptions) -> Result<Reader, ApiError> {
         let (call, page) = self.begin(start, options).await?;
         let first_seq = page.records.first().map_or(page.resume_seq, |record| record.seq);
-        let stream_end = if options.follow { u64::MAX } else { page.next_seq };
         let mut reader = Reader {
             stream: self.with_id(page.stream_id),
             options,
             arrived: VecDeque::new(),
             resume_seq: first_seq,
-            end_seq: first_seq.saturating_add(options.limit.unwrap_or(u64::MAX)).min(stream_end),
+            end_seq: if options.follow { u64::MAX } else { page.next_seq },
+            left: options.limit.unwrap_or(u64::MAX),
+            compacted_seq: 0,
+            purged_seq: 0,
             call: Some(call),
             breaks: 0,
         };
-        reader.take(page.records)?;
+        reader.take(page)?;
         Ok(reader)
     }
 
@@ -182,6 +189,7 @@ impl StreamHandle {
             follow: options.follow,
             consistency: consistency(options.local),
             stream_id: self.id(),
+            with_holes: true,
         };
         let is_default =
             self.name() == DEFAULT_STREAM && self.id().is_none_or(|id| id == DEFAULT_ID);
@@ -225,8 +233,13 @@ async fn attempt_values(
     let read = v1::ReadRequest { from_seq, limit, max_bytes: 0, follow, consistency };
     let begun = log.read(Request::from_parts(metadata, Extensions::new(), read)).await?;
     let (resume_seq, stream_id) = (from_seq, DEFAULT_ID);
-    let first =
-        v1::ReadRecordsResponse { records: Vec::new(), resume_seq, stream_id, first_seq, next_seq };
+    let first = v1::ReadRecordsResponse {
+        resume_seq,
+        stream_id,
+        first_seq,
+        next_seq,
+        ..Default::default()
+    };
     let call = |pages| Call { address: node.address, begun: Instant::now(), pages };
     Ok(begun.map(|pages| (call(Pages::Values(pages)), first)))
 }
@@ -241,15 +254,23 @@ impl Reader {
         &self.stream
     }
 
-    /// Returns the sequence number of the next record that the reader returns.
+    /// Returns the sequence number at which the reader goes on. That is the number of its next record,
+    /// unless compaction has removed it.
     pub fn position(&self) -> u64 {
-        self.resume_seq - self.arrived.len() as u64
+        self.arrived.front().map_or(self.resume_seq, |record| record.seq)
     }
 
     /// Returns the sequence number before which the read ends. For a follower without a limit, it is
-    /// `u64::MAX`.
+    /// `u64::MAX`. In a compacted stream it can rise: by each hole if the read has a limit, and when a
+    /// compaction replaces records by later ones before they are read.
     pub const fn end(&self) -> u64 {
-        self.end_seq
+        let by_limit = self.resume_seq.saturating_add(self.left);
+        if by_limit < self.end_seq { by_limit } else { self.end_seq }
+    }
+
+    /// Returns the numbers `compacted_seq` and `purged_seq` that came with the latest records.
+    pub(crate) const fn compaction(&self) -> (u64, u64) {
+        (self.compacted_seq, self.purged_seq)
     }
 
     /// Returns the next record, or `None` at the end of the read.
@@ -274,13 +295,13 @@ impl Reader {
 
     /// Waits until a record has arrived, or the read has ended.
     async fn fill(&mut self) -> Result<(), ApiError> {
-        while self.arrived.is_empty() && self.resume_seq < self.end_seq {
+        while self.arrived.is_empty() && self.resume_seq < self.end() {
             let Some(call) = &mut self.call else {
                 self.resume().await?;
                 continue;
             };
             match call.pages.next().await {
-                Ok(records) => self.take(records)?,
+                Ok(page) => self.take(page)?,
                 Err(status) => self.note_break(&status)?,
             }
         }
@@ -291,11 +312,11 @@ impl Reader {
         if self.breaks > 1 {
             tokio::time::sleep(jittered(PAUSE.1)).await;
         }
-        let limit = Some(self.end_seq - self.resume_seq).filter(|_| self.end_seq < u64::MAX);
+        let limit = Some(self.end() - self.resume_seq).filter(|_| self.end() < u64::MAX);
         let options = ReadOptions { limit, ..self.options };
         let (call, page) = self.stream.begin(Start::Seq(self.resume_seq), options).await?;
         self.call = Some(call);
-        self.take(page.records)
+        self.take(page)
     }
 
     /// Gives up the call. Returns its error if another call would not help.
@@ -315,19 +336,32 @@ impl Reader {
         Ok(())
     }
 
-    fn take(&mut self, mut records: Vec<v1::StreamRecord>) -> Result<(), ApiError> {
+    fn take(&mut self, page: v1::ReadRecordsResponse) -> Result<(), ApiError> {
+        let v1::ReadRecordsResponse { mut records, resume_seq, compacted_seq, purged_seq, .. } =
+            page;
+        // A record before the end may have given way to one that came after it.
+        self.end_seq = self.end_seq.max(compacted_seq);
+        let count = records.len();
         records.retain(|record| record.seq < self.end_seq);
-        if !records.iter().zip(self.resume_seq..).all(|(record, seq)| record.seq == seq) {
+        records.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
+        let goes_on = |from: u64, to: u64| from == to || from < to && to <= compacted_seq;
+        let next =
+            |next, record: &v1::StreamRecord| goes_on(next, record.seq).then(|| record.seq + 1);
+        let Some(next_seq) = records.iter().try_fold(self.resume_seq, next) else {
             self.call = None;
             let why = format!("the node's records do not go on with {}", self.resume_seq);
             return Err(ApiError::new(Reason::Internal, why).with_outcome(Outcome::NotAppended));
-        }
+        };
         if !records.is_empty() {
             self.breaks = 0;
         }
-        self.resume_seq += records.len() as u64;
-        self.arrived = records.into();
-        if self.resume_seq >= self.end_seq {
+        self.left -= if self.options.limit.is_some() { records.len() as u64 } else { 0 };
+        // The page may end in a hole, and so may the read.
+        let passed =
+            if records.len() == count || self.left > 0 { resume_seq.min(compacted_seq) } else { 0 };
+        (self.resume_seq, self.arrived) = (next_seq.max(passed), records.into());
+        (self.compacted_seq, self.purged_seq) = (compacted_seq, purged_seq);
+        if self.resume_seq >= self.end() {
             self.call = None;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Lets the streams work in the background: retention, cleaning and checkpoints.
+//! Lets the streams work in the background: retention, compaction, cleaning and checkpoints.
 //!
 //! The streams know nothing of Raft. So twenty times a second, a leader describes its situation to them as
 //! plain numbers, and hands what they propose to the core:
@@ -118,6 +118,7 @@ impl<D: Disk> Log<D> {
             refuses_records: self.refuses_records(),
             has_lost_entry: self.raft.finds_no_copy(),
             has_unrepairable_entry: self.raft.unrepairable().is_some(),
+            keys_max: host.config.compaction_keys_max,
         }
     }
 

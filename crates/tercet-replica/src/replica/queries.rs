@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tercet_raft::Time;
 use tercet_streams::{
-    Catalog, CleaningStatus, DEFAULT_ID, FoundRecords, Name, ReadError, Reading, RecordPage,
-    StreamError, StreamInfo, StreamRefusal,
+    Catalog, CleaningStatus, DEFAULT_ID, FoundRecords, Name, Obstacle, ReadError, Reading,
+    RecordPage, StreamError, StreamInfo, StreamRefusal,
 };
 use tercet_wal::{Disk, Entry, StoredEntries};
 
@@ -212,6 +212,11 @@ impl<D: Disk> Replica<D> {
         let of =
             |log: &Log<D>| log.streams.cleaning(&log.wal, log.derived.requests.table().bytes());
         self.log().map(of).unwrap_or_default()
+    }
+
+    /// Returns the streams that are due for compaction, and that this leader cannot compact.
+    pub fn obstacles(&self) -> Vec<(Name, Obstacle)> {
+        self.log().map(|log| log.streams.obstacles()).unwrap_or_default()
     }
 
     /// Returns whether this leader trims a corrupt entry by itself, because it holds nothing live.

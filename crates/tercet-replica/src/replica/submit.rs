@@ -145,6 +145,7 @@ fn concerns_one_partition(request: &Request, why: &SubmitError) -> bool {
             StreamRefusal::NotFound
                 | StreamRefusal::TooLarge { .. }
                 | StreamRefusal::BatchTooLarge { .. }
+                | StreamRefusal::KeyMissing
         )
 }
 

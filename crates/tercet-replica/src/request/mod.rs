@@ -129,7 +129,7 @@ impl Request {
 
     /// Returns the number of records for all streams.
     pub fn record_count(&self) -> usize {
-        self.operations().iter().map(|operation| operation.records().len()).sum()
+        self.operations().iter().map(Operation::record_count).sum()
     }
 
     /// Returns whether the request cannot be forwarded. Kafka's clients send such ones to the leader themselves.

@@ -78,7 +78,7 @@ impl WireSubmit {
 pub(crate) fn beyond_version(request: &Request, version: u32) -> Option<ApiError> {
     let is_new = |it: &&Operation| {
         matches!(&it.action, Action::Position { consumer, .. } if !consumer.is_simple() || consumer.as_str().contains(':'))
-            || matches!(it.action, Action::Settings(_))
+            || matches!(it.action, Action::Settings(_) | Action::CreateWith(..) | Action::Compact)
     };
     let stream = request
         .operations()

@@ -2,7 +2,7 @@
 //! checks the requests of clients with it, and the driver those that peers forward.
 
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{NewRecord, Operation, Request, plain};
+use tercet_replica::{NewRecord, Operation, RecordBatch, Request, plain};
 
 use super::of_stream;
 use crate::budget::{Budget, Reservation};
@@ -32,6 +32,15 @@ pub(crate) const fn memory_of_operations(bytes: usize, operations: usize, parts:
     REQUEST_BYTES + bytes + operations * FRAMING_BYTES.0 + parts * PART_BYTES
 }
 
+fn check_framed(bytes: usize) -> Result<(), ApiError> {
+    if bytes > FRAMED_BYTES_MAX {
+        let why =
+            format!("with its framing, the request exceeds {FRAMED_BYTES_MAX} bytes: send less");
+        return Err(ApiError::new(Reason::TooLarge, why));
+    }
+    Ok(())
+}
+
 impl Limits {
     /// Checks records against the limits. Returns the sum of their lengths in bytes.
     fn check_values(&self, records: &[NewRecord]) -> Result<usize, ApiError> {
@@ -50,14 +59,18 @@ impl Limits {
             self.add(&mut total, "record", records.iter().map(NewRecord::bytes)).map_err(name)?;
             let framed = |record: &NewRecord| of_record + of_header * record.headers.count();
             framing += of_operation + records.iter().map(framed).sum::<usize>();
-            if total.1 + framing > FRAMED_BYTES_MAX {
-                let why = format!(
-                    "with its framing, the request exceeds {FRAMED_BYTES_MAX} bytes: send less"
-                );
-                return Err(name(ApiError::new(Reason::TooLarge, why)));
-            }
+            check_framed(total.1 + framing).map_err(name)?;
         }
         Ok(total.1 + framing)
+    }
+
+    /// Checks the sizes in a batch of a Kafka client.
+    pub(crate) fn check_batch(&self, batch: &RecordBatch) -> Result<(), ApiError> {
+        self.check_size("record", batch.largest_bytes)?;
+        self.check_total(batch.content_bytes)?;
+        let (of_operation, of_record, of_header) = FRAMING_BYTES;
+        let framing = of_operation + of_record * batch.count() + of_header * batch.header_count;
+        check_framed(batch.bytes().max(batch.content_bytes + framing))
     }
 
     /// Checks the number of records in a request.
@@ -77,22 +90,30 @@ impl Limits {
         kind: &str,
         sizes: impl ExactSizeIterator<Item = usize>,
     ) -> Result<(), ApiError> {
-        let Self { value_bytes_max, request_bytes_max, .. } = *self;
-        let too_large = |why: String| Err(ApiError::new(Reason::TooLarge, why));
         *count += sizes.len();
         self.check_count(*count)?;
         for size in sizes {
-            if size > value_bytes_max {
-                return too_large(format!(
-                    "a {kind} of {size} bytes; {value_bytes_max} are allowed"
-                ));
-            }
+            self.check_size(kind, size)?;
             *bytes += size;
         }
-        if *bytes > request_bytes_max {
-            return too_large(format!(
-                "a request of {bytes} bytes; {request_bytes_max} are allowed"
-            ));
+        self.check_total(*bytes)
+    }
+
+    #[inline]
+    fn check_size(&self, kind: &str, bytes: usize) -> Result<(), ApiError> {
+        let allowed = self.value_bytes_max;
+        if bytes > allowed {
+            let why = format!("a {kind} of {bytes} bytes; {allowed} are allowed");
+            return Err(ApiError::new(Reason::TooLarge, why));
+        }
+        Ok(())
+    }
+
+    fn check_total(&self, bytes: usize) -> Result<(), ApiError> {
+        let allowed = self.request_bytes_max;
+        if bytes > allowed {
+            let why = format!("a request of {bytes} bytes; {allowed} are allowed");
+            return Err(ApiError::new(Reason::TooLarge, why));
         }
         Ok(())
     }

@@ -8,7 +8,8 @@ use std::sync::LazyLock;
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{
-    Catalog, CommittedEntries, Name, Reading, RecordPage, Start, StreamInfo, StreamRecord,
+    Catalog, CommittedEntries, Name, Reading, RecordPage, Start, StoredBatch, StreamInfo,
+    StreamRecord, Undecoded,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -40,12 +41,15 @@ pub(crate) struct Range {
     /// Whether the page may end before a corrupt entry. A client that reads only one page gets an error
     /// instead, because it could take a short page for the end of the stream.
     pub(crate) up_to_damage: bool,
+    pub(crate) undecoded: Undecoded,
 }
 
 /// Committed records of a stream, and its bounds when they were read.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(crate) struct Page {
     pub(crate) records: Vec<StreamRecord>,
+    /// This and the three fields after `resume_seq` are those of a [`RecordPage`].
+    pub(crate) batches: Vec<StoredBatch>,
     pub(crate) stream_id: u64,
     /// The first record that the stream keeps.
     pub(crate) first_seq: u64,
@@ -53,26 +57,74 @@ pub(crate) struct Page {
     pub(crate) next_seq: u64,
     /// The sequence number after this page. It exceeds `next_seq` if the read began beyond the end.
     pub(crate) resume_seq: u64,
+    pub(crate) records_left: Option<u64>,
+    pub(crate) compacted_seq: u64,
+    pub(crate) purged_seq: u64,
     /// The memory of the records; `None` until [`ReadReply::send`] sets it.
     pub(crate) taken: Option<Reservation>,
 }
 
 impl Page {
-    /// Returns the size of the records, as [`Range::bytes_max`] counts it.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.records.iter().map(|record| record.bytes() as u64).sum()
+    /// Returns the number of the records and batches, and their size, as a [`Range`] counts them.
+    pub(crate) fn size(&self) -> (u64, u64) {
+        self.items().fold((0, 0), |(count, sum), (_, bytes)| (count + 1, sum + bytes))
+    }
+
+    /// Returns the numbers and the size of each record, and then those of each batch.
+    fn items(&self) -> impl Iterator<Item = (std::ops::Range<u64>, u64)> {
+        let records = self.records.iter().map(|it| (it.seq..it.seq + 1, it.bytes() as u64));
+        records.chain(self.batches.iter().map(|it| (it.seqs(), it.sent().len() as u64)))
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        let records = self.records.iter().map(Reading::memory_of);
+        records.chain(self.batches.iter().map(StoredBatch::memory)).sum()
     }
 
     /// Returns the bounds without the records.
     pub(crate) const fn empty(&self) -> Self {
-        Self { records: Vec::new(), taken: None, ..*self }
+        Self { records: Vec::new(), batches: Vec::new(), taken: None, ..*self }
+    }
+
+    /// Returns the page that a read from `seq` on would get within its limits, unless that is inside a batch.
+    pub(crate) fn part(&self, seq: u64, range: &Range) -> Option<Self> {
+        let mut items: Vec<_> = self.items().filter(|(seqs, _)| seqs.end > seq).collect();
+        items.sort_by_key(|(seqs, _)| seqs.start);
+        if items.first().is_some_and(|(seqs, _)| seqs.start < seq) {
+            return None;
+        }
+        let (mut resume_seq, mut size) = (seq, (0, 0));
+        for (seqs, bytes) in &items {
+            if size.0 < range.limit && size.1 < range.bytes_max {
+                (resume_seq, size) = (seqs.end, (size.0 + 1, size.1 + bytes));
+            }
+        }
+        let resume_seq = if size.0 == items.len() as u64 { self.resume_seq } else { resume_seq };
+        let is_wanted = |first: u64| (seq..resume_seq).contains(&first);
+        Some(Self {
+            records: self.records.iter().filter(|it| is_wanted(it.seq)).cloned().collect(),
+            batches: self.batches.iter().filter(|it| is_wanted(it.seqs().start)).cloned().collect(),
+            resume_seq,
+            records_left: None,
+            ..self.empty()
+        })
     }
 }
 
 impl From<RecordPage> for Page {
     fn from(page: RecordPage) -> Self {
-        let RecordPage { stream_id, first_seq, next_seq, resume_seq, records } = page;
-        Self { records, stream_id, first_seq, next_seq, resume_seq, taken: None }
+        Self {
+            records: page.records,
+            batches: page.batches,
+            stream_id: page.stream_id,
+            first_seq: page.first_seq,
+            next_seq: page.next_seq,
+            resume_seq: page.resume_seq,
+            records_left: page.records_left,
+            compacted_seq: page.compacted_seq,
+            purged_seq: page.purged_seq,
+            taken: None,
+        }
     }
 }
 
@@ -113,8 +165,7 @@ impl ReadReply {
 
     /// Sends the records to the reader, if there is room for them.
     pub(crate) fn send(self, page: Result<Page, ApiError>) {
-        let records = page.iter().flat_map(|page| &page.records);
-        let bytes = records.map(Reading::memory_of).sum::<usize>().max(self.bytes_min);
+        let bytes = page.as_ref().map_or(0, Page::memory).max(self.bytes_min);
         let Some(Self { reply, mut taken, .. }) = self.reserve(bytes) else { return };
         taken.resize_anyway(bytes);
         // The reader may have gone away.

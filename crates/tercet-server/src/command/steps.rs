@@ -9,8 +9,8 @@ use tercet_client::v1::change_stream_request::Change;
 use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{
-    Action, ConsumerName, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, Operation,
-    Retention, TrimTo,
+    Action, Compaction, ConsumerName, Header, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord,
+    Operation, Retention, SettingChanges, TrimTo,
 };
 use tercet_text::suspect_age_millis;
 
@@ -94,7 +94,7 @@ pub(crate) struct Partitioning {
     create: Option<v1::Retention>,
 }
 
-/// An [`Action::Settings`], which only peers send, too.
+/// An [`Action::Settings`] or an [`Action::CreateWith`], which only peers send, too.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Setting {
     #[prost(string, tag = "1")]
@@ -103,6 +103,8 @@ pub(crate) struct Setting {
     stream_id: Option<u64>,
     #[prost(message, repeated, tag = "3")]
     changes: Vec<NamedValue>,
+    #[prost(message, optional, tag = "4")]
+    create: Option<v1::Retention>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -111,6 +113,45 @@ struct NamedValue {
     name: String,
     #[prost(string, optional, tag = "2")]
     value: Option<String>,
+}
+
+/// Checks the change of a stream that a client asks for. One with a compaction may take two operations.
+///
+/// # Errors
+/// As [`Step::into_operation`].
+pub(crate) fn operations_of_change(
+    mut request: v1::ChangeStreamRequest,
+) -> Result<Vec<Operation>, ApiError> {
+    let compaction = request.compaction.take();
+    let operation = Step::Change(request).into_operation()?;
+    let Some(compaction) = compaction else { return Ok(vec![operation]) };
+    let with = |action| Operation { action, ..operation.clone() };
+    let invalid = |why| Err(of_stream(&operation.stream, ApiError::new(Reason::Invalid, why)));
+    if operation.stream.is_default() {
+        return invalid("it cannot be compacted: use a named stream");
+    }
+    if let Action::Create(limits) = operation.action {
+        let enabled = compaction.enabled.or(Some(true));
+        let changes = settings_of(v1::Compaction { enabled, ..compaction });
+        return Ok(vec![with(Action::CreateWith(limits, changes))]);
+    }
+    if !matches!(operation.action, Action::Configure(_)) {
+        return invalid("a compaction goes with create or configure");
+    }
+    Ok(vec![operation.clone(), with(Action::Settings(settings_of(compaction)))])
+}
+
+/// Returns the settings of a topic that stand for a compaction.
+fn settings_of(compaction: v1::Compaction) -> SettingChanges {
+    let v1::Compaction { enabled, tombstone_retention_ms, min_lag_ms } = compaction;
+    // Kafka's clients read these as signed numbers.
+    let time = |ms: Option<u64>| ms.map(|ms| Some(ms.min(i64::MAX.cast_unsigned()).to_string()));
+    let changes = [
+        (Compaction::POLICY, enabled.map(|is_on| is_on.then(|| "compact".to_owned()))),
+        (Compaction::TOMBSTONE_RETENTION, time(tombstone_retention_ms)),
+        (Compaction::MIN_LAG, time(min_lag_ms)),
+    ];
+    changes.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }
 
 impl Step {
@@ -179,9 +220,17 @@ impl Step {
             Self::Partition(Partitioning { count, create, .. }) => {
                 Action::Partition { count, create: create.map(retention_of) }
             }
-            Self::Settings(Setting { changes, .. }) => {
-                Action::Settings(changes.into_iter().map(|it| (it.name, it.value)).collect())
+            Self::Settings(Setting { changes, create, .. }) => {
+                let changes = changes.into_iter().map(|it| (it.name, it.value)).collect();
+                match create {
+                    Some(limits) => Action::CreateWith(retention_of(limits), changes),
+                    None => Action::Settings(changes),
+                }
             }
+            Self::Change(request) if request.compact => match request.change {
+                Some(_) => return Err(invalid("compact stands alone: send the change first")),
+                None => Action::Compact,
+            },
             Self::Change(request) => match request.change {
                 Some(Change::Create(limits)) => {
                     let set = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
@@ -194,7 +243,9 @@ impl Step {
                 Some(Change::Configure(limits)) => Action::Configure(retention_of(limits)),
                 Some(Change::Delete(true)) => Action::Delete,
                 Some(Change::Delete(false)) | None => {
-                    return Err(invalid("say what to change: create, configure or delete"));
+                    return Err(invalid(
+                        "say what to change: create, configure, compact or delete",
+                    ));
                 }
             },
         })
@@ -204,6 +255,11 @@ impl Step {
 impl From<&Operation> for Step {
     fn from(operation: &Operation) -> Self {
         let (stream, stream_id) = (operation.stream.to_string(), operation.stream_id);
+        let setting = |changes: &SettingChanges, create| {
+            let changes = changes.iter().cloned().map(|(name, value)| NamedValue { name, value });
+            let (stream, changes) = (operation.stream.to_string(), changes.collect());
+            Self::Settings(Setting { stream, stream_id, changes, create })
+        };
         let change = match &operation.action {
             Action::Append { records, expect_next } => {
                 let record = |record: &NewRecord| v1::NewRecord {
@@ -238,10 +294,13 @@ impl From<&Operation> for Step {
                 let (count, create) = (*count, create.map(retention_message));
                 return Self::Partition(Partitioning { stream, stream_id, count, create });
             }
-            Action::Settings(changes) => {
-                let changes =
-                    changes.iter().cloned().map(|(name, value)| NamedValue { name, value });
-                return Self::Settings(Setting { stream, stream_id, changes: changes.collect() });
+            Action::Settings(changes) => return setting(changes, None),
+            Action::CreateWith(limits, changes) => {
+                return setting(changes, Some(retention_message(*limits)));
+            }
+            Action::Compact => {
+                let request = v1::ChangeStreamRequest { stream, stream_id, ..Default::default() };
+                return Self::Change(v1::ChangeStreamRequest { compact: true, ..request });
             }
             Action::Produce { .. } | Action::Commit { .. } => unreachable!("it is not forwarded"),
             Action::Create(limits) => Change::Create(retention_message(*limits)),
@@ -266,6 +325,7 @@ pub(crate) fn check_size_limit(bytes: Option<u64>) -> Result<(), String> {
 pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
     let (age, bytes) = match action {
         Action::Create(limits)
+        | Action::CreateWith(limits, _)
         | Action::Configure(limits)
         | Action::Partition { create: Some(limits), .. } => (limits.age, limits.bytes),
         Action::Trim(TrimTo::OlderThan(age)) => (Some(*age), None),
@@ -273,6 +333,7 @@ pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
         | Action::Produce { .. }
         | Action::Commit { .. }
         | Action::Settings(_)
+        | Action::Compact
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Partition { .. }
@@ -348,6 +409,8 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
         Action::Create(Retention { age: Some(age), bytes: None, records: Some(5) }),
         Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
         Action::Delete,
+        Action::Compact,
+        Action::CreateWith(Retention::default(), vec![("a".to_owned(), Some("b".to_owned()))]),
         Action::Settings(vec![("a".to_owned(), Some(String::new())), ("b".to_owned(), None)]),
         Action::Partition {
             count: 7,

@@ -31,6 +31,9 @@ pub struct KafkaOptions {
     pub initial_rebalance_delay: Duration,
     /// How long the offsets of a group without members are kept while this node leads; `None` for ever.
     pub offsets_retention: Option<Duration>,
+    /// Whether consumers get batches with the compression that their producers chose. Otherwise this node
+    /// decompresses them, so that a consumer needs no codec.
+    pub serve_compressed: bool,
     /// The listeners besides [`ServerOptions::kafka_listen`].
     pub listeners: Vec<KafkaListener>,
 }
@@ -66,6 +69,7 @@ impl Default for KafkaOptions {
             retention: Retention::default(),
             initial_rebalance_delay: Duration::from_millis(300),
             offsets_retention: None,
+            serve_compressed: false,
             listeners: Vec::new(),
         }
     }

@@ -88,8 +88,8 @@ impl Driver<'_> {
         self.desk.metrics.note_certificates(&self.desk.guard.trust().expiry.certificates);
         self.desk.metrics.note_disk_reserve(self.config.disk_reserve_bytes);
         let cleaning = self.replica.cleaning();
-        let before = std::mem::replace(&mut self.relocated_bytes, cleaning.relocated_bytes);
-        self.desk.metrics.note_space(free_bytes, &cleaning, before);
+        let before = std::mem::replace(&mut self.cleaning, cleaning);
+        self.desk.metrics.note_space(free_bytes, &cleaning, &before);
         self.desk.reporter.health(health(said, faults));
         let next = Condition {
             unready,

@@ -169,8 +169,8 @@ struct Driver<'a> {
     /// The receivers of the answers to read barriers, by tag.
     barriers: BTreeMap<u64, BarrierWaiter>,
     catalog: CatalogWaiters,
-    /// The bytes that the replica had relocated when the metrics were last updated.
-    relocated_bytes: u64,
+    /// The cleaning of the replica when the metrics were last updated.
+    cleaning: tercet_replica::CleaningStatus,
     /// The callers that wait for a transfer of leadership to end.
     transfers: Vec<TransferWaiter>,
     /// The transfers that were forwarded and are not answered yet, by id, each with the leader.
@@ -271,7 +271,7 @@ pub(crate) async fn run(
         replies: BTreeMap::new(),
         barriers: BTreeMap::new(),
         catalog: CatalogWaiters::default(),
-        relocated_bytes: 0,
+        cleaning: Default::default(),
         transfers: Vec::new(),
         forwarded: BTreeMap::new(),
         submits: Vec::new(),

@@ -132,18 +132,19 @@ impl Driver<'_> {
         }
         let limit = usize::try_from(range.limit).unwrap_or(usize::MAX);
         let bytes_max = usize::try_from(range.bytes_max).unwrap_or(usize::MAX);
-        let Range { source, start, up_to_damage, .. } = range;
+        let Range { source, start, up_to_damage, undecoded, .. } = range;
         if !source.name.is_default()
             && let Err(error) = self.check_streams()
         {
             return reply.send(Err(error));
         }
-        let reading = Reading::of(source.name, source.id, start, limit, bytes_max);
+        let reading =
+            Reading::of(source.name, source.id, start, limit, bytes_max).leaving(undecoded);
         self.go_on_reading(if up_to_damage { reading.up_to_damage() } else { reading }, reply);
     }
 
-    /// Continues a read until it has enough records for an answer. Long reads from the disk are
-    /// handed to a worker thread, which returns them to [`Self::settle`]. Their memory is reserved first.
+    /// Continues a read until it has enough records for an answer. Long reads from the disk, and
+    /// decompression, are handed to a worker thread, which returns them to [`Self::settle`]. Their memory is reserved first.
     pub(super) fn go_on_reading(&self, mut reading: Reading, reply: ReadReply) {
         let records = loop {
             let (held, page) = (reading.memory(), reading.bytes_min());

@@ -1,8 +1,10 @@
-//! Warns when a table of the catalog is nearly full, and when it refuses a client.
+//! Warns when a table of the catalog is nearly full, when it refuses a client, and when compaction lacks room.
 
 use std::time::{Duration, Instant};
 
-use tercet_replica::{Room, StreamError, StreamRefusal, SubmitError, Table, VERSION_GROUPS};
+use tercet_replica::{
+    Name, Obstacle, Room, StreamError, StreamRefusal, SubmitError, Table, VERSION_GROUPS,
+};
 use tercet_text::show_size;
 
 use super::Driver;
@@ -35,15 +37,34 @@ fn describe(Room { table, used, limit, largest }: &Room, version: u32) -> String
     format!("the catalog's room for {what} ({limit}) is {percent} % used{most}: {remedy}")
 }
 
+/// Says why a stream is not compacted, and so many others.
+fn describe_obstacle((stream, obstacle): &(Name, Obstacle), others: usize) -> String {
+    let why = match obstacle {
+        Obstacle::Disk(bytes) => format!(
+            "a pass needs about {} of free space on each disk, besides the reserves: make space, or trim \
+             the stream",
+            show_size(*bytes)
+        ),
+        Obstacle::Catalog => {
+            "the catalog has no room for it: delete streams that are not needed (tercet stream delete)".into()
+        }
+        Obstacle::Unreadable => "the leader cannot read all its records yet, and tries again".into(),
+    };
+    let others = if others == 0 { String::new() } else { format!(" (and {others} more)") };
+    format!("the stream {stream}{others} is not being compacted, because {why}")
+}
+
 impl Driver<'_> {
     fn rooms(&self) -> impl Iterator<Item = Room> {
         self.replica.inspect(|catalog| catalog.rooms()).into_iter().flatten()
     }
 
-    /// Returns a sentence for each table that is nearly full.
+    /// Returns a sentence for each table that is nearly full, and one if compaction cannot go on.
     pub(super) fn room_cautions(&self) -> impl Iterator<Item = String> {
         let full = self.rooms().filter(|room| room.used * 100 >= room.limit * WARNING_PERCENT);
-        full.map(|room| describe(&room, self.replica.versions().cluster))
+        let obstacles = self.replica.obstacles();
+        let obstacle = obstacles.first().map(|first| describe_obstacle(first, obstacles.len() - 1));
+        full.map(|room| describe(&room, self.replica.versions().cluster)).chain(obstacle)
     }
 
     /// Logs that a full table has refused a request. Kafka's responses cannot carry the cause.

@@ -11,7 +11,7 @@ use tercet_replica::{Start, StreamRecord};
 
 use super::calls::{Call, Reply, answer, framed, method, pages};
 use super::pipeline::{pipeline, request_of, take_key};
-use crate::command::steps::{Step, header_message, stream_name};
+use crate::command::steps::{header_message, operations_of_change, stream_name};
 use crate::command::{Page, Source, Submission, memory_of_operations};
 use crate::config::Limits;
 use crate::net::response::with_warnings;
@@ -79,7 +79,9 @@ async fn read_records(mut call: Call) -> Reply {
     };
     let format = Format { name: "Streams.ReadRecords", encode: |page| framed(&message_of(page)) };
     let cursor = Cursor::new(call.context.node.clone(), source, start);
-    let cursor = cursor.with_limits(request.limit, request.max_bytes);
+    let cursor = cursor
+        .with_limits(request.limit, request.max_bytes)
+        .with_holes(request.with_holes, "with_holes");
     let (first, rest) = cursor.into_pages(&call.context, mode, request.follow, format).await?;
     pages(Some((format.encode)(first)), rest)
 }
@@ -101,17 +103,28 @@ async fn change_stream(mut call: Call) -> Reply {
     let begun = Instant::now();
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
     let name = request_of(&request.key, request.in_session.as_ref())?;
-    let operation = Step::Change(request).into_operation().inspect(warn_of_units)?;
-    let submission = Submission::of([operation], name, call.deadline());
-    answer(v1::ChangeStreamResponse { stream_id: call.context.change(submission, begun).await? })
+    let operations = operations_of_change(request)?;
+    operations.iter().for_each(warn_of_units);
+    let stream_id = call.context.change(Submission::of(operations, name, call.deadline()), begun);
+    answer(v1::ChangeStreamResponse { stream_id: stream_id.await?, knows_compaction: true })
 }
 
 fn message_of(page: Page) -> v1::ReadRecordsResponse {
-    let Page { records, resume_seq, stream_id, first_seq, next_seq, .. } = page;
+    let Page {
+        records, resume_seq, stream_id, first_seq, next_seq, compacted_seq, purged_seq, ..
+    } = page;
     let record = |StreamRecord { seq, time_ms, value, key, headers }| {
         let headers = headers.into_iter().map(header_message).collect();
         v1::StreamRecord { seq, value, key, headers, time_ms }
     };
     let records = records.into_iter().map(record).collect();
-    v1::ReadRecordsResponse { records, resume_seq, stream_id, first_seq, next_seq }
+    v1::ReadRecordsResponse {
+        records,
+        resume_seq,
+        stream_id,
+        first_seq,
+        next_seq,
+        compacted_seq,
+        purged_seq,
+    }
 }

@@ -37,7 +37,7 @@ struct RecordJson<'a> {
     json: Option<Box<RawValue>>,
 }
 
-/// Consecutive records of a stream.
+/// Records of a stream, in order.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct StreamPage<'a> {
@@ -46,17 +46,23 @@ pub(crate) struct StreamPage<'a> {
     records: Vec<StreamRecordJson<'a>>,
     /// The id of the stream. Send it with the next read.
     stream_id: u64,
-    /// The first record that the stream keeps.
+    /// The first sequence number that the stream keeps.
     first_seq: u64,
     /// The sequence number after the last record of the stream.
     end_seq: u64,
+    /// If compaction has left holes: the number before which they are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    compacted_seq: Option<u64>,
+    /// If tombstones have gone at the end of their retention: the number after the last one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    purged_seq: Option<u64>,
 }
 
 /// A record of a stream.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = StreamRecord))]
 struct StreamRecordJson<'a> {
-    /// The sequence number in the stream, from 1, without gaps.
+    /// The sequence number in the stream, from 1. Only compaction leaves holes.
     seq: u64,
     /// It is null if the record has no value.
     #[cfg_attr(test, schema(required))]
@@ -223,6 +229,8 @@ pub(crate) fn page_to_json(page: &Page, fields: Fields) -> String {
             stream_id: page.stream_id,
             first_seq: page.first_seq,
             end_seq: page.next_seq,
+            compacted_seq: Some(page.compacted_seq).filter(|seq| *seq > 0),
+            purged_seq: Some(page.purged_seq).filter(|seq| *seq > 0),
         }),
     }
 }
@@ -325,6 +333,7 @@ mod tests {
                 limit: 1,
                 bytes_max: 1,
                 up_to_damage: false,
+                undecoded: tercet_replica::Undecoded::Nothing,
             };
             let page = page_to_json(
                 &Page::of_stand_in(&range, 2, |_| document.clone().into()),

@@ -44,6 +44,7 @@ pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router 
         .route("/v1/records", records.clone())
         .route("/v1/streams", get(streams::list))
         .route("/v1/streams/{name}", stream)
+        .route("/v1/streams/{name}/compact", post(streams::compact))
         .route("/v1/streams/{name}/records", records)
         .route("/v1/streams/{name}/consumers/{consumer}", position)
         .route("/v1/append", post(append::append))

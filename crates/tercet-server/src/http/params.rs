@@ -149,6 +149,16 @@ pub(super) fn bare_flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::E
     if text.is_empty() { Ok(true) } else { parse_flag(&text).map_err(D::Error::custom) }
 }
 
+/// Reads such a flag where its absence means something else than false.
+pub(super) fn some_flag<'de, D: Deserializer<'de>>(from: D) -> Result<Option<bool>, D::Error> {
+    bare_flag(from).map(Some)
+}
+
+/// Reads a time with its unit, as milliseconds.
+pub(super) fn duration_ms<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    with(from, |text| parse_duration(text).map(crate::command::steps::millis))
+}
+
 fn parse_flag(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "1" => Ok(true),

@@ -196,10 +196,14 @@ pub(crate) struct StreamReadParams {
     /// The request fails unless the stream has this id.
     #[serde(default, deserialize_with = "params::number")]
     stream_id: Option<u64>,
+    /// Lets `text/plain`, which has no sequence numbers, go on across the holes of a compacted stream.
+    #[serde(default, deserialize_with = "params::bare_flag")]
+    #[cfg_attr(test, param(required = false))]
+    with_holes: bool,
 }
 
 impl OfStream for StreamReadParams {
-    const NAMES: &[&str] = &["since", "last", "stream_id"];
+    const NAMES: &[&str] = &["since", "last", "stream_id", "with_holes"];
 }
 
 /// Read records
@@ -239,9 +243,10 @@ pub(crate) async fn read(
     // Some clients send an empty id before the first event.
     let id = |text: &str| if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) };
     let last: Option<u64> = headers::parsed(&headers, "Last-Event-ID", "a number", id)?.flatten();
+    let with_holes = kind != "text/plain" || named.as_ref().is_some_and(|it| it.1.with_holes);
     let (source, since, latest, fields) = match named {
         None => (Source::default(), None, None, Fields::Values),
-        Some((name, StreamReadParams { since, last, stream_id })) => {
+        Some((name, StreamReadParams { since, last, stream_id, .. })) => {
             (Source { name, id: stream_id }, since, last, Fields::All)
         }
     };
@@ -253,7 +258,8 @@ pub(crate) async fn read(
         _ => return Err(invalid("a read begins at one of from, since and last").into()),
     };
     let start = last.map_or(start, |last| Start::Seq(last.saturating_add(1)));
-    let cursor = Cursor::new(context.node.clone(), source, start);
+    let cursor =
+        Cursor::new(context.node.clone(), source, start).with_holes(with_holes, "with_holes=true");
     let mut response = if kind != events::CONTENT_TYPE {
         page(&context, cursor, &params, (kind != "text/plain").then_some(fields)).await?
     } else {

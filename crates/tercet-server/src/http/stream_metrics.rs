@@ -5,10 +5,12 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
-use tercet_replica::{Catalog, ConsumerName, Name, Room, StreamInfo};
+use tercet_client::v1::StreamInfo;
+use tercet_replica::{Catalog, Room};
 
 use crate::command::Query;
 use crate::service::NodeHandle;
+use crate::service::counts::Counter;
 
 /// The most streams that have series of their own, and the most consumers.
 const SERIES_MAX: usize = 1000;
@@ -22,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct StreamMetrics {
     streams: Vec<StreamInfo>,
     /// Each has the lag, the stream and the consumer.
-    lags: Vec<(u64, Name, ConsumerName)>,
+    lags: Vec<(u64, String, String)>,
     count: u64,
     bytes: u64,
     consumers: u64,
@@ -34,12 +36,17 @@ impl StreamMetrics {
     pub(crate) async fn collect(node: &NodeHandle) -> Result<Self, ApiError> {
         let (mut metrics, mut after, deadline) =
             (Self::default(), String::new(), Instant::now() + TIMEOUT);
+        let mut counter = Counter::new(node);
         loop {
             let query = Query::List { prefixes: vec![String::new()], after, limit: PAGE };
             let page = node.describe(query, false, deadline).await?;
             let Some(last) = page.last() else { break };
             after = last.name.to_string();
-            metrics.add(page);
+            let mut counted = Vec::new();
+            for info in page {
+                counted.push(counter.describe(info).await);
+            }
+            metrics.add(counted);
         }
         metrics.rooms = node.inspect(false, deadline, Catalog::rooms).await?.into();
         Ok(metrics)
@@ -49,10 +56,9 @@ impl StreamMetrics {
         for mut stream in page {
             self.count += 1;
             self.bytes += stream.bytes;
-            for (consumer, position) in std::mem::take(&mut stream.consumers) {
+            for consumer in std::mem::take(&mut stream.consumers) {
                 self.consumers += 1;
-                let lag = stream.next_seq.saturating_sub(position.next_seq);
-                self.lags.push((lag, stream.name.clone(), consumer));
+                self.lags.push((consumer.lag, stream.name.clone(), consumer.name));
             }
             self.streams.push(stream);
         }
@@ -72,8 +78,7 @@ impl StreamMetrics {
             self.streams.iter().map(series).collect()
         };
         let lags = self.lags.iter().map(|(lag, stream, consumer)| {
-            let consumer =
-                consumer.as_str().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            let consumer = consumer.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
             (format!("{{stream=\"{stream}\",consumer=\"{consumer}\"}}"), *lag)
         });
         let by_table = |value: fn(&Room) -> usize| {
@@ -92,6 +97,11 @@ impl StreamMetrics {
             ("catalog_max_bytes", "The most that it may take", by_table(|of| of.limit)),
             ("stream_first_seq", "The first record that is kept", by_stream(|of| of.first_seq)),
             ("stream_next_seq", "The number of the next record", by_stream(|of| of.next_seq)),
+            (
+                "stream_records",
+                "The records that a stream holds",
+                by_stream(StreamInfo::record_count),
+            ),
             ("stream_bytes", "What the records of a stream take", by_stream(|of| of.bytes)),
             ("consumer_lag", "Records from a position to the end of its stream", lags.collect()),
         ] {
@@ -106,23 +116,24 @@ impl StreamMetrics {
 
 #[cfg(test)]
 mod tests {
-    use tercet_replica::{Position, Retention};
+    use tercet_client::v1::ConsumerInfo;
 
     use super::*;
 
     #[test]
     fn the_largest_get_series_and_all_are_counted() {
         let stream = |n: u64| StreamInfo {
-            name: format!("s{n}").parse().unwrap(),
+            name: format!("s{n}"),
             id: n,
             first_seq: 1,
             next_seq: 5001,
             bytes: n,
-            retention: Retention::default(),
-            consumers: vec![(
-                "c\"\n".parse().unwrap(),
-                Position { next_seq: n, note: String::new() },
-            )],
+            consumers: vec![ConsumerInfo {
+                name: "c\"\n".to_owned(),
+                lag: 5001 - n,
+                ..Default::default()
+            }],
+            ..StreamInfo::default()
         };
         let mut metrics = StreamMetrics::default();
         for page in 0..6 {

@@ -8,13 +8,13 @@ use axum::http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use tercet_client::v1::change_stream_request::Change;
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::Name;
+use tercet_replica::{Name, Operation};
 
 use super::params::{self, NoBody, Params};
 use super::path::{ConsumerName, StreamName};
 use super::records::{Consistency, Wait, submission_of};
 use crate::command::invalid;
-use crate::command::steps::Step;
+use crate::command::steps::{Step, operations_of_change};
 use crate::net::{Problem, headers};
 use crate::service::Context;
 
@@ -104,6 +104,17 @@ pub(crate) struct LimitParams {
     #[serde(default, deserialize_with = "params::count_limit")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "1000"))]
     retention_records: Option<u64>,
+    /// Whether the stream keeps only the latest record of each key.
+    #[serde(default, deserialize_with = "params::some_flag")]
+    compact: Option<bool>,
+    /// How long a tombstone stays after its first compaction, at least. The default is a day.
+    #[serde(default, deserialize_with = "params::duration_ms")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "1d"))]
+    tombstone_retention: Option<u64>,
+    /// The age before which compaction removes no record. The default is 0.
+    #[serde(default, deserialize_with = "params::duration_ms")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "10m"))]
+    compaction_lag: Option<u64>,
     /// The request fails unless the stream exists with this id.
     #[serde(default, deserialize_with = "params::number")]
     stream_id: Option<u64>,
@@ -121,6 +132,22 @@ impl LimitParams {
             records: self.retention_records,
         }
     }
+
+    fn compaction(&self) -> Option<v1::Compaction> {
+        let Self { compact: enabled, tombstone_retention, compaction_lag: min_lag_ms, .. } = *self;
+        let named =
+            v1::Compaction { enabled, tombstone_retention_ms: tombstone_retention, min_lag_ms };
+        (named != v1::Compaction::default()).then_some(named)
+    }
+
+    fn operations(&self, stream: &Name, change: Change) -> Result<Vec<Operation>, ApiError> {
+        let (change, compaction) = (Some(change), self.compaction());
+        operations_of_change(v1::ChangeStreamRequest {
+            change,
+            compaction,
+            ..request_for(stream, self.stream_id)
+        })
+    }
 }
 
 /// The result of a change of a stream or a position.
@@ -131,31 +158,25 @@ pub(crate) struct Changed {
     stream_id: u64,
 }
 
-fn change_of(stream: &Name, stream_id: Option<u64>, change: Change) -> Step {
-    let (stream, change) = (stream.to_string(), Some(change));
-    Step::Change(v1::ChangeStreamRequest { stream, stream_id, change, ..Default::default() })
+fn request_for(stream: &Name, stream_id: Option<u64>) -> v1::ChangeStreamRequest {
+    v1::ChangeStreamRequest { stream: stream.to_string(), stream_id, ..Default::default() }
 }
 
 async fn carry_out(
     context: &Context,
-    step: Step,
+    operations: Vec<Operation>,
     headers: &HeaderMap,
     timeout: Option<Duration>,
 ) -> Result<Json<Changed>, Problem> {
     headers::absent(headers, "Expect-Next")?;
     let begun = Instant::now();
-    let submission = submission_of(
-        headers,
-        vec![step.into_operation()?],
-        Wait::Quorum,
-        context.deadline(timeout),
-    )?;
+    let submission = submission_of(headers, operations, Wait::Quorum, context.deadline(timeout))?;
     Ok(Json(Changed { stream_id: context.change(submission, begun).await? }))
 }
 
 /// Create a stream
 ///
-/// The request succeeds, too, if the stream exists with the same limits.
+/// The request succeeds, too, if the stream exists with the same limits and the same compaction.
 #[cfg_attr(test, utoipa::path(
     put, path = "/v1/streams/{name}", operation_id = "createStream", params(LimitParams),
     responses((status = 200, description = "The stream exists.", body = Changed)),
@@ -167,13 +188,16 @@ pub(crate) async fn create(
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Changed>, Problem> {
-    let step = change_of(&name, params.stream_id, Change::Create(params.limits()));
-    carry_out(&context, step, &headers, params.timeout).await
+    if params.compaction().is_some_and(|it| it.enabled.is_none()) {
+        return Err(invalid("tombstone_retention and compaction_lag need compact=true").into());
+    }
+    let operations = params.operations(&name, Change::Create(params.limits()))?;
+    carry_out(&context, operations, &headers, params.timeout).await
 }
 
-/// Change the limits of a stream
+/// Change the limits or the compaction of a stream
 ///
-/// The limits that the request leaves out stay as they are.
+/// What the request leaves out stays as it is.
 #[cfg_attr(test, utoipa::path(
     patch, path = "/v1/streams/{name}", operation_id = "configureStream", params(LimitParams),
     responses((status = 200, description = "The change is committed.", body = Changed)),
@@ -185,12 +209,13 @@ pub(crate) async fn configure(
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Changed>, Problem> {
-    if params.limits() == v1::Retention::default() {
-        let why = "say what to change, with retention_age, retention_size or retention_records";
+    if params.limits() == v1::Retention::default() && params.compaction().is_none() {
+        let why =
+            "say what to change, with retention_age, retention_size, retention_records or compact";
         return Err(invalid(why).into());
     }
-    let step = change_of(&name, params.stream_id, Change::Configure(params.limits()));
-    carry_out(&context, step, &headers, params.timeout).await
+    let operations = params.operations(&name, Change::Configure(params.limits()))?;
+    carry_out(&context, operations, &headers, params.timeout).await
 }
 
 #[derive(Deserialize)]
@@ -220,8 +245,28 @@ pub(crate) async fn delete(
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Changed>, Problem> {
-    let step = change_of(&name, params.stream_id, Change::Delete(true));
-    carry_out(&context, step, &headers, params.timeout).await
+    let change = Some(Change::Delete(true));
+    let request = v1::ChangeStreamRequest { change, ..request_for(&name, params.stream_id) };
+    carry_out(&context, operations_of_change(request)?, &headers, params.timeout).await
+}
+
+/// Compact a stream now
+///
+/// The leader begins a pass over each partition, up to its present end. `compaction.pending` in the
+/// description of a stream says whether it is still at work.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/v1/streams/{name}/compact", operation_id = "compactStream", params(DeleteParams),
+    responses((status = 200, description = "The request for a pass is committed.", body = Changed)),
+))]
+pub(crate) async fn compact(
+    context: Context,
+    StreamName(name): StreamName,
+    Params(params): Params<DeleteParams>,
+    headers: HeaderMap,
+    _: NoBody,
+) -> Result<Json<Changed>, Problem> {
+    let request = v1::ChangeStreamRequest { compact: true, ..request_for(&name, params.stream_id) };
+    carry_out(&context, operations_of_change(request)?, &headers, params.timeout).await
 }
 
 /// The position of a consumer.
@@ -301,7 +346,7 @@ pub(crate) async fn store_position(
         note: params.note.unwrap_or_default(),
         stream_id: params.stream_id,
     });
-    carry_out(&context, step, &headers, params.timeout).await
+    carry_out(&context, vec![step.into_operation()?], &headers, params.timeout).await
 }
 
 #[derive(Deserialize)]

@@ -157,7 +157,7 @@ impl Client {
         // Programs create their topics at each start, and expect this refusal before any other.
         let (None, nodes) = self.look_up(&name, deadline).await? else { return Err(exists()) };
         let facts = self.facts(&nodes);
-        let plan = facts.plan(&topic.configs, &Stored::new(), false)?;
+        let plan = facts.plan(&topic.configs, Default::default(), &Stored::new(), false)?;
         let count = count_of(topic, &nodes)?.unwrap_or(self.port.options.partitions);
         let assigned = BTreeMap::from_iter(topic.assignments.clone());
         let assign =

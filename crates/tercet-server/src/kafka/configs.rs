@@ -127,8 +127,8 @@ impl Client {
             Resource::TOPIC => {
                 let name = self.stream(Right::Operate, &resource.name, 0)?;
                 let (topic, nodes) = self.look_up(&name, deadline).await?;
-                let TopicInfo { settings, .. } = topic.ok_or_else(no_such_partition)?;
-                let plan = self.facts(&nodes).plan(edits, &settings, !is_incremental)?;
+                let TopicInfo { retention, settings, .. } = topic.ok_or_else(no_such_partition)?;
+                let plan = self.facts(&nodes).plan(edits, retention, &settings, !is_incremental)?;
                 // `default` refuses this action, and with it the whole request.
                 (name, [Some(Action::Configure(plan.limits)), plan.store()])
             }

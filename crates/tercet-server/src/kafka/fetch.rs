@@ -10,7 +10,7 @@ use futures_util::future::select_all;
 use tercet_client::{ApiError, Reason};
 use tercet_kafka::data::{Fetch, Fetched};
 use tercet_kafka::{BATCH_HEAD_BYTES, Code, Refusal, Topic, Topics};
-use tercet_replica::Name;
+use tercet_replica::{Name, Undecoded};
 
 use super::errors::refusal_of;
 use super::fill::{Filling, Part, Partition, Span};
@@ -25,6 +25,8 @@ use crate::service::Subscription;
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for memory and the disk. Clients give up on a request after 30 s.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// The first version of `Fetch` whose clients may get every compression.
+const VERSION_WITH_ZSTD: i16 = 10;
 
 /// The state that a connection keeps from one `Fetch` to the next.
 #[derive(Default, Debug)]
@@ -32,6 +34,8 @@ pub(super) struct Consumer {
     /// Its subscriptions to the partitions of its last request. Subscribers share the pages that are read.
     subscriptions: Vec<Arc<Subscription>>,
     turns: Turns,
+    /// Whether that request may get compressed batches.
+    takes_compressed: bool,
 }
 
 /// A partition of a request.
@@ -85,11 +89,14 @@ impl Client {
     pub(super) async fn fetch(
         &self,
         request: Fetch,
+        version: i16,
     ) -> Result<Topics<Result<Fetched, Refusal>, Topic>, Code> {
         // No response opens a session. With these two epochs, a request names all its partitions anyway.
         if request.session_id != 0 && !matches!(request.session_epoch, 0 | -1) {
             return Err(Code::FetchSessionIdNotFound);
         }
+        self.consumer().takes_compressed =
+            self.port.options.serve_compressed && version >= VERSION_WITH_ZSTD;
         let mut located = self.locate_for_certain(&request).await;
         let draft = match self.await_records(&request, &mut located).await {
             Some(draft) => draft,
@@ -254,9 +261,15 @@ impl Client {
             return Err(Code::OffsetOutOfRange.because("the partition does not have this offset"));
         }
         let source = Source { name, id: Some(bounds.stream_id) };
-        let subscription = self.context.fanout.subscribe(&source, self.node().present_generation());
+        let undecoded = if self.consumer().takes_compressed {
+            Undecoded::Sent
+        } else {
+            Undecoded::Uncompressed
+        };
+        let subscription =
+            self.context.fanout.subscribe(&source, self.node().present_generation(), undecoded);
         let (span, has_append_time) = (Span { seq, bytes_max }, topic.has_append_time);
-        let partition = Partition { source, bounds, has_append_time, subscription };
+        let partition = Partition { source, bounds, has_append_time, undecoded, subscription };
         Ok(Wanted { partition, span, uncounted: Some(span) })
     }
 }

@@ -1,17 +1,16 @@
 //! Fills the response to a `Fetch`, within limits that count bytes on the wire.
 //!
 //! A cursor counts only the content of records, so a page may be too long once it is encoded, and is then cut.
-//! One record may exceed the limits: the first of the response. Otherwise its consumer could never pass it.
+//! Only the first record of the response may exceed the limits, with its batch if that is compressed. Otherwise
+//! its consumer could never pass it.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use tercet_client::ApiError;
-use tercet_kafka::{
-    BATCH_HEAD_BYTES, RECORD_BYTES_MIN, cut_batches, encode_batch, encode_with_append_time,
-};
-use tercet_replica::{Start, StreamRecord};
+use tercet_kafka::{BATCH_HEAD_BYTES, RECORD_BYTES_MIN, cut_batches, encode_page};
+use tercet_replica::{Start, Undecoded};
 
 use crate::budget::{self, Reservation};
 use crate::command::{Bounds, Page, Source};
@@ -19,16 +18,16 @@ use crate::service::{Cursor, Encoded, Format, Mode, NodeHandle, Subscription};
 
 /// No further page is read for a response after so many bytes, whether they were kept or cut off.
 const READ_BYTES_MAX: usize = 4 << 20;
-/// The most records in a response. Empty ones take memory, too.
+/// The most records in a response. Empty ones take memory, too. A batch that is not decoded counts as one.
 const RECORDS_MAX: usize = 1 << 16;
 
-const CREATE_TIME: Format = Format { name: "Kafka", encode: |page| encode(&page, encode_batch) };
+const CREATE_TIME: Format = Format { name: "Kafka", encode: |page| encode(&page, false) };
 const APPEND_TIME: Format =
-    Format { name: "Kafka, LogAppendTime", encode: |page| encode(&page, encode_with_append_time) };
+    Format { name: "Kafka, LogAppendTime", encode: |page| encode(&page, true) };
 
-fn encode(page: &Page, put: fn(&mut Vec<u8>, &[StreamRecord])) -> Vec<u8> {
+fn encode(page: &Page, has_append_time: bool) -> Vec<u8> {
     let mut batches = Vec::new();
-    put(&mut batches, &page.records);
+    encode_page(&mut batches, &page.records, &page.batches, has_append_time);
     batches
 }
 
@@ -37,6 +36,7 @@ pub(super) struct Partition {
     pub(super) source: Source,
     pub(super) bounds: Bounds,
     pub(super) has_append_time: bool,
+    pub(super) undecoded: Undecoded,
     pub(super) subscription: Option<Arc<Subscription>>,
 }
 
@@ -138,12 +138,13 @@ impl Filling {
     async fn read(
         &mut self,
         node: &NodeHandle,
-        Partition { source, bounds, has_append_time, subscription }: &Partition,
+        Partition { source, bounds, has_append_time, undecoded, subscription }: &Partition,
         bytes_max: usize,
         part: &mut Part,
     ) -> Result<(), ApiError> {
         let format = if *has_append_time { APPEND_TIME } else { CREATE_TIME };
         let mut cursor = Cursor::new(node.clone(), source.clone(), Start::Seq(part.resume_seq))
+            .leaving(*undecoded)
             .with_subscription(subscription.clone(), bounds.clone());
         while part.resume_seq < bounds.seqs.end && !part.is_cut && !self.is_full {
             let (room, is_first) = (bytes_max.saturating_sub(part.bytes), self.records == 0);
@@ -159,22 +160,22 @@ impl Filling {
             let mode = Mode { is_linearizable: false, is_ahead, deadline: self.deadline };
             let Encoded { mut body, page, size, is_shared } =
                 cursor.read_shared(mode, format).await?;
-            let mut count = usize::try_from(size.0).expect("a page is in memory");
+            let mut resume_seq = Some(page.resume_seq).filter(|_| size.0 > 0);
             self.read_bytes += body.len();
             if body.len() > room {
                 // This copies only a page that other followers have, too.
                 let mut batches = Vec::from(body);
-                count = cut_batches(&mut batches, room, is_first);
+                resume_seq = cut_batches(&mut batches, room, is_first);
                 (body, part.is_cut) = (batches.into(), true);
             }
-            (self.records, self.bytes) = (self.records + count, self.bytes + body.len());
+            let count = resume_seq.map_or(0, |seq| size.0.min(seq - part.resume_seq));
+            self.records += usize::try_from(count).expect("a page is in memory");
+            self.bytes += body.len();
             self.is_full = self.records >= RECORDS_MAX || self.read_bytes >= READ_BYTES_MAX;
-            if count == 0 {
-                break;
-            }
+            let Some(resume_seq) = resume_seq else { break };
             self.taken.extend(page.taken);
             part.bytes += body.len();
-            part.resume_seq += count as u64;
+            part.resume_seq = resume_seq;
             part.end_seq = part.end_seq.max(page.next_seq);
             part.batches.push(body);
             // Shared pages may be short. With only one of them in a response, a slow consumer would fall behind.

@@ -140,7 +140,7 @@ impl Client {
                 Response::InitProducerId(Err(self.logged(Refusal::of_transactions())))
             }
             Request::InitProducerId { .. } => return self.register_producer().await,
-            Request::Fetch(request) => Response::Fetch(self.fetch(request).await),
+            Request::Fetch(request) => Response::Fetch(self.fetch(request, header.version).await),
             Request::ListOffsets(seeks) => Response::ListOffsets(self.list_offsets(seeks).await),
             Request::JoinGroup(request) => {
                 Response::JoinGroup(self.join(&header.client_id, request).await)

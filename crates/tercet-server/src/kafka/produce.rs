@@ -19,15 +19,14 @@ use super::errors::refusal_of;
 use super::gaps::Attempt;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
-use crate::command::{Memory, Submission};
-use crate::config::Limits;
+use crate::command::{Memory, Submission, of_stream};
 use crate::security::{Right, Scope};
 use crate::service::{rights, submit};
 
 /// The bytes of a connection's batches that may wait for their commit. A client without a limit of its own
 /// would otherwise overload the leader, and be refused.
 const IN_FLIGHT_BYTES: u32 = 8 << 20;
-/// The batches of a request may take so many times `limits.request` when they are decoded.
+/// The batches of a request may take so many times `limits.request` when they are decompressed.
 const DECODED_FACTOR: usize = 4;
 /// The memory for the answer to a batch, in bytes.
 const ANSWER_BYTES: usize = 256;
@@ -78,7 +77,7 @@ impl Pipeline {
                     Err(Code::InvalidRequiredAcks.because("acks is 0, 1 or all"))
                 }
                 Ok((stream, bytes)) => {
-                    self.decode(client, (stream, bytes), &mut taken, &mut decoded).await
+                    self.check(client, (stream, bytes), &mut taken, &mut decoded).await
                 }
                 Err(refusal) => Err(refusal.clone()),
             });
@@ -118,7 +117,10 @@ impl Pipeline {
                             Ok(Produced { offset, time_ms, first_offset: None })
                         }
                         Err(error)
-                            if matches!(error.reason, Reason::NotFound | Reason::TooLarge) =>
+                            if matches!(
+                                error.reason,
+                                Reason::NotFound | Reason::TooLarge | Reason::Invalid
+                            ) =>
                         {
                             Err(client.refusal_of_batch(error, attempt))
                         }
@@ -138,8 +140,8 @@ impl Pipeline {
         }
     }
 
-    /// Decodes a batch, and adds its memory to that of its request. `decoded` is the sum so far.
-    async fn decode(
+    /// Checks a batch, and adds its memory to that of its request. `decoded` is the size of the records so far.
+    async fn check(
         &mut self,
         client: &Client,
         (stream, bytes): (&Name, &Bytes),
@@ -149,7 +151,6 @@ impl Pipeline {
         let of_node = client.context.intake.limits;
         let mut limits = BatchLimits::of_bytes(of_node.request_bytes_max);
         limits.records_max = limits.records_max.max(of_node.request_records_max);
-        let of_node = Limits { request_records_max: limits.records_max, ..of_node };
         self.is_broken |= *decoded > DECODED_FACTOR * limits.bytes_max;
         if self.is_broken {
             return Err(
@@ -169,21 +170,22 @@ impl Pipeline {
         }
         let before = taken.bytes();
         taken.make_room(before + raw.memory_max()).await;
-        let batch = raw.decode();
+        let batch = raw.check(client.is_upgraded() && !stream.is_default());
         taken.resize_anyway(before + batch.as_ref().map_or(0, |batch| batch.memory));
         // A bomb costs the time to decompress it, so the connection gets no second one.
         let batch = batch.map_err(refuse).inspect_err(|_| self.is_broken = is_compressed)?;
-        *decoded += batch.memory;
-        if batch.has_early_times && !std::mem::replace(&mut self.has_warned_of_time, true) {
+        *decoded += batch.records.plain_bytes;
+        if batch.records.times_ms.0 < -1 && !std::mem::replace(&mut self.has_warned_of_time, true) {
             tracing::warn!(
                 "a Kafka client at {} sends timestamps before 1970 to the stream {stream}. They cannot \
                  be stored, so these records get the leader's time: keep such a time in a header",
                 client.from
             );
         }
-        let append = Action::Produce { records: batch.records, sent_bytes: bytes.len() };
+        let checked = of_node.check_batch(&batch.records).map_err(|error| of_stream(stream, error));
+        checked.map_err(|error| client.logged(refusal_of(error)))?;
+        let append = Action::Produce { batch: Box::new(batch.records), sent_bytes: bytes.len() };
         let operations = [Operation::new(stream.clone(), append)];
-        of_node.check_operations(&operations).map_err(|error| client.logged(refusal_of(error)))?;
         let name = batch.sequence.map_or(RequestName::None, RequestName::Producer);
         Ok(Request { name, ..Request::of(operations) })
     }
@@ -216,9 +218,16 @@ impl Client {
     fn refusal_of_batch(&self, error: ApiError, attempt: Option<Attempt>) -> Refusal {
         if matches!(
             error.reason,
-            Reason::DiskFull | Reason::TooMany | Reason::TooLarge | Reason::UpgradeNeeded
+            Reason::DiskFull
+                | Reason::TooMany
+                | Reason::TooLarge
+                | Reason::UpgradeNeeded
+                | Reason::Invalid
         ) {
             self.log(&error.message);
+        }
+        if error.reason == Reason::Invalid {
+            return Code::InvalidRecord.because(error.message);
         }
         let refusal = refusal_of(error);
         match attempt.filter(|_| refusal.code == Code::OutOfOrderSequenceNumber) {

@@ -54,7 +54,7 @@ const READ_ANY: Need = Need::OfAny(Right::Read);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
 /// of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 59] = [
+const ROUTES: [(&str, &str, Need); 60] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -72,6 +72,7 @@ const ROUTES: [(&str, &str, Need); 59] = [
     ("PUT", "/v1/streams/{name}", OPERATE_STREAM),
     ("PATCH", "/v1/streams/{name}", OPERATE_STREAM),
     ("DELETE", "/v1/streams/{name}", OPERATE_STREAM),
+    ("POST", "/v1/streams/{name}/compact", OPERATE_STREAM),
     ("GET", "/v1/streams/{name}/records", READ_STREAM),
     ("POST", "/v1/streams/{name}/records", APPEND_STREAM),
     ("DELETE", "/v1/streams/{name}/records", OPERATE_STREAM),

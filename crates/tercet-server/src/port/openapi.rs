@@ -31,6 +31,7 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         streams::create,
         streams::configure,
         streams::delete,
+        streams::compact,
         streams::position,
         streams::store_position,
         streams::delete_position,

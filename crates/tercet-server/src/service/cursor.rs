@@ -15,13 +15,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, Stream, stream};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::Start;
+use tercet_replica::{Start, Undecoded};
 
 use super::handle::LEAST_TIME;
 use super::{Context, NodeHandle, Subscription};
 use crate::budget::{self, Reservation};
 use crate::command::{
-    Bounds, Command, Found, Page, Range, ReadReply, Source, lost_state, of_stream,
+    Bounds, Command, Found, Page, Range, ReadReply, Source, invalid, lost_state, of_stream,
 };
 
 /// The most records in a page, unless the reader sets another size.
@@ -70,7 +70,7 @@ pub(crate) struct Encoded<T = Bytes> {
     pub(crate) body: T,
     /// The page without its records. Its reservation is that of `body`.
     pub(crate) page: Page,
-    /// The number of the records, and their bytes.
+    /// See [`Page::size`].
     pub(crate) size: (u64, u64),
     /// Whether the fan-out has cut the page. More records may then have been there.
     pub(crate) is_shared: bool,
@@ -85,6 +85,10 @@ pub(crate) struct Cursor {
     left: u64,
     /// The end of the stream, as it was seen last.
     end: u64,
+    /// The number before which the read ends.
+    until: u64,
+    /// If the client cannot go on across holes: what it would have to send.
+    without_holes: Option<&'static str>,
     subscription: Option<Arc<Subscription>>,
     bounds: Option<Bounds>,
     /// If the reader follows the stream: completes when it must end.
@@ -99,9 +103,33 @@ impl Cursor {
             limit: PAGE_RECORDS,
             bytes_max: PAGE_BYTES,
             up_to_damage: false,
+            undecoded: Undecoded::Nothing,
         };
-        let (left, end) = (u64::MAX, u64::MAX);
-        Self { node, range, left, end, subscription: None, bounds: None, ended: None }
+        let [left, end, until] = [u64::MAX; 3];
+        Self {
+            node,
+            range,
+            left,
+            end,
+            until,
+            without_holes: None,
+            subscription: None,
+            bounds: None,
+            ended: None,
+        }
+    }
+
+    /// Lets the read fail at a hole, unless the client has sent the option with this name. A program from before
+    /// compaction may count the records to know their numbers.
+    pub(crate) const fn with_holes(mut self, is_sent: bool, option: &'static str) -> Self {
+        self.without_holes = if is_sent { None } else { Some(option) };
+        self
+    }
+
+    /// Lets the pages have batches as they are stored.
+    pub(crate) const fn leaving(mut self, undecoded: Undecoded) -> Self {
+        self.range.undecoded = undecoded;
+        self
     }
 
     /// Sets the most records and bytes of each page.
@@ -150,15 +178,19 @@ impl Cursor {
     /// Checks that the stream exists and has the start, without reading records.
     pub(crate) async fn open(&mut self, mode: Mode) -> Result<(), ApiError> {
         let page = fetch(&self.node, &Range { limit: 0, ..self.range() }, mode, 0).await?;
-        self.advance(&page, 0);
-        Ok(())
+        self.advance(&page, 0, None)
     }
 
     /// Reads the next page.
     pub(crate) async fn read(&mut self, mode: Mode) -> Result<Page, ApiError> {
         let page = fetch(&self.node, &self.range(), mode, 0).await?;
-        self.advance(&page, page.records.len() as u64);
-        Ok(page)
+        self.pass(page)
+    }
+
+    fn pass(&mut self, page: Page) -> Result<Page, ApiError> {
+        let count = page.records.len() + page.batches.len();
+        self.advance(&page, count as u64, page.records.first().map(|first| first.seq))
+            .map(|()| page)
     }
 
     /// Reads the next page, and encodes it. `encode` also returns the size of its result. Text can be several
@@ -172,10 +204,11 @@ impl Cursor {
         loop {
             let mut read = fetch(&self.node, &self.range(), mode, bytes).await?;
             let mut page = Page { taken: read.taken.take(), ..read.empty() };
-            let (size, body) = ((read.records.len() as u64, read.bytes()), encode(read));
+            let first_seq = read.records.first().map(|first| first.seq);
+            let (size, body) = (read.size(), encode(read));
             bytes = body.1;
             if page.taken.as_mut().is_none_or(|taken| taken.resize(bytes).is_ok()) {
-                self.advance(&page, size.0);
+                self.advance(&page, size.0, first_seq)?;
                 return Ok(Encoded { body: body.0, page, size, is_shared: false });
             }
         }
@@ -198,7 +231,7 @@ impl Cursor {
                 if mode.is_ahead { Reservation::resize_ahead } else { Reservation::resize_in_turn };
             if resize(&mut taken, bytes) {
                 self.node.check_reader()?;
-                self.advance(&shared.page, shared.size.0);
+                self.advance(&shared.page, shared.size.0, None)?;
                 shared.page.taken = Some(taken);
                 return Ok(shared);
             }
@@ -221,7 +254,11 @@ impl Cursor {
     /// Does the same, and shares pages with the other followers.
     pub(crate) fn follow(&mut self, context: &Context, is_local: bool) {
         self.watch(context, is_local);
-        self.subscription = context.fanout.subscribe(&self.range.source, self.node.generation);
+        self.subscription = context.fanout.subscribe(
+            &self.range.source,
+            self.node.generation,
+            self.range.undecoded,
+        );
     }
 
     /// Completes when the next read of a follower is likely to find records, or to fail.
@@ -267,7 +304,7 @@ impl Cursor {
             self.follow(context, !mode.is_linearizable);
         } else {
             self.check_start()?;
-            self.left = self.left.min(first.next_seq - first.resume_seq);
+            self.until = first.next_seq;
         }
         // A page is made when the one before is in flight, so a client that does not read costs nothing.
         let state = (self.read_ahead(), self);
@@ -275,15 +312,15 @@ impl Cursor {
             if let Some(ahead) = ahead {
                 let page = match ahead.await {
                     Err(error) if error == budget::no_room() => cursor.read(Mode::local()).await,
-                    page => page.inspect(|page| cursor.advance(page, page.records.len() as u64)),
+                    page => page.and_then(|page| cursor.pass(page)),
                 }?;
-                if page.records.is_empty() {
+                if page.records.is_empty() && cursor.wanted() > 0 {
                     return Err(lost_state());
                 }
                 let ahead = cursor.read_ahead();
                 return Ok(Some(((format.encode)(page).into(), (ahead, cursor))));
             }
-            while cursor.left > 0 {
+            while cursor.wanted() > 0 {
                 cursor.wait().await?;
                 let Encoded { body, size, .. } = cursor.read_shared(Mode::local(), format).await?;
                 if size.0 > 0 {
@@ -297,25 +334,49 @@ impl Cursor {
 
     /// Asks at once for the next page of a read that has an end, so that the disk works while a page is sent.
     fn read_ahead(&self) -> Option<BoxFuture<'static, Result<Page, ApiError>>> {
-        let is_due = self.left > 0 && self.ended.is_none();
+        let is_due = self.wanted() > 0 && self.ended.is_none();
         let (node, range) = is_due.then(|| (self.node.clone(), self.range()))?;
         let mode = Mode { is_ahead: true, ..Mode::local() };
         let mut page = async move { fetch(&node, &range, mode, 0).await }.boxed();
         Some(page.as_mut().now_or_never().map_or(page, |page| std::future::ready(page).boxed()))
     }
 
-    fn range(&self) -> Range {
-        Range { limit: self.range.limit.min(self.left), ..self.range.clone() }
+    /// Returns the most records that are left to read.
+    fn wanted(&self) -> u64 {
+        let Start::Seq(seq) = self.range.start else { return self.left };
+        if self.until == u64::MAX {
+            self.left
+        } else {
+            self.left.min(self.until.saturating_sub(seq))
+        }
     }
 
-    fn advance(&mut self, page: &Page, count: u64) {
+    fn range(&self) -> Range {
+        Range { limit: self.range.limit.min(self.wanted()), ..self.range.clone() }
+    }
+
+    /// Moves past a page with so many records, of which the first has this number.
+    fn advance(&mut self, page: &Page, count: u64, first_seq: Option<u64>) -> Result<(), ApiError> {
+        let named = if let Start::Seq(seq) = self.range.start { Some(seq) } else { None };
+        if let Some((option, from)) = self.without_holes.zip(named.or(first_seq))
+            && from < page.compacted_seq
+            && page.resume_seq - from != count
+        {
+            let why = format!(
+                "compaction has left holes between its records from {from} on: read it with a newer \
+                 client, or send {option}"
+            );
+            return Err(of_stream(&self.range.source.name, invalid(why)));
+        }
         self.node.generation = self.node.generation.or_else(|| self.node.present_generation());
         (self.range.source.id, self.end) = (Some(page.stream_id), page.next_seq);
-        self.left -= count;
+        // A record before the end of the read may have given way to one after it.
+        (self.left, self.until) = (self.left - count, self.until.max(page.compacted_seq));
         // A reader that has got nothing yet keeps its start, so that a trim cannot overtake it.
-        if count > 0 || page.resume_seq >= page.next_seq {
+        if count > 0 || named.is_some() || page.resume_seq >= page.next_seq {
             self.range.start = Start::Seq(page.resume_seq);
         }
+        Ok(())
     }
 }
 

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tercet_replica::{Name, Reading, Start};
+use tercet_replica::{Name, Start, Undecoded};
 use tokio::sync::watch;
 
 use super::{Cursor, Encoded, Format, Mode, NodeHandle, PAGE_RECORDS};
@@ -32,8 +32,9 @@ pub(crate) const SHARED_BYTES: u64 = 256 << 10;
 const PAUSE_EACH: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// The generation, the id and the name of a stream. Rights are checked by name, so that must match, too.
-type Key = (u64, u64, Name);
+/// The generation, the id and the name of a stream. Rights are checked by name, so that must match, too. Last
+/// is the form of its pages: Kafka's consumers get batches that others must have decoded.
+type Key = (u64, u64, Name, Undecoded);
 
 /// The pages that the followers of all streams share.
 #[derive(Debug)]
@@ -66,8 +67,8 @@ struct SharedPage {
     key: Key,
     seqs: std::ops::Range<u64>,
     page: Page,
-    /// See [`Page::bytes`].
-    bytes: u64,
+    /// See [`Page::size`].
+    size: (u64, u64),
     encodings: Mutex<Vec<(&'static str, Bytes)>>,
 }
 
@@ -94,8 +95,9 @@ impl Fanout {
         self: &Arc<Self>,
         source: &Source,
         generation: Option<u64>,
+        undecoded: Undecoded,
     ) -> Option<Arc<Subscription>> {
-        let key = (generation?, source.id?, source.name.clone());
+        let key = (generation?, source.id?, source.name.clone(), undecoded);
         lock(&self.state).feeds.entry(key.clone()).or_default().followers += 1;
         Some(Arc::new(Subscription { fanout: Arc::clone(self), key }))
     }
@@ -109,8 +111,9 @@ impl Fanout {
         let (mut node, source) =
             (self.node.clone(), Source { name: key.2.clone(), id: Some(key.1) });
         node.generation = Some(key.0);
-        let mut cursor =
-            Cursor::new(node, source, Start::Seq(from)).with_pages(PAGE_RECORDS, SHARED_BYTES);
+        let mut cursor = Cursor::new(node, source, Start::Seq(from))
+            .with_pages(PAGE_RECORDS, SHARED_BYTES)
+            .leaving(key.3);
         let read = cursor.read(Mode::local()).await;
         let mut state = lock(&self.state);
         let Some(feed) = state.feeds.get_mut(&key) else { return };
@@ -118,10 +121,9 @@ impl Fanout {
         let Ok(page) = read else { return };
         (feed.next_seq, feed.caught_up) =
             (Some(page.resume_seq), cursor.is_at_end().then(Instant::now));
-        let (seqs, bytes) = (from..page.resume_seq, page.bytes());
-        let (memory, page) =
-            (page.records.iter().map(Reading::memory_of).sum(), Page { taken: None, ..page });
-        let shared = Arc::new(SharedPage { key, seqs, page, bytes, encodings: Mutex::default() });
+        let (seqs, size) = (from..page.resume_seq, page.size());
+        let (memory, page) = (page.memory(), Page { taken: None, ..page });
+        let shared = Arc::new(SharedPage { key, seqs, page, size, encodings: Mutex::default() });
         state.pages.push_back((Arc::clone(&shared), 0));
         state.count(&shared, memory);
     }
@@ -163,7 +165,7 @@ impl Subscription {
                 if let Some(page) = state.pages.iter().rfind(has_record).map(|it| Arc::clone(&it.0))
                 {
                     drop(state);
-                    return Some(self.encode(&page, seq, range, format));
+                    return self.encode(&page, seq, range, format);
                 }
                 let feed = state.feeds.get_mut(&self.key).expect("it has this follower");
                 if reads == 2
@@ -193,38 +195,38 @@ impl Subscription {
         feed.reading.get_or_insert_with(start).clone()
     }
 
-    fn encode(&self, shared: &Arc<SharedPage>, seq: u64, range: &Range, format: Format) -> Encoded {
-        let SharedPage { seqs, page, bytes, encodings, .. } = &**shared;
-        let mut part = page.empty();
-        let mut size = (seqs.end - seq, *bytes);
+    /// Returns the part of a page from `seq` on, unless that is inside a batch.
+    fn encode(
+        &self,
+        shared: &Arc<SharedPage>,
+        seq: u64,
+        range: &Range,
+        format: Format,
+    ) -> Option<Encoded> {
+        let SharedPage { seqs, page, size, encodings, .. } = &**shared;
         // A page is full with the record that reaches its limit.
         let last = page.records.last().map_or(0, |last| last.bytes() as u64);
         if seq > seqs.start || size.0 > range.limit || size.1 - last >= range.bytes_max {
-            size = (0, 0);
-            for record in page.records.iter().skip_while(|record| record.seq < seq) {
-                if size.0 < range.limit && size.1 < range.bytes_max {
-                    size = (size.0 + 1, size.1 + record.bytes() as u64);
-                    part.records.push(record.clone());
-                }
-            }
-            part.resume_seq = seq + size.0;
-            return Encoded {
-                page: part.empty(),
+            let part = page.part(seq, range)?;
+            let (page, size) = (part.empty(), part.size());
+            return Some(Encoded {
+                page,
                 body: (format.encode)(part).into(),
                 size,
                 is_shared: true,
-            };
+            });
         }
         let mut encodings = lock(encodings);
         let known = encodings.iter().find(|(name, _)| *name == format.name).map(|it| it.1.clone());
         let body = known.unwrap_or_else(|| {
-            let body = (format.encode)(Page { records: page.records.clone(), ..page.empty() });
+            let (records, batches) = (page.records.clone(), page.batches.clone());
+            let body = (format.encode)(Page { records, batches, ..page.empty() });
             let body = Bytes::from(body.into_boxed_slice());
             lock(&self.fanout.state).count(shared, body.len());
             encodings.push((format.name, body.clone()));
             body
         });
-        Encoded { body, page: part, size, is_shared: true }
+        Some(Encoded { body, page: page.empty(), size: *size, is_shared: true })
     }
 }
 

@@ -5,16 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{
-    Action, ConsumerName, Name, Operation, Position, StreamInfo, Submitted, TrimTo, plain,
-};
+use tercet_replica::{Action, Name, Operation, Submitted, TrimTo, plain};
 
 use super::Context;
 use super::admin::which_records;
+use super::counts::Counter;
 use super::intake::is_linearizable;
 use crate::budget::Reservation;
 use crate::command::forward::response_of;
-use crate::command::steps::{Append, Step, millis, retention_message};
+use crate::command::steps::{Append, Step, millis};
 use crate::command::{LIST_BYTES, Query, Submission, invalid, of_stream, offset_bytes, quoted};
 use crate::security::{Prefix, Right};
 
@@ -121,7 +120,7 @@ impl Context {
         Ok(v1::AppendResponse { appends, trims, term, index, duplicate, durable_on, key_held_s })
     }
 
-    /// Carries out a request with one operation, and returns its result.
+    /// Carries out a request for one stream, and returns the result of its first operation.
     pub(crate) async fn change(
         &self,
         submission: Submission,
@@ -140,7 +139,8 @@ impl Context {
     ) -> Result<v1::StreamInfo, ApiError> {
         self.allow(Right::Read, &name)?;
         let mut found = self.node.describe(Query::One(name), linearizable, deadline).await?;
-        Ok(info_message(found.pop().expect("a stream is found, or the query fails")))
+        let info = found.pop().expect("a stream is found, or the query fails");
+        Ok(Counter::new(&self.node).describe(info).await)
     }
 
     /// Lists the streams that the client may read. The route has checked that it may read some.
@@ -163,7 +163,10 @@ impl Context {
         let found = self.node.describe(query, linearizable, deadline).await?;
         let more =
             found.len() > limit || found.iter().map(offset_bytes).sum::<usize>() > LIST_BYTES;
-        let mut streams: Vec<_> = found.into_iter().take(limit).map(info_message).collect();
+        let (mut counter, mut streams) = (Counter::new(&self.node), Vec::new());
+        for info in found.into_iter().take(limit) {
+            streams.push(counter.describe(info).await);
+        }
         if with_idle {
             self.add_idle_times(&mut streams, deadline).await?;
         }
@@ -197,6 +200,8 @@ const fn right_for(action: &Action) -> Right {
         Action::Position { .. } | Action::Commit { .. } => Right::Read,
         Action::Trim(_)
         | Action::Create(_)
+        | Action::CreateWith(..)
+        | Action::Compact
         | Action::Configure(_)
         | Action::Settings(_)
         | Action::Delete
@@ -222,6 +227,8 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
             format!("give the stream {stream} {count} partitions")
         }
         Action::Create(_) | Action::Partition { .. } => format!("create the stream {stream}"),
+        Action::CreateWith(..) => format!("create the compacted stream {stream}"),
+        Action::Compact => format!("compact the stream {stream}"),
         Action::Configure(_) => format!("change the limits of the stream {stream}"),
         Action::Delete => format!("delete the stream {stream}"),
     })
@@ -232,26 +239,5 @@ pub(crate) fn trim_of(to: TrimTo) -> v1::Trim {
         TrimTo::Before(seq) => v1::Trim::Before(seq),
         TrimTo::Keep(count) => v1::Trim::Keep(count),
         TrimTo::OlderThan(age) => v1::Trim::OlderThanMs(millis(age)),
-    }
-}
-
-fn info_message(info: StreamInfo) -> v1::StreamInfo {
-    let StreamInfo { name, id, first_seq, next_seq: end, bytes, retention, consumers } = info;
-    let consumer =
-        |(name, Position { next_seq, note }): (ConsumerName, Position)| v1::ConsumerInfo {
-            name: name.to_string(),
-            next_seq,
-            idle_ms: None,
-            lag: end.saturating_sub(next_seq),
-            note,
-        };
-    v1::StreamInfo {
-        name: name.to_string(),
-        id,
-        first_seq,
-        next_seq: end,
-        bytes,
-        retention: Some(retention_message(retention)),
-        consumers: consumers.into_iter().map(consumer).collect(),
     }
 }

@@ -39,7 +39,7 @@ impl Page {
         }
         let (stream_id, resume_seq) =
             (u64::from(!range.source.name.is_default()), from + records.len() as u64);
-        Self { records, stream_id, first_seq: 1, next_seq, resume_seq, taken: None }
+        Self { records, stream_id, first_seq: 1, next_seq, resume_seq, ..Self::default() }
     }
 }
 

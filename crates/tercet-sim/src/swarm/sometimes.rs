@@ -141,10 +141,27 @@ pub const RARE_WITH_GROUPS: &[&str] = &[
     "an idle group swept",
 ];
 
+/// The states of stored batches and of compaction. A few hundred runs with streams reach them.
+pub const RARE_WITH_COMPACTION: &[&str] = &[
+    "a batch stored with its compression",
+    "a record without a key refused",
+    "a pass complete",
+    "a pass of several entries",
+    "a pass ended before the tail",
+    "a pass aborted",
+    "a pass aborted by the next leader",
+    "a trim during a pass",
+    "a tombstone removed",
+    "a read that begins in a hole",
+    "a read across a switch",
+    "a table read whole",
+];
+
 /// Returns the faults and states that never occurred in a large swarm with streams.
 pub fn missing_with_streams(met: &Met) -> Vec<&'static str> {
     let faults = Fault::all().filter(|fault| !Fault::BREAKING.contains(fault)).map(Fault::name);
-    let states = RARE_WITH_STREAMS.iter().chain(RARE_WITH_GROUPS).copied();
+    let states =
+        RARE_WITH_STREAMS.iter().chain(RARE_WITH_GROUPS).chain(RARE_WITH_COMPACTION).copied();
     faults.chain(states).filter(|name| !met.contains_key(name)).collect()
 }
 

@@ -42,6 +42,8 @@ pub struct WorldConfig {
     pub retention: Retention,
     /// How long the offsets of a group without members stay.
     pub group_retention: Option<Duration>,
+    /// The most keys of one pass of a compaction, if that is fewer than in a server.
+    pub compaction_keys_max: Option<usize>,
     /// The size of a segment. With 0 it is as small as possible, so that even a short run fills several.
     pub segment_bytes: u64,
     /// The size of the latest entries that stay in memory.
@@ -81,6 +83,7 @@ impl WorldConfig {
             job: Duration::ZERO,
             retention: Retention { age: None, bytes: None, records: None },
             group_retention: None,
+            compaction_keys_max: None,
             segment_bytes: 0,
             tail_bytes: 64 << 10,
             message_bytes_max: 1 << 20,

@@ -314,16 +314,12 @@ impl Catalog {
 
     /// Checks the consumers against the streams.
     pub(super) fn check_consumers(&self) -> Checked {
-        let (mut listed, mut owned) = (0, Vec::new());
+        let mut listed = 0;
         for Row { consumer, streams, .. } in self.consumers.rows.values() {
             require(consumer.group.is_some() || !streams.is_empty(), "a consumer has nothing")?;
             require(streams.is_sorted_by(|a, b| a < b), "a consumer's streams are out of order")?;
             listed += streams.len();
-            owned.extend(consumer.members());
         }
-        owned.sort_unstable();
-        let internal = self.by_id(0).filter(|(_, stream)| stream.name.is_internal());
-        require(internal.map(|(id, _)| id).eq(owned), "an internal stream has not one owner")?;
         let offsets = self.by_id(0).flat_map(|(_, stream)| &stream.offsets);
         let stored = offsets.filter(|(_, offset)| offset.next_seq > 0).count();
         require(stored == listed, "the consumers do not list their offsets")

@@ -9,16 +9,18 @@ use std::collections::BTreeMap;
 use bytes::{Buf as _, BufMut as _};
 
 use super::consumers::{Consumer, Offset, Row};
-use super::{Catalog, Cut, Edit, Extent, Producers, Stream};
+use super::{Catalog, Compacted, Cut, Edit, Extent, Producers, Stream};
 use crate::format::{
     get_client, get_long_text, get_name, get_number, get_position, get_retention, get_settings,
     get_varint, put_long_text, put_position, put_retention, put_settings, put_text, put_varint,
 };
 use crate::{ConsumerName, Name};
 
-/// The bits in the encoded number of streams which say that producers follow, and that the catalog is extended.
+/// The bits in the encoded number of streams which say that producers follow, that the catalog is extended,
+/// and that it has the states of compacted streams.
 const HAS_PRODUCERS: u64 = 1 << 32;
 const IS_EXTENDED: u64 = 1 << 33;
+const HAS_COMPACTED: u64 = 1 << 34;
 
 fn put_count(out: &mut Vec<u8>, count: usize) {
     out.put_u32_le(u32::try_from(count).expect("the tables are limited"));
@@ -28,7 +30,8 @@ impl Stream {
     /// Returns its size without its offsets in an encoded catalog.
     pub(super) fn bytes(&self, is_extended: bool) -> usize {
         let settings = self.settings.iter().map(|(name, value)| 1 + name.len() + 2 + value.len());
-        let extension = 1 + self.owner.as_str().len() + 1 + settings.sum::<usize>();
+        let compacted = self.compacted.as_ref().map_or(0, |_| Compacted::BYTES);
+        let extension = 1 + self.owner.as_str().len() + 1 + settings.sum::<usize>() + compacted;
         8 + 1 + self.stored_name().len() + 6 * 8 + 3 * 8 + if is_extended { extension } else { 4 }
     }
 
@@ -48,7 +51,10 @@ impl Catalog {
         let Self { term, index, plain_bytes, cleaned, changed, next_id, .. } = *self;
         let since = self.since.filter(|_| !self.is_plain()).expect("a plain log stores no catalog");
         let has_producers = self.producers.usage.bytes() > 0;
+        let compacted = self.by_id(0).filter_map(|(id, it)| Some((id, it.compacted.as_deref()?)));
+        let compacted: Vec<_> = compacted.collect();
         let count = self.streams.len() as u64
+            | if compacted.is_empty() { 0 } else { HAS_COMPACTED }
             | if has_producers { HAS_PRODUCERS } else { 0 }
             | if self.is_extended() { IS_EXTENDED } else { 0 };
         out.reserve(88 + self.bytes());
@@ -79,6 +85,13 @@ impl Catalog {
         }
         if self.is_extended() {
             self.encode_consumers(out);
+        }
+        if !compacted.is_empty() {
+            put_count(out, compacted.len());
+        }
+        for (id, state) in compacted {
+            out.put_u64_le(id);
+            state.encode(out);
         }
         if has_producers {
             self.producers.encode(out, |id| &self.streams[&id].name);
@@ -144,11 +157,15 @@ impl Catalog {
             let length = rest.try_get_u32_le().ok()? as usize;
             bytes_after = Some(rest.len().checked_sub(length)?);
         }
-        for _ in 0..count & !(HAS_PRODUCERS | IS_EXTENDED) {
+        for _ in 0..count & !(HAS_PRODUCERS | IS_EXTENDED | HAS_COMPACTED) {
             catalog.decode_stream(rest)?;
         }
         if catalog.is_extended() {
             catalog.decode_consumers(rest)?;
+        }
+        for _ in 0..if count & HAS_COMPACTED == 0 { 0 } else { rest.try_get_u32_le().ok()? } {
+            let id = get_number(rest).filter(|id| catalog.get(*id).is_some())?;
+            catalog.edit(Edit::Compacted(id, Some(Compacted::decode(rest)?)));
         }
         if count & HAS_PRODUCERS != 0 {
             catalog.producers = Producers::decode(rest, &catalog)?;

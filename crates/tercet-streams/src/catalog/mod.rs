@@ -12,6 +12,7 @@
 //! fits, and return the [`Edit`] that takes it back. A leader calls them to try a request out, and every node
 //! calls them to [apply](Catalog::apply) the entry. So what a leader can write, every node can apply.
 
+mod compacted;
 mod consumers;
 mod encoding;
 mod extent;
@@ -25,6 +26,7 @@ use std::ops::Range;
 
 use tercet_wal::{Entry, EntryHeader};
 
+pub(crate) use self::compacted::{Base, Compacted, Outcome, PassStep};
 use self::consumers::Consumers;
 pub(crate) use self::consumers::{Consumer, Group, Offset};
 pub(crate) use self::extent::{Cut, Extent};
@@ -34,7 +36,7 @@ pub use self::queries::{ConsumerInfo, GroupInfo, OffsetInfo, PartitionInfo, Topi
 use self::usage::Usage;
 pub use self::usage::{Room, Table};
 pub(crate) use self::window::Written;
-use crate::format::{Beginning, Body, Change, KIND_CATALOG, Span};
+use crate::format::{Batch, Beginning, Body, Change, KIND_CATALOG, Span};
 use crate::{ClientName, ConsumerName, DEFAULT_ID, DEFAULT_STREAM, Name, Retention};
 
 const EXISTS: &str = "an edit is for a stream that exists";
@@ -61,7 +63,9 @@ const fn require(holds: bool, otherwise: &'static str) -> Checked {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Stream {
     pub(crate) name: Name,
+    /// Its own records. If it has a [`Base`], they are only its tail.
     pub(crate) extent: Extent,
+    pub(crate) compacted: Option<Box<Compacted>>,
     /// The offsets of its consumers, in the order of their names.
     pub(crate) offsets: Vec<(ConsumerName, Offset)>,
     /// The client in whose share it counts.
@@ -73,7 +77,14 @@ pub(crate) struct Stream {
 impl Stream {
     const fn new(name: Name, retention: Retention) -> Self {
         let (extent, owner) = (Extent::empty(retention), ClientName::ANONYMOUS);
-        Self { name, extent, offsets: Vec::new(), owner, settings: BTreeMap::new() }
+        Self {
+            name,
+            extent,
+            compacted: None,
+            offsets: Vec::new(),
+            owner,
+            settings: BTreeMap::new(),
+        }
     }
 }
 
@@ -83,6 +94,7 @@ pub(crate) enum Edit {
     Insert(u64, Box<Stream>),
     Remove(u64),
     Extent(u64, Extent),
+    Compacted(u64, Option<Compacted>),
     Owner(u64, ClientName),
     Settings(u64, BTreeMap<String, String>),
     Offset(u64, ConsumerName, Option<Offset>),
@@ -230,7 +242,14 @@ impl Catalog {
         }
         let counted = (self.ids.len(), self.stream_usage.bytes());
         require(counted == (self.streams.len(), bytes), "its size is miscounted")?;
-        self.check_consumers()
+        self.check_consumers()?;
+        let members = self.consumers.rows.values().filter_map(|row| row.consumer.members());
+        let bases = self.streams.values().flat_map(|stream| stream.compacted().owned());
+        let mut owned: Vec<u64> = members.chain(bases).collect();
+        owned.sort_unstable();
+        let internal = self.by_id(0).filter(|(_, stream)| stream.name.is_internal());
+        require(internal.map(|(id, _)| id).eq(owned), "an internal stream has not one owner")?;
+        self.check_bases()
     }
 
     /// Moves past plain entries, after which `default` holds these records. Their headers say all, so nobody
@@ -280,6 +299,7 @@ impl Catalog {
                 }
                 // A tolerance: an entry lists its changes first, even if its request appended and then deleted.
                 for batch in body.batches().filter(|batch| !deleted.contains(&batch.span.stream)) {
+                    self.check_encoding(&batch)?;
                     self.append(&batch.span, batch.size(), batch.greatest_ms)?;
                 }
             }
@@ -316,19 +336,16 @@ impl Catalog {
             Change::Configure(retention) => {
                 Edit::Extent(id, Extent { retention, ..stream?.extent })
             }
-            Change::Trim(cut) => {
-                let (old, new) = (stream?.extent, Extent { cut, ..stream?.extent });
-                require(cut.first_seq >= old.cut.first_seq, "it brings trimmed records back")?;
-                require(new.is_sound(), "it trims beyond the end of a stream")?;
-                Edit::Extent(id, new)
-            }
+            Change::Trim(cut) => self.edit_for_trim((id, stream?), cut)?,
+            Change::Pass(step) => self.edit_for_pass((id, stream?), step)?,
             Change::Offset(consumer, offset) => self.edit_for_offset(id, consumer, offset)?,
             Change::Consumer(name, consumer) => self.edit_for_consumer(name, consumer)?,
             Change::Delete => {
-                require(!stream?.name.is_internal(), "it deletes a stream of a group")?;
+                require(!stream?.name.is_internal(), "it deletes an internal stream")?;
                 let windows = self.producers.forget_stream(id).map(Edit::Producer);
                 let consumers = stream?.offsets.iter().filter_map(|it| self.after_removal(&it.0));
-                Edit::All(windows.chain([Edit::Remove(id)]).chain(consumers).collect())
+                let streams = stream?.compacted().owned().chain([id]).map(Edit::Remove);
+                Edit::All(windows.chain(streams).chain(consumers).collect())
             }
             Change::Producer(key, change) => {
                 Edit::Producer(self.producers.edit_for(key, change, |name| self.id_of(name))?)
@@ -360,6 +377,17 @@ impl Catalog {
         extent.next_seq = span.next_seq();
         (extent.total_bytes, extent.greatest_ms) = (span.bytes_before + size, greatest_ms);
         Ok(Edit::Extent(span.stream, before))
+    }
+
+    /// Checks that only an extended catalog gets Kafka's encoding, and only a base gets holes.
+    fn check_encoding(&self, batch: &Batch<'_>) -> Checked {
+        let Some(embedded) = batch.embedded() else { return Ok(()) };
+        require(self.is_extended(), NOT_EXTENDED)?;
+        let is_internal = self.get(batch.span.stream).is_some_and(|it| it.name.is_internal());
+        require(
+            embedded.records_before.is_some() == is_internal,
+            "its batch does not suit its stream",
+        )
     }
 
     /// Checks a copy of a batch. Its stream may have been deleted while the copy was in flight.
@@ -399,6 +427,10 @@ impl Catalog {
                 let own = &mut self.streams.get_mut(&id).expect(EXISTS).extent;
                 assert!(own.is_sound() && extent.is_sound(), "stream {id} has sound numbers");
                 Edit::Extent(id, std::mem::replace(own, extent))
+            }
+            Edit::Compacted(id, new) => {
+                let set = |it: &mut Stream| std::mem::replace(&mut it.compacted, new.map(Box::new));
+                Edit::Compacted(id, self.resize(id, set).map(|old| *old))
             }
             Edit::Owner(id, new) => {
                 Edit::Owner(id, self.resize(id, |it| std::mem::replace(&mut it.owner, new)))

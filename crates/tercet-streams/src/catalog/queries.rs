@@ -29,7 +29,7 @@ pub struct TopicInfo {
 pub struct PartitionInfo {
     /// The id of its stream.
     pub id: u64,
-    /// The records that it holds.
+    /// The sequence numbers that it covers.
     pub seqs: Range<u64>,
     /// Their size in the log.
     pub bytes: u64,
@@ -121,14 +121,17 @@ impl Catalog {
         let position = |(name, offset): &(ConsumerName, Offset)| -> (_, Position) {
             (name.clone(), offset.position())
         };
-        self.by_name(from).map(move |(id, Stream { name, extent, offsets, .. })| StreamInfo {
-            name: name.clone(),
-            id,
-            first_seq: extent.cut.first_seq,
-            next_seq: extent.next_seq,
-            bytes: extent.live_bytes(),
-            retention: extent.retention,
-            consumers: offsets.iter().map(position).collect(),
+        self.by_name(from).map(move |(id, stream @ Stream { name, extent, offsets, .. })| {
+            StreamInfo {
+                name: name.clone(),
+                id,
+                first_seq: self.seqs_of(stream).start,
+                next_seq: extent.next_seq,
+                bytes: self.bytes_of(stream),
+                retention: extent.retention,
+                consumers: offsets.iter().map(position).collect(),
+                compaction: self.compaction_info(stream),
+            }
         })
     }
 
@@ -146,8 +149,8 @@ impl Catalog {
     pub fn topic_with_id(&self, id: u64) -> Option<TopicInfo> {
         let (name, Stream { extent, settings, .. }) = (self.topic_name(id)?, self.get(id)?);
         let partition = |id| {
-            let extent = self.extent(id);
-            PartitionInfo { id, seqs: extent.seqs(), bytes: extent.live_bytes() }
+            let stream = &self.streams[&id];
+            PartitionInfo { id, seqs: self.seqs_of(stream), bytes: self.bytes_of(stream) }
         };
         Some(TopicInfo {
             name: name.clone(),

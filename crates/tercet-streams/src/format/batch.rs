@@ -1,4 +1,4 @@
-//! A batch: the records of one request for one stream.
+//! A batch: the records of one request for one stream, or some that have survived a compaction.
 //!
 //! ```text
 //!  ┌────────┬──────────────────────────────────────────────────┬───────────┬────────┬─────────┐
@@ -6,11 +6,18 @@
 //!  └────────┴──────────────────────────────────────────────────┴───────────┴────────┴─────────┘
 //! ```
 //! A batch names its own place in its stream. So cleaning can copy its bytes to any later entry, where they
-//! mean the same.
+//! mean the same. Its records are a list (`list.rs`), or one record batch of Kafka (`kafka/`).
+
+use std::borrow::Cow;
+use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-use crate::{ClientName, Header, Headers, NewRecord, StreamRecord};
+use super::get_number;
+use super::kafka::{self, Head, RecordBatch};
+use super::list::{get_bytes, length, put_record};
+use super::records::{Encoding, Records};
+use crate::{ClientName, DEFAULT_ID, IS_COMPLETE, NewRecord};
 
 /// The bytes that each batch adds to a stream's size for the entry, the request, the frame
 /// and their descriptors.
@@ -18,18 +25,18 @@ pub(crate) const OVERHEAD_BYTES: u64 = 256;
 /// No batch is shorter: it has its length, its span, two times and a record.
 pub(crate) const BATCH_BYTES_MIN: u64 = 4 + Span::BYTES as u64 + 2 * 8 + 1;
 
-const HAS_VALUE: u8 = 1;
-const HAS_KEY: u8 = 2;
-const HAS_HEADERS: u8 = 4;
-const HAS_TIME: u8 = 8;
-/// The length that stands for an absent value of a header.
-const ABSENT: u32 = u32::MAX;
+/// The first byte of records in Kafka's encoding: those of a producer, and survivors. No list begins so.
+const SENT: u8 = 0x40;
+const SURVIVORS: u8 = 0x41;
+/// No leader stores records that take more without their compression.
+const PLAIN_BYTES_MAX: usize = 32 << 20;
 
 /// The place of a batch in its stream. No field but `count` falls from one batch to the next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Span {
     pub(crate) stream: u64,
     pub(crate) first_seq: u64,
+    /// How many sequence numbers it covers. Only a batch of survivors holds fewer records.
     pub(crate) count: u32,
     /// The log time of the request.
     pub(crate) log_ms: u64,
@@ -43,7 +50,7 @@ impl Span {
     /// Returns the place in `default` of the records of a plain entry, each of which has this size.
     pub(crate) const fn plain(header: &tercet_wal::EntryHeader, record_bytes: u64) -> Self {
         Self {
-            stream: crate::DEFAULT_ID,
+            stream: DEFAULT_ID,
             first_seq: header.first_seq,
             count: header.record_count,
             log_ms: header.time_ms,
@@ -55,7 +62,7 @@ impl Span {
         self.first_seq.saturating_add(self.count as u64)
     }
 
-    pub(crate) const fn seqs(&self) -> std::ops::Range<u64> {
+    pub(crate) const fn seqs(&self) -> Range<u64> {
         self.first_seq..self.next_seq()
     }
 
@@ -78,6 +85,53 @@ impl Span {
     }
 }
 
+/// The records of a new batch.
+#[derive(Debug)]
+pub(crate) enum Content<'a> {
+    List(Cow<'a, [NewRecord]>),
+    /// The batch of a producer, and whether its records get the leader's time.
+    Sent(&'a RecordBatch, bool),
+    Survivors(Survivors),
+}
+
+/// Records that a compaction keeps, as a record batch of Kafka.
+#[derive(Clone, Debug)]
+pub(crate) struct Survivors {
+    /// The numbers that they cover.
+    pub(crate) seqs: Range<u64>,
+    /// The log time of the newest one, and their greatest time.
+    pub(crate) log_ms: u64,
+    pub(crate) greatest_ms: u64,
+    /// The number of records in the earlier batches of their base.
+    pub(crate) records_before: u64,
+    pub(crate) plain_bytes: usize,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Content<'_> {
+    /// Returns how many sequence numbers the records cover.
+    pub(crate) fn count(&self) -> u32 {
+        let count = match self {
+            Self::List(records) => records.len() as u64,
+            Self::Sent(batch, _) => batch.count() as u64,
+            Self::Survivors(survivors) => survivors.seqs.end - survivors.seqs.start,
+        };
+        u32::try_from(count).expect("far below 4 billion")
+    }
+
+    /// Returns the greatest time of a record.
+    pub(crate) fn greatest_ms(&self, time_of_day_ms: u64) -> u64 {
+        match self {
+            Self::List(records) => {
+                records.iter().map(|it| it.time_ms.unwrap_or(time_of_day_ms)).fold(0, u64::max)
+            }
+            Self::Sent(_, true) => time_of_day_ms,
+            Self::Sent(batch, false) => batch.times_ms.1.cast_unsigned(),
+            Self::Survivors(survivors) => survivors.greatest_ms,
+        }
+    }
+}
+
 /// An encoded batch. Its records are decoded when they are needed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Batch<'a> {
@@ -91,150 +145,28 @@ pub(crate) struct Batch<'a> {
     client_and_records: &'a [u8],
 }
 
-/// A record whose parts are borrowed.
+/// The record batch of Kafka in a [`Batch`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RecordRef<'a> {
-    pub(crate) time_ms: u64,
-    pub(crate) value: Option<&'a [u8]>,
-    key: Option<&'a [u8]>,
-    /// The encoded headers.
-    headers: &'a [u8],
-}
-
-pub(super) fn length(bytes: usize) -> [u8; 4] {
-    u32::try_from(bytes).expect("a request is far below 4 GiB").to_le_bytes()
-}
-
-fn put_bytes(put: &mut impl FnMut(&[u8]), bytes: &[u8]) {
-    put(&length(bytes.len()));
-    put(bytes);
-}
-
-/// Passes an encoded record to `put`, in pieces.
-pub(super) fn put_record(put: &mut impl FnMut(&[u8]), record: &NewRecord) {
-    let NewRecord { value, key, headers, time_ms } = record;
-    let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-    put(&[flag(value.is_some(), HAS_VALUE)
-        | flag(key.is_some(), HAS_KEY)
-        | flag(!headers.is_empty(), HAS_HEADERS)
-        | flag(time_ms.is_some(), HAS_TIME)]);
-    if let Some(time_ms) = time_ms {
-        put(&time_ms.to_le_bytes());
-    }
-    for bytes in [value, key].into_iter().flatten() {
-        put_bytes(put, bytes);
-    }
-    if !headers.is_empty() {
-        put_bytes(put, &headers.0);
-    }
-}
-
-impl Headers {
-    /// Returns whether there are none.
-    pub const fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns the size of the names and the values, with their lengths.
-    pub const fn bytes(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Returns their number.
-    pub fn count(&self) -> usize {
-        headers_in(&self.0).count()
-    }
-
-    /// Decodes them.
-    pub fn to_vec(&self) -> Vec<Header> {
-        decode_headers(&self.0, &self.0)
-    }
-}
-
-impl FromIterator<Header> for Headers {
-    fn from_iter<I: IntoIterator<Item = Header>>(headers: I) -> Self {
-        let mut out = Vec::new();
-        let put = &mut |piece: &[u8]| out.extend_from_slice(piece);
-        for Header { name, value } in headers {
-            put_bytes(put, name.as_bytes());
-            match value {
-                Some(value) => put_bytes(put, &value),
-                None => put(&ABSENT.to_le_bytes()),
-            }
-        }
-        Self(out.into_boxed_slice().into())
-    }
-}
-
-impl From<Vec<Header>> for Headers {
-    fn from(headers: Vec<Header>) -> Self {
-        headers.into_iter().collect()
-    }
-}
-
-fn headers_in(mut rest: &[u8]) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
-    std::iter::from_fn(move || get_header(&mut rest))
-}
-
-/// Returns headers whose values are slices of `owner`.
-fn decode_headers(encoded: &[u8], owner: &Bytes) -> Vec<Header> {
-    let header = |(name, value): (&str, Option<&[u8]>)| Header {
-        name: name.to_owned(),
-        value: value.map(|value| owner.slice_ref(value)),
-    };
-    headers_in(encoded).map(header).collect()
-}
-
-fn get_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = rest.try_get_u32_le().ok()?;
-    rest.split_off(..length as usize)
-}
-
-fn get_header<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, Option<&'a [u8]>)> {
-    let name = std::str::from_utf8(get_bytes(rest)?).ok()?;
-    if let Some(after) = rest.strip_prefix(&ABSENT.to_le_bytes()) {
-        *rest = after;
-        return Some((name, None));
-    }
-    Some((name, Some(get_bytes(rest)?)))
-}
-
-fn get_record<'a>(rest: &mut &'a [u8], time_of_day_ms: u64) -> Option<RecordRef<'a>> {
-    let flags = rest.try_get_u8().ok().filter(|flags| *flags < HAS_TIME << 1)?;
-    let time_ms =
-        if flags & HAS_TIME == 0 { time_of_day_ms } else { rest.try_get_u64_le().ok()? };
-    let mut part =
-        |flag: u8| if flags & flag == 0 { Some(None) } else { get_bytes(rest).map(Some) };
-    let (value, key, headers) = (part(HAS_VALUE)?, part(HAS_KEY)?, part(HAS_HEADERS)?);
-    Some(RecordRef { time_ms, value, key, headers: headers.unwrap_or_default() })
-}
-
-impl<'a> RecordRef<'a> {
-    pub(crate) const fn plain(time_ms: u64, value: &'a [u8]) -> Self {
-        Self { time_ms, value: Some(value), key: None, headers: &[] }
-    }
-
-    /// Returns the record with slices of `owner`, which holds its bytes.
-    pub(crate) fn to_record(self, seq: u64, owner: &Bytes) -> StreamRecord {
-        let slice = |bytes: Option<&[u8]>| bytes.map(|bytes| owner.slice_ref(bytes));
-        // Most records have no headers, and a read makes millions of them.
-        let headers =
-            if self.headers.is_empty() { Vec::new() } else { decode_headers(self.headers, owner) };
-        StreamRecord {
-            seq,
-            time_ms: self.time_ms,
-            value: slice(self.value),
-            key: slice(self.key),
-            headers,
-        }
-    }
+pub(crate) struct Embedded<'a> {
+    pub(crate) head: Head,
+    pub(crate) bytes: &'a [u8],
+    /// The length of its records without compression.
+    pub(crate) plain_bytes: usize,
+    /// If it has survivors: the number of records in the earlier batches of their base.
+    pub(crate) records_before: Option<u64>,
 }
 
 impl<'a> Batch<'a> {
     /// Returns the length of the batch that [`Self::encode`] makes.
-    pub(crate) fn length_of(client: &ClientName, records: &[NewRecord]) -> usize {
+    pub(crate) fn length_of(client: &ClientName, content: &Content<'_>) -> usize {
         let mut bytes = 4 + Span::BYTES + 2 * 8 + client.encoded_bytes();
-        records.iter().for_each(|record| put_record(&mut |piece| bytes += piece.len(), record));
+        match content {
+            Content::List(records) => {
+                records.iter().for_each(|it| put_record(&mut |piece| bytes += piece.len(), it));
+            }
+            Content::Sent(batch, _) => bytes += 1 + 4 + batch.bytes(),
+            Content::Survivors(survivors) => bytes += 1 + 4 + 8 + survivors.bytes.len(),
+        }
         bytes
     }
 
@@ -244,7 +176,7 @@ impl<'a> Batch<'a> {
         span: &Span,
         times: (u64, u64),
         client: &ClientName,
-        records: &[NewRecord],
+        content: &Content<'_>,
     ) {
         let start = out.len();
         out.put_u32_le(0);
@@ -252,7 +184,23 @@ impl<'a> Batch<'a> {
         out.put_u64_le(times.0);
         out.put_u64_le(times.1);
         client.encode(out);
-        records.iter().for_each(|it| put_record(&mut |piece| out.extend_from_slice(piece), it));
+        match content {
+            Content::List(records) => {
+                records.iter().for_each(|it| put_record(&mut |piece| out.put_slice(piece), it));
+            }
+            _ if !IS_COMPLETE => unreachable!("this build has only lists"),
+            Content::Sent(batch, is_stamped) => {
+                out.put_u8(SENT);
+                out.put_slice(&length(batch.plain_bytes));
+                batch.put(out, span.first_seq, is_stamped.then_some(times.1));
+            }
+            Content::Survivors(Survivors { plain_bytes, records_before, bytes, .. }) => {
+                out.put_u8(SURVIVORS);
+                out.put_slice(&length(*plain_bytes));
+                out.put_u64_le(*records_before);
+                out.put_slice(bytes);
+            }
+        }
         let rest = length(out.len() - start - 4);
         out[start..start + 4].copy_from_slice(&rest);
     }
@@ -273,28 +221,90 @@ impl<'a> Batch<'a> {
         self.bytes.len() as u64 + OVERHEAD_BYTES
     }
 
-    /// Returns the records. They are complete if the batch [is valid](Self::is_valid).
-    pub(crate) fn records(&self) -> impl Iterator<Item = RecordRef<'a>> + use<'a> {
-        let (mut rest, time_of_day_ms) = (self.client_and_records, self.time_of_day_ms);
-        let count = ClientName::decode(&mut rest).map_or(0, |_| self.span.count);
-        (0..count).map_while(move |_| get_record(&mut rest, time_of_day_ms))
+    fn record_bytes(&self) -> Option<&'a [u8]> {
+        let mut rest = self.client_and_records;
+        ClientName::skip(&mut rest).map(|()| rest)
     }
 
-    /// Returns whether a leader can have made the batch.
+    /// Returns the record batch of Kafka, unless the records are a list.
+    pub(crate) fn embedded(&self) -> Option<Embedded<'a>> {
+        let mut rest = self.record_bytes().filter(|_| IS_COMPLETE)?;
+        let tag = rest.try_get_u8().ok().filter(|tag| matches!(*tag, SENT | SURVIVORS))?;
+        let plain_bytes = rest.try_get_u32_le().ok()? as usize;
+        let records_before = if tag == SENT { None } else { Some(get_number(&mut rest)?) };
+        Some(Embedded { head: Head::of(rest)?, bytes: rest, plain_bytes, records_before })
+    }
+
+    /// Returns the length of the records without compression, if they have one.
+    pub(crate) fn decompressed_bytes(&self) -> Option<usize> {
+        self.embedded().filter(|it| it.head.is_compressed()).map(|it| it.plain_bytes)
+    }
+
+    /// Returns the bytes that [`Self::records`] reads: a slice of `owner`, which holds the batch, or a buffer
+    /// into which they were decompressed. That takes too long for the thread that owns the streams.
+    pub(crate) fn unpack(&self, owner: &Bytes) -> Option<Bytes> {
+        let Some(Embedded { head, bytes, plain_bytes, .. }) = self.embedded() else {
+            return self.record_bytes().map(|bytes| owner.slice_ref(bytes));
+        };
+        head.records(&owner.slice_ref(bytes), (plain_bytes, plain_bytes)).ok()
+    }
+
+    /// Returns the records in what [`Self::unpack`] has returned.
+    pub(crate) fn records<'b>(&self, unpacked: &'b [u8]) -> Records<'b> {
+        let (count, encoding) = match self.embedded() {
+            Some(Embedded { head, .. }) => (head.count.cast_unsigned(), Encoding::Kafka(head)),
+            None => (self.span.count, Encoding::List { time_of_day_ms: self.time_of_day_ms }),
+        };
+        Records { rest: unpacked, count, seqs: self.span.seqs(), encoding }
+    }
+
+    /// Returns the records of a list. All batches of `default` are lists.
+    pub(crate) fn listed(&self) -> Records<'a> {
+        self.records(self.record_bytes().filter(|_| self.embedded().is_none()).unwrap_or_default())
+    }
+
+    /// Returns the greatest time of its own records.
+    pub(crate) fn latest_ms(&self) -> u64 {
+        let of_list = || self.listed().map(|record| record.time_ms).fold(0, u64::max);
+        self.embedded().map_or_else(of_list, |it| it.head.greatest_ms.cast_unsigned())
+    }
+
+    /// Returns whether a leader can have made the batch. Of Kafka's encoding it checks only the head, because
+    /// every node calls this for every batch, and must not decompress it.
     pub(crate) fn is_valid(&self) -> bool {
         let Span { stream, first_seq, count, log_ms, bytes_before } = self.span;
-        let mut rest = self.client_and_records;
-        let has_headers = |RecordRef { mut headers, .. }| {
-            while !headers.is_empty() {
-                get_header(&mut headers)?;
-            }
-            Some(())
+        let is_list = || {
+            let mut records = self.listed();
+            records.by_ref().all(|record| record.headers.is_valid()) && records.is_complete()
         };
         count > 0
             && first_seq > 0
             && stream.max(first_seq).max(log_ms).max(bytes_before) < u64::MAX / 2
-            && ClientName::decode(&mut rest).is_some()
-            && (0..count).all(|_| get_record(&mut rest, 0).and_then(has_headers).is_some())
-            && rest.is_empty()
+            && ClientName::decode(&mut { self.client_and_records }).is_some()
+            && self.embedded().map_or_else(is_list, |it| it.fits(&self.span))
+    }
+
+    /// Returns whether all records of a valid batch can be decoded. `owner` holds it.
+    pub(crate) fn is_readable(&self, owner: &Bytes) -> bool {
+        let Some(embedded) = self.embedded() else { return true };
+        let Some(unpacked) = self.unpack(owner) else { return false };
+        let mut records = self.records(&unpacked);
+        kafka::has_checksum(embedded.bytes)
+            && records.by_ref().all(|record| record.headers.is_valid())
+            && records.is_complete()
+    }
+}
+
+impl Embedded<'_> {
+    fn fits(&self, span: &Span) -> bool {
+        let Self { head, bytes, plain_bytes, records_before } = *self;
+        let least = if records_before.is_some() { 0 } else { span.count };
+        span.stream != DEFAULT_ID
+            && head.bytes == bytes.len()
+            && (head.first_offset, head.next_seq())
+                == (span.first_seq.cast_signed() - 1, span.next_seq())
+            && u32::try_from(head.count).is_ok_and(|count| (least..=span.count).contains(&count))
+            && plain_bytes <= PLAIN_BYTES_MAX
+            && (head.is_compressed() || plain_bytes == bytes.len() - kafka::HEAD_BYTES)
     }
 }

@@ -17,8 +17,10 @@ use super::{
     get_retention, get_settings, get_text, put_long_text, put_position, put_retention,
     put_settings, put_text,
 };
-use crate::catalog::{Consumer, Cut, Offset, ProducerChange, ProducerKey};
-use crate::{ClientName, ConsumerName, DEFAULT_ID, IS_COMPLETE, Name, Retention};
+use crate::catalog::{Consumer, Cut, Offset, PassStep, ProducerChange, ProducerKey};
+use crate::{
+    Catalog, ClientName, Compaction, ConsumerName, DEFAULT_ID, IS_COMPLETE, Name, Retention,
+};
 
 /// The body of the entry that begins the catalog. It describes the plain records before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,6 +68,8 @@ pub(crate) enum Change {
     Extend(u64),
     /// `None` removes the consumer with its offsets.
     Consumer(ConsumerName, Option<Consumer>),
+    /// A step of the stream's compaction.
+    Pass(PassStep),
 }
 
 const CREATE: u8 = 1;
@@ -83,6 +87,7 @@ const OFFSET: u8 = 11;
 const NO_OFFSET: u8 = 12;
 const CONSUMER: u8 = 13;
 const NO_CONSUMER: u8 = 14;
+const PASS: u8 = 15;
 
 impl Change {
     pub(crate) fn encode(&self, id: u64, out: &mut Vec<u8>) {
@@ -130,6 +135,10 @@ impl Change {
                 out.put_u8(SETTINGS);
                 put_settings(out, settings);
             }
+            Self::Pass(step) => {
+                out.put_u8(PASS);
+                step.encode(out);
+            }
             Self::Delete => out.put_u8(DELETE),
             Self::Producer(key, change) => {
                 out.put_u8(PRODUCER);
@@ -156,6 +165,7 @@ impl Change {
             EXTEND => Self::Extend(get_number(rest)?),
             OWNER => Self::Owner(get_client(rest)?),
             SETTINGS => Self::Settings(get_settings(rest)?),
+            PASS if id != DEFAULT_ID => Self::Pass(PassStep::decode(rest)?),
             DELETE if id != DEFAULT_ID => Self::Delete,
             PRODUCER => ProducerChange::decode(rest).map(|(key, it)| Self::Producer(key, it))?,
             _ => return None,
@@ -204,7 +214,7 @@ impl<'a> Body<'a> {
         let mut out = Vec::with_capacity(192 + changes.len() + batch_bytes);
         out.put_u64_le(0);
         put_receipt(&mut out);
-        let lengths = [out.len() - 8, changes.len()].map(super::batch::length);
+        let lengths = [out.len() - 8, changes.len()].map(super::list::length);
         out[..8].copy_from_slice(lengths.as_flattened());
         out.put_slice(changes);
         out
@@ -251,14 +261,17 @@ impl<'a> Body<'a> {
     }
 }
 
-/// Returns the body of a valid Append without its trims, for a restore that undoes them.
+/// Returns the body of a valid Append without its trims and compactions, for a restore that undoes them.
 pub fn without_trims(entry: &Entry) -> Option<Vec<u8>> {
     let body = Body::of(entry).filter(|body| body.cleaned.is_none() && body.is_valid(entry))?;
     let mut changes = Vec::new();
-    let kept = body.changes().filter(|(_, change)| !matches!(change, Change::Trim(_)));
+    let kept =
+        body.changes().filter(|(_, change)| !matches!(change, Change::Trim(_) | Change::Pass(_)));
     kept.for_each(|(id, change)| change.encode(id, &mut changes));
     let mut out = Body::encode(|out| out.put_slice(body.receipt), &changes, body.batches.len());
-    out.put_slice(body.batches);
+    let has_survivors =
+        |it: &Batch<'_>| it.embedded().is_some_and(|it| it.records_before.is_some());
+    body.batches().filter(|it| !has_survivors(it)).for_each(|it| out.put_slice(it.bytes));
     Some(out)
 }
 
@@ -267,9 +280,21 @@ pub fn begins_at(entry: &Entry, first_seq: u64) -> Option<Vec<u8>> {
     Beginning::of(entry).map(|old| Beginning { first_seq, ..old }.encode())
 }
 
-/// Returns the body of an Append that removes the limits of the streams with these ids.
-pub fn without_limits(ids: impl Iterator<Item = u64>) -> Vec<u8> {
-    let mut changes = Vec::new();
-    ids.for_each(|id| Change::Configure(Retention::default()).encode(id, &mut changes));
-    Body::encode(|out| Receipt::own(0).encode(&[], out), &changes, 0)
+/// Returns the body of an Append after which no stream of a catalog deletes records by itself, and the number
+/// of streams that did so by their limits or by compaction.
+pub fn without_limits(catalog: &Catalog) -> (Vec<u8>, usize) {
+    let (mut changes, mut count) = (Vec::new(), 0);
+    for (id, stream) in catalog.by_id(0) {
+        let is_limited = stream.extent.retention != Retention::default();
+        if is_limited {
+            Change::Configure(Retention::default()).encode(id, &mut changes);
+        }
+        if Compaction::of(&stream.settings).is_some() {
+            let mut settings = stream.settings.clone();
+            settings.remove(Compaction::POLICY);
+            Change::Settings(settings).encode(id, &mut changes);
+        }
+        count += usize::from(is_limited || catalog.compaction_of(stream).is_some());
+    }
+    (Body::encode(|out| Receipt::own(0).encode(&[], out), &changes, 0), count)
 }

@@ -46,6 +46,7 @@ pub(crate) fn get_client(rest: &mut &[u8]) -> Option<ClientName> {
 }
 
 /// Appends a number in groups of seven bits, the lowest first. All bytes but the last have their top bit set.
+#[inline]
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number.to_le_bytes()[0] | 0x80);

@@ -17,12 +17,15 @@
 mod batch;
 mod body;
 mod fields;
+pub mod kafka;
+mod list;
 pub mod plain;
 mod receipt;
+mod records;
 
 use tercet_wal::{Entry, KIND_APPEND, KIND_RELOCATE};
 
-pub(crate) use self::batch::{BATCH_BYTES_MIN, Batch, OVERHEAD_BYTES, RecordRef, Span};
+pub(crate) use self::batch::{BATCH_BYTES_MIN, Batch, Content, OVERHEAD_BYTES, Span, Survivors};
 pub(crate) use self::body::{Beginning, Body, Change};
 pub use self::body::{begins_at, without_limits, without_trims};
 pub(crate) use self::fields::{
@@ -32,6 +35,7 @@ pub(crate) use self::fields::{
 };
 pub use self::fields::{get_text, put_text};
 pub use self::receipt::{Receipt, digest_of};
+pub(crate) use self::records::RecordRef;
 
 /// The kind of the entry that begins the catalog.
 pub const KIND_CATALOG: u8 = 7;
@@ -104,7 +108,13 @@ pub fn is_valid(entry: &Entry) -> bool {
     }
 }
 
-/// Returns whether an entry has new records of a client. Those of a group come without an operation.
+/// Returns whether all records of a valid entry can be decoded. It decompresses them, so it is for tools.
+pub fn is_readable(entry: &Entry) -> bool {
+    Body::of(entry).into_iter().flat_map(Body::batches).all(|it| it.is_readable(&entry.frame))
+}
+
+/// Returns whether an entry has new records of a client. Those of a group or a compaction come without an
+/// operation.
 pub fn has_new_records(entry: &Entry) -> bool {
     entry.header.record_count > 0
         || Receipt::of(entry).is_some_and(|it| it.record_count > 0 && it.results().len() > 0)
@@ -117,7 +127,7 @@ pub fn has_new_records(entry: &Entry) -> bool {
 pub fn values_of(entry: &Entry) -> Result<impl Iterator<Item = &[u8]>, RecordsError> {
     let body = Body::of(entry);
     let plain = body.is_none().then(|| plain::Plain::of(entry)).transpose()?;
-    let records = body.into_iter().flat_map(Body::new_of_default).flat_map(|it| it.records());
+    let records = body.into_iter().flat_map(Body::new_of_default).flat_map(|it| it.listed());
     let values = records.map(|record| record.value.unwrap_or_default());
     Ok(plain.into_iter().flat_map(|plain| plain.values(0)).chain(values))
 }

@@ -12,7 +12,7 @@ use bytes::{Buf as _, BufMut as _};
 use tercet_wal::Entry;
 
 use super::RecordsError;
-use super::batch::length;
+use super::list::length;
 use super::receipt::{OPEN_SESSION, get_label};
 use crate::{Action, ClientName, DEFAULT_ID, NewRecord, Operation, TrimTo};
 

@@ -9,7 +9,7 @@ use bytes::{Buf as _, BufMut as _};
 use crc32c::crc32c_append;
 use tercet_wal::{Entry, KIND_RECORDS};
 
-use super::batch::{length, put_record};
+use super::list::{length, put_record};
 use super::{Body, get_number, get_text, millis, plain, put_text};
 use crate::{Action, ClientName, Operation, Retention, TrimTo};
 
@@ -97,6 +97,13 @@ impl<'a> Receipt<'a> {
     }
 }
 
+fn put_changes(out: &mut Vec<u8>, changes: &[(String, Option<String>)]) {
+    for text in changes.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]) {
+        out.put_u64_le(text.map_or(u64::MAX, |text| text.len() as u64));
+        out.put_slice(text.map_or(&[], |text| text.as_bytes()));
+    }
+}
+
 /// Returns the checksum of what operations change. Conditions do not count.
 pub fn digest_of(operations: &[Operation]) -> u32 {
     if let Some((records, _)) = plain::as_append(operations) {
@@ -111,8 +118,10 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
         put_text(&mut small, stream.as_str());
         let limits = |limits: &Retention| [limits.age.map(millis), limits.bytes, limits.records];
         let (tag, numbers) = match action {
-            Action::Append { records, .. } | Action::Produce { records, .. } => {
-                (0, [Some(records.len() as u64), None, None])
+            Action::Append { records, .. } => (0, [Some(records.len() as u64), None, None]),
+            Action::Produce { batch, .. } => {
+                small.put_u32_le(crc32c::crc32c(batch.as_bytes()));
+                (11, [None; 3])
             }
             Action::Position { consumer, next_seq, note, .. }
             | Action::Commit { group: consumer, next_seq, note, .. } => {
@@ -123,12 +132,14 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
                 (1, [*next_seq, None, None])
             }
             Action::Settings(changes) => {
-                for text in changes.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]) {
-                    small.put_u64_le(text.map_or(u64::MAX, |text| text.len() as u64));
-                    small.put_slice(text.map_or(&[], |text| text.as_bytes()));
-                }
+                put_changes(&mut small, changes);
                 (10, [None; 3])
             }
+            Action::CreateWith(retention, changes) => {
+                put_changes(&mut small, changes);
+                (12, limits(retention))
+            }
+            Action::Compact => (13, [None; 3]),
             Action::Trim(TrimTo::Before(seq)) => (2, [Some(*seq), None, None]),
             Action::Trim(TrimTo::Keep(count)) => (3, [Some(*count), None, None]),
             Action::Trim(TrimTo::OlderThan(age)) => (4, [Some(millis(*age)), None, None]),

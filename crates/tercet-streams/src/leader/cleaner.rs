@@ -41,7 +41,7 @@ use super::{NewEntry, Proposal};
 use crate::NewRecord;
 use crate::catalog::Catalog;
 use crate::format::plain::Plain;
-use crate::format::{Batch, Body, Span};
+use crate::format::{Batch, Body, Content, Span};
 
 /// The size of the copies in one entry, unless one request was larger.
 const RELOCATE_BYTES: usize = 256 << 10;
@@ -335,6 +335,6 @@ fn live_batches(catalog: &Catalog, entry: &Entry) -> Copies {
     let records: Vec<NewRecord> =
         plain.values(0).map(|it| entry.frame.slice_ref(it).into()).collect();
     let (mut copy, times) = (Vec::new(), (plain.time_of_day_ms, plain.time_of_day_ms));
-    Batch::encode(&mut copy, &span, times, &plain.client, &records);
+    Batch::encode(&mut copy, &span, times, &plain.client, &Content::List(records.into()));
     vec![(span, copy.into())]
 }

@@ -11,19 +11,20 @@
 //! ```
 //! The encoding is chosen last, by [`Draft::finish`] or [`Draft::finish_plain`].
 
+mod compaction;
 mod consumers;
+mod records;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use tercet_wal::{KIND_APPEND, KIND_RECORDS};
 
 use super::{Lead, NewEntry, Refusal};
-use crate::catalog::{Catalog, Cut, Edit, Extent, ProducerChange, ProducerKey, Written};
+use crate::catalog::{Catalog, Cut, Edit, Extent, ProducerChange, ProducerKey, Stream, Written};
 use crate::cuts::Unknown;
-use crate::format::{Batch, Body, Change, OVERHEAD_BYTES, Receipt, Span, millis, plain};
+use crate::format::{Batch, Body, Change, Content, Receipt, Span, millis, plain};
 use crate::{
-    Action, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, OPERATIONS_MAX,
+    Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, OPERATIONS_MAX,
     Operation, PARTITIONS_MAX, Retention, Sequence, StreamError, StreamRefusal, TrimTo,
 };
 
@@ -60,8 +61,8 @@ impl Tip {
     }
 }
 
-/// Finds where a trim cuts the stream with an id. That needs the index.
-pub(crate) type FindCut<'a> = dyn Fn(u64, &Extent, TrimTo) -> Result<Cut, Unknown> + 'a;
+/// Finds where a trim cuts the stream with an id in the tip. That needs the index.
+pub(crate) type FindCut<'a> = dyn Fn(&Catalog, u64, TrimTo) -> Result<Cut, Unknown> + 'a;
 
 /// An entry that is being made. If it is dropped unfinished, the tip is as before.
 #[derive(Debug)]
@@ -74,7 +75,7 @@ pub(crate) struct Draft<'a> {
     results: Vec<u64>,
     changes: Vec<u8>,
     /// Each new batch, with the latest time in its stream.
-    batches: Vec<(Span, u64, Cow<'a, [NewRecord]>)>,
+    batches: Vec<(Span, u64, Content<'a>)>,
     batch_bytes: usize,
 }
 
@@ -123,7 +124,7 @@ impl<'a> Draft<'a> {
 
     /// Encodes the draft of these operations, which only append values to `default`, as a plain entry.
     pub(crate) fn finish_plain(mut self, operations: &Arc<[Operation]>) -> NewEntry {
-        let ([(_, _, records)], []) = (&self.batches[..], &self.changes[..]) else {
+        let ([(_, _, Content::List(records))], []) = (&self.batches[..], &self.changes[..]) else {
             unreachable!("a plain entry is one batch");
         };
         let Receipt { time_of_day_ms, client, label, .. } = &self.receipt;
@@ -139,6 +140,14 @@ impl<'a> Draft<'a> {
 
     pub(crate) fn catalog(&self) -> &Catalog {
         &self.tip.catalog
+    }
+
+    pub(crate) const fn log_ms(&self) -> u64 {
+        self.log_ms
+    }
+
+    fn stream(&self, id: u64) -> &Stream {
+        self.catalog().get(id).expect("the stream was looked up")
     }
 
     /// Adds the operations of a request.
@@ -161,9 +170,11 @@ impl<'a> Draft<'a> {
                 (Some((id, _)), _) if stream_id.is_some_and(|named| named != id) => {
                     Err(StreamRefusal::Recreated)
                 }
-                (None, Action::Create(_)) if stream.split().1 > 0 => Err(StreamRefusal::Invalid(
-                    "this names a partition, which only Kafka's clients add: choose a name without a colon",
-                )),
+                (None, Action::Create(_) | Action::CreateWith(..)) if stream.split().1 > 0 => {
+                    Err(StreamRefusal::Invalid(
+                        "this names a partition, which only Kafka's clients add: choose a name without a colon",
+                    ))
+                }
                 (None, _) if stream.split().1 > 0 => Err(StreamRefusal::NotFound),
                 (None, Action::Append { records, expect_next }) if stream_id.is_none() => self
                     .create(stream, Retention::default())
@@ -171,6 +182,9 @@ impl<'a> Draft<'a> {
                 (None, Action::Create(limits)) if stream_id.is_none() => {
                     self.create(stream, merged(Retention::default(), limits))
                 }
+                (None, Action::CreateWith(limits, changes)) if stream_id.is_none() => self
+                    .create(stream, merged(Retention::default(), limits))
+                    .and_then(|id| self.settings(id, changes)),
                 (None, Action::Partition { count, create: Some(limits) })
                     if stream_id.is_none() =>
                 {
@@ -181,8 +195,8 @@ impl<'a> Draft<'a> {
                 (Some((id, _)), Action::Append { records, expect_next }) => {
                     self.append_if(id, records, *expect_next)
                 }
-                (Some((id, _)), Action::Produce { records, sent_bytes }) => {
-                    self.produce((id, stream), records, *sent_bytes)
+                (Some((id, _)), Action::Produce { batch, sent_bytes }) => {
+                    self.produce((id, stream), batch, *sent_bytes)
                 }
                 (
                     Some((id, _)),
@@ -202,12 +216,15 @@ impl<'a> Draft<'a> {
                 {
                     Err(StreamRefusal::Future { next_seq })
                 }
-                (Some((id, extent)), Action::Trim(to)) => {
-                    Ok(self.trim(id, find_cut(id, &extent, *to)?))
+                (Some((id, _)), Action::Trim(to)) => {
+                    Ok(self.trim(id, find_cut(self.catalog(), id, *to)?))
                 }
-                (Some((id, extent)), Action::Create(limits)) => {
-                    let is_same = merged(Retention::default(), limits) == extent.retention;
-                    if is_same { Ok(id) } else { Err(StreamRefusal::Exists) }
+                (Some((id, _)), Action::Compact) => {
+                    Ok(self.want_pass(stream, find_cut).map(|()| id)?)
+                }
+                (Some((id, _)), Action::Create(limits)) => self.check_same(id, limits, &[]),
+                (Some((id, _)), Action::CreateWith(limits, changes)) => {
+                    self.check_same(id, limits, changes)
                 }
                 (Some((id, extent)), Action::Configure(limits)) => {
                     self.change_all(stream, &Change::Configure(merged(extent.retention, limits)));
@@ -234,6 +251,13 @@ impl<'a> Draft<'a> {
                 self.results.push(self.receipt.time_of_day_ms);
             }
         }
+        // One request may turn compaction on, and remove the limit.
+        let is_setting = |it: &&Operation| {
+            matches!(it.action, Action::Configure(_) | Action::Settings(_) | Action::CreateWith(..))
+        };
+        for Operation { stream, .. } in operations.iter().filter(is_setting) {
+            self.check_limits(stream).map_err(refuse(stream))?;
+        }
         Ok(())
     }
 
@@ -254,7 +278,7 @@ impl<'a> Draft<'a> {
         let stream = &append.stream;
         let refuse = &refuse(stream);
         let key = (self.receipt.client.clone(), sequence.producer);
-        let count = u32::try_from(append.records().len()).expect("far below 4 billion");
+        let count = u32::try_from(append.record_count()).expect("far below 4 billion");
         let id = self.catalog().id_of(stream.as_str());
         if id.is_none() && matches!(append.action, Action::Produce { .. }) {
             return Err(refuse(StreamRefusal::NotFound));
@@ -294,11 +318,15 @@ impl<'a> Draft<'a> {
         fits.then_some(()).ok_or(StreamRefusal::TooManyProducers)
     }
 
-    /// Trims a stream, unless it begins later already. Returns its first record.
+    /// Trims a stream or its base, unless it begins later already. Returns its first sequence number.
     pub(crate) fn trim(&mut self, id: u64, cut: Cut) -> u64 {
-        let own = self.catalog().extent(id).cut;
-        if cut.is_after(own) {
-            self.change(id, Change::Trim(cut));
+        let (own, base) = (self.stream(id).extent.cut, self.stream(id).base());
+        match base {
+            Some(base) if cut.first_seq < base.horizon => return self.trim(base.id, cut),
+            // The end of the base has the sizes of the base.
+            Some(base) if cut.first_seq == base.horizon => _ = self.change(id, Change::Trim(own)),
+            _ if cut.is_after(own) => _ = self.change(id, Change::Trim(cut)),
+            Some(_) | None => {}
         }
         cut.first_seq.max(own.first_seq)
     }
@@ -333,9 +361,26 @@ impl<'a> Draft<'a> {
         self.check_room_of(id)
     }
 
+    /// Checks that a stream to create exists with the same limits and the same compaction.
+    fn check_same(
+        &self,
+        id: u64,
+        limits: &Retention,
+        changes: &[(String, Option<String>)],
+    ) -> Result<u64, StreamRefusal> {
+        let settings =
+            changes.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+        // The other settings are those that only Kafka's clients can name.
+        let named = |it: Compaction| (it.tombstone_retention, it.min_lag);
+        let (stream, wanted) = (self.stream(id), Compaction::of(&settings.collect()).map(named));
+        let is_same = merged(Retention::default(), limits) == stream.extent.retention
+            && self.catalog().compaction_of(stream).map(named) == wanted;
+        if is_same { Ok(id) } else { Err(StreamRefusal::Exists) }
+    }
+
     /// Checks that a stream that is new or has grown fits into the share of its owner.
     fn check_room_of(&self, id: u64) -> Result<u64, StreamRefusal> {
-        let owner = &self.catalog().get(id).expect("the stream was looked up").owner;
+        let owner = &self.stream(id).owner;
         self.catalog()
             .stream_usage
             .has_room(owner, 0)
@@ -348,7 +393,7 @@ impl<'a> Draft<'a> {
         id: u64,
         changes: &[(String, Option<String>)],
     ) -> Result<u64, StreamRefusal> {
-        let old = &self.catalog().get(id).expect("the stream was looked up").settings;
+        let old = &self.stream(id).settings;
         let mut new = old.clone();
         for (name, value) in changes {
             new.remove(name);
@@ -370,82 +415,14 @@ impl<'a> Draft<'a> {
         self.change(id, Change::Settings(new));
         if self.catalog().stream_usage.bytes() > before { self.check_room_of(id) } else { Ok(id) }
     }
-
-    /// Appends a batch of a Kafka client.
-    fn produce(
-        &mut self,
-        (id, stream): (u64, &Name),
-        records: &'a [NewRecord],
-        bytes: usize,
-    ) -> Result<u64, StreamRefusal> {
-        let limit = self.catalog().setting(stream, "max.message.bytes");
-        if let Some(limit) = limit.and_then(|it| it.parse().ok()).filter(|limit| bytes > *limit) {
-            return Err(StreamRefusal::BatchTooLarge { bytes, limit });
-        }
-        // In Kafka, retention never refuses. With this setting, expiry keeps the newest batch whatever its size.
-        let is_kept = self.catalog().setting(stream, "retention.bytes").is_some();
-        let limit = self.catalog().extent(id).retention.bytes.filter(|_| !is_kept);
-        let without_time = |record: &NewRecord| NewRecord { time_ms: None, ..record.clone() };
-        let records = match self.catalog().has_append_time(stream) {
-            true => records.iter().map(without_time).collect(),
-            false => records.into(),
-        };
-        self.append(id, records, limit)
-    }
-
-    fn append_if(
-        &mut self,
-        id: u64,
-        records: &'a [NewRecord],
-        expect_next: Option<u64>,
-    ) -> Result<u64, StreamRefusal> {
-        let Extent { next_seq, retention, .. } = self.catalog().extent(id);
-        if expect_next.is_some_and(|expected| expected != next_seq) {
-            return Err(StreamRefusal::Conflict { next_seq });
-        }
-        self.append(id, records.into(), retention.bytes)
-    }
-
-    /// Appends records, unless they take more than `limit` bytes in the log.
-    fn append(
-        &mut self,
-        stream: u64,
-        records: Cow<'a, [NewRecord]>,
-        limit: Option<u64>,
-    ) -> Result<u64, StreamRefusal> {
-        let Extent { next_seq, total_bytes, greatest_ms, .. } = self.catalog().extent(stream);
-        let count = u32::try_from(records.len()).expect("far below 4 billion");
-        let span = Span {
-            stream,
-            first_seq: next_seq,
-            count,
-            log_ms: self.log_ms,
-            bytes_before: total_bytes,
-        };
-        let length = Batch::length_of(&self.receipt.client, &records);
-        let bytes = length as u64 + OVERHEAD_BYTES;
-        if let Some(limit) = limit.filter(|limit| bytes > *limit) {
-            return Err(StreamRefusal::TooLarge { bytes, limit });
-        }
-        let times = records.iter().map(|it| it.time_ms.unwrap_or(self.receipt.time_of_day_ms));
-        let greatest_ms = times.fold(greatest_ms, u64::max);
-        let undo = self.tip.catalog.append(&span, bytes, greatest_ms);
-        self.tip.undo.push(undo.expect("the span continues the stream"));
-        self.batches.push((span, greatest_ms, records));
-        self.batch_bytes += length;
-        Ok(next_seq)
-    }
 }
 
 /// Checks what does not depend on the catalog. `earlier` are the operations before this one.
 fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static str> {
-    let appends =
-        |other: &Operation| other.stream == operation.stream && !other.records().is_empty();
+    let appends = |other: &Operation| other.stream == operation.stream && other.record_count() > 0;
     Err(match &operation.action {
         _ if earlier.len() >= OPERATIONS_MAX => "the request has too many parts: split it",
-        Action::Append { records, .. } | Action::Produce { records, .. } if records.is_empty() => {
-            "an append has one record at least"
-        }
+        Action::Append { records, .. } if records.is_empty() => "an append has one record at least",
         Action::Position { next_seq: Some(0), .. } | Action::Commit { next_seq: Some(0), .. } => {
             "a position is 1 at least"
         }
@@ -456,6 +433,15 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
             "the metadata of an offset has at most 4096 bytes"
         }
         Action::Trim(_) if earlier.iter().any(appends) => "a trim must come before the appends",
+        Action::CreateWith(..) | Action::Compact if operation.stream.is_default() => {
+            "it cannot be compacted: use a named stream"
+        }
+        Action::Settings(changes)
+            if operation.stream.is_default()
+                && changes.iter().any(|it| it.0 == Compaction::POLICY) =>
+        {
+            "it cannot be compacted: use a named stream"
+        }
         Action::Create(_) | Action::Configure(_) if operation.stream.is_default() => {
             "it always exists, and its limits are in [retention] of the nodes' configuration"
         }
@@ -466,7 +452,11 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         Action::Partition { count, .. } if !(1..=PARTITIONS_MAX).contains(count) => {
             "a stream has 1 to 100 partitions"
         }
-        Action::Configure(_) | Action::Settings(_) | Action::Delete | Action::Partition { .. }
+        Action::Configure(_)
+        | Action::Settings(_)
+        | Action::Compact
+        | Action::Delete
+        | Action::Partition { .. }
             if operation.stream.split().1 > 0 =>
         {
             "it is a partition: name the stream without its number, which changes all partitions"
@@ -479,6 +469,8 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Create(_)
+        | Action::CreateWith(..)
+        | Action::Compact
         | Action::Configure(_)
         | Action::Delete => return Ok(()),
     })

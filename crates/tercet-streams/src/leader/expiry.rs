@@ -14,7 +14,7 @@ use tercet_wal::DiskFile;
 
 use super::draft::Draft;
 use super::view::View;
-use crate::catalog::{Cut, Extent};
+use crate::catalog::{Base, Cut, Extent};
 use crate::cuts::{cut_at, earliest, find_plain};
 use crate::format::{Span, millis};
 use crate::index::{Bounds, Index, Lookup};
@@ -59,15 +59,25 @@ impl<F: DiskFile> Expiry<F> {
         let bytes = node.retention.bytes.map(|bytes| bytes.max(view.sizes.segment));
         let of_default = Retention { bytes, ..node.retention };
         let searches = catalog.by_id(self.next_id).filter_map(|(id, stream)| {
-            let extent = stream.extent;
-            let limits = if id == DEFAULT_ID { &of_default } else { &extent.retention };
-            let bounds = bounds_of(id, &extent, limits, node.log_ms)?;
+            let (retention, base) = (stream.extent.retention, stream.base());
+            let limits = if id == DEFAULT_ID { of_default } else { retention };
+            // The base goes first. The next round sees whether a part of the tail must follow.
+            let (extent, bounds) = match base {
+                Some(base) => {
+                    let extent = catalog.extent(base.id);
+                    let limits = limits_of_base(&limits, &stream.extent);
+                    (extent, bounds_of(base.id, &extent, &limits, node.log_ms)?)
+                }
+                None => (stream.extent, bounds_of(id, &stream.extent, &limits, node.log_ms)?),
+            };
             // With a gap, the search could miss a batch, and cut too much.
             let index = index.filter(|index| index.is_complete())?;
             let of_newest =
                 Bounds { seq: bounds.seq.max(extent.next_seq - 1), bytes_before: 0, ..bounds };
-            let keeps_newest = catalog.setting(&stream.name, "retention.bytes").is_some();
+            let keeps_newest = catalog.setting(&stream.name, "retention.bytes").is_some()
+                && extent.next_seq == stream.extent.next_seq;
             Some(Search {
+                subject: Subject { id, retention, base },
                 bounds,
                 extent,
                 plain: find_plain(catalog, view.log, bounds).ok()?,
@@ -77,7 +87,7 @@ impl<F: DiskFile> Expiry<F> {
         });
         let searches: Vec<_> = searches.take(STREAMS_MAX).collect();
         (self.next_id, self.check_at) = match searches.get(STREAMS_MAX - 1) {
-            Some(last) => (last.bounds.stream + 1, node.now),
+            Some(last) => (last.subject.id + 1, node.now),
             None => (0, node.now + INTERVAL),
         };
         self.stage = match searches.is_empty() {
@@ -92,9 +102,11 @@ impl<F: DiskFile> Expiry<F> {
 
     /// Adds the cuts that a job has found to the draft of the next entry.
     pub(crate) fn add_cuts(&mut self, job: ExpiryJob<F>, draft: &mut Draft<'_>) {
-        for (id, limits, cut) in job.cuts {
-            // An operator may have raised the limits or deleted the stream since the search began.
-            if draft.catalog().get(id).is_some_and(|stream| stream.extent.retention == limits) {
+        for (Subject { id, retention, base }, cut) in job.cuts {
+            // Since the search began, an operator may have raised the limits, or a pass have shrunk the stream.
+            let now =
+                draft.catalog().get(id).map(|stream| (stream.extent.retention, stream.base()));
+            if now == Some((retention, base)) {
                 draft.trim(id, cut);
             }
         }
@@ -113,12 +125,21 @@ impl<F: DiskFile> Expiry<F> {
 #[derive(Debug)]
 pub(crate) struct ExpiryJob<F> {
     searches: Vec<Search<F>>,
-    /// The results: each stream with its limits, and the cut that they ask for.
-    pub(super) cuts: Vec<(u64, Retention, Cut)>,
+    /// The results: each stream with the cut that its limits ask for.
+    pub(super) cuts: Vec<(Subject, Cut)>,
+}
+
+/// A stream as it was when its search began.
+#[derive(Debug)]
+pub(super) struct Subject {
+    id: u64,
+    retention: Retention,
+    base: Option<Base>,
 }
 
 #[derive(Debug)]
 struct Search<F> {
+    subject: Subject,
     bounds: Bounds,
     extent: Extent,
     plain: Option<Span>,
@@ -129,7 +150,7 @@ struct Search<F> {
 
 impl<F: DiskFile> ExpiryJob<F> {
     pub(crate) fn run(&mut self) {
-        for Search { bounds, extent, plain, lookup, newest } in self.searches.drain(..) {
+        for Search { subject, bounds, extent, plain, lookup, newest } in self.searches.drain(..) {
             let rows = match (lookup.run(), newest) {
                 (Ok(rows), Some(newest)) if rows.is_empty() => newest.run(),
                 (rows, _) => rows,
@@ -137,9 +158,20 @@ impl<F: DiskFile> ExpiryJob<F> {
             let Ok(rows) = rows else { return };
             let cut = cut_at(earliest(plain, rows.first().map(|row| row.span)), bounds, &extent);
             if cut.is_after(extent.cut) {
-                self.cuts.push((bounds.stream, extent.retention, cut));
+                self.cuts.push((subject, cut));
             }
         }
+    }
+}
+
+/// Returns what the limits of a stream leave for its base. A limit of records keeps all of it or nothing,
+/// because only a read can count among holes.
+fn limits_of_base(limits: &Retention, tail: &Extent) -> Retention {
+    let in_tail = tail.next_seq - tail.cut.first_seq;
+    Retention {
+        age: limits.age,
+        bytes: limits.bytes.map(|bytes| bytes.saturating_sub(tail.live_bytes())),
+        records: limits.records.filter(|count| *count <= in_tail).map(|_| 0),
     }
 }
 

@@ -5,13 +5,15 @@
 //!  sweep(view)     ──► sweep.rs         an entry that removes idle groups and producers
 //!  plan(view)      ──► expiry.rs        an entry that trims the streams which exceed their limits
 //!                  ──► cleaner.rs       entries with copies of old records, and trims of the log
-//!                  ──► plain_trims.rs   in the place of these two, while the log is plain
+//!                  ──► compactor/       entries with the latest record of each key
+//!                  ──► plain_trims.rs   in the place of these three, while the log is plain
 //! ```
 //! All state here belongs to one term. The next leader knows only what the log says, and so does this node
 //! when it is elected again: its last entries may have been truncated in between.
 
 pub(crate) mod census;
 pub(crate) mod cleaner;
+pub(crate) mod compactor;
 pub(crate) mod draft;
 pub(crate) mod expiry;
 mod plain_sizes;
@@ -27,16 +29,20 @@ use tercet_wal::{Disk, DiskFile, Entry, KIND_RELOCATE, Wal, WalError};
 
 use self::census::Census;
 use self::cleaner::Cleaner;
+use self::compactor::{Compactor, Input, Pass};
+pub use self::compactor::{KEYS_MAX, Obstacle};
 use self::draft::{Draft, FindCut, Tip};
 use self::expiry::{Expiry, ExpiryJob};
 pub use self::proposal::{NewEntry, Producer, Proposal, Refusal, Write};
 pub use self::view::NodeView;
 use self::view::{Sizes, View};
-use crate::catalog::Extent;
-use crate::cuts::Batches;
+use crate::catalog::{Catalog, Cut};
+use crate::cuts::Unknown;
 use crate::format::{BATCH_BYTES_MIN, Beginning, KIND_CATALOG, OVERHEAD_BYTES, Receipt, digest_of};
 use crate::jobs::SLICE;
-use crate::{Failure, Name, Retention, StreamError, StreamRefusal, Streams};
+use crate::{
+    Failure, FoundRecords, Name, ReadError, Retention, StreamError, StreamRefusal, Streams, TrimTo,
+};
 
 /// A term in which this node may propose, and what its next entry is stamped with.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +68,10 @@ pub struct CleaningStatus {
     pub used_bytes: u64,
     /// The copies that this node has appended since its start.
     pub relocated_bytes: u64,
+    /// The passes of compaction that this node has completed since its start.
+    pub passes: u64,
+    /// The survivors that it has appended in them, and in passes that it gave up.
+    pub compacted_bytes: u64,
     /// The files of the index.
     pub index_bytes: u64,
     /// The dead bytes that are not worth cleaning, in addition to as many as are live.
@@ -78,10 +88,11 @@ pub struct CleaningStatus {
 pub(crate) struct Leader<F> {
     pub(crate) term: u64,
     /// It is `None` until the catalog has caught up with the applied entries.
-    tip: Option<Tip>,
+    tip: Option<Box<Tip>>,
     pub(crate) cleaner: Cleaner,
     pub(crate) expiry: Expiry<F>,
     pub(crate) census: Census<F>,
+    compactor: Compactor<F>,
     sweep_at: Duration,
 }
 
@@ -107,12 +118,15 @@ impl<F: DiskFile> Streams<F> {
         self.keep_leader(Some(term));
         let leader = self.leader.get_or_insert_with(|| {
             let (cleaner, expiry, census) = (Cleaner::new(last), Expiry::new(), Census::new());
-            Leader { term, tip: None, cleaner, expiry, census, sweep_at: Duration::ZERO }
+            let compactor = Compactor::new(last);
+            Leader { term, tip: None, cleaner, expiry, census, compactor, sweep_at: Duration::ZERO }
         });
         if leader.tip.as_ref().is_some_and(|tip| tip.catalog.index == last) {
             return Ok(true);
         }
-        let anew = || (self.catalog.index >= self.applied).then(|| Tip::new(self.catalog.clone()));
+        let anew = || {
+            (self.catalog.index >= self.applied).then(|| Box::new(Tip::new(self.catalog.clone())))
+        };
         let Some(mut tip) = leader.tip.take().or_else(anew) else { return Ok(false) };
         if tip.catalog.is_plain() {
             let last_plain = self.catalog.since.map_or(last, |since| since - 1);
@@ -149,7 +163,7 @@ impl<F: DiskFile> Streams<F> {
     ///
     /// # Errors
     /// Returns the reason why the request gets no entry. It has changed nothing.
-    pub fn decide<D: Disk>(
+    pub fn decide<D: Disk<File = F>>(
         &mut self,
         wal: &Wal<D>,
         lead: &Lead,
@@ -162,23 +176,29 @@ impl<F: DiskFile> Streams<F> {
         if self.begins_catalog(write) {
             return self.begin_catalog(wal, lead, write);
         }
-        // Until the catalog has seen its beginning, it does not know what the plain records count for.
-        let is_current = !self.catalog.is_plain() && self.applied >= self.catalog.index;
-        let index = is_current.then_some(&self.index);
-        let batches = Batches { catalog: &self.catalog, index };
-        let tip = self.leader.as_mut().and_then(|it| it.tip.as_mut()).expect("it has caught up");
-        let is_plain = tip.catalog.is_plain();
-        if is_plain {
-            // A trim does not cut the tip of a plain log, where it is a trim of the log itself.
-            let draft = draft(tip, lead, write, &|_, extent, _| Ok(extent.cut))?;
+        // The search for a cut needs the rest of this struct.
+        let mut tip = self.leader.as_mut().and_then(|it| it.tip.take()).expect("it has caught up");
+        let proposal = self.decide_on(wal, &mut tip, lead, write);
+        self.leader.as_mut().expect("it leads").tip = Some(tip);
+        proposal
+    }
+
+    fn decide_on<D: Disk<File = F>>(
+        &self,
+        wal: &Wal<D>,
+        tip: &mut Tip,
+        lead: &Lead,
+        write: &Write<'_>,
+    ) -> Result<Proposal, Refusal> {
+        if tip.catalog.is_plain() {
+            let draft = draft(tip, lead, write, &cut_nothing)?;
             let Some(seq) = write.plain_trim() else {
                 return Ok(Proposal::Entry(draft.finish_plain(write.operations)));
             };
             let last = plain_trims::last_entry_before(&self.catalog, wal, seq)?;
             return Ok(Proposal::Trim { last, corrupt: None });
         }
-        let find_cut =
-            |id, extent: &Extent, to| batches.find_cut(wal, (id, extent), to, lead.log_ms);
+        let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, (tip, id), to, lead.log_ms);
         let stream =
             || write.operations.last().map_or_else(Name::default_stream, |it| it.stream.clone());
         let entry = draft(tip, lead, write, &find_cut)?.finish();
@@ -205,7 +225,7 @@ impl<F: DiskFile> Streams<F> {
         };
         let mut trial = Tip::new(self.catalog.clone());
         trial.catalog.begin(beginning, lead.next_seq);
-        draft(&mut trial, lead, write, &|_, extent, _| Ok(extent.cut))?;
+        draft(&mut trial, lead, write, &cut_nothing)?;
         Ok(Proposal::Entry(NewEntry::new(KIND_CATALOG, beginning.encode())))
     }
 
@@ -216,6 +236,7 @@ impl<F: DiskFile> Streams<F> {
             tip.roll_back(savepoint);
         }
         leader.expiry.take_back(wal.last_index());
+        leader.compactor.take_back(wal.last_index());
         if entry.kind == KIND_RELOCATE {
             leader.cleaner.take_back(entry.body.len(), wal.last_index());
         }
@@ -223,17 +244,19 @@ impl<F: DiskFile> Streams<F> {
 
     /// Records that all proposed entries are appended or taken back.
     pub fn release(&mut self) {
-        self.leader.iter_mut().flat_map(|leader| &mut leader.tip).for_each(Tip::release);
+        self.leader.iter_mut().flat_map(|leader| &mut leader.tip).for_each(|tip| tip.release());
     }
 
-    /// Returns the entry that removes idle groups and producers, if one is due. Call it after a
+    /// Returns the entry that removes idle groups and producers and unfinished bases, if one is due. Call it after a
     /// [tick](Self::tick) that was ready.
     pub fn sweep(&mut self, lead: &Lead, node: &NodeView) -> Option<Proposal> {
         let is_due = |it: &&mut Leader<F>| it.sweep_at <= node.now && crate::IS_COMPLETE;
-        let Leader { tip, census, sweep_at, .. } = self.leader.as_mut().filter(is_due)?;
+        let Leader { tip, census, compactor, sweep_at, .. } =
+            self.leader.as_mut().filter(is_due)?;
         *sweep_at = node.now + sweep::INTERVAL;
         let lead = Lead { log_ms: node.log_ms, ..*lead };
         let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), &lead);
+        compactor.abort_leftovers(&mut draft);
         sweep::sweep(&mut draft, node, &census.tally.lost);
         (!draft.is_empty()).then(|| draft.finish().ok().map(Proposal::Entry))?
     }
@@ -264,6 +287,9 @@ impl<F: DiskFile> Streams<F> {
         }
         let index = Some(&self.index).filter(|_| self.applied >= catalog.index);
         leader.expiry.plan(&view, index);
+        if let Some(index) = index.filter(|_| catalog.is_extended()) {
+            leader.compactor.plan(&view, index);
+        }
         if let Some(index) =
             index.filter(|_| node.has_lost_entry || leader.cleaner.is_short_of_space(&view))
         {
@@ -286,6 +312,56 @@ impl<F: DiskFile> Streams<F> {
         let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), lead);
         expiry.add_cuts(job, &mut draft);
         draft.finish().ok().map(Proposal::Entry)
+    }
+
+    /// Returns the pass of a compaction with the input for its next job, if that is due.
+    pub(crate) fn begin_compaction_job<D: Disk<File = F>>(
+        &mut self,
+        wal: &Wal<D>,
+    ) -> Option<Box<Pass<F>>> {
+        let (mut pass, first_seq) = self.leader.as_mut()?.compactor.take_job(&self.catalog)?;
+        match pass.reading(first_seq).map(|reading| self.find(wal, reading)) {
+            Some(Ok(FoundRecords::All(page))) => pass.input = Input::Batches(page.batches),
+            Some(Ok(FoundRecords::OnDisk(pending))) => pass.input = Input::Pending(pending),
+            // A trim has overtaken the read, or the stream is gone. The catalog says how the pass goes on.
+            None | Some(Err(ReadError::Stream(_))) => {}
+            Some(Err(error)) => pass.fail(error),
+        }
+        Some(pass)
+    }
+
+    /// Takes a pass back from its job, and returns its next entry.
+    pub(crate) fn end_compaction_job<D: Disk<File = F>>(
+        &mut self,
+        wal: &Wal<D>,
+        now: Duration,
+        lead: &Lead,
+        pass: Box<Pass<F>>,
+    ) -> Result<Option<Proposal>, Failure> {
+        let is_ready = self.catch_up(wal, lead).unwrap_or(false);
+        let mut leader = self.leader.take().expect("it leads");
+        let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, (tip, id), to, lead.log_ms);
+        let tip = leader.tip.as_mut().filter(|_| is_ready);
+        let mut draft = tip.map(|tip| Draft::new(tip, Receipt::own(lead.time_of_day_ms), lead));
+        let sizes = Sizes::of(wal, &self.catalog, leader.compactor.request_bytes());
+        let step = draft.as_mut().map(|draft| (draft, &find_cut as &FindCut<'_>));
+        let ended = leader.compactor.end_job(pass, (now, sizes), step);
+        let entry = draft.filter(|draft| !draft.is_empty() && ended.corrupt.is_none());
+        let entry =
+            entry.map(|draft| draft.finish().expect("survivors are no larger than their requests"));
+        self.leader = Some(leader);
+        self.compacted.0 += u64::from(ended.has_switched);
+        self.compacted.1 += ended.written_bytes;
+        match ended.corrupt {
+            Some(index) => Err(WalError::Faulty { index, term: 0 }.into()),
+            None => Ok(entry.map(Proposal::Entry)),
+        }
+    }
+
+    /// Returns the streams that are due for a pass, and that this leader cannot compact.
+    pub fn obstacles(&self) -> Vec<(Name, Obstacle)> {
+        let found = self.leader.iter().flat_map(|it| it.compactor.obstacles(&self.catalog));
+        found.map(|(name, obstacle)| (name.clone(), obstacle)).collect()
     }
 
     /// Returns the free space that this node keeps for cleaning, while the remembered requests take
@@ -326,6 +402,8 @@ impl<F: DiskFile> Streams<F> {
             live_bytes: self.catalog.live_bytes(),
             used_bytes: wal.used_bytes(),
             relocated_bytes: self.relocated_bytes,
+            passes: self.compacted.0,
+            compacted_bytes: self.compacted.1,
             index_bytes,
             slack_bytes,
             reserve_bytes,
@@ -351,12 +429,17 @@ impl<F: DiskFile> Streams<F> {
         }
         // The records may have been deleted since the census.
         let still_live = |(id, lost): (&u64, &Range<u64>)| {
-            let stream = self.catalog.get(*id).filter(|stream| !stream.name.is_internal())?;
-            let first = lost.start.max(stream.extent.cut.first_seq);
+            let stream = self.catalog.owner_of(*id)?;
+            let first = lost.start.max(self.catalog.extent(*id).cut.first_seq);
             (first < lost.end).then(|| (stream.name.clone(), first..lost.end))
         };
         self.leader.iter().flat_map(|it| &it.census.tally.lost).filter_map(still_live).collect()
     }
+}
+
+/// A trim does not cut the tip of a plain log, where it is a trim of the log itself.
+fn cut_nothing(tip: &Catalog, id: u64, _: TrimTo) -> Result<Cut, Unknown> {
+    Ok(tip.extent(id).cut)
 }
 
 /// Tries a request out on a tip.
@@ -378,7 +461,7 @@ pub(crate) fn draft<'a>(
     }
     match (write.producer.filter(|_| crate::IS_COMPLETE), &write.operations[..]) {
         (Some(Producer::Register(id)), []) => draft.register(id),
-        (Some(Producer::Batch(sequence)), [append]) if !append.records().is_empty() => {
+        (Some(Producer::Batch(sequence)), [append]) if append.record_count() > 0 => {
             draft.add_batch(sequence, append, find_cut)
         }
         (_, operations) => draft.add_all(operations, find_cut),

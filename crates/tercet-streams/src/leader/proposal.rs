@@ -51,6 +51,7 @@ impl Write<'_> {
                     step.action,
                     Action::Append { .. }
                         | Action::Create(_)
+                        | Action::CreateWith(..)
                         | Action::Partition { create: Some(_), .. }
                 )
             })

@@ -56,6 +56,8 @@ pub struct NodeView {
     pub has_lost_entry: bool,
     /// Whether all members have answered that they have none.
     pub has_unrepairable_entry: bool,
+    /// The most keys that one pass of a compaction maps, if not [`KEYS_MAX`](crate::KEYS_MAX).
+    pub keys_max: Option<usize>,
 }
 
 /// The sizes of a log, in bytes.
@@ -90,6 +92,11 @@ impl Sizes {
     /// and for the segments that it cannot fill.
     pub(crate) const fn reserve(&self) -> u64 {
         self.files / PART + PART * self.head + 4 * self.segment
+    }
+
+    /// Returns the part of the reserve that a compaction may use. Cleaning then takes smaller steps.
+    pub(crate) const fn lendable(&self) -> u64 {
+        self.files / PART / 2 + self.segment
     }
 }
 

@@ -67,6 +67,12 @@ impl ClientName {
         Self::new(get_text(rest)?)
     }
 
+    /// Moves past a name, without checking it.
+    pub(crate) fn skip(rest: &mut &[u8]) -> Option<()> {
+        let [NAME_TAG, length, ..] = **rest else { return Some(()) };
+        rest.split_off(..2 + usize::from(length)).map(drop)
+    }
+
     /// Decodes a name like [`Self::decode`], at a place where one must stand.
     pub fn decode_named(rest: &mut &[u8]) -> Option<Self> {
         Self::decode(rest).filter(|name| !name.is_anonymous())

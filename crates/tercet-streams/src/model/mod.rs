@@ -10,6 +10,7 @@
 //! Each operation has one number as its result, or the request fails with a [`StreamError`].
 
 mod client;
+mod compaction;
 mod consumer;
 mod name;
 mod operation;
@@ -17,12 +18,13 @@ mod record;
 mod refusal;
 
 pub use self::client::ClientName;
+pub use self::compaction::{Compaction, CompactionInfo};
 pub use self::consumer::{CONSUMER_BYTES_MAX, ConsumerName, GroupChange};
 pub(crate) use self::name::DEFAULT_NAME;
 pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX};
 pub use self::operation::{
     Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation, Position, Retention,
-    Sequence, StreamInfo, TrimTo,
+    Sequence, SettingChanges, StreamInfo, TrimTo,
 };
 pub use self::record::{Header, Headers, NewRecord, StreamRecord};
 pub use self::refusal::{StreamError, StreamRefusal};

@@ -30,7 +30,7 @@ impl Name {
         Self(format!("~{id}").into())
     }
 
-    /// Returns whether the stream belongs to a group, and not to clients.
+    /// Returns whether the stream belongs to a group or to a compacted stream, and not to clients.
     pub(crate) fn is_internal(&self) -> bool {
         self.0.starts_with('~')
     }

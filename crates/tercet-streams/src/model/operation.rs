@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{ConsumerName, Name, NewRecord};
+use super::{CompactionInfo, ConsumerName, Name, NewRecord};
+use crate::format::kafka::RecordBatch;
 
 /// The maximum length of the note of a position, in bytes.
 pub const NOTE_BYTES_MAX: usize = 255;
@@ -12,6 +13,9 @@ pub const NOTE_BYTES_MAX: usize = 255;
 pub const GROUP_NOTE_BYTES_MAX: usize = 4096;
 /// The maximum number of operations in a request: 100 each of appends, positions and trims.
 pub const OPERATIONS_MAX: usize = 300;
+
+/// New values of settings, by their names. `None` removes one.
+pub type SettingChanges = Vec<(String, Option<String>)>;
 
 /// One step of an atomic request. Each step has one number as its result.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,8 +41,8 @@ pub enum Action {
     /// Appends a batch of a Kafka client to a stream that exists, under the settings of its topic. The result is
     /// the number of the first record. If the records get the leader's time, that is a second result.
     Produce {
-        /// The records, at least one.
-        records: Vec<NewRecord>,
+        /// The records. From cluster version 4 on, they are stored as they came, except in `default`.
+        batch: Box<RecordBatch>,
         /// The size of the batch as the client has sent it.
         sent_bytes: usize,
     },
@@ -72,12 +76,17 @@ pub enum Action {
     Trim(TrimTo),
     /// Creates the stream, unless it exists with the same limits. The result is its id.
     Create(Retention),
+    /// Creates the stream with settings, unless it exists with the same limits and the same
+    /// [compaction](super::Compaction). The result is its id.
+    CreateWith(Retention, SettingChanges),
+    /// Lets the leader compact all partitions up to their present ends. The result is the id.
+    Compact,
     /// Changes the limits that are set here, and removes those that are 0, for all partitions. The result is
     /// the id.
     Configure(Retention),
-    /// Stores settings of a topic by name; `None` removes one. `default` holds those of Kafka's brokers. They
+    /// Stores settings of a topic. `default` holds those of Kafka's brokers. They
     /// need cluster version 4. The result is the id.
-    Settings(Vec<(String, Option<String>)>),
+    Settings(SettingChanges),
     /// Deletes the stream with its positions and its partitions. The result is its id.
     Delete,
     /// Adds partitions with the limits of the stream. The result is its id.
@@ -117,13 +126,17 @@ impl Operation {
         Self::new(Name::default_stream(), Action::Trim(TrimTo::Before(before)))
     }
 
-    /// Returns the records that the operation appends.
+    /// Returns the records of an [`Action::Append`].
     pub fn records(&self) -> &[NewRecord] {
-        let (Action::Append { records, .. } | Action::Produce { records, .. }) = &self.action
-        else {
-            return &[];
-        };
-        records
+        if let Action::Append { records, .. } = &self.action { records } else { &[] }
+    }
+
+    /// Returns the number of records that the operation appends.
+    pub fn record_count(&self) -> usize {
+        if let Action::Produce { batch, .. } = &self.action {
+            return batch.count();
+        }
+        self.records().len()
     }
 }
 
@@ -157,7 +170,7 @@ pub struct StreamInfo {
     pub name: Name,
     /// A number that no other stream of the cluster has had. That of `default` is 0.
     pub id: u64,
-    /// The sequence number of the first record that is kept.
+    /// The first sequence number that is kept. Compaction may have removed its record.
     pub first_seq: u64,
     /// The sequence number that the next record gets.
     pub next_seq: u64,
@@ -167,6 +180,32 @@ pub struct StreamInfo {
     pub retention: Retention,
     /// The stored positions, by the names of their consumers.
     pub consumers: Vec<(ConsumerName, Position)>,
+    /// Its compaction, if it is compacted or was.
+    pub compaction: Option<CompactionInfo>,
+}
+
+impl StreamInfo {
+    /// Returns the number of records that the stream holds, or a bound if that [needs a read](Self::needs_read).
+    pub fn records(&self) -> u64 {
+        self.records_from(self.first_seq)
+    }
+
+    /// Returns the number of records from a position to the end, or an upper bound if that
+    /// [needs a read](Self::needs_read). Trimmed records count, because the reader has missed them.
+    pub fn records_from(&self, seq: u64) -> u64 {
+        let all = self.next_seq.saturating_sub(seq);
+        let Some(CompactionInfo { compacted_seq, base_records, .. }) = self.compaction else {
+            return all;
+        };
+        all - compacted_seq.saturating_sub(seq.max(self.first_seq)).saturating_sub(base_records)
+    }
+
+    /// Returns whether only a [read](crate::RecordPage::records_left) can count the records from there on.
+    pub fn needs_read(&self, seq: u64) -> bool {
+        self.compaction.is_some_and(|it| {
+            (it.base_first_seq + 1..it.compacted_seq).contains(&seq.max(self.first_seq))
+        })
+    }
 }
 
 /// The stored position of a consumer.

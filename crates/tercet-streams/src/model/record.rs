@@ -13,9 +13,12 @@ pub struct Header {
 }
 
 impl Header {
+    /// The size that the two lengths count for.
+    pub(crate) const FRAMING_BYTES: usize = 8;
+
     /// Returns the size of the name and the value, with their lengths.
     pub(crate) fn bytes(&self) -> usize {
-        8 + self.name.len() + self.value.as_ref().map_or(0, Bytes::len)
+        Self::FRAMING_BYTES + self.name.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
 }
 
@@ -29,7 +32,7 @@ pub struct Headers(pub(crate) Bytes);
 pub struct NewRecord {
     /// The value. An absent one differs from an empty one.
     pub value: Option<Bytes>,
-    /// The record key, which only readers interpret.
+    /// The record key. A compacted stream keeps the latest record of each.
     pub key: Option<Bytes>,
     /// The headers, in order.
     pub headers: Headers,
@@ -61,7 +64,7 @@ impl NewRecord {
 /// A committed record of a stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamRecord {
-    /// The sequence number in the stream, from 1.
+    /// The sequence number in the stream, from 1. Compaction leaves holes between these numbers.
     pub seq: u64,
     /// The writer's time or else the leader's, in milliseconds since 1970.
     pub time_ms: u64,

@@ -40,7 +40,9 @@ pub enum StreamRefusal {
     )]
     Recreated,
     /// The stream to create exists with other limits.
-    #[error("it exists with other limits: change them with tercet stream set")]
+    #[error(
+        "it exists with other limits or another compaction: change them with tercet stream set"
+    )]
     Exists,
     /// The first record would not get the number in `expect_next`.
     #[error("the next sequence number is {next_seq}")]
@@ -101,12 +103,15 @@ pub enum StreamRefusal {
         /// The setting.
         limit: usize,
     },
+    /// A record for a compacted stream has no key.
+    #[error("it is compacted, and keeps the latest record of each key: give every record a key")]
+    KeyMissing,
     /// The group has another generation than a commit names, or has members where it must have none.
     #[error("the group has other members by now")]
     OtherGeneration,
     /// The request needs cluster version 4.
     #[error(
-        "the version of this cluster cannot store such a name, note or setting: install this program on \
+        "the version of this cluster cannot store such a name, note or setting, nor compact a stream: install this program on \
          all nodes, and run tercet upgrade"
     )]
     UpgradeNeeded,

@@ -6,6 +6,7 @@ use std::ops::Range;
 use tercet_wal::Entry;
 
 use super::Replay;
+use crate::catalog::PassStep;
 use crate::format::{Body, Change, Receipt, has_new_records};
 
 /// The effects of one entry on the streams.
@@ -34,7 +35,7 @@ impl Replay {
         let created: BTreeMap<_, _> = body.changes().filter_map(created).collect();
         let name = |id| {
             let known =
-                self.catalog().and_then(|catalog| catalog.get(id)).map(|stream| &stream.name);
+                self.catalog().and_then(|it| it.owner_of(id).or(it.get(id))).map(|it| &it.name);
             known
                 .or(created.get(&id))
                 .map_or_else(|| format!("the stream with id {id}"), ToString::to_string)
@@ -50,9 +51,17 @@ impl Replay {
                 let to = position.map_or("none".to_owned(), |it| it.next_seq.to_string());
                 format!("sets the position of {consumer} in {} to {to}", name(id))
             }),
-            Change::Producer(..) | Change::Consumer(..) | Change::Owner(_) | Change::Extend(_) => {
-                None
+            Change::Pass(PassStep::Switch { tail, .. }) => {
+                Some(format!("compacts {} before {}", name(id), tail.first_seq))
             }
+            Change::Pass(PassStep::Want(_)) => {
+                Some(format!("asks for a compaction of {}", name(id)))
+            }
+            Change::Pass(_)
+            | Change::Producer(..)
+            | Change::Consumer(..)
+            | Change::Owner(_)
+            | Change::Extend(_) => None,
         });
         let has_records = all && has_new_records(entry);
         let spans = body.batches().take_while(|_| has_records).map(|batch| batch.span);

@@ -75,11 +75,13 @@ impl Replay {
     pub fn missing(&self) -> Vec<(Name, u64)> {
         let missing = |(id, stream): (u64, &Stream)| {
             let seq = self.runs.first_missing(id, stream.extent.cut.first_seq);
-            (seq < stream.extent.next_seq).then(|| (stream.name.clone(), seq))
+            let owner = || self.catalog()?.owner_of(id);
+            (seq < stream.extent.next_seq).then(|| (owner().unwrap_or(stream).name.clone(), seq))
         };
         let streams = self.catalog().into_iter().flat_map(|catalog| catalog.by_id(0));
         let mut all: Vec<_> = streams.filter_map(missing).collect();
         all.sort();
+        all.dedup_by(|later, earlier| later.0 == earlier.0);
         all
     }
 
@@ -105,8 +107,8 @@ pub fn copied_values(entry: &Entry) -> Vec<(u64, Bytes)> {
     let batches =
         Body::of(entry).filter(|body| body.cleaned.is_some()).into_iter().flat_map(Body::batches);
     let of_default = batches.filter(|batch| batch.span.stream == DEFAULT_ID);
-    let records = of_default.flat_map(|batch| (batch.span.first_seq..).zip(batch.records()));
+    let records = of_default.flat_map(|batch| batch.listed());
     records
-        .map(|(seq, record)| (seq, entry.frame.slice_ref(record.value.unwrap_or_default())))
+        .map(|record| (record.seq, entry.frame.slice_ref(record.value.unwrap_or_default())))
         .collect()
 }

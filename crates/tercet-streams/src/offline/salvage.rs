@@ -8,6 +8,8 @@
 //! ```
 //! Each stream keeps the last unbroken run of the batches that are there. An earlier run may be longer, but the
 //! stream would then reuse the numbers of batches that are still in the log. Without any run, it reuses no number.
+//! A compacted stream keeps its base as far as that joins its tail. Without a base, the records that it was made
+//! of may still be there.
 //! The result is a sound catalog as of the last entry, so the nodes that go on from it need no tolerance.
 
 use std::collections::BTreeSet;
@@ -15,8 +17,8 @@ use std::ops::Range;
 
 use tercet_wal::{Disk, Entry, Wal, WalError};
 
-use crate::catalog::{Catalog, Cut, Edit, Extent, Producers};
-use crate::format::{Body, Change};
+use crate::catalog::{Catalog, Compacted, Cut, Edit, Extent, PassStep, Producers, Stream};
+use crate::format::{Body, Change, Span};
 use crate::runs::{Run, Runs};
 use crate::{DEFAULT_ID, Name};
 
@@ -68,12 +70,23 @@ struct Salvage {
 impl Salvage {
     /// Records the next entry of the log.
     fn note(&mut self, entry: &Entry) {
-        self.runs.note(entry, self.catalog.plain_bytes, |span| self.catalog.is_live(span));
+        let is_kept = |span: &Span| {
+            let first_seq = |stream| self.catalog.seqs_of(stream).start;
+            self.catalog.get(span.stream).is_some_and(|stream| span.next_seq() > first_seq(stream))
+        };
+        self.runs.note(entry, self.catalog.plain_bytes, is_kept);
         for (id, change) in Body::of(entry).into_iter().flat_map(Body::changes) {
             let created = match change {
                 Change::Create(name, _) => Some((id, name)),
                 Change::Consumer(_, Some(new)) => new.members().map(|id| (id, Name::internal(id))),
+                Change::Pass(PassStep::Begin(next)) => {
+                    let is_own =
+                        self.catalog.get(id).is_some_and(|it| it.compacted().base == Some(next));
+                    self.confused.extend((!is_own).then_some(next));
+                    Some((next, Name::internal(next)))
+                }
                 Change::Configure(_)
+                | Change::Pass(_)
                 | Change::Trim(_)
                 | Change::Offset(..)
                 | Change::Delete
@@ -105,42 +118,69 @@ impl Salvage {
                     .expect("a group can always lose its members");
             }
         }
-        let mut losses = Vec::new();
-        let streams: Vec<_> =
-            self.catalog.by_id(0).map(|(id, stream)| (id, stream.clone())).collect();
-        for (id, mut stream) in streams {
-            let had = stream.extent;
-            let run = self.runs.last(id);
-            let is_confused = self.confused.contains(&id);
-            stream.extent = match run
-                .filter(|run| !is_confused && (id != DEFAULT_ID || run.next_seq == next_seq))
-            {
-                Some(Run { first, next_seq, bytes_after }) => {
-                    let first_seq = first.first_seq.max(had.cut.first_seq);
-                    let cut =
-                        Cut { first_seq, dead_bytes: first.bytes_before, oldest_ms: first.log_ms };
-                    Extent { cut, next_seq, total_bytes: bytes_after, ..had }
-                }
-                None => {
-                    let next_seq = if id == DEFAULT_ID { next_seq } else { had.next_seq };
-                    Extent { cut: Cut { first_seq: next_seq, ..had.end() }, next_seq, ..had }
-                }
-            };
-            let Extent { cut, next_seq, .. } = stream.extent;
-            for (_, offset) in &mut stream.offsets {
-                offset.next_seq = offset.next_seq.min(next_seq);
-            }
-            let (had, kept) = (had.cut.first_seq..had.next_seq, cut.first_seq..next_seq);
-            if !had.is_empty() && (kept.start > had.start || kept.end < had.end) {
-                losses.push(StreamLoss { stream: stream.name.clone(), had, kept });
-            }
-            self.catalog.edit(Edit::Remove(id));
-            let id = if is_confused { self.catalog.next_id } else { id };
-            self.catalog.edit(Edit::Insert(id, Box::new(stream)));
-        }
+        let owners = self.catalog.by_id(0).filter(|(_, stream)| !stream.name.is_internal());
+        let owners: Vec<_> = owners.map(|(id, stream)| (id, stream.clone())).collect();
+        let losses =
+            owners.into_iter().filter_map(|(id, it)| self.keep(id, it, next_seq)).collect();
         let catalog = &mut self.catalog;
         (catalog.term, catalog.index, catalog.cleaned, catalog.changed) = (term, index, 0, index);
         catalog.since = catalog.since.min(Some(index));
         (self.catalog, losses)
     }
+
+    /// Cuts a stream down to what the log has of it, and returns its loss.
+    fn keep(&mut self, id: u64, mut stream: Stream, next_seq: u64) -> Option<StreamLoss> {
+        let (had, tail, compacted) =
+            (self.catalog.seqs_of(&stream), stream.extent, stream.compacted());
+        let is_confused = self.confused.contains(&id);
+        let run = self.runs.last(id);
+        let run = run.filter(|run| !is_confused && (id != DEFAULT_ID || run.next_seq == next_seq));
+        let base = stream.base().filter(|base| !is_confused && !self.confused.contains(&base.id));
+        let base = base.and_then(|base| {
+            let own = self.runs.last(base.id).filter(|own| own.next_seq == base.horizon)?;
+            let joins = run.is_none_or(|run| run.first.first_seq <= base.horizon);
+            joins.then(|| (base.id, with_run(self.catalog.extent(base.id), own, had.start)))
+        });
+        stream.extent = match (run, base) {
+            (Some(Run { next_seq, bytes_after, .. }), Some(_)) if next_seq > tail.cut.first_seq => {
+                Extent { next_seq, total_bytes: bytes_after.max(tail.cut.dead_bytes), ..tail }
+            }
+            (_, Some(_)) => {
+                Extent { next_seq: tail.cut.first_seq, total_bytes: tail.cut.dead_bytes, ..tail }
+            }
+            (Some(run), None) => with_run(tail, run, had.start),
+            (None, None) => {
+                let next_seq = if id == DEFAULT_ID { next_seq } else { tail.next_seq };
+                Extent { cut: Cut { first_seq: next_seq, ..tail.end() }, next_seq, ..tail }
+            }
+        };
+        for owned in compacted.owned() {
+            self.catalog.edit(match base {
+                Some((id, extent)) if id == owned => Edit::Extent(id, extent),
+                Some(_) | None => Edit::Remove(owned),
+            });
+        }
+        let kept =
+            base.map_or(stream.extent, |(_, base)| base).cut.first_seq..stream.extent.next_seq;
+        // Numbers are used again, so what was stated of them no longer holds.
+        let compacted = if base.is_some() { compacted } else { Compacted::default() };
+        let compacted = Compacted { next: None, wanted_seq: 0, ..compacted };
+        stream.compacted = stream.compacted.map(|_| Box::new(compacted));
+        for (_, offset) in &mut stream.offsets {
+            offset.next_seq = offset.next_seq.min(kept.end);
+        }
+        let has_lost = !had.is_empty() && (kept.start > had.start || kept.end < had.end);
+        let loss = has_lost.then(|| StreamLoss { stream: stream.name.clone(), had, kept });
+        self.catalog.edit(Edit::Remove(id));
+        let id = if is_confused { self.catalog.next_id } else { id };
+        self.catalog.edit(Edit::Insert(id, Box::new(stream)));
+        loss
+    }
+}
+
+/// Returns an extent that holds a run, from `first_seq` on.
+fn with_run(extent: Extent, Run { first, next_seq, bytes_after }: Run, first_seq: u64) -> Extent {
+    let first_seq = first.first_seq.max(first_seq);
+    let cut = Cut { first_seq, dead_bytes: first.bytes_before, oldest_ms: first.log_ms };
+    Extent { cut, next_seq, total_bytes: bytes_after, ..extent }
 }

@@ -9,18 +9,21 @@
 //!  find                    ─►  All: the page
 //! ```
 //! Recent entries and rows are in memory, so a reader at the end of its stream needs one call. Each call
-//! looks at the catalog again, so it notices a trim or a deletion in between.
+//! looks at the catalog again, so it notices a trim, a compaction or a deletion in between.
 
 mod page;
+mod reading;
+mod take;
 pub(crate) mod zones;
 
 use std::ops::Range;
 
 use tercet_wal::{Disk, DiskFile, EntryRange, ScatteredEntries, StoredEntries, Wal, WalError};
 
-pub use self::page::{Reading, RecordPage, Start};
+pub use self::page::{RecordPage, Start, StoredBatch, Undecoded};
+pub use self::reading::Reading;
 use crate::index::{Bounds, Lookup};
-use crate::{DEFAULT_ID, IS_COMPLETE, RecordsError, StreamError, StreamRefusal, Streams};
+use crate::{IS_COMPLETE, RecordsError, StreamError, StreamRefusal, Streams};
 
 /// The size of the entries that are read from the log at a time, in bytes.
 const READ_BYTES: u64 = 1 << 20;
@@ -80,7 +83,7 @@ impl From<WalError> for ReadError {
 pub enum FoundRecords<F> {
     /// All wanted records, or all that are committed so far.
     All(RecordPage),
-    /// The next records, or their places, must be read from the disk.
+    /// The next records, or their places, must be read from the disk or decompressed.
     OnDisk(PendingRecords<F>),
 }
 
@@ -99,21 +102,27 @@ enum Source<F> {
     /// Entries that the index has named, with the index of the first.
     Scattered(u64, ScatteredEntries<F>),
     Index(Lookup<F>),
+    /// The compressed batches in the queue of the read.
+    Queue,
 }
 
 impl<F: DiskFile> PendingRecords<F> {
-    /// Returns about how many bytes must be read.
+    /// Returns about how many bytes must be read. Decompression always counts as a long read.
     pub fn bytes(&self) -> u64 {
         match &self.source {
             Source::Range(range) => range.bytes(),
             Source::Scattered(_, entries) => entries.disk_bytes(),
-            Source::Index(_) => READ_BYTES,
+            Source::Index(_) | Source::Queue => READ_BYTES,
         }
     }
 
     /// Returns about how many bytes of entries the read brings into memory.
     pub fn entry_bytes(&self) -> u64 {
-        if matches!(self.source, Source::Index(_)) { 0 } else { self.bytes() }
+        match self.source {
+            Source::Index(_) => 0,
+            Source::Queue => self.reading.queued_bytes as u64,
+            Source::Range(_) | Source::Scattered(..) => self.bytes(),
+        }
     }
 
     /// Reads the records and verifies their checksums. If that fails, the next
@@ -130,7 +139,8 @@ impl<F: DiskFile> Source<F> {
     fn read(self, reading: &mut Reading) {
         let entries = match self {
             Self::Range(range) => range.read().map_err(ReadError::from),
-            Self::Scattered(..) | Self::Index(_) if !IS_COMPLETE => return,
+            Self::Scattered(..) | Self::Index(_) | Self::Queue if !IS_COMPLETE => return,
+            Self::Queue => return reading.failed = reading.take_queued().err(),
             Self::Scattered(first, entries) => {
                 let entries = entries.read();
                 reading.misplaced = entries.is_empty().then_some(first);
@@ -148,7 +158,7 @@ impl<F: DiskFile> Source<F> {
 
     fn is_in_memory(&self) -> bool {
         match self {
-            Self::Range(_) => false,
+            Self::Range(_) | Self::Queue => false,
             Self::Scattered(_, entries) => entries.disk_bytes() == 0,
             Self::Index(lookup) => lookup.is_done(),
         }
@@ -170,7 +180,7 @@ impl<F: DiskFile> Streams<F> {
                 Some(error) if !reading.ends_before(&error) => return Err(error),
                 failed => failed.is_some(),
             };
-            let held = self.held_records(&mut reading)?;
+            let (held, may_go_on) = self.held_records(&mut reading)?;
             reading.resolve(&held);
             self.skip_zones(&mut reading);
             let next_seq = reading.resolve(&held);
@@ -183,7 +193,7 @@ impl<F: DiskFile> Streams<F> {
                     }
                 });
             }
-            if is_cut_short || reading.is_enough() || next_seq >= held.end {
+            if is_cut_short || !may_go_on || reading.is_enough() || next_seq >= held.end {
                 return Ok(FoundRecords::All(reading.into_page(&held)));
             }
             match self.next_source(wal, &mut reading) {
@@ -200,6 +210,23 @@ impl<F: DiskFile> Streams<F> {
         }
     }
 
+    /// Carries out a read on the calling thread.
+    ///
+    /// # Errors
+    /// As [`Self::find`].
+    pub(crate) fn read_here<D: Disk<File = F>>(
+        &self,
+        wal: &Wal<D>,
+        mut reading: Reading,
+    ) -> Result<RecordPage, ReadError> {
+        loop {
+            match self.find(wal, reading)? {
+                FoundRecords::All(page) => return Ok(page),
+                FoundRecords::OnDisk(pending) => reading = pending.read(),
+            }
+        }
+    }
+
     /// Remembers what a search by time has scanned, and lets it skip what is known to be too old.
     fn skip_zones(&self, reading: &mut Reading) {
         let passed = std::mem::take(&mut reading.passed);
@@ -211,8 +238,9 @@ impl<F: DiskFile> Streams<F> {
         reading.skip_older(|seq, since_ms| zones.skip(id, seq, since_ms));
     }
 
-    /// Returns the records that the stream of a read holds, and ties the read to the stream's id.
-    fn held_records(&self, reading: &mut Reading) -> Result<Range<u64>, ReadError> {
+    /// Returns the records that the stream of a read holds, and ties the read to the stream's id and base. Also
+    /// returns whether its page may go on.
+    fn held_records(&self, reading: &mut Reading) -> Result<(Range<u64>, bool), ReadError> {
         let refuse = |why| StreamError { stream: reading.stream().clone(), why };
         let found = self.bounds_of(reading.stream().as_str())?;
         let (id, held) = found.ok_or_else(|| refuse(StreamRefusal::NotFound))?;
@@ -220,8 +248,10 @@ impl<F: DiskFile> Streams<F> {
             return Err(refuse(StreamRefusal::Recreated).into());
         }
         reading.stream_id = Some(id);
+        let stream = self.catalog.get(id).expect("the stream was looked up");
+        let may_go_on = reading.follow_base(stream.base(), stream.compacted().outcome.purged_seq);
         // A head may have trimmed more of `default` than this node has applied.
-        Ok(self.catalog.extent(id).cut.first_seq..held.end)
+        Ok((self.catalog.seqs_of(stream).start..held.end, may_go_on))
     }
 
     /// Returns where the batch is that a read needs next, or `None` if the read has taken it.
@@ -230,7 +260,11 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         reading: &mut Reading,
     ) -> Result<Option<Source<F>>, ReadError> {
+        if !reading.queue.is_empty() {
+            return Ok(Some(Source::Queue));
+        }
         let (seq, count) = reading.wanted();
+        let stream = reading.id_at(seq);
         let (looked_up, misplaced) = (reading.looked_up.take(), reading.misplaced.take());
         if self.has_catalog() {
             let passed = reading.rows.partition_point(|row| row.span.next_seq() <= seq);
@@ -238,7 +272,7 @@ impl<F: DiskFile> Streams<F> {
             match reading
                 .rows
                 .front()
-                .filter(|row| row.span.first_seq <= seq)
+                .filter(|row| row.span.stream == stream && row.span.first_seq <= seq)
                 .map(|row| row.place.index)
             {
                 // Only a read by the descriptors shows whether the entry is corrupt.
@@ -251,11 +285,7 @@ impl<F: DiskFile> Streams<F> {
                 }
                 // The entry may have been trimmed since the lookup, and then the batch has a copy.
                 found if found.is_some() || looked_up != Some(seq) => {
-                    let bounds = Bounds {
-                        stream: reading.stream_id.unwrap_or(DEFAULT_ID),
-                        seq,
-                        ..Bounds::default()
-                    };
+                    let bounds = Bounds { stream, seq, ..Bounds::default() };
                     return Ok(Some(Source::Index(self.index.lookup(bounds, count))));
                 }
                 Some(_) | None => {}

@@ -34,8 +34,12 @@ impl Zones {
     pub(crate) fn note_entry(&mut self, entry: &Entry) {
         for batch in Body::of(entry).into_iter().flat_map(Body::batches) {
             if batch.greatest_ms.saturating_sub(batch.time_of_day_ms) > AHEAD_MS {
-                let latest_ms = batch.records().map(|record| record.time_ms).max().unwrap_or(0);
-                self.note(batch.span.stream, batch.span.seqs(), latest_ms, batch.bytes.len());
+                self.note(
+                    batch.span.stream,
+                    batch.span.seqs(),
+                    batch.latest_ms(),
+                    batch.bytes.len(),
+                );
             }
         }
     }
@@ -72,7 +76,7 @@ impl Zones {
     /// Drops the zones whose records are deleted.
     pub(crate) fn prune(&mut self, catalog: &Catalog) {
         self.0.retain(|(id, _), zone| {
-            catalog.get(*id).is_some_and(|stream| zone.next_seq > stream.extent.cut.first_seq)
+            catalog.get(*id).is_some_and(|stream| zone.next_seq > catalog.seqs_of(stream).start)
         });
     }
 }

@@ -4,7 +4,7 @@ use tercet_wal::{KIND_APPEND, KIND_RECORDS, KIND_RELOCATE};
 
 use super::*;
 use crate::catalog::{Consumer, Cut, Group, Offset, ProducerChange, Written};
-use crate::format::{Batch, Body, Change, Receipt, Span, plain};
+use crate::format::{Batch, Body, Change, Content, Receipt, Span, plain};
 
 /// Returns a catalog as of entry 5. The stream with id 1 is deleted, and `a` has id 2 and the records 3..5.
 fn catalog() -> Catalog {
@@ -22,7 +22,13 @@ fn catalog() -> Catalog {
 fn batch(stream: u64, first_seq: u64, bytes_before: u64) -> Vec<u8> {
     let (mut out, span) =
         (Vec::new(), Span { stream, first_seq, count: 1, log_ms: 1, bytes_before });
-    Batch::encode(&mut out, &span, (5, 5), &ClientName::ANONYMOUS, &[NewRecord::default()]);
+    Batch::encode(
+        &mut out,
+        &span,
+        (5, 5),
+        &ClientName::ANONYMOUS,
+        &Content::List(vec![NewRecord::default()].into()),
+    );
     out
 }
 

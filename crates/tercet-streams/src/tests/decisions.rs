@@ -35,10 +35,14 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
         2 => (consumer(), number(), ".{0,2}").prop_map(|(group, next_seq, note)| {
             Action::Commit { group, generation: None, next_seq, leader_epoch: (next_seq == Some(2)).then_some(7), note }
         }),
-        1 => (records(), 0..4_usize).prop_map(|(records, sent_bytes)| Action::Produce { records, sent_bytes }),
+        1 => (records(), 0..4_usize).prop_map(|(records, sent_bytes)| produce(&records, sent_bytes)),
         1 => prop::option::of("[0-3]").prop_map(|value| {
             Action::Settings(vec![("max.message.bytes".to_owned(), value)])
         }),
+        1 => prop::option::of("compact").prop_map(|value| {
+            Action::Settings(vec![(Compaction::POLICY.to_owned(), value)])
+        }),
+        1 => Just(Action::Compact),
         1 => Just(Action::Trim(TrimTo::Keep(0))),
         1 => limits().prop_map(Action::Create),
         1 => limits().prop_map(Action::Configure),
@@ -64,7 +68,7 @@ proptest! {
         let append = Action::Append { records: records.clone(), expect_next: None };
         let entry = Pair::new().decide(None, &[Operation::new("a".parse().unwrap(), append)]).unwrap();
         let batch = Body::of(&entry).unwrap().batches().next().unwrap();
-        let read: Vec<_> = batch.records().map(|record| record.to_record(0, &entry.frame)).collect();
+        let read: Vec<_> = batch.listed().map(|record| StreamRecord { seq: 0, ..record.into_record(&entry.frame) }).collect();
         let expected = records.into_iter().map(|NewRecord { value, key, headers, time_ms }| {
             StreamRecord { seq: 0, time_ms: time_ms.unwrap_or(5), value, key, headers: headers.to_vec() }
         });
@@ -97,7 +101,10 @@ proptest! {
                     prop_assert_eq!(catalog.check(), Ok(()));
                 }
                 let batches = Body::of(&changed).unwrap().batches();
-                prop_assert!(batches.into_iter().all(|batch| batch.records().count() == batch.span.count as usize));
+                for batch in batches.filter(|batch| batch.is_readable(&changed.frame)) {
+                    let count = batch.records(&batch.unpack(&changed.frame).unwrap()).count();
+                    prop_assert_eq!(count, batch.span.count as usize);
+                }
             }
         }
     }
@@ -180,7 +187,8 @@ fn the_same_draft_is_a_plain_entry_or_a_batch() {
     let lead = Lead { term: 1, next_seq: 1, log_ms: 1, time_of_day_ms: 5, may_extend: false };
     for catalog in [Catalog::plain(1, 1), begun()] {
         let (mut tip, mut follower) = (Tip::new(catalog.clone()), catalog);
-        let draft = leader::draft(&mut tip, &lead, &write, &|_, it, _| Ok(it.cut)).unwrap();
+        let draft =
+            leader::draft(&mut tip, &lead, &write, &|it, id, _| Ok(it.extent(id).cut)).unwrap();
         let new = if follower.is_plain() {
             draft.finish_plain(operations)
         } else {
@@ -194,7 +202,7 @@ fn the_same_draft_is_a_plain_entry_or_a_batch() {
         assert_eq!((receipt.digest, receipt.record_count), (digest_of(operations), 2));
         follower.apply(&entry).unwrap();
         assert_eq!((tip.catalog.default_seqs(), follower.default_seqs()), (1..3, 1..3));
-        let again = leader::draft(&mut tip, &lead, &write, &|_, it, _| Ok(it.cut));
+        let again = leader::draft(&mut tip, &lead, &write, &|it, id, _| Ok(it.extent(id).cut));
         let Err(Refusal::Stream(error)) = again else { panic!("it expects record 1") };
         assert_eq!(error.why, StreamRefusal::Conflict { next_seq: 3 });
     }

@@ -111,7 +111,7 @@ fn the_members_are_the_one_record_of_a_stream_that_no_client_sees() {
     for generation in 1..=3 {
         let entry = pair.store("my group", generation, b"members").unwrap();
         let batch = Body::of(&entry).unwrap().batches().next().unwrap();
-        assert_eq!(batch.records().next().unwrap().value, Some(&b"members"[..]));
+        assert_eq!(batch.listed().next().unwrap().value, Some(&b"members"[..]));
         assert!(!has_new_records(&entry), "a full disk takes it");
     }
     assert_eq!(pair.members("my group"), Some((1, 3..4)));
@@ -228,12 +228,11 @@ fn a_batch_obeys_the_settings_of_its_topic_and_creates_none() {
     let mut pair = Pair::extended();
     let record = NewRecord { time_ms: Some(99), ..bytes::Bytes::from(vec![0; 500]).into() };
     let produce = |pair: &mut Pair, sent_bytes| {
-        let entry =
-            pair.run("a:1", Action::Produce { records: vec![record.clone()], sent_bytes })?;
+        let entry = pair.run("a:1", produce(std::slice::from_ref(&record), sent_bytes))?;
         let time_ms = Body::of(&entry).unwrap().batches().next().unwrap().greatest_ms;
         Ok((Receipt::of(&entry).unwrap().results().collect::<Vec<_>>(), time_ms))
     };
-    let batch = Action::Produce { records: vec![record.clone()], sent_bytes: 1 };
+    let batch = super::produce(std::slice::from_ref(&record), 1);
     assert_eq!(pair.run("a", batch).err(), Some(StreamRefusal::NotFound));
     let create = Some(Retention { bytes: Some(400), ..Retention::default() });
     pair.run("a", Action::Partition { count: 2, create }).unwrap();

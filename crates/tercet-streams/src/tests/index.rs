@@ -43,7 +43,13 @@ fn the_index_finds_what_a_list_has() {
         };
         let mut body = vec![0; 8];
         let values = vec![NewRecord::default(); span.count as usize];
-        Batch::encode(&mut body, &span, (0, 0), &ClientName::ANONYMOUS, &values);
+        Batch::encode(
+            &mut body,
+            &span,
+            (0, 0),
+            &ClientName::ANONYMOUS,
+            &format::Content::List(values.into()),
+        );
         entries.push(entry(at, KIND_RELOCATE, (1, 0), &[&body]));
         catalog.index = at;
         index.add(&entries[entries.len() - 1], place(at), &catalog, 4000);

@@ -52,6 +52,10 @@ fn append(count: usize, bytes: usize) -> Action {
     Action::Append { records: vec![record; count], expect_next: None }
 }
 
+fn produce(records: &[NewRecord], sent_bytes: usize) -> Action {
+    Action::Produce { batch: Box::new(RecordBatch::of(records, false)), sent_bytes }
+}
+
 struct Pair {
     tip: Tip,
     follower: Catalog,
@@ -95,7 +99,9 @@ impl Pair {
         let (lead, client, operations) = (self.lead(), &self.client, &Arc::from(operations));
         let write =
             Write { client, label: b"\x02\x01k", is_remembered: true, producer, group, operations };
-        let new = match leader::draft(&mut self.tip, &lead, &write, &|_, it, _| Ok(it.end())) {
+        let new = match leader::draft(&mut self.tip, &lead, &write, &|catalog, id, _| {
+            Ok(catalog.extent(id).end())
+        }) {
             Ok(draft) => draft.finish()?,
             Err(Refusal::Stream(error)) => {
                 let names_stream = error.to_string().starts_with("stream ");

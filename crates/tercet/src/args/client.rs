@@ -31,14 +31,17 @@ pub(crate) struct SubmitArgs {
     /// Values to append; `-` reads one value from each line of standard input, as the lines come.
     /// Options may come before or after the values; a value that begins with a hyphen and is not a number must come
     /// after `--`
-    #[arg(required = true, allow_negative_numbers = true)]
+    #[arg(required_unless_present = "tombstone", allow_negative_numbers = true)]
     pub(crate) values: Vec<String>,
     /// Name of the stream, which the first submit creates [default: default]
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) stream: Option<String>,
-    /// Record key of each value, which only readers interpret
+    /// Record key of each value, by which a stream can be compacted
     #[arg(long, value_name = "KEY")]
     pub(crate) record_key: Option<String>,
+    /// Append a record without a value, which deletes its key from a compacted stream
+    #[arg(long, requires_all = ["record_key", "stream"], conflicts_with_all = ["values", "escaped"])]
+    pub(crate) tombstone: bool,
     /// Header of each value; can be repeated
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     pub(crate) headers: Vec<v1::Header>,

@@ -86,7 +86,7 @@ tercet tail -f --stream orders --consumer billing"
     /// List the streams with their records, sizes, limits and consumers
     #[command(after_help = "Examples:\n  tercet streams\n  tercet streams orders")]
     Streams(StreamsArgs),
-    /// Create, configure or delete a stream
+    /// Create, configure, compact or delete a stream
     #[command(subcommand)]
     Stream(StreamCommand),
     /// Set or delete the offset of a consumer, or those of all idle ones

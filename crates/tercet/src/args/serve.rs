@@ -77,6 +77,9 @@ pub(crate) struct ServeArgs {
     /// never]
     #[arg(long, env = "TERCET_KAFKA_OFFSETS_RETENTION", value_name = "TIME", value_parser = parse_offsets_retention)]
     pub(crate) kafka_offsets_retention: Option<Duration>,
+    /// Whether Kafka's consumers get a batch with the compression of its producer [default: false]
+    #[arg(long, env = "TERCET_KAFKA_SERVE_COMPRESSED", value_name = "BOOL", value_parser = BoolishValueParser::new())]
+    pub(crate) kafka_serve_compressed: Option<bool>,
     /// Origins (scheme, host and port) whose web pages may use this node; requests may also address
     /// the node by the host names of these origins
     #[arg(long, env = "TERCET_ORIGINS", value_delimiter = ',', value_name = "ORIGIN,…")]

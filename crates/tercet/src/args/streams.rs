@@ -28,15 +28,31 @@ pub(crate) struct StreamsArgs {
 #[derive(Subcommand, Debug)]
 pub(crate) enum StreamCommand {
     /// Create a stream; the first submit does that, too, without limits
-    #[command(after_help = "Example:\n  tercet stream create clicks --retention-age 7d\n\n\
-It also succeeds if the stream exists with the same limits.")]
+    #[command(after_help = "Examples:\n  tercet stream create clicks --retention-age 7d\n  \
+tercet stream create prices --compact\n\n\
+It also succeeds if the stream exists with the same limits and compaction.")]
     Create(StreamLimits),
-    /// Change the limits of a stream; those that are not named stay
+    /// Change the limits or the compaction of a stream; what is not named stays
     #[command(
-        group = ArgGroup::new("limits").args(["age_ms", "bytes", "records"]).required(true).multiple(true),
+        group = ArgGroup::new("limits").args(["age_ms", "bytes", "records", "compact", "no_compact", "tombstone_retention", "compaction_lag"]).required(true).multiple(true),
         after_help = "Example:\n  tercet stream set clicks --retention-size 10GiB --retention-age none"
     )]
     Set(StreamLimits),
+    /// Compact a stream now, and wait until that is done; the leader also does it by itself
+    #[command(after_help = "Example:\n  tercet stream compact prices")]
+    Compact {
+        /// Name of a stream that was created or set with --compact
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        name: String,
+        /// Time limit for the wait; the pass goes on after it
+        #[arg(long, default_value = "10m", value_name = "TIME", value_parser = crate::config::parse_timeout)]
+        timeout: Duration,
+        /// Return when the pass is requested
+        #[arg(long, conflicts_with = "timeout")]
+        no_wait: bool,
+        #[command(flatten)]
+        nodes: Nodes,
+    },
     /// Delete a stream with its records, its partitions and the offsets of its consumers
     #[command(after_help = "Only a backup brings it back: run `tercet backup` first.")]
     Delete {
@@ -48,7 +64,7 @@ It also succeeds if the stream exists with the same limits.")]
     },
 }
 
-/// A stream and its limits. As on the wire, 0 stands for no limit.
+/// A stream with its limits and its compaction. As on the wire, 0 stands for no limit.
 #[derive(ClapArgs, Debug)]
 pub(crate) struct StreamLimits {
     /// Name of the stream: up to 249 letters, digits, dots, underscores and hyphens
@@ -63,6 +79,19 @@ pub(crate) struct StreamLimits {
     /// Number of the latest records to keep, or none
     #[arg(long = "retention-records", value_name = "N", value_parser = parse_count_limit)]
     pub(crate) records: Option<u64>,
+    /// Keep only the latest record of each key. Every new record then needs a key, and sequence numbers
+    /// get holes
+    #[arg(long)]
+    pub(crate) compact: bool,
+    /// Do not compact; the holes that are there stay
+    #[arg(long, conflicts_with = "compact")]
+    pub(crate) no_compact: bool,
+    /// How long a compacted stream keeps a tombstone, so that readers see the deletion [default: 1d]
+    #[arg(long, value_name = "TIME", value_parser = parse_with_unit)]
+    pub(crate) tombstone_retention: Option<Duration>,
+    /// Age before which compaction removes no record [default: 0]
+    #[arg(long, value_name = "TIME", value_parser = parse_with_unit)]
+    pub(crate) compaction_lag: Option<Duration>,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 }
@@ -115,6 +144,11 @@ fn parse_idle(text: &str) -> Result<Duration, String> {
         return Err(format!("give the unit, such as {}d", text.trim()));
     }
     parse_duration(text)
+}
+
+/// Kafka's settings count in milliseconds, so a bare number is ambiguous.
+fn parse_with_unit(text: &str) -> Result<Duration, String> {
+    if text.trim() == "0" { Ok(Duration::ZERO) } else { parse_idle(text) }
 }
 
 #[derive(ClapArgs, Debug)]

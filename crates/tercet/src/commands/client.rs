@@ -8,7 +8,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use serde_json::json;
 use tercet_client::v1::{self, Trim};
-use tercet_client::{Access, ApiError, Client, Outcome, Pki, SubmitOptions, Submitted};
+use tercet_client::{
+    Access, ApiError, Client, Outcome, Pki, StreamHandle, SubmitOptions, Submitted,
+};
 use tercet_replica::unescape_value;
 use tercet_server::Security;
 use tercet_text::show_time;
@@ -108,8 +110,11 @@ impl Target {
             return self.client.submit_with(values, options).await;
         }
         let record = |value| v1::NewRecord { value: Some(value), ..self.template.clone() };
-        let stream = self.client.stream(self.stream.as_deref().unwrap_or_default());
-        stream.append_with(values.into_iter().map(record), options).await
+        self.stream().append_with(values.into_iter().map(record), options).await
+    }
+
+    fn stream(&self) -> StreamHandle {
+        self.client.stream(self.stream.as_deref().unwrap_or_default())
     }
 }
 
@@ -123,6 +128,9 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
         wait_all: args.wait == "all",
         timeout: args.timeout,
     };
+    if args.tombstone {
+        return print_result(target.stream().append_with([target.template], options).await, json);
+    }
     if args.values.iter().any(|value| value == "-") {
         if args.values.len() > 1 {
             return Err(Failure::new(
@@ -144,7 +152,7 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
     }
     let value = |text: String| value_of(text.into_bytes(), args.escaped);
     let values = args.values.into_iter().map(value).collect::<Result<_, _>>()?;
-    submit_values(&target, values, options, json).await
+    print_result(target.submit(values, options).await, json)
 }
 
 /// Returns the value that a text stands for.
@@ -160,14 +168,9 @@ pub(super) fn value_of(text: Vec<u8>, is_escaped: bool) -> anyhow::Result<Bytes>
     })
 }
 
-/// Submits values in one request, and prints their sequence numbers.
-async fn submit_values(
-    target: &Target,
-    values: Vec<Bytes>,
-    options: SubmitOptions,
-    json: bool,
-) -> anyhow::Result<u8> {
-    let done = target.submit(values, options).await.map_err(|error| api_failure(&error))?;
+/// Prints the sequence numbers of a submit.
+fn print_result(result: Result<Submitted, ApiError>, json: bool) -> anyhow::Result<u8> {
+    let done = result.map_err(|error| api_failure(&error))?;
     if json {
         output::receipt(&serde_json::to_string(&done.response)?)?;
     } else {

@@ -95,6 +95,7 @@ fn kafka_json(options: &KafkaOptions, config: &ServerConfig) -> Value {
         "retention": retention_json(&options.retention),
         "initial_rebalance_delay_ms": millis(options.initial_rebalance_delay),
         "offsets_retention_ms": options.offsets_retention.map(millis),
+        "serve_compressed": options.serve_compressed,
     })
 }
 

@@ -14,8 +14,8 @@ use std::ops::Range;
 use tercet_raft::SlotState;
 use tercet_replica::{
     Identity, IdentityState, Member, Migration, Name, RESTORED_FILE, Replay, Restored, Roster,
-    StreamInfo, batches_of, check_known, copied_values, escape_value, first_seq_after, lines_from,
-    migrated_entry, records_of,
+    StreamInfo, batches_of, check_known, copied_values, escape_value, first_seq_after, is_readable,
+    lines_from, migrated_entry, records_of,
 };
 use tercet_wal::inspect::{InspectedItem, walk};
 use tercet_wal::{Entry, EntryHeader, HardState};
@@ -158,15 +158,20 @@ fn read_streams(dir: &Path, summary: &mut Summary) -> anyhow::Result<Option<BTre
     if !summary.has_streams && replay.catalog_index().is_none() {
         return Ok(Some(copies));
     }
+    let mut undecodable = None;
     read(dir, |entry| {
         let EntryHeader { index, term, crc, .. } = entry.header;
         if index == next && summary.entries.get(&index) == Some(&(term, crc)) {
             replay.take(entry);
+            undecodable = undecodable.or_else(|| (!is_readable(entry)).then_some(index));
             copies.extend(copied_values(entry));
             next += 1;
         }
     })?;
     summary.streams = replay.streams();
+    summary.unreadable.extend(undecodable.map(|index| {
+        (index, format!("entry {index} is intact, but has a batch that cannot be decoded"))
+    }));
     if let Some(entry) = replay.inconsistent() {
         summary.unreadable.insert(entry.index, entry.to_string());
         return Ok(None);

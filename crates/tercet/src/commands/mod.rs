@@ -4,6 +4,7 @@ mod backup;
 mod bench;
 mod class;
 mod client;
+mod compaction;
 mod config_check;
 mod doctor;
 mod init;

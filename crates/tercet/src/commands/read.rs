@@ -149,6 +149,7 @@ impl Printer {
         };
         let mut lines = Vec::new();
         loop {
+            let position = self.reader.position();
             let page = match self.next_page().await {
                 Ok(Some(page)) => page,
                 Ok(None) => return Ok(()),
@@ -162,7 +163,7 @@ impl Printer {
             self.format.add_page(&page, self.what.stream.is_some(), &mut lines);
             self.format.note_breaks(&page, &lines);
             self.format.print(&lines)?;
-            bar.inc(page.len() as u64);
+            bar.inc(self.reader.position() - position);
             self.store_position().await?;
         }
     }

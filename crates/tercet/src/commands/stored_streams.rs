@@ -11,10 +11,11 @@ pub(super) fn count(number: u64, noun: &str) -> String {
 /// Sums up the streams other than `default`. Returns `None` without such a stream.
 pub(super) fn describe_named(streams: &[StreamInfo]) -> Option<String> {
     let named = || streams.iter().filter(|stream| !stream.name.is_default());
-    let records = named().map(|stream| stream.next_seq - stream.first_seq).sum();
+    let records = named().map(StreamInfo::records).sum();
+    let bound = if named().any(|it| it.needs_read(it.first_seq)) { "at most " } else { "" };
     named().next().map(|_| {
         format!(
-            "{} with {}",
+            "{} with {bound}{}",
             count(named().count() as u64, "named stream"),
             count(records, "record")
         )
@@ -34,7 +35,11 @@ pub(super) fn lacking_json(lacking: &[(Name, u64)]) -> Value {
 
 /// Describes one stream in one line.
 pub(super) fn describe_stream(stream: &StreamInfo) -> String {
-    let records = tercet_backup::describe(&(stream.first_seq..stream.next_seq));
+    let mut records = tercet_backup::describe(&(stream.first_seq..stream.next_seq));
+    if stream.compaction.is_some() {
+        let bound = if stream.needs_read(stream.first_seq) { "at most " } else { "" };
+        records = format!("{records}, of which compaction has left {bound}{}", stream.records());
+    }
     let consumers = stream.consumers.iter().map(|(name, position)| {
         format!(", {} at {}", tercet_text::visible(name.as_str()), position.next_seq)
     });
@@ -50,6 +55,7 @@ pub(super) fn streams_json(streams: &[StreamInfo]) -> Value {
         json!({
             "name": stream.name.as_str(), "id": stream.id, "first_seq": stream.first_seq,
             "next_seq": stream.next_seq, "bytes": stream.bytes, "consumers": consumers.collect::<Value>(),
+            "records": stream.records(), "compacted_seq": stream.compaction.map_or(0, |it| it.compacted_seq),
         })
     };
     streams.iter().map(one).collect()

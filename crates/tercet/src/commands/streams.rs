@@ -8,6 +8,7 @@ use tercet_client::{Client, ListOptions, Position, v1};
 use tercet_text::{shortened, show_duration, show_size, visible};
 
 use super::client::open;
+use super::compaction;
 use crate::args::{ConsumerCommand, Place, StreamCommand, StreamLimits, StreamsArgs};
 use crate::output::{self, change_failure, read_failure};
 
@@ -36,6 +37,9 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
         return Ok(0);
     }
     output::text(streams_table(std::slice::from_ref(&info)))?;
+    if let Some(compaction) = info.compaction {
+        output::text(format!("\n{}", compaction::describe(compaction)))?;
+    }
     if !info.consumers.is_empty() {
         output::text(format!("\n{}", consumers_table(&info)))?;
     }
@@ -59,11 +63,11 @@ fn streams_table(streams: &[v1::StreamInfo]) -> String {
     let row = |info: &v1::StreamInfo| {
         [
             info.name.clone(),
-            (info.next_seq - info.first_seq).to_string(),
+            info.record_count().to_string(),
             info.first_seq.to_string(),
             info.next_seq.to_string(),
             show_size(info.bytes),
-            retention_text(info.retention.unwrap_or_default()),
+            policy_text(info),
             consumers_text(&info.consumers),
         ]
     };
@@ -94,8 +98,14 @@ fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; 
     table.trim_fmt()
 }
 
-fn retention_text(retention: v1::Retention) -> String {
+fn policy_text(info: &v1::StreamInfo) -> String {
+    let is_compacted = info.compaction.is_some_and(|compaction| compaction.enabled);
+    retention_text(info.retention.unwrap_or_default(), is_compacted)
+}
+
+fn retention_text(retention: v1::Retention, is_compacted: bool) -> String {
     let limits = [
+        is_compacted.then(|| "latest of each key".to_owned()),
         retention.age_ms.map(|age| show_duration(Duration::from_millis(age))),
         retention.bytes.map(show_size),
         retention.records.map(|count| format!("{count} records")),
@@ -133,32 +143,50 @@ fn without_zeros(v1::Retention { age_ms, bytes, records }: v1::Retention) -> v1:
     v1::Retention { age_ms, bytes, records }
 }
 
-/// Creates, configures or deletes a stream.
+/// Creates, configures, compacts or deletes a stream.
 pub(crate) async fn change(command: StreamCommand, json: bool) -> anyhow::Result<u8> {
     let (object, sentence) = match command {
         StreamCommand::Create(limits) => {
             let (name, retention) = (&limits.name, without_zeros(retention_of(&limits)));
-            let created = open(&limits.nodes)?.stream(name).create(retention).await;
+            let compaction = compaction::of_new_stream(&limits)?;
+            let stream = open(&limits.nodes)?.stream(name);
+            let created = match compaction {
+                Some(compaction) => stream.create_compacted(compaction, retention).await,
+                None => stream.create(retention).await,
+            };
+            let shown = retention_text(retention, compaction.is_some());
             let id = created.map_err(|error| change_failure(&error))?;
             (
                 json!({ "stream": name, "stream_id": id }),
-                format!("the stream {name} exists (retention: {})", retention_text(retention)),
+                format!("the stream {name} exists (retention: {shown})"),
             )
         }
         StreamCommand::Set(limits) => {
             let (name, change) = (&limits.name, retention_of(&limits));
             let stream = open(&limits.nodes)?.stream(name);
-            stream.configure(change).await.map_err(|error| change_failure(&error))?;
-            // The right to operate does not include reading the limits that have stayed.
-            let retention = stream.info().await.ok().map(|info| info.retention.unwrap_or_default());
-            let shown = match retention {
-                Some(all) => format!("retention: {}", retention_text(all)),
-                None => format!("changed to: {}", retention_text(without_zeros(change))),
+            let compaction = compaction::named_in(&limits);
+            let changed = match compaction {
+                Some(compaction) => stream.configure_compaction(compaction, change).await,
+                None => stream.configure(change).await,
             };
+            changed.map_err(|error| change_failure(&error))?;
+            // The right to operate does not include reading the limits that have stayed.
+            let info = stream.info().await.ok();
+            let shown = match &info {
+                Some(info) => format!("retention: {}", policy_text(info)),
+                None => {
+                    format!("changed to: {}", retention_text(without_zeros(change), limits.compact))
+                }
+            };
+            let retention = info.as_ref().map(|info| info.retention.unwrap_or_default());
+            let compaction = info.and_then(|info| info.compaction);
             (
-                json!({ "stream": name, "retention": retention }),
+                json!({ "stream": name, "retention": retention, "compaction": compaction }),
                 format!("the limits of {name} are set ({shown})"),
             )
+        }
+        StreamCommand::Compact { name, timeout, no_wait, nodes } => {
+            compaction::run(&open(&nodes)?, &name, (!no_wait).then_some(timeout)).await?
         }
         StreamCommand::Delete { name, nodes } => {
             let client = open(&nodes)?;

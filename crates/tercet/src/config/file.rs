@@ -163,6 +163,7 @@ pub(super) struct KafkaSection {
     pub(super) initial_rebalance_delay: Option<Duration>,
     #[serde(default, deserialize_with = "offsets_retention")]
     pub(super) offsets_retention: Option<Duration>,
+    pub(super) serve_compressed: Option<bool>,
     #[serde(default)]
     pub(super) listener: Vec<Listener>,
 }

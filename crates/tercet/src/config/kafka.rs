@@ -28,6 +28,7 @@ pub(super) fn options(
     }
     let (flag, written) = (args.kafka_offsets_retention, file.offsets_retention);
     options.offsets_retention = report.pick("kafka.offsets_retention", flag, written);
+    options.serve_compressed = args.kafka_serve_compressed.or(file.serve_compressed) == Some(true);
     let flag = (!args.kafka_listeners.is_empty()).then(|| args.kafka_listeners.clone());
     let written = file.listener.iter().map(listener).collect();
     options.listeners = report.pick("kafka.listener", flag, Some(written)).unwrap_or_default();
@@ -58,14 +59,17 @@ mod tests {
     fn flags_go_before_the_table() {
         assert_eq!(read("", ServeArgs::default()), KafkaOptions::default());
         let table = "auto_create_topics = false\npartitions = 6\nretention_age = \"2d\"\n\
-                     retention_size = \"1GiB\"\ninitial_rebalance_delay = 0\noffsets_retention = \"1w\"\n";
+                     retention_size = \"1GiB\"\ninitial_rebalance_delay = 0\noffsets_retention = \"1w\"\n\
+                     serve_compressed = true\n";
         let (day, options) = (Duration::from_hours(24), read(table, ServeArgs::default()));
         assert_eq!((options.auto_create_topics, options.partitions), (false, 6));
         let retention = Retention { age: Some(2 * day), bytes: Some(1 << 30), records: None };
         assert_eq!(options.retention, retention);
         assert_eq!(options.initial_rebalance_delay, Duration::ZERO);
         assert_eq!(options.offsets_retention, Some(7 * day));
+        assert!(options.serve_compressed);
         let args = ServeArgs {
+            kafka_serve_compressed: Some(false),
             kafka_auto_create_topics: Some(true),
             kafka_partitions: Some(2),
             kafka_offsets_retention: Some(day),
@@ -74,6 +78,7 @@ mod tests {
         let options = read(table, args);
         assert_eq!((options.auto_create_topics, options.partitions), (true, 2));
         assert_eq!((options.retention, options.offsets_retention), (retention, Some(day)));
+        assert!(!options.serve_compressed);
     }
 
     #[test]

@@ -48,8 +48,8 @@ impl Fetched {
         let (mut rest, mut times) = (self.batches.clone(), Vec::new());
         while !rest.is_empty() {
             let batch = rest.split_to(12 + (&rest[8..]).get_u32() as usize);
-            let batch = RawBatch::new(&batch, BatchLimits::of_bytes(8 << 20))?.decode()?;
-            times.extend(batch.records.iter().filter_map(|record| record.time_ms));
+            let batch = RawBatch::new(&batch, BatchLimits::of_bytes(8 << 20))?.check(true)?;
+            times.extend(batch.records.to_records().iter().filter_map(|record| record.time_ms));
         }
         Ok(times)
     }
@@ -57,15 +57,15 @@ impl Fetched {
 
 fn batch(value_bytes: usize, times: impl IntoIterator<Item = u64>) -> Vec<u8> {
     let value = Some(Bytes::from(vec![b'x'; value_bytes]));
-    let record = |time_ms| StreamRecord {
-        seq: 1,
+    let record = |(seq, time_ms)| StreamRecord {
+        seq,
         time_ms,
         value: value.clone(),
         key: None,
         headers: vec![],
     };
     let mut batch = Vec::new();
-    encode_batch(&mut batch, &times.into_iter().map(record).collect::<Vec<_>>());
+    encode_batch(&mut batch, &(1..).zip(times).map(record).collect::<Vec<_>>());
     batch
 }
 

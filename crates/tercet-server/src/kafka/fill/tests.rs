@@ -29,6 +29,7 @@ fn partition(value_bytes: u64) -> Partition {
         source: Source { id: Some(value_bytes), ..Source::default() },
         bounds: Bounds { stream_id: value_bytes, seqs: 1..END, changes },
         has_append_time: false,
+        undecoded: Undecoded::Nothing,
         subscription: None,
     }
 }

@@ -1,11 +1,13 @@
 //! The settings of a topic. They are of three kinds:
 //!
-//! - Tercet obeys `retention.ms`, `retention.bytes`, `max.message.bytes` and `message.timestamp.type`.
+//! - Tercet obeys `retention.ms`, `retention.bytes`, `max.message.bytes`, `message.timestamp.type`, and
+//!   `cleanup.policy` with the settings of compaction.
 //! - Those that tune Kafka's files, or that ask for less than Tercet does, are stored and shown again.
 //! - Unknown ones are refused, and so is a promise that Tercet would not keep.
 //!
 //! The two of retention are the limits of the streams, which other clients can change. Their stored texts are
-//! shown only while they agree with these limits.
+//! shown only while they agree with these limits. Without `delete` in the policy, they are only texts, and the
+//! streams have no limits.
 
 mod broker;
 mod known;
@@ -77,7 +79,7 @@ impl Plan {
         let limits = Retention {
             age: age.filter(|it| !it.is_zero()),
             bytes: bytes.filter(|it| *it > 0),
-            records,
+            records: records.filter(|it| *it > 0),
         };
         (
             limits,
@@ -91,6 +93,20 @@ impl Plan {
 fn limit_of(name: &str, value: &str) -> Option<u64> {
     let least = if name == RETENTION_MS { 1 } else { APPEND_BYTES_MIN };
     value.parse().ok().map(|limit: u64| limit.max(least))
+}
+
+/// Returns the stored settings of a topic, with `delete` in the policy if another client has given it limits.
+fn with_true_policy(limits: Retention, stored: &Stored) -> Stored {
+    let mut stored = stored.clone();
+    if limits != Retention::default() && !deletes(stored.get(POLICY)) {
+        stored.insert(POLICY.to_owned(), "compact,delete".to_owned());
+    }
+    stored
+}
+
+/// Returns whether the limits of age and size apply under a policy.
+fn deletes(policy: Option<&String>) -> bool {
+    policy.is_none_or(|policy| items(policy).any(|item| item == "delete"))
 }
 
 fn refuse(code: Code, edit: &Edit, why: &str) -> Refusal {
@@ -107,17 +123,21 @@ impl Facts {
         match setting.name {
             MIN_REPLICAS => quorum(self.voters).to_string(),
             MESSAGE_BYTES => self.record_bytes_max.to_string(),
+            COMPRESSION if self.stores => "producer".to_owned(),
             _ => setting.default.to_owned(),
         }
     }
 
-    /// Checks changes of a topic with these stored settings. With `replaces`, all others get their defaults.
+    /// Checks changes of a topic with these limits and stored settings. With `replaces`, all others get their
+    /// defaults.
     pub(super) fn plan(
         &self,
         edits: &[Edit],
+        limits: Retention,
         stored: &Stored,
         replaces: bool,
     ) -> Result<Plan, Refusal> {
+        let stored = &with_true_policy(limits, stored);
         let unnamed = replaces.then_some(0);
         let (mut age_ms, mut bytes) = (unnamed, unnamed);
         let removed = known::ALL.iter().filter(|_| replaces && self.stores);
@@ -136,7 +156,17 @@ impl Facts {
                 texts.insert(edit.name.clone(), value);
             }
         }
-        let limits = Retention { age: age_ms.map(Duration::from_millis), bytes, records: None };
+        let policy = texts.entry(POLICY.to_owned()).or_insert_with(|| stored.get(POLICY).cloned());
+        let mut records = None;
+        if !deletes(policy.as_ref()) {
+            (age_ms, bytes, records) = (Some(0), Some(0), Some(0));
+        } else if !deletes(stored.get(POLICY)) {
+            let limit = |name| stored.get(name).and_then(|text| limit_of(name, text));
+            (age_ms, bytes) = (age_ms.or(limit(RETENTION_MS)), bytes.or(limit(RETENTION_BYTES)));
+        }
+        // The limits depend on the policy, so a request that races with another must store both.
+        texts.retain(|name, text| name != POLICY || text.is_some() || stored.contains_key(POLICY));
+        let limits = Retention { age: age_ms.map(Duration::from_millis), bytes, records };
         Ok(Plan { limits, texts })
     }
 
@@ -178,9 +208,7 @@ impl Facts {
         let exceeds = |most: usize| value.parse().is_ok_and(|it: usize| it > most);
         let batch_bytes_max = self.record_bytes_max + FRAMING_BYTES;
         Err(match setting.name {
-            POLICY if value.is_empty() || items(value).any(|it| it != "delete") => {
-                "Tercet has no compacted topics: use cleanup.policy=delete".to_owned()
-            }
+            POLICY if value.is_empty() => "name delete, compact or both".to_owned(),
             MIN_REPLICAS if exceeds(self.voters) => {
                 format!("there are only {} voters: ask for no more", self.voters)
             }
@@ -213,6 +241,7 @@ impl Facts {
 
     /// Returns all settings of a topic with these limits and stored settings.
     pub(super) fn of_topic(&self, limits: Retention, stored: &Stored) -> Vec<Setting> {
+        let stored = with_true_policy(limits, stored);
         let describe = |setting: &Known| {
             let Known { name, of_broker, values, .. } = *setting;
             let text = stored.get(name).cloned();
@@ -221,6 +250,7 @@ impl Facts {
                 agreeing.or_else(|| limit.map(|limit| limit.to_string()))
             };
             let own = match name {
+                _ if !deletes(stored.get(POLICY)) => text,
                 RETENTION_MS => shown(limits.age.map(millis)),
                 RETENTION_BYTES => shown(limits.bytes),
                 _ => text,
@@ -255,7 +285,7 @@ mod tests {
     }
 
     fn set(facts: Facts, name: &str, value: &str) -> Result<Plan, Refusal> {
-        facts.plan(&edit(name, Edit::SET, value), &Stored::new(), false)
+        facts.plan(&edit(name, Edit::SET, value), Retention::default(), &Stored::new(), false)
     }
 
     fn shown(limits: Retention, stored: &Stored, name: &str) -> (String, Source) {
@@ -272,8 +302,14 @@ mod tests {
             (RETENTION_BYTES, Edit::DELETE, "7", false, (None, Some(0))),
         ] {
             for facts in [OLD, NEW] {
-                let plan =
-                    facts.plan(&edit(name, operation, value), &Stored::new(), replaces).unwrap();
+                let plan = facts
+                    .plan(
+                        &edit(name, operation, value),
+                        Retention::default(),
+                        &Stored::new(),
+                        replaces,
+                    )
+                    .unwrap();
                 assert_eq!(
                     plan.limits,
                     Retention { age: age.map(Duration::from_millis), bytes, records: None }
@@ -298,6 +334,7 @@ mod tests {
         for (name, value, as_shown) in [
             ("segment.bytes", " +52428800", "52428800"),
             ("preallocate", "TRUE", "true"),
+            (POLICY, "compact, delete", "compact,delete"),
             (COMPRESSION, "lz4", "lz4"),
             (MIN_REPLICAS, "3", "3"),
             (MESSAGE_BYTES, "1048588", "1048588"),
@@ -337,6 +374,27 @@ mod tests {
     }
 
     #[test]
+    fn the_limits_apply_only_with_delete_in_the_policy() {
+        let (mut limits, mut stored) = (Retention::default(), Stored::new());
+        let mut change = |name, value| {
+            let plan = NEW.plan(&edit(name, Edit::SET, value), limits, &stored, false).unwrap();
+            limits.age = plan.limits.age.or(limits.age).filter(|age| !age.is_zero());
+            stored.extend(plan.outcome().1);
+            (limits.age.map(millis), shown(limits, &stored, RETENTION_MS).0)
+        };
+        assert_eq!(change(RETENTION_MS, "5"), (Some(5), "5".to_owned()));
+        assert_eq!(change(POLICY, "compact"), (None, "5".to_owned()));
+        assert_eq!(change(RETENTION_MS, "7"), (None, "7".to_owned()));
+        assert_eq!(change(POLICY, "compact,delete"), (Some(7), "7".to_owned()));
+        assert_eq!(change(POLICY, "compact"), (None, "7".to_owned()));
+        // `tercet stream set` gives it a limit.
+        let limits = Retention { bytes: Some(9000), ..limits };
+        assert_eq!(shown(limits, &stored, POLICY).0, "compact,delete");
+        let plan = NEW.plan(&edit("segment.ms", Edit::SET, "1"), limits, &stored, false).unwrap();
+        assert_eq!(plan.limits, Retention::default(), "the limit stays");
+    }
+
+    #[test]
     fn items_are_added_to_a_list_and_taken_from_it() {
         let stored = Stored::from([(THROTTLED.to_owned(), "0:1,1:2".to_owned())]);
         let after =
@@ -344,7 +402,7 @@ mod tests {
         assert_eq!(after(THROTTLED, Edit::APPEND, "1:2,2:3"), Ok(Some("0:1,1:2,2:3".into())));
         assert_eq!(after(THROTTLED, Edit::SUBTRACT, "0:1,5:5"), Ok(Some("1:2".into())));
         assert_eq!(after(POLICY, Edit::SUBTRACT, "compact"), Ok(Some("delete".into())));
-        assert!(after(POLICY, Edit::APPEND, "compact").is_err());
+        assert_eq!(after(POLICY, Edit::APPEND, "compact"), Ok(Some("delete,compact".into())));
         assert!(after(POLICY, Edit::SUBTRACT, "delete").is_err());
         assert!(after(RETENTION_MS, Edit::APPEND, "1").unwrap_err().contains("no list"));
     }
@@ -352,7 +410,7 @@ mod tests {
     #[test]
     fn what_is_invalid_or_not_kept_is_refused() {
         for (name, value, says) in [
-            (POLICY, "compact,delete", "no compacted topics"),
+            (POLICY, "", "delete, compact or both"),
             (POLICY, "keep", "a list of"),
             (MIN_REPLICAS, "4", "only 3 voters"),
             (MESSAGE_BYTES, "5000000", "limits.value"),

@@ -413,6 +413,9 @@ impl Clients {
                 self.floor = self.floor.max(now.catalog);
             }
         }
+        if let Ok(page) = &result {
+            self.oracle.rare_reads(&read.query, [begun, now], page).for_each(|it| watch.count(it));
+        }
         self.oracle.check(Seen::Read(id, read.query, [begun, now], result)).map(|()| None)
     }
 
@@ -457,6 +460,7 @@ const fn rare_refusal(why: &SubmitError) -> Option<&'static str> {
         StreamRefusal::OtherGeneration => Some("a commit of another generation refused"),
         StreamRefusal::UpgradeNeeded => Some("a setting or a name refused before the upgrade"),
         StreamRefusal::BatchTooLarge { .. } => Some("a batch refused for its size"),
+        StreamRefusal::KeyMissing => Some("a record without a key refused"),
         _ => None,
     }
 }

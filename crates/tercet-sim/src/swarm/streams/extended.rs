@@ -9,9 +9,11 @@ use tercet_replica::{
 };
 use tercet_wal::{Entry, KIND_APPEND, MemDisk};
 
-/// The tags of two changes (docs/internals/data-format.md).
+/// The tags of some changes (docs/internals/data-format.md).
+const TAG_TRIM: u8 = 3;
 const TAG_EXTEND: u8 = 8;
 const TAG_NO_CONSUMER: u8 = 14;
+const TAG_PASS: u8 = 15;
 
 /// The id of a stream, and the records that it holds.
 type Bounds = (u64, Range<u64>);
@@ -55,25 +57,67 @@ pub(super) fn read_members(
     Ok(page.records.pop().and_then(|record| record.value))
 }
 
+/// A step of a compaction.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    /// It has the id of the next base.
+    Begin(u64),
+    Abort,
+    Switch {
+        horizon: u64,
+        purged_seq: u64,
+    },
+}
+
 /// The changes that a leader has made in an entry without a request. They have no label, and come first.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(super) struct Initiative {
     pub(super) extends: bool,
+    /// The steps of passes that follow.
+    pub(super) steps: Vec<Step>,
     /// Whether the next change removes a consumer. In an entry of the leader's own, that is a sweep.
     pub(super) removes_consumer: bool,
+    /// Whether it is a trim.
+    pub(super) trims: bool,
+    /// The id of the stream that gets the first batch.
+    pub(super) appends_to: Option<u64>,
 }
 
 impl Initiative {
     pub(super) fn of(entry: &Entry) -> Self {
+        let (mut own, mut body) = (Self::default(), entry.body());
         if entry.header.kind != KIND_APPEND {
-            return Self::default();
+            return own;
         }
-        let mut body = entry.body();
         let [receipt, changes] = [(); 2].map(|()| body.get_u32_le() as usize);
-        // A change is the id of a stream, a tag, and its content. That of an extension is a time.
-        let tag_at = |offset: usize| body[receipt..][..changes].get(offset + 8).copied();
-        let extends = tag_at(0) == Some(TAG_EXTEND);
-        let next = tag_at(if extends { 8 + 1 + 8 } else { 0 });
-        Self { extends, removes_consumer: next == Some(TAG_NO_CONSUMER) }
+        let (mut changes, batches) = body[receipt..].split_at(changes);
+        own.appends_to = batches.get(4..).map(|mut span| span.get_u64_le());
+        // A change is the id of a stream, a tag, and its content.
+        while let (Ok(_), Ok(tag)) = (changes.try_get_u64_le(), changes.try_get_u8()) {
+            match (tag, changes.first()) {
+                (TAG_EXTEND, _) => {
+                    own.extends = true;
+                    changes.advance(8);
+                }
+                (TAG_PASS, Some(2..)) => own.steps.push(step_in(&mut changes)),
+                _ => {
+                    (own.removes_consumer, own.trims) = (tag == TAG_NO_CONSUMER, tag == TAG_TRIM);
+                    break;
+                }
+            }
+        }
+        own
+    }
+}
+
+fn step_in(rest: &mut &[u8]) -> Step {
+    match rest.get_u8() {
+        2 => Step::Begin(rest.get_u64_le()),
+        3 => Step::Abort,
+        _ => {
+            // Two cuts of three numbers each, and an outcome of five.
+            let numbers = [(); 11].map(|()| rest.get_u64_le());
+            Step::Switch { horizon: numbers[3], purged_seq: numbers[10] }
+        }
     }
 }

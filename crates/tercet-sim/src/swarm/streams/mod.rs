@@ -12,7 +12,9 @@ mod extended;
 mod groups;
 mod model;
 mod oracle;
+mod passes;
 mod producers;
+mod reads;
 mod requests;
 
 use std::time::Duration;
@@ -94,6 +96,8 @@ pub(super) fn add_to(options: &mut Options, limits: &Limits) {
         None => (VERSION_GROUPS, None),
     };
     world.group_retention = groups.chance(50).then(|| millis(300 + groups.below(2_500)));
+    world.compaction_keys_max =
+        groups.chance(40).then(|| usize::try_from(1 + groups.below(30)).expect("few"));
     options.streams = Some(StreamOptions { plain_for, first_version, upgrade_after, fills_disks });
     options.forms &= upgrade_after.is_none();
     (options.bridge, options.beyond, options.trial) = (false, None, None);
@@ -164,7 +168,9 @@ impl SimulationRun<'_> {
         loop {
             let before = self.clients().oracle.index();
             self.pass(self.world.now().after(idle))?;
-            if self.clients().oracle.index() == before {
+            let oracle = &self.clients().oracle;
+            // A stream rests after a pass that has met an obstacle.
+            if oracle.index() == before && !oracle.latest().awaits_pass() {
                 let lacks =
                     |id| self.world.status(id).is_none_or(|raft| raft.last.index.0 != before);
                 if !self.world.node_ids().into_iter().any(lacks) {
@@ -174,7 +180,7 @@ impl SimulationRun<'_> {
                 self.agree()?;
             }
             if self.world.now() >= end {
-                return Err(self.stuck("cleaning does not end"));
+                return Err(self.stuck("cleaning or compaction does not end"));
             }
         }
         for id in self.world.node_ids() {
@@ -223,7 +229,14 @@ impl SimulationRun<'_> {
             let query =
                 Query { stream, stream_id, start: Start::First, limit: all, bytes_max: all };
             match replica.read_page(clients::reading_of(&query)) {
-                Ok(page) => oracle.check(Seen::Read(id, query, [moment; 2], Ok(page)))?,
+                Ok(page) => {
+                    if moment.catalog <= oracle.index() {
+                        oracle
+                            .rare_reads(&query, [moment; 2], &page)
+                            .for_each(|it| self.watch.count(it));
+                    }
+                    oracle.check(Seen::Read(id, query, [moment; 2], Ok(page)))?;
+                }
                 Err(error) => return Ok(Err(format!("{name}: {error}"))),
             }
         }

@@ -5,9 +5,11 @@
 //!
 //! A leader chooses when retention acts. So the first record of a stream is known only within bounds.
 
+pub(super) mod compaction;
 mod groups;
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use tercet_replica::{
@@ -15,6 +17,7 @@ use tercet_replica::{
     RequestName, Retention, Sequence, StreamError, StreamRecord, StreamRefusal, TrimTo,
 };
 
+use self::compaction::{OpenPass, Passes};
 use self::groups::Group;
 
 /// The settings of a topic that have an effect, and the value that gives records the leader's time.
@@ -51,22 +54,22 @@ pub(super) struct List {
 }
 
 impl List {
-    /// Adds the records of one operation. `times` are the log time and the leader's time of day.
+    /// Adds the records of one operation. `times` are the log time and the leader's time of day, and `bytes` the
+    /// bounds of the size.
     pub(super) fn push(
         &mut self,
-        (records, name): (&[NewRecord], &RequestName),
+        (action, name): (&Action, &RequestName),
         times: (u64, u64),
-        (is_estimated, is_stamped): (bool, bool),
+        (bytes, is_stamped): ((u64, u64), bool),
     ) {
-        let first = self.records.len() as u64 + 1;
-        self.records.extend((first..).zip(records).map(|(seq, new)| StreamRecord {
+        let (first, records) = (self.records.len() as u64 + 1, records_of(action));
+        self.records.extend((first..).zip(&records).map(|(seq, new)| StreamRecord {
             seq,
             time_ms: new.time_ms.filter(|_| !is_stamped).unwrap_or(times.1),
             value: new.value.clone(),
             key: new.key.clone(),
             headers: new.headers.to_vec(),
         }));
-        let bytes = if is_estimated { (0, u64::from(u32::MAX)) } else { size_of_batch(records) };
         let next = first + records.len() as u64;
         let sequence = if let RequestName::Producer(it) = name { Some(*it) } else { None };
         self.batches.push(Batch { first, next, log_ms: times.0, bytes, sequence });
@@ -97,7 +100,25 @@ impl List {
     }
 }
 
-fn size_of_batch(records: &[NewRecord]) -> (u64, u64) {
+#[allow(clippy::wildcard_enum_match_arm, reason = "no other action has records")]
+fn records_of(action: &Action) -> Vec<NewRecord> {
+    match action {
+        Action::Append { records, .. } => records.clone(),
+        Action::Produce { batch, .. } => batch.to_records(),
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the bounds of what an operation adds to the size of its stream.
+pub(super) fn size_of_batch(operation: &Operation, is_extended: bool) -> (u64, u64) {
+    if let Action::Produce { batch, .. } = &operation.action
+        && is_extended
+        && batch.has_times()
+        && !operation.stream.is_default()
+    {
+        return (batch.bytes() as u64 + OVERHEAD.0, batch.bytes() as u64 + OVERHEAD.1);
+    }
+    let records = records_of(&operation.action);
     let bytes: u64 = records.iter().map(|record| record.bytes() as u64).sum();
     (bytes + OVERHEAD.0, bytes + OVERHEAD.1 + RECORD_OVERHEAD * records.len() as u64)
 }
@@ -114,25 +135,50 @@ pub(super) struct Stream {
     /// The settings of its topic.
     pub(super) settings: BTreeMap<String, String>,
     pub(super) consumers: BTreeMap<ConsumerName, Position>,
+    pub(super) passes: Rc<Passes>,
+    pub(super) open_pass: Option<OpenPass>,
+    /// The number up to which a client has asked for passes.
+    pub(super) wanted_seq: u64,
 }
 
 impl Stream {
     fn new(list: usize, limits: Retention) -> Self {
-        let (settings, consumers) = Default::default();
-        Self { list, first: (1, 1), next: 1, limits, settings, consumers }
+        let (settings, consumers, passes, open_pass, wanted_seq) = Default::default();
+        Self {
+            list,
+            first: (1, 1),
+            next: 1,
+            limits,
+            settings,
+            consumers,
+            passes,
+            open_pass,
+            wanted_seq,
+        }
     }
 
-    /// Appends records unless they exceed a limit, and returns the number of the first.
-    fn append(&mut self, records: &[NewRecord], limit: Option<u64>) -> Result<u64, StreamRefusal> {
+    /// Appends records of at least this size unless they exceed a limit, and returns the number of the first.
+    fn append(
+        &mut self,
+        (records, size): (&[NewRecord], u64),
+        limit: Option<u64>,
+    ) -> Result<u64, StreamRefusal> {
+        if self.is_compacted() && records.iter().any(|record| record.key.is_none()) {
+            return Err(StreamRefusal::KeyMissing);
+        }
         // No client sends a size between the two bounds.
-        if let Some(limit) = limit.filter(|limit| size_of_batch(records).0 > *limit) {
+        if let Some(limit) = limit.filter(|limit| size > *limit) {
             return Err(StreamRefusal::TooLarge { bytes: 0, limit });
         }
         self.next += records.len() as u64;
         Ok(self.next - records.len() as u64)
     }
 
-    fn produce(&mut self, records: &[NewRecord], bytes: usize) -> Result<Outcome, StreamRefusal> {
+    fn produce(
+        &mut self,
+        records: (&[NewRecord], u64),
+        bytes: usize,
+    ) -> Result<Outcome, StreamRefusal> {
         let limit = self.settings.get(BATCH_BYTES).map(|it| it.parse().expect("it is a number"));
         if let Some(limit) = limit.filter(|limit| bytes > *limit) {
             return Err(StreamRefusal::BatchTooLarge { bytes, limit });
@@ -173,8 +219,13 @@ impl Stream {
 
     /// Returns the bounds of the first record that these limits keep at a log time.
     pub(super) fn kept_by(&self, list: &List, limits: &Retention, log_ms: u64) -> (u64, u64) {
-        let trims = [limits.age.map(TrimTo::OlderThan), limits.records.map(TrimTo::Keep)];
-        let cut = trims.into_iter().flatten().map(|to| self.cut(list, to, log_ms)).max();
+        let by_age = limits
+            .age
+            .map(TrimTo::OlderThan)
+            .map(|to| self.cut_among_holes(list, to, self.cut(list, to, log_ms)));
+        // A limit of records keeps all survivors or none.
+        let by_count = limits.records.map(|count| self.cut(list, TrimTo::Keep(count), log_ms));
+        let by_count = by_count.filter(|cut| *cut >= self.horizon());
         let by_size = |size: fn(&Batch) -> u64| {
             let mut left = limits.bytes?;
             let is_too_much = |batch: &&Batch| {
@@ -182,10 +233,12 @@ impl Stream {
                 left = left.saturating_sub(size(batch));
                 is_too_much
             };
-            let batches = list.batches(self.first.0, self.next);
+            let batches = list.batches(self.first.0.max(self.horizon()), self.next);
             batches.iter().rev().find(is_too_much).map(|batch| batch.next)
         };
-        let first = |by_size: Option<u64>| cut.max(by_size).unwrap_or(1);
+        let first = |by_age: Option<u64>, by_size| by_age.max(by_count).max(by_size).unwrap_or(1);
+        let is_large = limits.bytes.is_some_and(|limit| self.bytes(list, self.first.0).1 > limit);
+        let most = by_size(|batch| batch.bytes.1).max(is_large.then_some(self.horizon()));
         // With this setting the newest batch stays, unless the search for the cut began before it was made.
         let newest = list
             .batches(1, self.next)
@@ -193,7 +246,7 @@ impl Stream {
             .filter(|_| self.settings.contains_key(RETENTION_BYTES));
         let least =
             by_size(|batch| batch.bytes.0).min(Some(newest.map_or(u64::MAX, |it| it.first)));
-        (first(least), first(by_size(|batch| batch.bytes.1)))
+        (first(by_age.map(|it| it.0), least), first(by_age.map(|it| it.1), most))
     }
 }
 
@@ -271,7 +324,20 @@ impl State {
             self.find_or_create(operation, ids).map_err(refuse)?;
             self.act(operation, lists, log_ms).map_err(refuse)
         };
-        operations.iter().enumerate().map(execute).collect()
+        let outcomes = operations.iter().enumerate().map(execute).collect::<Result<_, _>>()?;
+        let has_both = |operation: &&Operation| {
+            let stream = self.streams.get(&operation.stream);
+            matches!(
+                operation.action,
+                Action::Configure(_) | Action::Settings(_) | Action::CreateWith(..)
+            ) && stream.is_some_and(|it| it.is_compacted() && it.limits.records.is_some())
+        };
+        match operations.iter().find(has_both) {
+            Some(it) => {
+                Err(StreamError { stream: it.stream.clone(), why: StreamRefusal::Invalid("") })
+            }
+            None => Ok(outcomes),
+        }
     }
 
     /// Returns the number that a producer's batch has got before, or `None` if it is the next one.
@@ -340,20 +406,48 @@ impl State {
             (
                 None,
                 None,
-                Action::Create(limits) | Action::Partition { create: Some(limits), .. },
+                Action::Create(limits)
+                | Action::CreateWith(limits, _)
+                | Action::Partition { create: Some(limits), .. },
             ) => changed(Retention::default(), limits),
             (None, ..) => return Err(StreamRefusal::NotFound),
         };
         self.create(name.clone(), limits);
+        if let Action::CreateWith(_, changes) = action {
+            self.change_settings(name, changes)?;
+        }
+        Ok(())
+    }
+
+    fn change_settings(
+        &mut self,
+        name: &Name,
+        changes: &[(String, Option<String>)],
+    ) -> Result<(), StreamRefusal> {
+        let old = &self.streams[name].settings;
+        let mut new = old.clone();
+        for (name, value) in changes {
+            match value {
+                Some(value) => new.insert(name.clone(), value.clone()),
+                None => new.remove(name),
+            };
+        }
+        if new != *old && !self.is_extended {
+            return Err(StreamRefusal::UpgradeNeeded);
+        }
+        for partition in self.partitions(name) {
+            self.streams.entry(partition).and_modify(|it| it.settings.clone_from(&new));
+        }
         Ok(())
     }
 
     fn act(
         &mut self,
-        Operation { stream: name, action, .. }: &Operation,
+        operation @ Operation { stream: name, action, .. }: &Operation,
         lists: &[List],
         log_ms: u64,
     ) -> Result<Outcome, StreamRefusal> {
+        let (size, empty) = (size_of_batch(operation, self.is_extended).0, List::default());
         if let Action::Commit { group, generation, .. } = action
             && self.is_extended
             && !self.admits_commit(group, *generation)
@@ -367,9 +461,14 @@ impl State {
                 if expect_next.is_some_and(|expected| expected != next_seq) {
                     return Err(StreamRefusal::Conflict { next_seq });
                 }
-                return Ok(Outcome::Appended(list, stream.append(records, stream.limits.bytes)?));
+                return Ok(Outcome::Appended(
+                    list,
+                    stream.append((records, size), stream.limits.bytes)?,
+                ));
             }
-            Action::Produce { records, sent_bytes } => return stream.produce(records, *sent_bytes),
+            Action::Produce { batch, sent_bytes } => {
+                return stream.produce((&batch.to_records(), size), *sent_bytes);
+            }
             Action::Position { consumer, next_seq: wanted, expect_seq, note } => {
                 let position = stream.consumers.get(consumer).map_or(0, |old| old.next_seq);
                 if expect_seq.is_some_and(|expected| expected != position) {
@@ -400,29 +499,23 @@ impl State {
                 return Err(StreamRefusal::Future { next_seq });
             }
             Action::Trim(to) => {
-                let cut = stream.cut(lists.get(list).unwrap_or(&List::default()), *to, log_ms);
-                stream.first = (stream.first.0.max(cut), stream.first.1.max(cut));
+                let list = lists.get(list).unwrap_or(&empty);
+                let cut = stream.cut_among_holes(list, *to, stream.cut(list, *to, log_ms));
+                stream.first = (stream.first.0.max(cut.0), stream.first.1.max(cut.1));
                 return Ok(Outcome::Trimmed(stream.first.0, stream.first.1));
             }
-            Action::Create(limits) if changed(Retention::default(), limits) != stream.limits => {
-                return Err(StreamRefusal::Exists);
-            }
-            Action::Create(_) => {}
-            Action::Settings(changes) => {
-                let mut new = stream.settings.clone();
-                for (name, value) in changes {
-                    match value {
-                        Some(value) => new.insert(name.clone(), value.clone()),
-                        None => new.remove(name),
-                    };
-                }
-                if new != stream.settings && !self.is_extended {
-                    return Err(StreamRefusal::UpgradeNeeded);
-                }
-                for partition in self.partitions(name) {
-                    self.streams.entry(partition).and_modify(|it| it.settings.clone_from(&new));
+            Action::Create(limits) | Action::CreateWith(limits, _) => {
+                let changes =
+                    if let Action::CreateWith(_, changes) = action { &changes[..] } else { &[] };
+                if changed(Retention::default(), limits) != stream.limits
+                    || !stream.has_compaction(changes)
+                {
+                    return Err(StreamRefusal::Exists);
                 }
             }
+            Action::Settings(changes) => self.change_settings(name, changes)?,
+            Action::Compact if !stream.is_compacted() => return Err(StreamRefusal::Invalid("")),
+            Action::Compact => stream.want_pass(lists.get(list).unwrap_or(&empty), log_ms),
             Action::Configure(limits) => {
                 let limits = changed(stream.limits, limits);
                 for partition in self.partitions(name) {
@@ -446,13 +539,20 @@ impl State {
 
 fn is_invalid(operation: &Operation, earlier: &[Operation]) -> bool {
     match operation.action {
-        Action::Append { .. } | Action::Produce { .. } => operation.records().is_empty(),
+        Action::Append { .. } | Action::Produce { .. } => operation.record_count() == 0,
         Action::Position { next_seq, .. } | Action::Commit { next_seq, .. } => next_seq == Some(0),
-        Action::Trim(_) => earlier
-            .iter()
-            .any(|other| other.stream == operation.stream && !other.records().is_empty()),
-        Action::Create(_) | Action::Configure(_) | Action::Delete => operation.stream.is_default(),
-        Action::Partition { .. } | Action::Settings(_) => false,
+        Action::Trim(_) => {
+            earlier.iter().any(|other| other.stream == operation.stream && other.record_count() > 0)
+        }
+        Action::Create(_)
+        | Action::CreateWith(..)
+        | Action::Configure(_)
+        | Action::Compact
+        | Action::Delete => operation.stream.is_default(),
+        Action::Settings(ref changes) => {
+            operation.stream.is_default() && changes.iter().any(|it| it.0 == compaction::POLICY)
+        }
+        Action::Partition { .. } => false,
     }
 }
 

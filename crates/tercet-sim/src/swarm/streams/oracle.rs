@@ -19,7 +19,7 @@ use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 
 use super::delivery::Delivery;
 use super::extended::{Extension, Initiative};
-use super::model::{List, Outcome, State, Stream};
+use super::model::{List, Outcome, State, Stream, size_of_batch};
 use crate::swarm::faults::Fault;
 use crate::swarm::load::Load;
 use crate::swarm::options::Options;
@@ -115,7 +115,7 @@ pub(super) struct Oracle {
     /// The first record that was seen for a list at an index.
     firsts: BTreeMap<(usize, u64), u64>,
     /// The index of the entry that begins the catalog, and the first record of `default` after it.
-    since: Option<(u64, u64)>,
+    pub(super) since: Option<(u64, u64)>,
     requests: BTreeMap<Label, Request>,
     /// The results of each committed request, by the indexes of its entries.
     done: BTreeMap<Label, BTreeMap<u64, Vec<Outcome>>>,
@@ -125,9 +125,9 @@ pub(super) struct Oracle {
     default_limits: Retention,
     group_retention: Option<Duration>,
     /// Whether the times of day never fall. A search among records from before the catalog needs that.
-    has_true_clocks: bool,
+    pub(super) has_true_clocks: bool,
     /// Whether no fault corrupts an index. A read may be the first to notice that.
-    has_sound_indexes: bool,
+    pub(super) has_sound_indexes: bool,
     /// The version with which the cluster has begun, or to which an operator has raised it.
     pub(super) version: u32,
 }
@@ -291,19 +291,7 @@ impl Oracle {
         let label = Label(logged.client, logged.request);
         let request = match &label.1 {
             RequestId::OpenSession { .. } => return Ok(()),
-            RequestId::Trim { before: 0 } if Initiative::of(entry).removes_consumer => {
-                watch.count("an idle group swept");
-                let idle = state.idle_groups(self.group_retention, log_ms);
-                idle.iter().for_each(|group| state.remove_consumer(group));
-                return Ok(());
-            }
-            RequestId::Trim { before: 0 } => {
-                watch.count("a trim by retention");
-                for stream in state.streams.values_mut() {
-                    stream.first.1 = stream.first.1.max(self.kept(stream, log_ms).1);
-                }
-                return Ok(());
-            }
+            RequestId::Trim { before: 0 } => return self.apply_own(entry, state, watch),
             RequestId::Trim { before } => {
                 let trim = Action::Trim(TrimTo::Before(*before));
                 Request::of([Operation::new(Name::default_stream(), trim)])
@@ -338,10 +326,17 @@ impl Oracle {
         for (operation, outcome) in request.operations().iter().zip(&outcomes) {
             match outcome {
                 Outcome::Appended(list, _) | Outcome::Stamped(list, _) => {
-                    let batch = (operation.records(), &request.name);
+                    let batch = (&operation.action, &request.name);
+                    let bytes = size_of_batch(operation, state.is_extended);
+                    let bytes = if self.since.is_some() { bytes } else { (0, u32::MAX.into()) };
                     let times = (log_ms, logged.time_of_day_ms);
                     let is_stamped = matches!(outcome, Outcome::Stamped(..));
-                    self.lists[*list].push(batch, times, (self.since.is_none(), is_stamped));
+                    self.lists[*list].push(batch, times, (bytes, is_stamped));
+                    if state.is_extended
+                        && matches!(batch.0, Action::Produce { batch, .. } if batch.is_compressed())
+                    {
+                        watch.count("a batch stored with its compression");
+                    }
                     if is_stamped {
                         watch.count("a batch with the leader's time");
                     }
@@ -351,6 +346,23 @@ impl Oracle {
             }
         }
         self.done.entry(label).or_default().insert(index, outcomes);
+        Ok(())
+    }
+
+    /// Carries out an entry without a request.
+    fn apply_own(&self, entry: &Entry, state: &mut State, watch: &mut Watch) -> Found {
+        let (own, log_ms) = (Initiative::of(entry), entry.header.time_ms);
+        super::passes::apply((&entry.header, &own), (state, &self.lists), watch)?;
+        if own.removes_consumer {
+            watch.count("an idle group swept");
+            let idle = state.idle_groups(self.group_retention, log_ms);
+            idle.iter().for_each(|group| state.remove_consumer(group));
+        } else if own.trims {
+            watch.count("a trim by retention");
+            for stream in state.streams.values_mut() {
+                stream.first.1 = stream.first.1.max(self.kept(stream, log_ms).1);
+            }
+        }
         Ok(())
     }
 
@@ -430,15 +442,22 @@ impl Oracle {
         let idle = self.latest().idle_groups(self.group_retention, log_ms);
         ensure(idle.is_empty(), Invariant::Liveness, || format!("a sweep must remove {idle:?}"))?;
         infos.iter().filter(|_| self.since.is_some()).try_for_each(|info| {
-            let least = self.kept(&self.latest().streams[&info.name], log_ms).0;
-            ensure(info.first_seq >= least, Invariant::Liveness, || {
+            let stream = &self.latest().streams[&info.name];
+            let least = self.kept(stream, log_ms).0;
+            let is_too_large = info.first_seq < stream.horizon().min(stream.next - 1)
+                && stream.limits.bytes.is_some_and(|limit| info.bytes > limit)
+                && !stream.settings.contains_key(super::model::RETENTION_BYTES);
+            ensure(!info.compaction.is_some_and(|it| it.is_pending), Invariant::Liveness, || {
+                format!("a pass must run: {info:?}")
+            })?;
+            ensure(info.first_seq >= least && !is_too_large, Invariant::Liveness, || {
                 format!("retention must delete all before {least}: {info:?}")
             })
         })
     }
 
     /// Checks that a list has one id, and that no other list has had it.
-    fn check_id(&mut self, list: usize, id: u64) -> Found {
+    pub(super) fn check_id(&mut self, list: usize, id: u64) -> Found {
         let own = *self.ids.entry(list).or_insert(id);
         let is_shared = self.ids.iter().any(|(other, its)| *other != list && *its == id);
         ensure(own == id && !is_shared, Invariant::SameContent, || {
@@ -448,7 +467,7 @@ impl Oracle {
 
     /// Checks that the first record is one that trims and limits allow, is the same on all nodes, and
     /// never falls.
-    fn check_first(&mut self, stream: &Stream, index: u64, first: u64) -> Found {
+    pub(super) fn check_first(&mut self, stream: &Stream, index: u64, first: u64) -> Found {
         let list = stream.list;
         ensure((stream.first.0..=stream.first.1).contains(&first), Invariant::Durability, || {
             format!("a stream begins with {first}, and must be {stream:?}")
@@ -484,7 +503,13 @@ impl Oracle {
             ensure(is_same, Invariant::SameContent, || format!("{info:?} must be {stream:?}"))?;
             self.check_id(stream.list, info.id)?;
             self.check_first(stream, moment.catalog, info.first_seq)?;
-            let (least, most) = self.list(stream).bytes(info.first_seq, info.next_seq);
+            let count =
+                stream.held(self.list(stream), (info.first_seq, info.next_seq)).count() as u64;
+            let is_bound = info.needs_read(info.first_seq) && info.records() > count;
+            ensure(info.records() == count || is_bound, Invariant::SameContent, || {
+                format!("{info:?} must have {count} records")
+            })?;
+            let (least, most) = stream.bytes(self.list(stream), info.first_seq);
             ensure((least..=most).contains(&info.bytes), Invariant::SameContent, || {
                 format!("{info:?} must have {least} to {most} bytes")
             })?;
@@ -589,106 +614,5 @@ impl Oracle {
             let right = if is_repeated { None } else { try_at(from, false) };
             format!("{name:?} was refused after entry {from} with {refused:?}, and not {right:?}")
         })
-    }
-
-    fn check_read(
-        &mut self,
-        query: &Query,
-        [begun, ended]: [Moment; 2],
-        result: Result<RecordPage, ReadError>,
-    ) -> Found {
-        let wrong = |facts: String| Err(Violation::new(Invariant::Linearizability, facts));
-        let is_default = query.stream.is_default();
-        // The records of `default` follow the applied entries, and its beginning follows the catalog.
-        let view = |moment: Moment| {
-            let mut stream = self.state_at(moment.catalog).streams.get(&query.stream)?.clone();
-            if is_default {
-                stream.next = self.state_at(moment.applied).default_stream().next;
-            }
-            Some(stream)
-        };
-        let (before, stream) = (view(begun), view(ended));
-        let is_exact =
-            [begun, ended].iter().all(|at| at.is_complete && self.has_catalog_at(at.catalog));
-        let is_ready = is_exact && begun == ended && !ended.has_problem && self.has_sound_indexes;
-        let (stream, before) = match (&result, stream, before) {
-            (Err(ReadError::Repairing), ..) if is_ready => {
-                return wrong("the node lacks records, and counts as complete".to_owned());
-            }
-            (Err(ReadError::Repairing | ReadError::Damaged { .. } | ReadError::Wal(_)), ..)
-            | (Err(ReadError::Stream(StreamError { why: StreamRefusal::NotFound, .. })), None, _) =>
-            {
-                return Ok(());
-            }
-            (_, Some(stream), Some(before)) => (stream, before),
-            (_, stream, _) => {
-                let found = result.map(|page| page.stream_id);
-                return wrong(format!("{found:?}, and the stream is {stream:?}"));
-            }
-        };
-        let is_other = before.list != stream.list
-            || query.stream_id.is_some_and(|id| self.id_of(&stream) != Some(id));
-        let page = match result {
-            Err(ReadError::Stream(StreamError { why: StreamRefusal::Recreated, .. }))
-                if is_other =>
-            {
-                return Ok(());
-            }
-            Err(
-                ReadError::Trimmed { first_seq }
-                | ReadError::Stream(StreamError {
-                    why: StreamRefusal::Trimmed { first_seq }, ..
-                }),
-            ) if !is_other => {
-                let is_before = matches!(query.start, Start::Seq(seq) if seq < first_seq);
-                if is_exact && (is_before || begun != ended) {
-                    return self.check_first(&stream, ended.catalog, first_seq);
-                }
-                if !is_exact && first_seq <= self.latest().default_stream().first.1 {
-                    return Ok(());
-                }
-                return wrong(format!("trimmed before {first_seq}, and the stream is {stream:?}"));
-            }
-            Ok(page) if !is_other => page,
-            Ok(_) => return wrong("it has read another stream than the one it names".to_owned()),
-            Err(error) => return wrong(format!("{error:?}, and the stream is {stream:?}")),
-        };
-        self.check_id(stream.list, page.stream_id)?;
-        if is_exact {
-            self.check_first(&stream, ended.catalog, page.first_seq)?;
-        }
-        let RecordPage { first_seq, next_seq, resume_seq, ref records, .. } = page;
-        let start = resume_seq - records.len() as u64;
-        let left = self.list(&stream).between(start, stream.next);
-        let wanted = left.len().min(query.limit);
-        let least = if query.bytes_max == usize::MAX { wanted } else { wanted.min(1) };
-        let has_records = next_seq == stream.next
-            && (least..=wanted).contains(&records.len())
-            && left.starts_with(records);
-        // A trim during the read may have passed the records that it had found.
-        let oldest = if begun == ended { first_seq } else { before.first.0 };
-        let begins_right = match query.start {
-            Start::Seq(seq) => start == seq && (seq >= oldest || !is_exact),
-            _ if !is_exact => true,
-            Start::First => (oldest..=first_seq).contains(&start),
-            Start::Last(count) => {
-                let from = before.next.saturating_sub(count);
-                (from.max(oldest)..=from.max(first_seq)).contains(&start)
-            }
-            Start::Since(time_ms) => {
-                let has_plain = is_default && self.since.is_some_and(|(_, end)| oldest < end);
-                let skipped = self.list(&stream).between(first_seq, start);
-                let was_passed = begun != ended && start == first_seq && query.limit == 0;
-                (oldest..=next_seq).contains(&start)
-                    && left.first().is_none_or(|record| record.time_ms >= time_ms || was_passed)
-                    && (has_plain && !self.has_true_clocks
-                        || skipped.iter().all(|record| record.time_ms < time_ms))
-            }
-        };
-        if has_records && begins_right {
-            return Ok(());
-        }
-        let which = if has_records { "another start" } else { "other records" };
-        wrong(format!("{which}: {start}..{resume_seq} of {first_seq}..{next_seq} in {stream:?}"))
     }
 }

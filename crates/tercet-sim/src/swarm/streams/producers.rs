@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use tercet_raft::{NodeId, Random, Time};
 use tercet_replica::{
-    Action, ClientName, Command, Name, Operation, Order, Request, RequestName, Sequence,
-    StreamError, StreamRefusal, SubmitError,
+    Action, ClientName, Command, Name, NewRecord, Operation, Order, RecordBatch, Request,
+    RequestName, Sequence, StreamError, StreamRefusal, SubmitError,
 };
 
 use super::model::{APPEND_TIME, SEQUENCES, TIMESTAMP_TYPE};
@@ -323,10 +323,14 @@ impl Producer {
         let count = 1 + shared.any_of(3);
         let record = |_| {
             let bytes = shared.requests.random.below(200);
-            shared.requests.value(bytes).into()
+            NewRecord { time_ms: Some(bytes), ..shared.requests.value(bytes).into() }
         };
+        let records: Vec<_> = (0..count).map(record).collect();
         // No topic of a producer has a limit for its batches, because it would retry for ever.
-        let append = Action::Produce { records: (0..count).map(record).collect(), sent_bytes: 0 };
+        let append = Action::Produce {
+            batch: Box::new(RecordBatch::of(&records, count > 2)),
+            sent_bytes: 0,
+        };
         let partition = &mut self.partitions[at];
         let mut batch = on(&partition.stream, append);
         if self.is_idempotent {

@@ -5,11 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::Random;
 use tercet_replica::{
-    Action, Header, NOTE_BYTES_MAX, Name, NewRecord, Operation, Request, RequestId, Retention,
-    Start, TrimTo,
+    Action, Header, NOTE_BYTES_MAX, Name, NewRecord, Operation, RecordBatch, Request, RequestId,
+    Retention, Start, TrimTo,
 };
 
 use super::groups::GROUPS;
+use super::model::compaction::{COMPACT, MIN_LAG, POLICY, TOMBSTONE_RETENTION};
 use super::model::{APPEND_TIME, BATCH_BYTES, RETENTION_BYTES, Stream, TIMESTAMP_TYPE};
 use super::oracle::{Oracle, Query};
 
@@ -19,6 +20,8 @@ pub(super) const AGE_MAX: Duration = Duration::from_secs(4);
 const BUSY: [&str; 3] = ["a", "b", "c"];
 /// The stream that keeps all its records, so that cleaning must copy them.
 const KEPT: &str = "kept";
+/// The stream that is mostly compacted.
+pub(super) const TABLE: &str = "table";
 
 pub(super) fn name(text: &str) -> Name {
     text.parse().expect("it is a name")
@@ -46,6 +49,9 @@ pub(super) struct Requests {
     kept_percent: u64,
     /// The percentage of the requests that are plain.
     plain_percent: u64,
+    /// The percentage of the operations that are for the table, and the number of its keys.
+    table_percent: u64,
+    keys: u64,
     trims_default: bool,
     values: u64,
 }
@@ -57,6 +63,8 @@ impl Requests {
             kept_percent: 1 + random.below(12),
             plain_percent: random.below(20),
             trims_default: random.chance(60),
+            table_percent: random.below(3) * random.below(35),
+            keys: 1 << random.below(8),
             values: 0,
             random,
         }
@@ -98,7 +106,61 @@ impl Requests {
         }
     }
 
+    /// Draws the batch of a Kafka client. Most have times, so that they are stored as they are.
+    fn batch(&mut self, mut records: Vec<NewRecord>, now_ms: u64) -> Action {
+        if self.random.chance(80) {
+            records.iter_mut().for_each(|record| _ = record.time_ms.get_or_insert(now_ms));
+        }
+        let batch = Box::new(RecordBatch::of(&records, self.random.chance(50)));
+        Action::Produce { batch, sent_bytes: self.any(&[1_999, 2_000, 2_001]) }
+    }
+
+    /// Draws the settings of a compaction. Passes are frequent, and tombstones go soon.
+    fn compaction(&mut self) -> Vec<(String, Option<String>)> {
+        let policy = self.random.chance(92).then_some(COMPACT);
+        let settings = [
+            (POLICY, policy),
+            (TOMBSTONE_RETENTION, self.any(&[None, Some("0"), Some("400"), Some("1500")])),
+            (MIN_LAG, self.any(&[None, None, Some("200"), Some("1200")])),
+            ("segment.bytes", self.any(&[None, Some("1"), Some("10000"), Some("10000")])),
+            ("max.compaction.lag.ms", self.any(&[None, None, Some("1500")])),
+            ("min.cleanable.dirty.ratio", self.any(&[None, Some("0.1")])),
+        ];
+        settings.map(|(name, value)| (name.to_owned(), value.map(str::to_owned))).into()
+    }
+
+    /// Draws an action for the table.
+    fn for_table(&mut self, table: Option<&Stream>, now_ms: u64) -> Action {
+        let record = |own: &mut Self, value| {
+            let NewRecord { value, headers, time_ms, .. } = own.record(value, now_ms);
+            let key = format!("k{}", own.random.below(own.keys));
+            let key = (own.random.below(150) > 0).then(|| key.into());
+            NewRecord { value: value.filter(|_| own.random.chance(88)), key, headers, time_ms }
+        };
+        let records = |own: &mut Self| own.values().into_iter().map(|it| record(own, it)).collect();
+        match self.random.below(200) {
+            _ if table.is_none() => Action::CreateWith(Retention::default(), self.compaction()),
+            0..100 => Action::Append { records: records(self), expect_next: None },
+            100..170 => {
+                let records = records(self);
+                self.batch(records, now_ms)
+            }
+            170..184 => Action::Compact,
+            184..188 => Action::Settings(self.compaction()),
+            188 => Action::CreateWith(Retention::default(), self.compaction()),
+            189..194 => Action::Trim(TrimTo::Before(self.seq_in(table).min(self.seq_in(table)))),
+            194..196 => Action::Trim(TrimTo::Keep(self.random.below(2 * self.keys + 20))),
+            196 => Action::Trim(TrimTo::OlderThan(Duration::from_millis(self.random.below(6_000)))),
+            197 | 198 => Action::Configure(limits(&mut self.random)),
+            _ if self.random.chance(30) => Action::Delete,
+            _ => self.settings(),
+        }
+    }
+
     fn stream(&mut self) -> Name {
+        if self.random.chance(self.table_percent) {
+            return name(TABLE);
+        }
         match self.random.below(100) {
             percent if percent < self.kept_percent => name(KEPT),
             92.. => Name::default_stream(),
@@ -157,10 +219,11 @@ impl Requests {
         let found = oracle.latest().streams.get(&stream);
         let is_kept = stream.as_str() == KEPT || stream.is_default() && !self.trims_default;
         let action = match self.random.below(if is_kept { 80 } else { 100 }) {
+            _ if stream.as_str() == TABLE => self.for_table(found, now_ms),
             0..8 => {
                 let values = self.values().into_iter();
                 let records = values.map(|value| self.record(value, now_ms)).collect();
-                Action::Produce { records, sent_bytes: self.any(&[1_999, 2_000, 2_001]) }
+                self.batch(records, now_ms)
             }
             8..11 => self.settings(),
             11..16 => self.commit(oracle, found),

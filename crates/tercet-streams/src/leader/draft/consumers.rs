@@ -2,7 +2,7 @@
 
 use super::Draft;
 use crate::catalog::{Consumer, Group, Offset};
-use crate::format::Change;
+use crate::format::{Change, Content};
 use crate::{
     CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, NewRecord, StreamRefusal,
 };
@@ -138,7 +138,8 @@ impl<'a> Draft<'a> {
                     self.check_room_of(id)?;
                 }
                 self.trim(id, self.catalog().extent(id).end());
-                self.append(id, vec![NewRecord::from(members)].into(), None).map(drop)
+                self.append(id, Content::List(vec![NewRecord::from(members)].into()), None)
+                    .map(drop)
             }
             GroupChange::Delete(name) => match self.consumer(name) {
                 Some(old) if old.members().is_some() => Err(StreamRefusal::OtherGeneration),

@@ -1,0 +1,92 @@
+//! The batches in the response to a `Fetch`: those that are stored as their producers sent them, and new ones
+//! for all other records.
+//!
+//! Many clients have hung at empty batches. So a new batch begins and ends with a record, whatever holes
+//! compaction has left around it.
+
+use tercet_streams::format::kafka::{APPEND_TIME, BatchWriter, HEAD_BYTES, Head, Record};
+use tercet_streams::{StoredBatch, StreamRecord};
+
+use crate::wire::signed;
+
+/// Appends records to `out` without compression. An empty list appends nothing.
+pub fn encode_batch(out: &mut Vec<u8>, records: &[StreamRecord]) {
+    encode_page(out, records, &[], false);
+}
+
+/// Appends records and the stored batches between them to `out`. Clients give all records of a batch with
+/// `LogAppendTime` one time, so with `has_append_time` a new batch begins where the time changes.
+pub fn encode_page(
+    out: &mut Vec<u8>,
+    mut records: &[StreamRecord],
+    batches: &[StoredBatch],
+    has_append_time: bool,
+) {
+    let of_records = records.iter().map(|record| record.bytes() + 16).sum::<usize>();
+    out.reserve(HEAD_BYTES + of_records + batches.iter().map(|it| it.sent().len()).sum::<usize>());
+    for stored in batches.iter().map(Some).chain([None]) {
+        let end_seq = stored.map_or(u64::MAX, |stored| stored.seqs().start);
+        while let Some(first) = records.first().filter(|first| first.seq < end_seq) {
+            let end_seq = end_seq.min(first.seq + BatchWriter::SEQS_MAX);
+            let joins = |it: &&StreamRecord| {
+                it.seq < end_seq && (!has_append_time || it.time_ms == first.time_ms)
+            };
+            let (run, rest) = records.split_at(records.iter().take_while(joins).count());
+            put_batch(out, run, if has_append_time { APPEND_TIME } else { 0 });
+            records = rest;
+        }
+        out.extend_from_slice(stored.map_or(&[], StoredBatch::sent));
+    }
+}
+
+fn put_batch(out: &mut Vec<u8>, records: &[StreamRecord], flags: i16) {
+    let mut writer = BatchWriter::begin(out, records[0].seq);
+    for StreamRecord { seq, time_ms, value, key, headers } in records {
+        let headers = headers.iter().map(|it| (it.name.as_str(), it.value.as_deref()));
+        writer.push(out, (*seq, signed(*time_ms)), [key.as_deref(), value.as_deref()], headers);
+    }
+    writer.end(out, records[records.len() - 1].seq + 1, flags, false);
+}
+
+/// Removes records from the end of batches, until they take at most `bytes_max`. A compressed batch stays or goes
+/// whole. With `keeps_first`, the first record stays whatever its size. Returns the sequence number after those
+/// that are left, if any are.
+pub fn cut_batches(batches: &mut Vec<u8>, bytes_max: usize, keeps_first: bool) -> Option<u64> {
+    let (mut start, mut next_seq) = (0, None);
+    while let Some(head) = Head::of(&batches[start..]) {
+        let (end, keeps_first) = (start + head.bytes, keeps_first && start == 0);
+        let kept = match head.is_compressed() {
+            _ if end <= bytes_max => Some(head),
+            true => keeps_first.then_some(head),
+            false => cut_batch(
+                head,
+                &mut batches[start..end],
+                bytes_max.saturating_sub(start),
+                keeps_first,
+            ),
+        };
+        start += kept.map_or(0, |kept| kept.bytes);
+        next_seq = kept.map(|kept| kept.next_seq()).or(next_seq);
+        if end > bytes_max {
+            break;
+        }
+    }
+    batches.truncate(start);
+    next_seq
+}
+
+/// Makes a batch of the first records of this one, and returns its head.
+fn cut_batch(head: Head, batch: &mut [u8], bytes_max: usize, keeps_first: bool) -> Option<Head> {
+    let (mut rest, mut kept) = (&batch[HEAD_BYTES..], Head { count: 0, greatest_ms: 0, ..head });
+    while let Some(record) = Record::decode(&mut rest)
+        && (batch.len() - rest.len() <= bytes_max || keeps_first && kept.count == 0)
+    {
+        (kept.bytes, kept.count) = (batch.len() - rest.len(), kept.count + 1);
+        kept.last_delta = record.offset_delta;
+        kept.greatest_ms = kept.greatest_ms.max(head.time_of(&record));
+    }
+    (kept.count > 0).then(|| {
+        kept.seal(&mut batch[..kept.bytes]);
+        kept
+    })
+}

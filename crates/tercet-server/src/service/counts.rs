@@ -1,0 +1,83 @@
+//! Counts the records of streams, and the lag of their consumers.
+//!
+//! The catalog knows how many records a compaction has kept, but not where its holes are. So a position among
+//! them takes a read of one batch, which says how many records follow.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use tercet_client::v1;
+use tercet_replica::{CompactionInfo, Position, Start, StreamInfo};
+
+use super::{Cursor, Mode, NodeHandle};
+use crate::command::Source;
+use crate::command::steps::{millis, retention_message};
+
+/// How long the reads for one answer may take together. The counts that are left stay upper bounds.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The counts for one answer.
+pub(crate) struct Counter<'a> {
+    node: &'a NodeHandle,
+    deadline: Instant,
+    /// The results of the reads, by the id of the stream and the position.
+    known: BTreeMap<(u64, u64), u64>,
+}
+
+impl<'a> Counter<'a> {
+    pub(crate) fn new(node: &'a NodeHandle) -> Self {
+        Self { node, deadline: Instant::now() + TIMEOUT, known: BTreeMap::new() }
+    }
+
+    /// Returns the message for a stream.
+    pub(crate) async fn describe(&mut self, mut info: StreamInfo) -> v1::StreamInfo {
+        let mut consumers = Vec::new();
+        for (name, Position { next_seq, note }) in std::mem::take(&mut info.consumers) {
+            let (name, lag) = (name.to_string(), self.records_from(&info, next_seq).await);
+            consumers.push(v1::ConsumerInfo { name, next_seq, idle_ms: None, lag, note });
+        }
+        v1::StreamInfo {
+            name: info.name.to_string(),
+            id: info.id,
+            first_seq: info.first_seq,
+            next_seq: info.next_seq,
+            bytes: info.bytes,
+            retention: Some(retention_message(info.retention)),
+            consumers,
+            records: Some(self.records_from(&info, info.first_seq).await),
+            compaction: info.compaction.map(compaction_message),
+        }
+    }
+
+    async fn records_from(&mut self, info: &StreamInfo, seq: u64) -> u64 {
+        let bound = info.records_from(seq);
+        if !info.needs_read(seq) {
+            return bound;
+        }
+        let from = seq.max(info.first_seq);
+        if !self.known.contains_key(&(info.id, from)) && Instant::now() < self.deadline {
+            let count = Box::pin(self.read(info, from)).await;
+            self.known.extend(count.map(|count| ((info.id, from), count)));
+        }
+        self.known.get(&(info.id, from)).map_or(bound, |count| bound.min(from - seq + count))
+    }
+
+    async fn read(&self, info: &StreamInfo, from: u64) -> Option<u64> {
+        let source = Source { name: info.name.clone(), id: Some(info.id) };
+        let mut cursor = Cursor::new(self.node.clone(), source, Start::Seq(from)).with_pages(1, 1);
+        let page = cursor.read(Mode { deadline: self.deadline, ..Mode::local() }).await.ok()?;
+        let newer = page.next_seq.saturating_sub(info.next_seq);
+        Some((page.records.len() as u64 + page.records_left?).saturating_sub(newer))
+    }
+}
+
+fn compaction_message(info: CompactionInfo) -> v1::CompactionInfo {
+    v1::CompactionInfo {
+        enabled: info.settings.is_some(),
+        tombstone_retention_ms: info.settings.map_or(0, |it| millis(it.tombstone_retention)),
+        min_lag_ms: info.settings.map_or(0, |it| millis(it.min_lag)),
+        compacted_seq: info.compacted_seq,
+        purged_seq: info.purged_seq,
+        pending: info.is_pending,
+    }
+}

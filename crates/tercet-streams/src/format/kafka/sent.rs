@@ -1,0 +1,192 @@
+//! The batch of a producer. Consumers get its bytes as they are, so each record is checked first.
+
+use bytes::Bytes;
+
+use super::{APPEND_TIME, BatchWriter, CODEC, HEAD_BYTES, Head, Record, get_header};
+use crate::{Header, NewRecord};
+
+/// Most records take less than so many times their compressed size.
+const RATIO_LIKELY: usize = 12;
+
+/// The reason why the records of a batch cannot be used.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum BatchError {
+    /// The attributes name no compression that Kafka has.
+    #[error("use gzip, snappy, lz4 or zstd")]
+    UnknownCodec,
+    /// The compressed bytes are corrupt.
+    #[error("the records cannot be decompressed")]
+    Corrupt,
+    /// They exceed the limit when they are decompressed.
+    #[error("the records are too large")]
+    TooLarge,
+    /// The batch has another length or count than it states, or a record has other lengths.
+    #[error("the records do not match their count and lengths, or a header's name is not UTF-8")]
+    Malformed,
+    /// The records are not numbered as they come.
+    #[error("the offsets of the records do not count up from 0")]
+    Offsets,
+}
+
+/// A record batch of Kafka's protocol whose records are all well-formed, and numbered from 0.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RecordBatch {
+    bytes: Bytes,
+    head: Head,
+    /// The length of the records without compression.
+    pub plain_bytes: usize,
+    /// Their size, as [`NewRecord::bytes`] counts it.
+    pub content_bytes: usize,
+    /// That of the largest one.
+    pub largest_bytes: usize,
+    /// The number of their headers.
+    pub header_count: usize,
+    /// The earliest and the latest of their times. Kafka has -1 for a record without a time.
+    pub times_ms: (i64, i64),
+    /// Whether each has a key.
+    pub has_keys: bool,
+}
+
+impl RecordBatch {
+    /// Checks the records of a batch, which may take `plain_bytes_max` without compression. The result is
+    /// compressed only if it `may_stay_compressed` and [has times](Self::has_times). Any other batch is stored
+    /// as a list of records, and the leader's thread must not decompress it for that.
+    ///
+    /// # Errors
+    /// Returns what is wrong with the records. The checksum is the caller's concern.
+    pub fn check(
+        bytes: Bytes,
+        plain_bytes_max: usize,
+        may_stay_compressed: bool,
+    ) -> Result<Self, BatchError> {
+        let is_whole = |head: &Head| head.bytes == bytes.len() && head.count > 0;
+        let head = Head::of(&bytes).filter(is_whole).ok_or(BatchError::Malformed)?;
+        if head.last_delta != head.count - 1 {
+            return Err(BatchError::Offsets);
+        }
+        let plain = head.records(&bytes, (RATIO_LIKELY * bytes.len(), plain_bytes_max))?;
+        let mut batch = Self {
+            bytes,
+            head,
+            plain_bytes: plain.len(),
+            content_bytes: 0,
+            largest_bytes: 0,
+            header_count: 0,
+            times_ms: (i64::MAX, i64::MIN),
+            has_keys: true,
+        };
+        let mut rest = &plain[..];
+        for offset_delta in 0..head.count {
+            let record = Record::decode(&mut rest).ok_or(BatchError::Malformed)?;
+            batch.note(record).ok_or(BatchError::Malformed)?;
+            if record.offset_delta != offset_delta {
+                return Err(BatchError::Offsets);
+            }
+        }
+        if !rest.is_empty() {
+            return Err(BatchError::Malformed);
+        }
+        if head.is_compressed() && !(may_stay_compressed && batch.has_times()) {
+            let mut bytes = [&batch.bytes[..HEAD_BYTES], &plain].concat();
+            batch.head = Head { attributes: 0, bytes: bytes.len(), ..head };
+            batch.head.seal(&mut bytes);
+            batch.bytes = bytes.into();
+        }
+        Ok(batch)
+    }
+
+    /// Checks the time and the headers of a record, and counts it.
+    #[inline]
+    fn note(&mut self, record: Record<'_>) -> Option<()> {
+        let time_ms = self.head.first_ms.checked_add(record.delta_ms)?;
+        self.times_ms = (self.times_ms.0.min(time_ms), self.times_ms.1.max(time_ms));
+        let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let (mut bytes, mut headers) = (size(record.key) + size(record.value), record.headers);
+        for _ in 0..record.header_count {
+            let (name, value) = get_header(&mut headers)?;
+            bytes += Header::FRAMING_BYTES + name.len() + size(value);
+        }
+        self.content_bytes += bytes;
+        self.largest_bytes = self.largest_bytes.max(bytes);
+        self.header_count += record.header_count;
+        self.has_keys &= record.key.is_some();
+        headers.is_empty().then_some(())
+    }
+
+    /// Returns the batch that a producer would send for these records, of which there is at least one.
+    pub fn of(records: &[NewRecord], is_compressed: bool) -> Self {
+        let mut bytes = Vec::new();
+        let mut writer = BatchWriter::begin(&mut bytes, 1);
+        for (seq, NewRecord { value, key, headers, time_ms }) in (1..).zip(records) {
+            let time_ms = time_ms.map_or(-1, |it| i64::try_from(it).unwrap_or(i64::MAX));
+            writer.push(
+                &mut bytes,
+                (seq, time_ms),
+                [key.as_deref(), value.as_deref()],
+                headers.iter(),
+            );
+        }
+        writer.end(&mut bytes, 1 + records.len() as u64, 0, is_compressed);
+        Self::check(bytes.into(), usize::MAX / 2, true).expect("it was just encoded")
+    }
+
+    /// Returns the number of records.
+    pub const fn count(&self) -> usize {
+        self.head.count.cast_unsigned() as usize
+    }
+
+    /// Returns the length of the batch.
+    pub const fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Returns whether the records are compressed.
+    pub const fn is_compressed(&self) -> bool {
+        self.head.is_compressed()
+    }
+
+    /// Returns whether each record has a time that the log can store. The others get the leader's.
+    pub const fn has_times(&self) -> bool {
+        self.times_ms.0 >= 0
+    }
+
+    /// Decodes the records.
+    pub fn to_records(&self) -> Vec<NewRecord> {
+        let sizes = (self.plain_bytes, self.plain_bytes);
+        let plain = self.head.records(&self.bytes, sizes).expect("the batch was checked");
+        let mut rest = &plain[..];
+        let slice = |bytes: Option<&[u8]>| bytes.map(|bytes| plain.slice_ref(bytes));
+        let new = |Record { delta_ms, key, value, mut headers, .. }| NewRecord {
+            value: slice(value),
+            key: slice(key),
+            headers: std::iter::from_fn(|| get_header(&mut headers))
+                .map(|(name, value)| Header { name: name.to_owned(), value: slice(value) })
+                .collect(),
+            time_ms: (self.head.first_ms + delta_ms).try_into().ok(),
+        };
+        std::iter::from_fn(|| Record::decode(&mut rest)).map(new).collect()
+    }
+
+    /// Appends the batch to `out`, with the fields that a broker sets: the first offset, and the greatest time.
+    /// With `append_ms`, all records have that time.
+    pub(crate) fn put(&self, out: &mut Vec<u8>, first_seq: u64, append_ms: Option<u64>) {
+        let start = out.len();
+        out.extend_from_slice(&self.bytes);
+        let sent = Head { first_offset: first_seq.cast_signed() - 1, ..self.head };
+        let stored = Head {
+            attributes: sent.attributes & CODEC | append_ms.map_or(0, |_| APPEND_TIME),
+            greatest_ms: append_ms.map_or(self.times_ms.1, u64::cast_signed),
+            ..sent
+        };
+        if stored == sent {
+            stored.place(&mut out[start..])
+        } else {
+            stored.seal(&mut out[start..])
+        }
+    }
+
+    /// Returns the bytes as they came.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+}

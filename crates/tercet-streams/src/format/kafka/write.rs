@@ -1,0 +1,123 @@
+//! Encodes records as a record batch. Their numbers rise, and may have holes.
+
+use super::{HEAD_BYTES, Head, length};
+
+/// A batch that is being appended to a buffer. Each call gets that buffer.
+#[derive(Debug)]
+pub struct BatchWriter {
+    /// The place of the batch in the buffer.
+    start: usize,
+    first_seq: u64,
+    /// The time of the first record, and the greatest one.
+    times_ms: (i64, u64),
+    count: i32,
+}
+
+impl BatchWriter {
+    /// The most sequence numbers that one batch covers.
+    pub const SEQS_MAX: u64 = i32::MAX as u64;
+
+    /// Begins a batch that covers the numbers from `first_seq` on.
+    pub fn begin(out: &mut Vec<u8>, first_seq: u64) -> Self {
+        let start = out.len();
+        out.resize(start + HEAD_BYTES, 0);
+        Self { start, first_seq, times_ms: (0, 0), count: 0 }
+    }
+
+    /// Returns the number of records so far.
+    pub const fn count(&self) -> u32 {
+        self.count.cast_unsigned()
+    }
+
+    /// Returns the greatest time so far.
+    pub const fn greatest_ms(&self) -> u64 {
+        self.times_ms.1
+    }
+
+    /// Adds a record with its sequence number, time, key and value.
+    pub fn push<'a>(
+        &mut self,
+        out: &mut Vec<u8>,
+        (seq, time_ms): (u64, i64),
+        [key, value]: [Option<&[u8]>; 2],
+        headers: impl Iterator<Item = (&'a str, Option<&'a [u8]>)> + Clone,
+    ) {
+        let first_ms = if self.count == 0 { time_ms } else { self.times_ms.0 };
+        self.times_ms = (first_ms, self.times_ms.1.max(time_ms.cast_unsigned()));
+        self.count += 1;
+        let deltas = [time_ms.wrapping_sub(first_ms), self.delta_of(seq).into()];
+        let (count, header_bytes) =
+            headers.clone().fold((0, 0), |(count, bytes), (name, value)| {
+                (count + 1, bytes + size_of(Some(name.as_bytes())) + size_of(value))
+            });
+        let numbers = varint_bytes(deltas[0]) + varint_bytes(deltas[1]) + varint_bytes(count);
+        put_varint(out, length(1 + numbers + size_of(key) + size_of(value) + header_bytes).into());
+        out.push(0);
+        deltas.into_iter().for_each(|delta| put_varint(out, delta));
+        put_bytes(out, key);
+        put_bytes(out, value);
+        put_varint(out, count);
+        for (name, value) in headers {
+            put_bytes(out, Some(name.as_bytes()));
+            put_bytes(out, value);
+        }
+    }
+
+    fn delta_of(&self, seq: u64) -> i32 {
+        i32::try_from(seq - self.first_seq).expect("a batch covers at most SEQS_MAX numbers")
+    }
+
+    /// Ends the batch, which covers the numbers before `next_seq`. Returns the length of its records without
+    /// compression.
+    pub fn end(self, out: &mut Vec<u8>, next_seq: u64, flags: i16, compresses: bool) -> usize {
+        let records_at = self.start + HEAD_BYTES;
+        let plain_bytes = out.len() - records_at;
+        #[cfg(not(target_family = "wasm"))]
+        if compresses {
+            let plain = out.split_off(records_at);
+            super::compression::put_lz4(out, &plain);
+        }
+        let head = Head {
+            first_offset: self.first_seq.cast_signed() - 1,
+            bytes: out.len() - self.start,
+            attributes: flags | if compresses { super::LZ4 } else { 0 },
+            last_delta: self.delta_of(next_seq - 1),
+            first_ms: self.times_ms.0,
+            greatest_ms: self.times_ms.1.cast_signed(),
+            producer: (-1, -1, -1),
+            count: self.count,
+        };
+        head.seal(&mut out[self.start..]);
+        plain_bytes
+    }
+}
+
+const fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)).cast_unsigned()
+}
+
+#[inline]
+fn put_varint(out: &mut Vec<u8>, value: i64) {
+    crate::format::put_varint(out, zigzag(value));
+}
+
+const fn varint_bytes(value: i64) -> usize {
+    crate::format::varint_bytes(zigzag(value))
+}
+
+#[inline]
+fn length_of(bytes: Option<&[u8]>) -> i64 {
+    bytes.map_or(-1, |bytes| length(bytes.len()).into())
+}
+
+/// Returns the size of bytes with their length.
+#[inline]
+fn size_of(bytes: Option<&[u8]>) -> usize {
+    varint_bytes(length_of(bytes)) + bytes.map_or(0, <[u8]>::len)
+}
+
+#[inline]
+fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+    put_varint(out, length_of(bytes));
+    out.extend_from_slice(bytes.unwrap_or_default());
+}

@@ -1,0 +1,132 @@
+//! The one iterator over the records of a batch, in either encoding. Every reader uses it.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::{kafka, list};
+use crate::{Header, IS_COMPLETE, StreamRecord};
+
+/// A record whose parts are borrowed.
+#[derive(Clone, Debug)]
+pub(crate) struct RecordRef<'a> {
+    pub(crate) seq: u64,
+    pub(crate) time_ms: u64,
+    pub(crate) value: Option<&'a [u8]>,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) headers: HeaderBytes<'a>,
+}
+
+impl<'a> RecordRef<'a> {
+    pub(crate) const fn plain(seq: u64, time_ms: u64, value: &'a [u8]) -> Self {
+        Self { seq, time_ms, value: Some(value), key: None, headers: HeaderBytes::List(&[]) }
+    }
+
+    /// Returns the record with slices of `owner`, which holds its bytes.
+    #[inline]
+    pub(crate) fn into_record(self, owner: &Bytes) -> StreamRecord {
+        let Self { seq, time_ms, value, key, headers } = self;
+        let slice = |bytes: Option<&[u8]>| bytes.map(|bytes| owner.slice_ref(bytes));
+        // Most records have no headers, and a read makes millions of them.
+        let headers = if headers.is_empty() { Vec::new() } else { headers.to_vec(owner) };
+        StreamRecord { seq, time_ms, value: slice(value), key: slice(key), headers }
+    }
+}
+
+/// The encoded headers of a record. It yields their names and values.
+#[derive(Clone, Debug)]
+pub(crate) enum HeaderBytes<'a> {
+    List(&'a [u8]),
+    Kafka(&'a [u8]),
+}
+
+impl HeaderBytes<'_> {
+    pub(super) const fn is_empty(&self) -> bool {
+        matches!(self, Self::List([]) | Self::Kafka([]))
+    }
+
+    /// Returns headers whose values are slices of `owner`.
+    pub(super) fn to_vec(&self, owner: &Bytes) -> Vec<Header> {
+        let header = |(name, value): (&str, Option<&[u8]>)| Header {
+            name: name.to_owned(),
+            value: value.map(|value| owner.slice_ref(value)),
+        };
+        self.clone().map(header).collect()
+    }
+
+    /// Returns whether all bytes belong to headers.
+    pub(super) fn is_valid(&self) -> bool {
+        let mut rest = self.clone();
+        while !rest.is_empty() {
+            if rest.next().is_none() {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl<'a> Iterator for HeaderBytes<'a> {
+    type Item = (&'a str, Option<&'a [u8]>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self {
+            Self::List(rest) => list::get_header(rest),
+            Self::Kafka(rest) => IS_COMPLETE.then(|| kafka::get_header(rest))?,
+        }
+    }
+}
+
+/// How the records of a batch are encoded, and what they need from it.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Encoding {
+    List { time_of_day_ms: u64 },
+    Kafka(kafka::Head),
+}
+
+/// The records of a batch, in order. It ends early at one that is malformed.
+#[derive(Debug)]
+pub(crate) struct Records<'a> {
+    /// The records that are left, without compression, and their number.
+    pub(super) rest: &'a [u8],
+    pub(super) count: u32,
+    /// The numbers that these may have.
+    pub(super) seqs: Range<u64>,
+    pub(super) encoding: Encoding,
+}
+
+impl Records<'_> {
+    /// Returns whether all records have come, and all bytes were theirs.
+    pub(crate) const fn is_complete(&self) -> bool {
+        self.count == 0 && self.rest.is_empty()
+    }
+}
+
+impl<'a> Iterator for Records<'a> {
+    type Item = RecordRef<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        let left = self.count.checked_sub(1)?;
+        let record = match &self.encoding {
+            Encoding::List { time_of_day_ms } => {
+                list::get_record(&mut self.rest, self.seqs.start, *time_of_day_ms)?
+            }
+            Encoding::Kafka(_) if !IS_COMPLETE => return None,
+            Encoding::Kafka(head) => {
+                let record = kafka::Record::decode(&mut self.rest)?;
+                let offset = head.first_offset.wrapping_add(record.offset_delta.into());
+                RecordRef {
+                    seq: Some(offset.cast_unsigned().wrapping_add(1))
+                        .filter(|seq| self.seqs.contains(seq))?,
+                    time_ms: head.time_of(&record).cast_unsigned(),
+                    value: record.value,
+                    key: record.key,
+                    headers: HeaderBytes::Kafka(record.headers),
+                }
+            }
+        };
+        (self.count, self.seqs.start) = (left, record.seq + 1);
+        Some(record)
+    }
+}

@@ -1,0 +1,70 @@
+//! When a stream is due for a pass. The catalog alone says so.
+//!
+//! | cause | condition |
+//! | --- | --- |
+//! | a request | the horizon is before the number that was asked for |
+//! | size | the tail is as large as the base, and has a megabyte or is old. So each new byte is copied about once |
+//! | time | the tail is older than the greatest lag, or tombstones have had their retention |
+
+use std::time::Duration;
+
+use super::pass::Subject;
+use crate::Compaction;
+use crate::catalog::{Catalog, Stream};
+
+/// The cause of a pass, from the least urgent on.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Cause {
+    Time,
+    Size,
+    Request,
+}
+
+/// Returns the compacted streams, in the order of the ids of their topics.
+pub(super) fn compacted(catalog: &Catalog) -> impl Iterator<Item = (u64, Compaction)> {
+    // Only a topic's partition 0 has settings, so no other stream costs a lookup.
+    let topics = catalog.by_id(0).filter(|(_, stream)| !stream.settings.is_empty());
+    let topics = topics.filter_map(|(_, topic)| Some((&topic.name, catalog.compaction_of(topic)?)));
+    topics.flat_map(|(name, it)| catalog.partitions(name).into_iter().map(move |id| (id, it)))
+}
+
+impl<'a> Subject<'a> {
+    pub(super) fn of(
+        catalog: &Catalog,
+        (id, stream): (u64, &'a Stream),
+        settings: Compaction,
+    ) -> Self {
+        Self {
+            id,
+            name: &stream.name,
+            settings,
+            first_seq: catalog.seqs_of(stream).start,
+            base_bytes: catalog.bytes_of(stream) - stream.extent.live_bytes(),
+            tail: stream.extent,
+            outcome: stream.compacted().outcome,
+        }
+    }
+
+    /// Returns the most urgent cause for a pass at a log time, and the size that it needs of the tail.
+    pub(super) fn cause(&self, wanted_seq: u64, log_ms: u64) -> Option<(Cause, u64)> {
+        let Compaction { min_lag, max_lag, dirty_ppm, tail_bytes, tail_age, .. } = self.settings;
+        let age = Duration::from_millis(log_ms.saturating_sub(self.tail.cut.oldest_ms));
+        let has_tail = !self.tail.seqs().is_empty() && age >= min_lag;
+        // tail / (base + tail) ≥ ratio
+        let by_ratio = u128::from(self.base_bytes) * u128::from(dirty_ppm);
+        let by_ratio = by_ratio.div_ceil(u128::from(1_000_000 - dirty_ppm).max(1));
+        let by_size = if age >= tail_age { 1 } else { tail_bytes };
+        let bytes_min = u64::try_from(by_ratio).unwrap_or(u64::MAX).max(by_size);
+        let for_time = match self.ripe_tombstones(log_ms) {
+            Some(_) => Some(0),
+            None => (has_tail && age >= max_lag).then_some(1),
+        };
+        if has_tail && wanted_seq > self.tail.cut.first_seq {
+            Some((Cause::Request, for_time.unwrap_or(1)))
+        } else if has_tail && self.tail.live_bytes() >= bytes_min {
+            Some((Cause::Size, for_time.unwrap_or(bytes_min)))
+        } else {
+            for_time.map(|bytes| (Cause::Time, bytes))
+        }
+    }
+}

@@ -1,0 +1,326 @@
+//! Compaction: a leader replaces the beginning of a stream by the latest record of each key.
+//!
+//! `catalog/compacted.rs` draws the base and the tail, `due.rs` says when a pass begins, and `pass.rs` finds the
+//! survivors. This file puts them into the log, one pass and one entry at a time:
+//!
+//! ```text
+//!  Begin ──► survivors, survivors, … ──► Switch        or at any point: Abort
+//! ```
+//! The rules, each with its seeded bug:
+//! 1. A record goes only if a later one before the horizon has its key, or if it is a tombstone.
+//! 2. A tombstone stays for its retention after its first pass, and the last record of a stream always stays.
+//! 3. No record that is younger than the least lag is before the horizon.
+//! 4. The switch keeps the trims that were made during the pass.
+//! 5. A pass belongs to a term and to its settings. The next leader deletes an unfinished base.
+//! 6. A pass needs room for a second base. It may borrow a little of the reserve, so that it can free a full disk.
+
+mod due;
+mod keys;
+mod pass;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tercet_wal::DiskFile;
+
+use self::due::Cause;
+pub use self::keys::KEYS_MAX;
+pub(crate) use self::pass::{Input, Pass};
+use self::pass::{Phase, Subject};
+use super::NodeView;
+use super::draft::{Draft, FindCut};
+use super::view::{Sizes, View};
+use crate::catalog::{Catalog, PassStep};
+use crate::format::{Change, millis};
+use crate::index::{Bounds, Index};
+use crate::{Name, ReadError, TrimTo};
+
+/// The size of the survivors in one entry, unless segments are smaller. Requests of clients wait behind one at most.
+const ENTRY_BYTES: u64 = 256 << 10;
+/// The time between two searches for a stream that is due.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// A stream rests for so many times the duration of its pass: after one that failed, and before one that only
+/// time causes. Otherwise a short retention of tombstones would keep the leader copying.
+const REST_TIMES: u32 = 10;
+/// The most unfinished bases that one entry deletes.
+const ABORTS_MAX: usize = 256;
+
+/// The reason why a stream that is due is not compacted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Obstacle {
+    /// A disk has too little space for a second base of about this many bytes.
+    Disk(u64),
+    /// The catalog has no room for a further internal stream.
+    Catalog,
+    /// Its records cannot be read now.
+    Unreadable,
+}
+
+/// Until `until`, a stream gets no pass for `cause` or a lesser one.
+#[derive(Debug)]
+struct Rest {
+    until: Duration,
+    cause: Cause,
+    obstacle: Option<Obstacle>,
+}
+
+#[derive(Debug)]
+enum Stage<F> {
+    /// The next search is at this time.
+    Idle(Duration),
+    /// The pass is here between two of its jobs.
+    Passing(Option<Box<Pass<F>>>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Compactor<F> {
+    stage: Stage<F>,
+    /// The stream of the last pass. The streams take turns.
+    last_id: u64,
+    /// The id of the base that the present pass writes.
+    writing: Option<u64>,
+    rests: BTreeMap<u64, Rest>,
+    /// The index that the catalog must reach before the pass goes on; `None` until the next tick after a refusal.
+    awaited: Option<u64>,
+    /// The node as of the last tick.
+    node: NodeView,
+    /// The survivors that were appended since records are refused. The other disks are unknown.
+    borrowed: u64,
+}
+
+impl<F: DiskFile> Compactor<F> {
+    /// Returns the compactor of a leader whose log ends at this index.
+    pub(crate) fn new(last_index: u64) -> Self {
+        Self {
+            stage: Stage::Idle(Duration::ZERO),
+            last_id: 0,
+            writing: None,
+            rests: BTreeMap::new(),
+            awaited: Some(last_index),
+            node: NodeView::default(),
+            borrowed: 0,
+        }
+    }
+
+    /// Deletes the bases that no pass is writing.
+    pub(crate) fn abort_leftovers(&self, draft: &mut Draft<'_>) {
+        let streams = draft.catalog().by_id(0);
+        let left = streams
+            .filter(|(_, it)| it.compacted().next.is_some_and(|id| Some(id) != self.writing));
+        for id in left.map(|(id, _)| id).take(ABORTS_MAX).collect::<Vec<_>>() {
+            draft.change(id, Change::Pass(PassStep::Abort));
+        }
+    }
+
+    /// Begins a pass, if one is due. `index` is that of the applied catalog.
+    pub(crate) fn plan(&mut self, view: &View<'_>, index: &Index<F>) {
+        let (node, catalog) = (view.node, view.catalog);
+        self.node = node;
+        self.borrowed = if node.refuses_records { self.borrowed } else { 0 };
+        let is_applied = *self.awaited.get_or_insert(0) <= catalog.index();
+        if !is_applied || !matches!(self.stage, Stage::Idle(at) if at <= node.now) {
+            return;
+        }
+        self.stage = Stage::Idle(node.now + INTERVAL);
+        let due = due::compacted(catalog).filter_map(|(id, settings)| {
+            let stream = catalog.get(id)?;
+            let subject = Subject::of(catalog, (id, stream), settings);
+            let cause = subject.cause(stream.compacted().wanted_seq, node.log_ms)?;
+            Some((id, (subject, cause)))
+        });
+        let due: BTreeMap<_, _> = due.collect();
+        // An obstacle is reported for as long as its stream is due.
+        self.rests.retain(|id, rest| match rest.obstacle {
+            Some(_) => due.contains_key(id),
+            None => rest.until > node.now,
+        });
+        let may_begin = |(subject, (cause, _)): &&(Subject<'_>, (Cause, u64))| {
+            let rest = self.rests.get(&subject.id);
+            rest.is_none_or(|rest| rest.until <= node.now || *cause > rest.cause)
+                && catalog.get(subject.id).is_some_and(|it| it.compacted().next.is_none())
+                // With a gap, the search for the young records could miss some.
+                && (subject.settings.min_lag.is_zero() || index.is_complete())
+        };
+        let in_turn = due.range(self.last_id + 1..).chain(due.range(..=self.last_id));
+        let Some((subject, (_, bytes_min))) = in_turn.map(|(_, it)| it).find(may_begin) else {
+            return;
+        };
+        let phase = match millis(subject.settings.min_lag) {
+            0 => Phase::Mapping,
+            lag_ms => {
+                let (stream, seq) = (subject.id, subject.tail.cut.first_seq);
+                let log_ms = node.log_ms.saturating_sub(lag_ms);
+                let young = index.lookup(Bounds { stream, seq, log_ms, bytes_before: 0 }, 1);
+                Phase::Bounding(young, *bytes_min)
+            }
+        };
+        let keys_max = node.keys_max.unwrap_or(KEYS_MAX);
+        let entry_bytes = usize::try_from(ENTRY_BYTES.min(view.sizes.segment)).expect("small");
+        let pass = Pass::new(subject, phase, (node.now, node.log_ms), (keys_max, entry_bytes));
+        (self.last_id, self.stage) = (subject.id, Stage::Passing(Some(Box::new(pass))));
+    }
+
+    /// Returns the pass for a job, and the first number of its stream, unless it waits for its last entry.
+    pub(crate) fn take_job(&mut self, catalog: &Catalog) -> Option<(Box<Pass<F>>, u64)> {
+        let Stage::Passing(pass) = &mut self.stage else { return None };
+        let mut pass =
+            pass.take_if(|_| self.awaited.is_some_and(|index| index <= catalog.index()))?;
+        let stream = catalog.get(pass.id);
+        // Raft may have refused the entry that creates it.
+        pass.next
+            .take_if(|id| stream.is_none_or(|it| it.compacted().owned().all(|own| own != *id)));
+        Some((pass, stream.map_or(u64::MAX, |it| catalog.seqs_of(it).start)))
+    }
+
+    /// Returns the size of the remembered requests at the last tick.
+    pub(crate) const fn request_bytes(&self) -> usize {
+        self.node.request_bytes
+    }
+
+    /// Takes a pass back from its job, and adds its next step to a draft. Without a draft, it waits.
+    pub(crate) fn end_job(
+        &mut self,
+        mut pass: Box<Pass<F>>,
+        (now, sizes): (Duration, Sizes),
+        draft: Option<(&mut Draft<'_>, &FindCut<'_>)>,
+    ) -> Ended {
+        // Otherwise it was begun in an earlier term.
+        if !matches!(self.stage, Stage::Passing(None)) {
+            return Ended::default();
+        }
+        let (mut step, mut ended) = (Step::Wait, Ended::default());
+        if let Some((draft, find_cut)) = draft {
+            ended.written_bytes = pass.note_written(draft.catalog());
+            self.borrowed += ended.written_bytes;
+            step = self.step(&mut pass, self.room(&sizes), draft, find_cut);
+            self.awaited = Some(if draft.is_empty() { 0 } else { draft.catalog().index() + 1 });
+        }
+        let (cause, obstacle) = match step {
+            Step::Wait | Step::GoOn => {
+                self.awaited.take_if(|_| step == Step::Wait);
+                (self.writing, self.stage) = (pass.next, Stage::Passing(Some(pass)));
+                return ended;
+            }
+            Step::Switched => (Cause::Time, None),
+            Step::Stopped(None) => (Cause::Size, None),
+            Step::Stopped(obstacle) => (Cause::Request, obstacle),
+        };
+        let until = now + INTERVAL.max(now.saturating_sub(pass.begun_at) * REST_TIMES);
+        self.rests.insert(pass.id, Rest { until, cause, obstacle });
+        let search_at = if step == Step::Switched { now } else { now + INTERVAL };
+        (self.writing, self.stage) = (None, Stage::Idle(search_at));
+        if let Phase::Failed(ReadError::Damaged { index }) = pass.phase {
+            // The draft is dropped, and the next sweep deletes the base.
+            (ended.corrupt, self.awaited) = (Some(index), None);
+        }
+        Ended { has_switched: step == Step::Switched, ..ended }
+    }
+
+    /// Returns how many bytes of survivors the disks take.
+    fn room(&self, sizes: &Sizes) -> u64 {
+        let own = sizes.spare.saturating_sub(sizes.reserve() - sizes.lendable());
+        if self.node.refuses_records {
+            own.min(sizes.lendable().saturating_sub(self.borrowed))
+        } else {
+            own
+        }
+    }
+
+    /// Adds the next step of a pass to a draft. The tip says how far the pass is, because Raft may refuse an entry.
+    fn step(
+        &self,
+        pass: &mut Pass<F>,
+        room: u64,
+        draft: &mut Draft<'_>,
+        find_cut: &FindCut<'_>,
+    ) -> Step {
+        let (id, catalog) = (pass.id, draft.catalog());
+        let Some(stream) = catalog.get(id) else { return Step::Stopped(None) };
+        let (first_seq, next) = (catalog.seqs_of(stream).start, stream.compacted().next);
+        let next = next.filter(|next| Some(*next) == pass.next);
+        if pass.next.is_some() && pass.next == stream.compacted().base {
+            return Step::Switched;
+        }
+        let is_writing = matches!(pass.phase, Phase::Copying | Phase::Done);
+        let unwritten = pass.writer.outbox.iter().map(|it| it.bytes.len() as u64).sum();
+        let needed = pass.bytes_left.max(unwritten);
+        let step = match (&pass.phase, next) {
+            _ if catalog.compaction_of(stream) != Some(pass.settings) => Step::Stopped(None),
+            (Phase::Failed(_), _) => Step::Stopped(Some(Obstacle::Unreadable)),
+            (Phase::Needless, _) => Step::Stopped(None),
+            _ if !is_writing => Step::GoOn,
+            _ if first_seq >= pass.horizon.first_seq => Step::Stopped(None),
+            (Phase::Done, Some(next)) if pass.writer.outbox.is_empty() => {
+                let Ok(base) = find_cut(catalog, next, TrimTo::Before(first_seq)) else {
+                    return Step::Wait;
+                };
+                let outcome = pass.outcome(self.node.log_ms.max(draft.log_ms()));
+                draft.change(
+                    id,
+                    Change::Pass(PassStep::Switch { base, tail: pass.horizon, outcome }),
+                );
+                Step::GoOn
+            }
+            _ if needed > room => Step::Stopped(Some(Obstacle::Disk(needed))),
+            (_, None) => {
+                pass.begin_at(first_seq);
+                pass.next = draft.begin_pass(id);
+                if pass.next.is_some() {
+                    Step::GoOn
+                } else {
+                    Step::Stopped(Some(Obstacle::Catalog))
+                }
+            }
+            (_, Some(next)) => {
+                let mut bytes = 0;
+                let is_due = pass.has_entry();
+                for survivors in pass.writer.outbox.iter().take_while(|_| is_due) {
+                    bytes += survivors.bytes.len();
+                    if bytes > pass.entry_bytes && !draft.is_empty() {
+                        break;
+                    }
+                    draft.add_survivors(next, survivors.clone());
+                }
+                Step::GoOn
+            }
+        };
+        if matches!(step, Step::Stopped(_)) && next.is_some() {
+            draft.change(id, Change::Pass(PassStep::Abort));
+        }
+        step
+    }
+
+    /// Records that Raft has refused an entry, so that the log still ends at `last_index`.
+    pub(crate) fn take_back(&mut self, last_index: u64) {
+        self.awaited.take_if(|index| *index > last_index);
+    }
+
+    /// Returns the streams that are due, and whose last pass has met an obstacle.
+    pub(crate) fn obstacles<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+    ) -> impl Iterator<Item = (&'a Name, Obstacle)> {
+        self.rests.iter().filter_map(|(id, rest)| Some((&catalog.get(*id)?.name, rest.obstacle?)))
+    }
+}
+
+/// What a job of a pass has brought.
+#[derive(Default, Debug)]
+pub(crate) struct Ended {
+    /// The size of the survivors that have got into the log since the last job.
+    pub(crate) written_bytes: u64,
+    pub(crate) has_switched: bool,
+    /// The entry that the job has found corrupt.
+    pub(crate) corrupt: Option<u64>,
+}
+
+/// What becomes of a pass after a job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    GoOn,
+    /// It goes on after the next tick.
+    Wait,
+    Switched,
+    Stopped(Option<Obstacle>),
+}

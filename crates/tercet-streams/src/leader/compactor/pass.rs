@@ -1,0 +1,292 @@
+//! One pass over one stream. It moves between the leader and a job, and each job takes about two megabytes.
+//!
+//! ```text
+//!  Bounding ───────────────► Mapping ────────────────► Copying ──────────────► Done
+//!  finds the first batch     reads the tail up to      reads base and tail up to the horizon,
+//!  that is too young         there, or until the map   and packs the records that stay
+//!                            is full: the horizon
+//! ```
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tercet_wal::DiskFile;
+
+use super::keys::Keys;
+use super::writer::BaseWriter;
+use crate::catalog::{Catalog, Cut, Extent, Outcome};
+use crate::format::{Batch, RecordRef};
+use crate::index::Lookup;
+use crate::{Compaction, Name, PendingRecords, ReadError, Reading, Start, StoredBatch, Undecoded};
+
+/// One job handles the records for so many entries, if all survive.
+const SLICE_ENTRIES: usize = 8;
+/// The most batches of one job.
+const SLICE_BATCHES: usize = 1 << 16;
+
+#[derive(Debug)]
+pub(super) enum Phase<F> {
+    /// The lookup, and the size that the tail must have before what it finds.
+    Bounding(Lookup<F>, u64),
+    Mapping,
+    Copying,
+    /// All survivors are in the outbox, or in the log.
+    Done,
+    /// Too little of the tail is old enough.
+    Needless,
+    Failed(ReadError),
+}
+
+/// What the next job works on.
+#[derive(Debug)]
+pub(crate) enum Input<F> {
+    None,
+    Pending(PendingRecords<F>),
+    /// The job has read from the disk, and the read goes on.
+    Read(Box<Reading>),
+    Batches(Vec<StoredBatch>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Pass<F> {
+    pub(super) id: u64,
+    pub(super) name: Name,
+    /// The settings with which it began. It ends if they change.
+    pub(super) settings: Compaction,
+    pub(super) begun_at: Duration,
+    pub(super) phase: Phase<F>,
+    pub(crate) input: Input<F>,
+    /// The tail as it was at the beginning.
+    tail: Extent,
+    /// The numbers that the phase has still to read.
+    left: Range<u64>,
+    /// The cut of the tail at the horizon, so far.
+    pub(super) horizon: Cut,
+    keys: Keys,
+    /// The mapped records that have no key, and so all stay.
+    keyless: u64,
+    /// The tombstones before this number go.
+    purge_before: u64,
+    /// The id of the next base, once an entry creates it.
+    pub(super) next: Option<u64>,
+    pub(super) writer: BaseWriter,
+    /// The size of the survivors in one entry.
+    pub(super) entry_bytes: usize,
+    /// About the size that is still to be written.
+    pub(super) bytes_left: u64,
+    /// The last outcome, with the tombstones that this pass has removed.
+    outcome: Outcome,
+    has_tombstones: bool,
+}
+
+/// The stream as a pass finds it.
+#[derive(Debug)]
+pub(super) struct Subject<'a> {
+    pub(super) id: u64,
+    pub(super) name: &'a Name,
+    pub(super) settings: Compaction,
+    pub(super) first_seq: u64,
+    pub(super) base_bytes: u64,
+    pub(super) tail: Extent,
+    pub(super) outcome: Outcome,
+}
+
+impl Subject<'_> {
+    /// Returns the number before which tombstones have had their retention at a log time, if any have.
+    pub(super) fn ripe_tombstones(&self, log_ms: u64) -> Option<u64> {
+        let (seq, since_ms) = self.outcome.tombstones?;
+        let age = Duration::from_millis(log_ms.saturating_sub(since_ms));
+        (age >= self.settings.tombstone_retention).then_some(seq)
+    }
+}
+
+impl<F: DiskFile> Pass<F> {
+    /// Begins a pass at a time of the node and of the log.
+    pub(super) fn new(
+        subject: &Subject<'_>,
+        phase: Phase<F>,
+        (now, log_ms): (Duration, u64),
+        (keys_max, entry_bytes): (usize, usize),
+    ) -> Self {
+        let Subject { id, name, settings, first_seq, base_bytes, tail, outcome } = *subject;
+        let purge_before = subject.ripe_tombstones(log_ms);
+        let tombstones = outcome.tombstones.filter(|_| purge_before.is_none());
+        Self {
+            id,
+            name: name.clone(),
+            settings,
+            begun_at: now,
+            phase,
+            input: Input::None,
+            tail,
+            left: tail.seqs(),
+            horizon: tail.cut,
+            keys: Keys::new(&tail.seqs(), keys_max),
+            keyless: 0,
+            purge_before: purge_before.unwrap_or(0),
+            next: None,
+            writer: BaseWriter::new(&tail.retention, log_ms, entry_bytes),
+            entry_bytes,
+            bytes_left: base_bytes,
+            outcome: Outcome { first_seq, tombstones, ..outcome },
+            has_tombstones: false,
+        }
+    }
+
+    /// Returns the read for the next job, if that needs one. The stream begins at `first_seq` by now.
+    pub(crate) fn reading(&mut self, first_seq: u64) -> Option<Reading> {
+        let is_reading = match self.phase {
+            Phase::Mapping => true,
+            Phase::Copying => self.next.is_some() && !self.has_entry(),
+            Phase::Bounding(..) | Phase::Done | Phase::Needless | Phase::Failed(_) => false,
+        };
+        // A trim has removed all that the trimmed records could supersede.
+        self.left.start = self.left.start.max(first_seq).min(self.left.end);
+        match std::mem::replace(&mut self.input, Input::None) {
+            Input::Read(reading) => Some(*reading),
+            _ if !is_reading || self.left.is_empty() => None,
+            Input::None | Input::Pending(_) | Input::Batches(_) => {
+                let (name, start) = (self.name.clone(), Start::Seq(self.left.start));
+                let bytes = SLICE_ENTRIES * self.entry_bytes;
+                let reading = Reading::of(name, Some(self.id), start, SLICE_BATCHES, bytes);
+                Some(reading.leaving(Undecoded::All))
+            }
+        }
+    }
+
+    /// Lets the base begin where the stream does by now. No record has been copied yet.
+    pub(super) fn begin_at(&mut self, first_seq: u64) {
+        (self.outcome.first_seq, self.left.start) = (first_seq, first_seq);
+        self.writer.begin_at(first_seq);
+    }
+
+    /// Takes the batches out of the outbox that the tip has. Returns their size.
+    pub(super) fn note_written(&mut self, tip: &Catalog) -> u64 {
+        let own =
+            tip.get(self.id).and_then(|it| it.compacted().next).filter(|id| Some(*id) == self.next);
+        let (next_seq, mut bytes) = (own.map_or(0, |id| tip.extent(id).next_seq), 0);
+        while let Some(written) = self.writer.outbox.pop_front_if(|it| it.seqs.end <= next_seq) {
+            bytes += written.bytes.len() as u64;
+        }
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        bytes
+    }
+
+    pub(crate) fn fail(&mut self, error: ReadError) {
+        self.phase = Phase::Failed(error);
+    }
+
+    /// Returns whether the outbox holds enough for an entry, or the last batches.
+    pub(super) fn has_entry(&self) -> bool {
+        let bytes: usize = self.writer.outbox.iter().map(|it| it.bytes.len()).sum();
+        bytes >= self.entry_bytes || bytes > 0 && matches!(self.phase, Phase::Done)
+    }
+
+    /// Does the work of one job.
+    pub(crate) fn run(&mut self) {
+        match std::mem::replace(&mut self.input, Input::None) {
+            Input::Pending(pending) => return self.input = Input::Read(Box::new(pending.read())),
+            Input::Batches(batches) => {
+                if batches.iter().try_for_each(|stored| self.take(stored)).is_none() {
+                    // Only `tercet inspect` can say more, and no repair helps.
+                    return self.fail(ReadError::Repairing);
+                }
+            }
+            Input::None | Input::Read(_) => {}
+        }
+        self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
+            Phase::Bounding(lookup, bytes_min) => self.bound(lookup, bytes_min),
+            Phase::Mapping if self.left.is_empty() => {
+                let records = self.horizon.first_seq - self.tail.cut.first_seq;
+                let bytes = self.horizon.dead_bytes.saturating_sub(self.tail.cut.dead_bytes);
+                let kept = u128::from(self.keys.len() as u64 + self.keyless) * u128::from(bytes);
+                let kept = kept.checked_div(records.into()).unwrap_or(0);
+                self.bytes_left += u64::try_from(kept).expect("no more than the tail");
+                self.left = self.outcome.first_seq..self.horizon.first_seq;
+                if self.left.is_empty() { Phase::Needless } else { Phase::Copying }
+            }
+            Phase::Copying if self.left.is_empty() && self.next.is_some() => {
+                self.writer.finish(self.horizon.first_seq);
+                Phase::Done
+            }
+            phase @ (Phase::Mapping
+            | Phase::Copying
+            | Phase::Done
+            | Phase::Needless
+            | Phase::Failed(_)) => phase,
+        };
+    }
+
+    fn bound(&mut self, lookup: Lookup<F>, bytes_min: u64) -> Phase<F> {
+        let Ok(rows) = lookup.run() else { return Phase::Failed(ReadError::Repairing) };
+        let young = rows.first().map(|row| row.span).filter(|it| it.first_seq < self.left.end);
+        let bytes_before = young.map_or(self.tail.total_bytes, |span| span.bytes_before);
+        self.left.end = young.map_or(self.left.end, |span| span.first_seq.max(self.left.start));
+        let is_enough = bytes_before.saturating_sub(self.tail.cut.dead_bytes) >= bytes_min;
+        if is_enough { Phase::Mapping } else { Phase::Needless }
+    }
+
+    /// Maps or copies the next batch. Returns `None` if its records are malformed.
+    fn take(&mut self, stored: &StoredBatch) -> Option<()> {
+        let (batch, is_mapping) = (stored.batch(), matches!(self.phase, Phase::Mapping));
+        if is_mapping && !self.keys.has_room_for(&batch.span.seqs()) {
+            self.left.end = self.left.start;
+        }
+        if self.left.is_empty() {
+            return Some(());
+        }
+        let (unpacked, left) = (batch.unpack(&stored.0)?, self.left.clone());
+        let (mut records, is_compressed) =
+            (batch.records(&unpacked), batch.decompressed_bytes().is_some());
+        for record in records.by_ref().filter(|record| left.contains(&record.seq)) {
+            match record.key {
+                Some(key) if is_mapping => self.keys.insert(key, record.seq),
+                None if is_mapping => self.keyless += 1,
+                _ if self.keeps(&record) => {
+                    self.writer.push(record, batch.span.log_ms, is_compressed)
+                }
+                Some(_) | None => {}
+            }
+        }
+        self.left.start = batch.span.next_seq().min(left.end);
+        if is_mapping {
+            self.horizon = cut_after(&batch);
+        }
+        records.is_complete().then_some(())
+    }
+
+    /// Returns whether a record stays.
+    fn keeps(&mut self, record: &RecordRef<'_>) -> bool {
+        // It was appended before the stream was compacted, and nothing replaces it.
+        let Some(key) = record.key else { return true };
+        if self.keys.supersedes(key, record.seq) {
+            return false;
+        }
+        // A reader finds the end of its stream by the last record.
+        if record.value.is_some() || record.seq + 1 == self.tail.next_seq {
+            return true;
+        }
+        if record.seq < self.purge_before {
+            self.outcome.purged_seq = record.seq + 1;
+            return false;
+        }
+        self.has_tombstones = true;
+        true
+    }
+
+    /// Returns the outcome of a pass that is done, for a switch at this log time.
+    pub(super) fn outcome(&self, log_ms: u64) -> Outcome {
+        let tombstones = self.outcome.tombstones.or(Some((self.horizon.first_seq, log_ms)));
+        let tombstones = tombstones.filter(|_| self.has_tombstones);
+        Outcome { records: self.writer.records, tombstones, ..self.outcome }
+    }
+}
+
+/// Returns the cut that removes a batch and all before it.
+const fn cut_after(batch: &Batch<'_>) -> Cut {
+    Cut {
+        first_seq: batch.span.next_seq(),
+        dead_bytes: batch.span.bytes_before + batch.size(),
+        oldest_ms: batch.span.log_ms,
+    }
+}

@@ -1,0 +1,66 @@
+//! The part of a draft that begins passes, and appends their survivors.
+
+use super::{Draft, FindCut, refuse};
+use crate::catalog::PassStep;
+use crate::format::{Change, Content, Survivors};
+use crate::leader::Refusal;
+use crate::{Name, StreamRefusal, TrimTo};
+
+const NOT_COMPACTED: &str =
+    "it keeps all its records: turn compaction on first (tercet stream set --compact)";
+const LIMIT_OF_RECORDS: &str = "a compacted stream takes limits of age and size, but none of records: leave that out, or remove it";
+
+impl Draft<'_> {
+    /// Asks for passes over all partitions of a stream, up to the records that are too young.
+    pub(super) fn want_pass(&mut self, name: &Name, find_cut: &FindCut<'_>) -> Result<(), Refusal> {
+        for id in self.catalog().partitions(name) {
+            let (catalog, stream) = (self.catalog(), self.stream(id));
+            let settings = catalog.compaction_of(stream);
+            let lag = settings
+                .ok_or(StreamRefusal::Invalid(NOT_COMPACTED))
+                .map_err(refuse(name))?
+                .min_lag;
+            let wanted_seq = match lag.is_zero() {
+                true => stream.extent.next_seq,
+                false => find_cut(catalog, id, TrimTo::OlderThan(lag))?.first_seq,
+            };
+            if wanted_seq > stream.compacted().wanted_seq.max(stream.extent.cut.first_seq) {
+                let is_first = stream.compacted.is_none();
+                self.change(id, Change::Pass(PassStep::Want(wanted_seq)));
+                if is_first {
+                    self.check_room_of(id).map_err(refuse(name))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a stream is not both compacted and limited by number. Only a read can count among holes.
+    pub(super) fn check_limits(&self, name: &Name) -> Result<(), StreamRefusal> {
+        let limited =
+            self.catalog().find(name.as_str()).filter(|it| it.1.extent.retention.records.is_some());
+        match limited.and_then(|(_, stream)| self.catalog().compaction_of(stream)) {
+            Some(_) => Err(StreamRefusal::Invalid(LIMIT_OF_RECORDS)),
+            None => Ok(()),
+        }
+    }
+
+    /// Creates the next base of a stream, if the catalog has room for it. Returns its id.
+    pub(crate) fn begin_pass(&mut self, id: u64) -> Option<u64> {
+        let (next, undone) = (self.catalog().next_id, (self.tip.undo.len(), self.changes.len()));
+        self.change(id, Change::Pass(PassStep::Begin(next)));
+        if self.check_room_of(id).is_ok() {
+            return Some(next);
+        }
+        self.tip.roll_back(undone.0);
+        self.changes.truncate(undone.1);
+        None
+    }
+
+    /// Appends survivors to the base with this id.
+    pub(crate) fn add_survivors(&mut self, id: u64, survivors: Survivors) {
+        let first_seq = survivors.seqs.start;
+        let appended = self.append(id, Content::Survivors(survivors), None);
+        assert_eq!(appended, Ok(first_seq), "the survivors continue their base");
+    }
+}

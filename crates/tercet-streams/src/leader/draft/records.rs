@@ -1,0 +1,83 @@
+//! The part of a draft that appends records.
+
+use super::Draft;
+use crate::catalog::Extent;
+use crate::format::{Batch, Content, OVERHEAD_BYTES, Span};
+use crate::{DEFAULT_ID, Name, NewRecord, RecordBatch, StreamRefusal};
+
+impl<'a> Draft<'a> {
+    /// Appends a batch of a Kafka client.
+    pub(super) fn produce(
+        &mut self,
+        (id, stream): (u64, &Name),
+        batch: &'a RecordBatch,
+        bytes: usize,
+    ) -> Result<u64, StreamRefusal> {
+        let catalog = self.catalog();
+        let limit = catalog.setting(stream, "max.message.bytes");
+        if let Some(limit) = limit.and_then(|it| it.parse().ok()).filter(|limit| bytes > *limit) {
+            return Err(StreamRefusal::BatchTooLarge { bytes, limit });
+        }
+        self.check_keys(id, || batch.has_keys)?;
+        // In Kafka, retention never refuses. With this setting, expiry keeps the newest batch whatever its size.
+        let is_kept = catalog.setting(stream, "retention.bytes").is_some();
+        let limit = catalog.extent(id).retention.bytes.filter(|_| !is_kept);
+        let is_stamped = catalog.has_append_time(stream);
+        // `values.log` is made of slices of the entries, so `default` has only lists.
+        if catalog.is_extended() && id != DEFAULT_ID && batch.has_times() {
+            return self.append(id, Content::Sent(batch, is_stamped), limit);
+        }
+        let mut records = batch.to_records();
+        records.iter_mut().filter(|_| is_stamped).for_each(|record| record.time_ms = None);
+        self.append(id, Content::List(records.into()), limit)
+    }
+
+    pub(super) fn append_if(
+        &mut self,
+        id: u64,
+        records: &'a [NewRecord],
+        expect_next: Option<u64>,
+    ) -> Result<u64, StreamRefusal> {
+        let Extent { next_seq, retention, .. } = self.catalog().extent(id);
+        if expect_next.is_some_and(|expected| expected != next_seq) {
+            return Err(StreamRefusal::Conflict { next_seq });
+        }
+        self.check_keys(id, || records.iter().all(|record| record.key.is_some()))?;
+        self.append(id, Content::List(records.into()), retention.bytes)
+    }
+
+    /// Checks that the records for a compacted stream have keys.
+    fn check_keys(&self, id: u64, have_keys: impl FnOnce() -> bool) -> Result<(), StreamRefusal> {
+        let is_compacted =
+            id != DEFAULT_ID && self.catalog().compaction_of(self.stream(id)).is_some();
+        if is_compacted && !have_keys() { Err(StreamRefusal::KeyMissing) } else { Ok(()) }
+    }
+
+    /// Appends records, unless they take more than `limit` bytes in the log.
+    pub(super) fn append(
+        &mut self,
+        stream: u64,
+        content: Content<'a>,
+        limit: Option<u64>,
+    ) -> Result<u64, StreamRefusal> {
+        let Extent { next_seq, total_bytes, greatest_ms, .. } = self.catalog().extent(stream);
+        let span = Span {
+            stream,
+            first_seq: next_seq,
+            count: content.count(),
+            log_ms: if let Content::Survivors(it) = &content { it.log_ms } else { self.log_ms },
+            bytes_before: total_bytes,
+        };
+        let length = Batch::length_of(&self.receipt.client, &content);
+        let bytes = length as u64 + OVERHEAD_BYTES;
+        if let Some(limit) = limit.filter(|limit| bytes > *limit) {
+            return Err(StreamRefusal::TooLarge { bytes, limit });
+        }
+        let greatest_ms = greatest_ms.max(content.greatest_ms(self.receipt.time_of_day_ms));
+        let undo = self.tip.catalog.append(&span, bytes, greatest_ms);
+        self.tip.undo.push(undo.expect("the span continues the stream"));
+        self.batches.push((span, greatest_ms, content));
+        self.batch_bytes += length;
+        Ok(next_seq)
+    }
+}

@@ -1,0 +1,319 @@
+//! A page of records while it is being filled. A [`Reading`] knows which record it needs next. `take.rs` gives
+//! it the entries that are found for that.
+//!
+//! Some reads first have to find their start. Each batch states the greatest time in its stream so far, and each
+//! batch of a base the number of records before it. So the read bisects: with the records 1..1000, it asks for
+//! the batch with record 500, then for 250 or 750, and so on.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use tercet_wal::EntryPlace;
+
+use super::{ReadError, RecordPage, Start, StoredBatch, Undecoded};
+use crate::catalog::Base;
+use crate::index::Row;
+use crate::model::DEFAULT_NAME;
+use crate::{DEFAULT_ID, Header, IS_COMPLETE, Name, RecordsError, StreamRecord};
+
+/// A page ends at about so many headers. Each takes ten times as much memory as an empty one counts for.
+const HEADERS_MAX: usize = 1 << 16;
+
+/// The first record of a read that has to search for it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Goal {
+    /// It has this time or a later one.
+    Time(u64),
+    /// It has at least so many records before it in the base.
+    Rank(u64),
+}
+
+/// A read of committed records that is in progress: the records found so far, and the limits.
+#[derive(Debug)]
+pub struct Reading {
+    /// `None` stands for `default`, whose name a `const fn` cannot make.
+    stream: Option<Name>,
+    pub(super) stream_id: Option<u64>,
+    start: Start,
+    /// The next record to find; `None` until the start is resolved.
+    pub(super) next_seq: Option<u64>,
+    /// The end of the applied records. After a start, the index may name later ones.
+    pub(super) end_seq: u64,
+    base: Option<Base>,
+    /// The number of records in that base before `next_seq`, if a batch has shown it.
+    pub(super) rank: Option<u64>,
+    purged_seq: u64,
+    /// The start, until a record has reached it.
+    pub(super) goal: Option<Goal>,
+    /// While the read bisects: the records among which the first batch that reaches the goal begins.
+    pub(super) candidates: Range<u64>,
+    /// The batches that a search by time has read in vain: their records, latest time and size.
+    pub(super) passed: Vec<(Range<u64>, u64, usize)>,
+    limit: usize,
+    bytes_max: usize,
+    pub(super) records: Vec<StreamRecord>,
+    pub(super) undecoded: Undecoded,
+    pub(super) batches: Vec<StoredBatch>,
+    /// The size of `records` and `batches`, in bytes.
+    pub(super) bytes: usize,
+    /// The number of headers in `records`.
+    pub(super) headers: usize,
+    /// The next batches, which wait for a thread that may decompress the first, and the error of each.
+    pub(super) queue: Vec<(StoredBatch, RecordsError)>,
+    /// Their size without compression.
+    pub(super) queued_bytes: usize,
+    /// Whether the read may return trimmed records that the log still holds.
+    pub(super) reads_trimmed: bool,
+    /// Whether the records before an unreadable entry are a result.
+    may_end_early: bool,
+    /// The next batches, as the index has named them.
+    pub(super) rows: VecDeque<Row>,
+    /// The record for which the index was searched last, until the result is used.
+    pub(super) looked_up: Option<u64>,
+    /// An entry that was not at the place that the index names.
+    pub(super) misplaced: Option<u64>,
+    pub(super) failed: Option<ReadError>,
+}
+
+const fn memory(bytes: usize, records: usize, headers: usize) -> usize {
+    // The name of a header is an allocation of its own.
+    bytes + records * size_of::<StreamRecord>() + headers * (size_of::<Header>() + 24)
+}
+
+impl Reading {
+    /// Starts a read of the records of `default` from `from_seq` on. It ends after `limit` records or about
+    /// `bytes_max` bytes. As far as there are records, it finds at least one, and at least half of
+    /// `bytes_max` unless they have very many headers.
+    #[must_use]
+    pub const fn new(from_seq: u64, limit: usize, bytes_max: usize) -> Self {
+        Self::begin(None, None, Start::Seq(from_seq), limit, bytes_max)
+    }
+
+    /// Starts a read of any stream, as [`Self::new`] does. It fails if the stream has another id than
+    /// `stream_id`. With a limit of 0 it only finds its start.
+    #[must_use]
+    pub const fn of(
+        stream: Name,
+        stream_id: Option<u64>,
+        start: Start,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Self {
+        Self::begin(Some(stream), stream_id, start, limit, bytes_max)
+    }
+
+    const fn begin(
+        stream: Option<Name>,
+        stream_id: Option<u64>,
+        start: Start,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Self {
+        Self {
+            stream,
+            stream_id,
+            start,
+            next_seq: None,
+            end_seq: 0,
+            base: None,
+            rank: None,
+            purged_seq: 0,
+            goal: None,
+            candidates: 0..0,
+            passed: Vec::new(),
+            limit,
+            bytes_max,
+            records: Vec::new(),
+            undecoded: Undecoded::Nothing,
+            batches: Vec::new(),
+            bytes: 0,
+            headers: 0,
+            queue: Vec::new(),
+            queued_bytes: 0,
+            reads_trimmed: false,
+            may_end_early: false,
+            rows: VecDeque::new(),
+            looked_up: None,
+            misplaced: None,
+            failed: None,
+        }
+    }
+
+    /// Lets the read end before a corrupt or missing entry, if it has found records. This is for a reader that
+    /// goes on to the end of its stream: it gets the error with its next page.
+    #[must_use]
+    pub fn up_to_damage(self) -> Self {
+        Self { may_end_early: true, ..self }
+    }
+
+    /// Lets the read return batches as they are stored. Each counts as one record for the limit.
+    #[must_use]
+    pub fn leaving(self, undecoded: Undecoded) -> Self {
+        Self { undecoded, ..self }
+    }
+
+    /// Returns the name of the stream.
+    pub fn stream(&self) -> &Name {
+        self.stream.as_ref().unwrap_or_else(|| &DEFAULT_NAME)
+    }
+
+    /// Returns the memory of a record that was read, in bytes.
+    pub fn memory_of(record: &StreamRecord) -> usize {
+        memory(record.bytes(), 1, record.headers.len())
+    }
+
+    /// Returns the memory of the records that were found so far, in bytes.
+    pub const fn memory(&self) -> usize {
+        memory(self.bytes, self.found(), self.headers)
+    }
+
+    /// Returns the size of records at which the read needs no further entries.
+    pub const fn bytes_min(&self) -> usize {
+        self.bytes_max.div_ceil(2)
+    }
+
+    /// Starts a read of the beginning of these records for `values.log`, which keeps trimmed records until
+    /// cleaning removes them.
+    pub fn for_values(seqs: &Range<u64>) -> Self {
+        let limit = usize::try_from(seqs.end - seqs.start).unwrap_or(usize::MAX).min(1 << 15);
+        Self { reads_trimmed: true, ..Self::new(seqs.start, limit, 2 << 20) }
+    }
+
+    /// Returns whether this read finds the beginning of these records, and no others.
+    pub fn is_for_values(&self, seqs: &Range<u64>) -> bool {
+        self.start == Start::Seq(seqs.start) && self.limit as u64 <= seqs.end - seqs.start
+    }
+
+    const fn found(&self) -> usize {
+        self.records.len() + self.batches.len()
+    }
+
+    /// Goes on with the present base of the stream. Returns whether it can: if tombstones have gone since the
+    /// page began, the page must end, or its reader could not notice that.
+    pub(super) fn follow_base(&mut self, base: Option<Base>, purged_seq: u64) -> bool {
+        if std::mem::replace(&mut self.base, base) != base {
+            (self.rank, self.looked_up, self.queued_bytes) = (None, None, 0);
+            self.rows.clear();
+            self.queue.clear();
+            if self.goal.take_if(|goal| matches!(goal, Goal::Rank(_))).is_some() {
+                (self.next_seq, self.candidates) = (None, 0..0);
+            }
+        }
+        if self.found() == 0 {
+            self.purged_seq = purged_seq;
+        }
+        self.purged_seq == purged_seq
+    }
+
+    /// Returns the id under which the log has the record with this number.
+    pub(super) fn id_at(&self, seq: u64) -> u64 {
+        let base = self.base.filter(|base| IS_COMPLETE && seq < base.horizon);
+        base.map(|base| base.id).or(self.stream_id).unwrap_or(DEFAULT_ID)
+    }
+
+    /// Resolves the start in a stream that holds these records, and returns the next record to find.
+    pub(super) fn resolve(&mut self, held: &Range<u64>) -> u64 {
+        self.end_seq = held.end;
+        let next_seq = *self.next_seq.get_or_insert_with(|| match (self.start, self.base) {
+            (Start::Seq(seq), _) => seq,
+            (Start::First, _) => held.start,
+            (Start::Last(count), Some(Base { horizon, records, .. }))
+                if IS_COMPLETE && count > held.end - horizon =>
+            {
+                let rank = records.saturating_sub(count - (held.end - horizon));
+                (self.goal, self.candidates) = (Some(Goal::Rank(rank)), held.start..horizon);
+                held.start
+            }
+            (Start::Last(count), _) => held.end.saturating_sub(count),
+            (Start::Since(time_ms), _) => {
+                (self.goal, self.candidates) = (Some(Goal::Time(time_ms)), held.clone());
+                held.start
+            }
+        });
+        // A reader that named no number does not mind a trim before its first record.
+        let is_free = self.found() == 0 && !matches!(self.start, Start::Seq(_));
+        self.candidates.start = self.candidates.start.max(held.start);
+        *self.next_seq.insert(if is_free { next_seq.max(held.start) } else { next_seq })
+    }
+
+    /// Lets a scan for a time go on at the record that `skip` returns for its next record and that time.
+    pub(super) fn skip_older(&mut self, skip: impl FnOnce(u64, u64) -> u64) {
+        if let (Some(seq), Some(Goal::Time(since_ms))) = (self.next_seq, self.goal)
+            && self.candidates.is_empty()
+        {
+            self.next_seq = Some(skip(seq, since_ms).min(self.end_seq).max(seq));
+        }
+    }
+
+    /// Ends the read in a stream that holds these records.
+    pub fn into_page(mut self, held: &Range<u64>) -> RecordPage {
+        let resume_seq = self.resolve(held);
+        let records_left = match self.base.filter(|base| resume_seq < base.horizon) {
+            Some(Base { horizon, records, .. }) => (self.rank.filter(|_| self.found() > 0))
+                .map(|rank| records.saturating_sub(rank) + (held.end - horizon)),
+            None => Some(held.end.saturating_sub(resume_seq)),
+        };
+        RecordPage {
+            stream_id: self.stream_id.unwrap_or(DEFAULT_ID),
+            first_seq: held.start.min(held.end),
+            next_seq: held.end,
+            resume_seq,
+            records: self.records,
+            batches: self.batches,
+            records_left,
+            compacted_seq: self.base.map_or(0, |base| base.horizon),
+            purged_seq: self.purged_seq,
+        }
+    }
+
+    /// Returns the record whose batch is needed next, and the number of records that are wanted from there.
+    pub(super) fn wanted(&self) -> (u64, u64) {
+        match &self.candidates {
+            candidates if candidates.is_empty() => {
+                let left = if self.goal.is_some() { 1024 } else { self.limit - self.found() };
+                (self.next_seq.unwrap_or(1), left as u64)
+            }
+            Range { start, end } => (start + (end - start) / 2, 1),
+        }
+    }
+
+    pub(super) const fn bytes_left(&self) -> u64 {
+        self.bytes_max.saturating_sub(self.bytes) as u64
+    }
+
+    /// Returns whether there are enough records, so that the log need not be searched again.
+    pub(super) const fn is_enough(&self) -> bool {
+        self.is_full() || self.found() > 0 && self.bytes >= self.bytes_min()
+    }
+
+    /// Returns whether the records so far are the result despite this error.
+    pub(super) const fn ends_before(&self, error: &ReadError) -> bool {
+        self.may_end_early
+            && self.found() > 0
+            && matches!(error, ReadError::Damaged { .. } | ReadError::Repairing)
+    }
+
+    /// Returns whether the start is found, and the page takes no more.
+    #[inline]
+    pub(super) const fn is_full(&self) -> bool {
+        self.goal.is_none()
+            && (self.found() >= self.limit
+                || self.headers >= HEADERS_MAX
+                || self.bytes >= self.bytes_max && self.found() > 0)
+    }
+
+    /// Returns the places of the next entries, with at most `bytes_max` bytes after the first.
+    pub(super) fn places(&self, bytes_max: u64) -> Vec<EntryPlace> {
+        let (mut places, mut bytes): (Vec<EntryPlace>, _) = (Vec::new(), 0);
+        for Row { place, .. } in &self.rows {
+            if places.last() != Some(place) {
+                bytes += u64::from(place.bytes);
+                if bytes > bytes_max && !places.is_empty() {
+                    break;
+                }
+                places.push(*place);
+            }
+        }
+        places
+    }
+}

@@ -1,0 +1,120 @@
+//! `tercet stream compact`, and the flags and sentences of the other commands about compaction.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tercet_client::{ApiError, Client, ListOptions, Reason, v1};
+use tercet_text::{show_duration, show_size};
+
+use super::stored_streams::count;
+use crate::args::StreamLimits;
+use crate::output::{Failure, change_failure, read_failure};
+
+/// How often the command asks whether the pass is complete.
+const POLL: Duration = Duration::from_millis(100);
+
+/// Returns the compaction that the flags name, if they name any of it.
+pub(super) fn named_in(flags: &StreamLimits) -> Option<v1::Compaction> {
+    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let named = v1::Compaction {
+        enabled: (flags.compact || flags.no_compact).then_some(flags.compact),
+        tombstone_retention_ms: flags.tombstone_retention.map(millis),
+        min_lag_ms: flags.compaction_lag.map(millis),
+    };
+    (named != v1::Compaction::default()).then_some(named)
+}
+
+/// Returns the compaction of a stream to create.
+pub(super) fn of_new_stream(flags: &StreamLimits) -> anyhow::Result<Option<v1::Compaction>> {
+    if !flags.compact && flags.tombstone_retention.or(flags.compaction_lag).is_some() {
+        let why =
+            "--tombstone-retention and --compaction-lag are for a compacted stream: add --compact";
+        return Err(Failure::new(2, why).into());
+    }
+    Ok(named_in(flags).filter(|_| flags.compact))
+}
+
+/// Describes the compaction of a stream.
+pub(super) fn describe(info: v1::CompactionInfo) -> String {
+    let time = |ms| show_duration(Duration::from_millis(ms));
+    let holes = match info.compacted_seq {
+        0 => "No pass has run yet".to_owned(),
+        seq => format!("There may be holes before record {seq}"),
+    };
+    if !info.enabled {
+        return format!("Compaction is off. {holes}.");
+    }
+    let lag = match info.min_lag_ms {
+        0 => String::new(),
+        ms => format!(", and every record for {}", time(ms)),
+    };
+    let pending = if info.pending { "; a pass is requested" } else { "" };
+    let retention = time(info.tombstone_retention_ms);
+    format!("Compaction keeps tombstones for {retention}{lag}. {holes}{pending}.")
+}
+
+/// Requests a pass, and waits for its end within `timeout`. Returns the result as JSON and as a sentence.
+pub(super) async fn run(
+    client: &Client,
+    name: &str,
+    timeout: Option<Duration>,
+) -> anyhow::Result<(Value, String)> {
+    let before = Totals::of(client, name).await;
+    client.stream(name).compact().await.map_err(|error| change_failure(&error))?;
+    // The right to operate does not include reading.
+    let may_read = !before.as_ref().is_err_and(|error| error.reason == Reason::Forbidden);
+    let Some(timeout) = timeout.filter(|_| may_read) else {
+        let object = json!({ "stream": name, "complete": false });
+        return Ok((object, format!("the leader compacts {name} in the background")));
+    };
+    let began = Instant::now();
+    let after = loop {
+        match Totals::of(client, name).await {
+            Ok(totals) if !totals.is_pending => break totals,
+            Err(error) if !error.is_retryable() && error.reason != Reason::Deadline => {
+                return Err(read_failure(&error));
+            }
+            _ if began.elapsed() < timeout => tokio::time::sleep(POLL).await,
+            _ => {
+                let why = format!(
+                    "{name} is not compacted after {}. The leader goes on with it: `tercet streams \
+                     {name}` shows when it is done, and `tercet explain` whether something prevents it",
+                    show_duration(timeout)
+                );
+                return Err(Failure::new(4, why).into());
+            }
+        }
+    };
+    let earlier = before.map_or(String::new(), |before| format!(", from {}", before.text()));
+    let Totals { records, bytes, .. } = after;
+    Ok((
+        json!({ "stream": name, "complete": true, "records": records, "bytes": bytes }),
+        format!("{name} is compacted to {}{earlier}", after.text()),
+    ))
+}
+
+/// The sums over the partitions of a stream.
+#[derive(Clone, Copy)]
+struct Totals {
+    records: u64,
+    bytes: u64,
+    is_pending: bool,
+}
+
+impl Totals {
+    async fn of(client: &Client, name: &str) -> Result<Self, ApiError> {
+        let mut options = ListOptions::default();
+        options.prefix = format!("{name}:");
+        let mut all = vec![client.stream(name).info().await?];
+        all.extend(client.streams_with(options).await?);
+        Ok(Self {
+            records: all.iter().map(v1::StreamInfo::record_count).sum(),
+            bytes: all.iter().map(|info| info.bytes).sum(),
+            is_pending: all.iter().any(|info| info.compaction.is_some_and(|it| it.pending)),
+        })
+    }
+
+    fn text(self) -> String {
+        format!("{} in {}", count(self.records, "record"), show_size(self.bytes))
+    }
+}
