@@ -40,7 +40,10 @@ const CONTENDERS: [Contender; 4] = [
 
 /// Starts a cluster with an empty topic, and returns it with the list of its brokers.
 fn started(program: &Path) -> anyhow::Result<(Cluster, String)> {
-    let mut cluster = cluster(program, 3)?;
+    start(cluster(program, 3)?)
+}
+
+pub(crate) fn start(mut cluster: Cluster) -> anyhow::Result<(Cluster, String)> {
     let brokers = cluster.enable_kafka()?.join(",");
     cluster.start_all()?;
     cluster.await_healed()?;
@@ -96,29 +99,40 @@ fn with_rust(cluster: &Cluster, in_flight: u64) -> anyhow::Result<[f64; 2]> {
 
 /// Returns the records per second that librdkafka writes.
 fn produce(cluster: &Cluster, brokers: &str, is_idempotent: bool) -> anyhow::Result<f64> {
+    let setting = format!("enable.idempotence={is_idempotent}");
+    Ok(produce_with(cluster, brokers, &VALUE_BYTES.to_string(), &setting)?.0)
+}
+
+/// Returns the records per second that `producer.py` writes with these values, and the bytes that it sends.
+pub(crate) fn produce_with(
+    cluster: &Cluster,
+    brokers: &str,
+    values: &str,
+    setting: &str,
+) -> anyhow::Result<(f64, f64)> {
     let mut producer = Command::new("python3");
     producer.args(["-c", include_str!("producer.py"), TOPIC]);
-    producer.args(
-        [RECORDS / BATCH_RECORDS, BATCH_RECORDS, VALUE_BYTES as u64].map(|it| it.to_string()),
-    );
+    producer.args([RECORDS / BATCH_RECORDS, BATCH_RECORDS].map(|it| it.to_string())).arg(values);
     producer.arg(format!("bootstrap.servers={brokers}"));
     producer.arg(format!("batch.num.messages={BATCH_RECORDS}"));
-    producer.arg(format!("enable.idempotence={is_idempotent}"));
+    producer.arg(setting);
     let output = producer.stderr(Stdio::inherit()).output().context("this figure needs python3")?;
     ensure!(
         output.status.success(),
         "the producer ({}); it needs the library of kcat",
         output.status
     );
-    let seconds = String::from_utf8(output.stdout)?.trim().parse()?;
+    let said = String::from_utf8(output.stdout)?;
+    let (seconds, bytes) = said.trim().split_once(' ').context("a time and a size")?;
+    let (seconds, bytes) = (seconds.parse()?, bytes.parse()?);
     let written = per_second(RECORDS as f64, Duration::from_secs_f64(seconds));
     ensure!(next_seq(cluster)? == RECORDS + 1, "librdkafka has not written all records");
     write_back(cluster)?;
-    Ok(written)
+    Ok((written, bytes))
 }
 
 /// Returns the records per second that librdkafka reads.
-fn consume(brokers: &str) -> anyhow::Result<f64> {
+pub(crate) fn consume(brokers: &str) -> anyhow::Result<f64> {
     // With its default queue, the library pauses for up to a second whenever it is ahead of its program.
     let queue = ["-Xqueued.min.messages=10000000", "-Xqueued.max.messages.kbytes=1000000"];
     let count = format!("-c{RECORDS}");
@@ -155,7 +169,7 @@ pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<
     Ok(())
 }
 
-fn cell(rates: &[f64]) -> Cell {
+pub(crate) fn cell(rates: &[f64]) -> Cell {
     let mut runs = Runs::default();
     rates.iter().for_each(|rate| runs.add(*rate));
     runs.cell()

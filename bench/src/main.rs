@@ -9,12 +9,14 @@ mod against;
 mod backup;
 mod bad_days;
 mod catch_up;
+mod compaction;
 mod costs;
 mod crowds;
 mod failover;
 mod fanout;
 mod grow;
 mod kafka;
+mod kafka_compressed;
 mod kafka_groups;
 mod kafka_room;
 mod load;
@@ -137,6 +139,11 @@ enum Figure {
     KafkaRoom,
     /// Records per second of librdkafka next to those with the program of --against
     KafkaAgainst,
+    /// The size in the log of compressed JSON lines, and librdkafka's rates with them next to those with the
+    /// program of --against
+    KafkaCompressed,
+    /// The bytes that compaction copies, its memory and time, and its effect on other submits
+    Compaction,
     /// The size of a log with a quiet stream and a busy one, next to its bound
     Cleaning,
     /// Peak memory with 1,000 readers of large records, and with 48 writers of the most expensive requests
@@ -206,6 +213,8 @@ fn main() -> anyhow::Result<()> {
             Figure::KafkaGroups => kafka_groups::changes(&program)?,
             Figure::KafkaRoom => kafka_room::room(&program)?,
             Figure::KafkaAgainst => kafka::against(&program, &settings)?,
+            Figure::KafkaCompressed => kafka_compressed::against(&program, &settings)?,
+            Figure::Compaction => compaction::figures(&program, &settings)?,
             Figure::Cleaning => streams::cleaning(&program, &settings)?,
             Figure::Memory => crowds::memory(&program, &crowd)?,
             Figure::Against => against::against(&program, &settings)?,

@@ -35,7 +35,7 @@ def append(values: list[str]) -> int:
 
 
 def follow() -> Iterator[pb.StreamRecord]:
-    request = pb.ReadRecordsRequest(stream="events", follow=True)
+    request = pb.ReadRecordsRequest(stream="events", follow=True, with_holes=True)
     while True:
         try:
             for page in STUBS[0].ReadRecords(request, timeout=30):

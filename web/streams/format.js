@@ -1,7 +1,7 @@
 /** Numbers, times and values as text. */
 import { inGroups } from '../sentence.js'
 import { dayOf } from './place.js'
-/** @import { Bytes, Retention } from './nodes.js' */
+/** @import { Bytes, Stream } from './nodes.js' */
 
 /**
  * Writes a whole number, so that no line breaks in it.
@@ -42,9 +42,22 @@ export function duration(milliseconds) {
   return `${rounded(milliseconds / length)} ${unit}`
 }
 
-/** @param {Retention} limits */
-export const retention = ({ age_ms, bytes, records }) =>
-  [age_ms && duration(age_ms), bytes && size(bytes), records && counted(records, 'record')]
+/**
+ * Returns the number before which compaction may have left holes.
+ * @param {Stream | null | undefined} stream
+ */
+export const holesBefore = stream => stream?.compaction?.compacted_seq ?? 0
+
+/**
+ * Writes the number of records. Without holes it follows from the bounds, which each page brings up to date.
+ * @param {Stream} stream
+ */
+export const recordCount = stream =>
+  grouped(holesBefore(stream) > 0 ? (stream.records ?? 0) : stream.next_seq - stream.first_seq)
+
+/** @param {Stream} stream */
+export const retention = ({ retention: { age_ms, bytes, records }, compaction }) =>
+  [compaction?.enabled && 'latest of each key', age_ms && duration(age_ms), bytes && size(bytes), records && counted(records, 'record')]
     .filter(Boolean)
     .join(', ') || 'unlimited'
 

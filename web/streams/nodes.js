@@ -10,7 +10,7 @@ import { parseMetrics } from './metrics.js'
 /**
  * @typedef {{
  *   name: string, id: number, first_seq: number, next_seq: number, bytes: number, retention: Retention,
- *   consumers: Consumer[],
+ *   consumers: Consumer[], records?: number, compaction?: {enabled: boolean, compacted_seq: number} | null,
  * }} Stream
  */
 /**
@@ -18,7 +18,12 @@ import { parseMetrics } from './metrics.js'
  *   seq: number, time_ms: number, value: Bytes | null, key?: Bytes, headers?: {name: string, value: Bytes | null}[],
  * }} StreamRecord
  */
-/** @typedef {{records: StreamRecord[], next_seq: number, stream_id: number, first_seq: number, end_seq: number}} Page */
+/**
+ * @typedef {{
+ *   records: StreamRecord[], next_seq: number, stream_id: number, first_seq: number, end_seq: number,
+ *   compacted_seq?: number,
+ * }} Page
+ */
 /**
  * @typedef {{
  *   role: string, version: string, free_bytes?: number | null, log_bytes?: number, uptime_ms: number,

@@ -1,7 +1,7 @@
 /** The first screen of the view: the diagnosis, the graphs, the nodes and the list of the streams. */
 import { h } from '../vendor/preact.js'
 import { subject } from '../words.js'
-import { counted, duration, grouped, retention, rounded, size } from './format.js'
+import { counted, duration, grouped, recordCount, retention, rounded, size } from './format.js'
 import { graphs } from './graph.js'
 import { toAddress } from './place.js'
 /** @import { ComponentChildren } from 'preact' */
@@ -259,10 +259,10 @@ function streams({ place, list, totals, rates, failure }, actions) {
           (list?.streams ?? []).map(stream => [
             stream.name,
             h('a', { href: toAddress({ stream: stream.name }) }, stream.name),
-            grouped(stream.next_seq - stream.first_seq),
+            recordCount(stream),
             size(stream.bytes),
             rate(rates.of(stream)),
-            retention(stream.retention),
+            retention(stream),
             consumers(stream),
           ]),
         ),

@@ -8,6 +8,7 @@ import { Failure } from './nodes.js'
  * It `isOvertaken` if a trim took the records before it while they were followed.
  * @typedef {{from: number, to: number, records: StreamRecord[], isOvertaken?: boolean}} Excerpt
  */
+/** @typedef {{records: number, characters: number}} Searched */
 
 /** The most records of an excerpt, and the number of their characters at which it takes no more. */
 export const SHOWN_MAX = 50
@@ -41,15 +42,16 @@ export class Reader {
   async forwards(from) {
     if (from >= (await this.#read({ last: 0, limit: 0 })).end_seq) return this.backwards()
     let excerpt = empty(from)
-    for (let searched = 0; ;) {
+    for (const searched = { records: 0, characters: 0 }; ;) {
       const page = await this.#readFrom(excerpt.to, this.#chunk)
-      if (startOf(page) > excerpt.to) excerpt = empty(startOf(page))
+      if (page.first_seq > excerpt.to) excerpt = empty(page.first_seq)
       for (const record of page.records) {
         excerpt.to = record.seq + 1
-        searched += weight(record)
+        count(searched, record)
         if (this.#matches(record) && excerpt.records.push(record) && isFull(excerpt)) return excerpt
       }
-      if (excerpt.to >= page.end_seq || page.records.length === 0 || isSpent(excerpt, searched))
+      excerpt.to = Math.max(excerpt.to, page.next_seq)
+      if (excerpt.to >= page.end_seq || page.records.length === 0 || isSpent(searched))
         return excerpt
     }
   }
@@ -62,20 +64,27 @@ export class Reader {
     const { first_seq, end_seq } = await this.#read({ last: 0, limit: 0 })
     if (before <= first_seq && first_seq < end_seq) return this.forwards(first_seq)
     const excerpt = empty(Math.max(first_seq, Math.min(before, end_seq)))
-    let [first, chunk, searched] = [first_seq, this.#chunk, 0]
-    while (excerpt.from > first && !isSpent(excerpt, searched)) {
-      const from = Math.max(first, excerpt.from - chunk)
-      const page = await this.#readFrom(from, excerpt.from - from)
+    const searched = { records: 0, characters: 0 }
+    let [first, span] = [first_seq, this.#chunk]
+    while (excerpt.from > first && !isSpent(searched)) {
+      const from = Math.max(first, excerpt.from - span)
+      const page = await this.#readFrom(from, Math.min(this.#chunk, excerpt.from - from))
       first = page.first_seq
       if (page.records.length === 0) break
-      // Large values end an answer early, so that it does not reach those that are known.
-      if (page.next_seq < excerpt.from) chunk = page.records.length
-      else
-        for (const record of page.records.filter(({ seq }) => seq < excerpt.from).reverse()) {
-          excerpt.from = record.seq
-          searched += weight(record)
-          if (this.#matches(record) && excerpt.records.unshift(record) && isFull(excerpt)) return excerpt
-        }
+      // Large or many values end an answer early, so that it does not reach those that are known.
+      if (page.next_seq < excerpt.from) {
+        span = Math.min(Math.ceil(span / 2), page.next_seq - Math.max(from, first))
+        continue
+      }
+      const records = page.records.filter(({ seq }) => seq < excerpt.from)
+      for (const record of records.reverse()) {
+        excerpt.from = record.seq
+        count(searched, record)
+        if (this.#matches(record) && excerpt.records.unshift(record) && isFull(excerpt)) return excerpt
+      }
+      excerpt.from = Math.min(excerpt.from, Math.max(from, first))
+      // A hole may have billions of numbers.
+      if (from < (page.compacted_seq ?? 0) && 2 * records.length < this.#chunk) span *= 2
     }
     return excerpt
   }
@@ -91,7 +100,7 @@ export class Reader {
     const page = await this.#readFrom(excerpt.to, this.#chunk)
     const isBehind = page.next_seq < page.end_seq
     if (isBehind && !this.#find) return { ...(await this.backwards()), isBehind: false }
-    const old = startOf(page) > excerpt.to ? { ...empty(startOf(page)), isOvertaken: true } : excerpt
+    const old = page.first_seq > excerpt.to ? { ...empty(page.first_seq), isOvertaken: true } : excerpt
     const all = [...old.records, ...page.records.filter(record => this.#matches(record))]
     const kept = empty(page.next_seq)
     while (all.length > 0 && !isFull(kept)) kept.records.unshift(...all.splice(-1))
@@ -131,9 +140,6 @@ export class Reader {
  */
 const empty = seq => ({ from: seq, to: seq, records: [] })
 
-/** @param {Page} page */
-const startOf = page => page.next_seq - page.records.length
-
 /** @param {StreamRecord} record */
 const partsOf = ({ key, value, headers = [] }) =>
   [key, value, ...headers.flatMap(header => [header.name, header.value])].flatMap(part => part ?? [])
@@ -147,7 +153,13 @@ const isFull = ({ records }) =>
   records.length >= SHOWN_MAX || records.reduce((sum, record) => sum + weight(record), 0) >= SHOWN_CHARACTERS
 
 /**
- * @param {Excerpt} excerpt
- * @param {number} characters
+ * @param {Searched} searched
+ * @param {StreamRecord} record
  */
-const isSpent = ({ from, to }, characters) => to - from >= SEARCHED_MAX || characters >= SEARCHED_CHARACTERS
+function count(searched, record) {
+  searched.records += 1
+  searched.characters += weight(record)
+}
+
+/** @param {Searched} searched */
+const isSpent = ({ records, characters }) => records >= SEARCHED_MAX || characters >= SEARCHED_CHARACTERS

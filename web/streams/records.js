@@ -6,8 +6,10 @@ import {
   grouped,
   hex,
   hexDump,
+  holesBefore,
   indented,
   localTime,
+  recordCount,
   retention,
   size,
   unescaped,
@@ -89,10 +91,10 @@ function figures(stream, { rates }) {
   return h(
     'dl',
     { class: 'figures' },
-    figure('Records', grouped(stream.next_seq - stream.first_seq)),
+    figure('Records', recordCount(stream)),
     figure('Size', size(stream.bytes)),
     figure('Rate', rate(rates.of(stream))),
-    figure('Retention', retention(stream.retention)),
+    figure('Retention', retention(stream)),
     consumers.length > 0 &&
       figure('Consumers', [consumers.slice(0, CONSUMERS_NAMED), more > 0 && others], 'consumers'),
   )
@@ -145,10 +147,19 @@ function notices(
     !isReading && (excerpt?.isOvertaken || Math.min(wanted, excerpt?.from ?? Infinity) < first)
   const isMissing =
     !isReading && stream && place.record && excerpt && place.record >= Math.max(excerpt.to, stream.next_seq)
+  const isInHole =
+    !isReading &&
+    excerpt &&
+    !place.find &&
+    wanted >= Math.max(first, excerpt.from) &&
+    wanted < Math.min(holesBefore(stream), excerpt.to) &&
+    wanted === place.record &&
+    !excerpt.records.some(({ seq }) => seq === wanted)
   return [
     message,
     remark,
     isTrimmed && `The records before ${grouped(first)} have been trimmed.`,
+    isInHole && `Compaction has removed record ${grouped(wanted)}.`,
     isMissing && `There is no record ${grouped(wanted)} yet.`,
     isLeaderless && !message && `No leader is known. This is what n${source} has, which may be stale.`,
   ]
@@ -175,7 +186,8 @@ function footer({ place, stream, excerpt, isReading, readFailure, source }, acti
   const newer =
     stream && excerpt && !follow ? Math.max(0, stream.next_seq - Math.max(to, stream.first_seq)) : 0
   const range = `${grouped(from)} to ${grouped(to - 1)}`
-  const others = [older > 0 && `${grouped(older)} older`, newer > 0 && `${grouped(newer)} newer`]
+  const bound = (/** @type {number} */ seq) => (seq < holesBefore(stream) ? 'up to ' : '')
+  const others = [older > 0 && `${bound(from - older)}${grouped(older)} older`, newer > 0 && `${bound(to)}${grouped(newer)} newer`]
     .filter(Boolean)
     .join(' and ')
   const trimmed = records.filter(({ seq }) => seq < (stream?.first_seq ?? 0)).length

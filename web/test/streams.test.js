@@ -149,6 +149,28 @@ test('paging either way gives each record that matches exactly once', async () =
   }
 })
 
+test('pages cross holes of any length in both directions, with few requests', async () => {
+  const seqs = [...range(1, 80).map(n => n * n * n * 1000), ...range(600_000_000, 600_000_130)]
+  const [end, compacted_seq] = [seqs.at(-1) + 1, 600_000_100]
+  let requests = 0
+  const read = async ({ from = end, limit }) => {
+    requests++
+    const records = seqs.filter(seq => seq >= from).slice(0, limit).map(seq => ({ seq, value: `value ${seq};` }))
+    return { records, next_seq: (records.at(-1)?.seq ?? end - 1) + 1, first_seq: 1, end_seq: end, compacted_seq }
+  }
+  for (const find of ['', '000;']) {
+    const [reader, expected] = [new Reader(read, find), seqs.filter(seq => `${seq};`.includes(find))]
+    let [page, all] = [await reader.forwards(1), []]
+    for (; all.push(...numbers(page)), page.to < end; ) page = await reader.forwards(page.to)
+    assert.deepEqual(all, expected)
+    ;[page, all] = [await reader.backwards(), []]
+    for (; all.unshift(...numbers(page)), page.from > 1; ) page = await reader.backwards(page.from)
+    assert.deepEqual(all, expected)
+    assert.ok(!(await reader.extended({ from: 1, to: 2, records: [] })).isOvertaken, 'a hole is no trim')
+  }
+  assert.ok(requests < 200, `${requests} requests`)
+})
+
 test('a search sees through the escapes of JSON, and also finds them as they are written', async () => {
   const values = [
     String.raw`{"name":"M\u00FCller"}`,

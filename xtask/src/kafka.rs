@@ -46,6 +46,12 @@ enum Part {
     Rsyslog,
     /// A program on Sarama, through transfers and kills
     Sarama,
+    /// Stateful Quix Streams, which loses its local state and the leader
+    QuixState,
+    /// A table of Faust, which does the same
+    Faust,
+    /// Sarama on a compacted topic
+    SaramaHoles,
 }
 
 impl Part {
@@ -58,11 +64,13 @@ impl Part {
         let tools: &[&str] = match self {
             Self::Clients => &["python3", "kcat", "npm"],
             Self::Librdkafka => &["python3", "ip", "apt-get", "make", "c++"],
-            Self::KafkaPython | Self::Quix => &["python3", "ip"],
-            Self::ConfluentKafka | Self::Rsyslog | Self::Sarama => &["python3", "ip", "apt-get"],
+            Self::KafkaPython | Self::Quix | Self::QuixState | Self::Faust => &["python3", "ip"],
+            Self::ConfluentKafka | Self::Rsyslog | Self::Sarama | Self::SaramaHoles => {
+                &["python3", "ip", "apt-get"]
+            }
         };
         let mut missing = tools.iter().copied().find(|tool| !exists(tool));
-        if matches!(self, Self::ConfluentKafka | Self::Sarama) && !is_debian() {
+        if matches!(self, Self::ConfluentKafka | Self::Sarama | Self::SaramaHoles) && !is_debian() {
             missing = missing.or(Some("Debian"));
         }
         if self != Self::Clients {

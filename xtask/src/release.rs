@@ -45,8 +45,9 @@ pub(crate) fn rolling() -> anyhow::Result<()> {
     ROLLING.into_iter().try_for_each(|release| {
         let mut test =
             cargo(&["test", "--release", "--locked", "--test=rolling", "--", "--nocapture"]);
-        // Earlier releases have no Kafka port.
-        test.arg("--test-threads=1").args((release != RELEASE).then_some("--skip=rolling_group"));
+        // Earlier releases have no Kafka port, and no named streams.
+        let newer = ["--skip=rolling_group", "--skip=rolling_holes"];
+        test.arg("--test-threads=1").args(newer.iter().filter(|_| release != RELEASE));
         step(
             &format!("the rolling upgrade from {release}"),
             test.env("TERCET_RELEASE", program(release)?),

@@ -8,34 +8,44 @@
 //! dark red
 //! ```
 //!
-//! Each process has a copy of the map, and a node that has the log. A `set` is not applied to the
-//! map directly: it is appended to the log, which has the same records in the same order on all
-//! nodes. Every process applies them in this order, so all maps are the same.
+//! Each process has a copy of the map, and a node that has the log. A `set` or a `del` is not applied
+//! to the map directly: it is appended to a stream, which has the same records in the same order on
+//! all nodes. Every process applies them in this order, so all maps are the same.
 //!
-//! The answer `ok` means that the command is on disk on two of the three nodes. Kill any process
+//! The answer `ok` means that the record is on disk on two of the three nodes. Kill any process
 //! with `kill -9`, and the other two go on. Start it again, and its map is made again from the
-//! latest snapshot and the commands after it. Every hundredth `set` writes a snapshot, which is stored
-//! in the cluster, too. `trim` writes one at once, and deletes the commands that it contains.
+//! stream. That is compacted: the leader removes each record that a later one of its key replaces. So the
+//! stream grows with the keys and not with the commands, and the store needs no snapshots.
 //!
 //! A `get` sees every `set` that was answered before, in whichever terminal. A majority confirms to
-//! the node where the log ends, and the map is read when it has all commands up to there.
+//! the node where the stream ends, and the map is read when it has all records up to there.
 #![allow(clippy::print_stdout, reason = "the answers go to standard output")]
 
 use std::collections::BTreeMap;
 use std::error::Error;
 
-use tercet_client::{Replicated, v1::Record};
+use tercet_client::v1::{Compaction, NewRecord, Retention, StreamRecord};
+use tercet_client::{ApiError, Replicated, StreamHandle};
 use tercet_server::{Node, ServerConfig};
+use tokio::sync::OnceCell;
 
-/// The number of commands from one snapshot to the next.
-const SNAPSHOT_EVERY: u64 = 100;
+type Map = BTreeMap<String, String>;
 
-/// Carries out a command of the log. The result depends on the map and the command alone.
-fn apply(map: &mut BTreeMap<String, String>, record: &Record) {
-    let command = String::from_utf8_lossy(&record.value);
-    if let Some((key, value)) = command.split_once(' ') {
-        map.insert(key.to_owned(), value.to_owned());
-    }
+/// Carries out a record. One without a value is a tombstone, and deletes its key.
+fn apply(map: &mut Map, record: &StreamRecord) {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    match &record.value {
+        Some(value) => map.insert(text(record.key()), text(value)),
+        None => map.remove(&text(record.key())),
+    };
+}
+
+/// Appends a record. The first one creates the stream, because at the start a majority may be missing.
+async fn write(stream: &StreamHandle, record: NewRecord) -> Result<String, ApiError> {
+    static ID: OnceCell<u64> = OnceCell::const_new();
+    ID.get_or_try_init(|| stream.create_compacted(Compaction::default(), Retention::default()))
+        .await?;
+    stream.append([record]).await.map(|_| "ok".to_owned())
 }
 
 /// Takes the number of the node, and the first of six ports if they are not to begin at 7101.
@@ -49,27 +59,22 @@ pub async fn main() -> Result<(), Box<dyn Error>> {
     let nodes = [(1, port + 3), (2, port + 4), (3, port + 5)];
     let nodes = nodes.map(|(id, port)| (id, format!("127.0.0.1:{port}")));
     let node = Node::start(ServerConfig::new(id, nodes, format!("kv-data/n{id}"), clients)).await?;
-    let map = Replicated::new(node.client(), BTreeMap::new(), apply).with_snapshots(
-        |map| serde_json::to_vec(map).expect("the keys are strings"),
-        |bytes| Ok(serde_json::from_slice(bytes)?),
-    );
+    let stream = node.client().stream("kv");
+    let map = Replicated::of_compacted(stream.clone(), apply);
 
     for line in std::io::stdin().lines() {
         let line = line?;
-        let answer = match line.split_once(' ') {
-            Some(("set", command)) if command.contains(' ') => {
-                let done = node.client().submit([command.to_owned()]).await;
-                if done.as_ref().is_ok_and(|done| done.first_seq % SNAPSHOT_EVERY == 0) {
-                    // If this fails, the older snapshot stays.
-                    let _ = map.snapshot().await;
-                }
-                done.map(|_| "ok".to_owned())
+        let answer = match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
+            ["set", key, value] => {
+                write(&stream, NewRecord::new(value.to_owned()).with_key(key.to_owned())).await
             }
-            Some(("get", key)) => {
+            ["del", key] => write(&stream, NewRecord::tombstone(key.to_owned())).await,
+            ["get", key] => {
                 map.read(|map| map.get(key).cloned().unwrap_or("no value".to_owned())).await
             }
-            None if line == "trim" => map.snapshot_and_trim().await.map(|_| "ok".to_owned()),
-            _ => Ok("set KEY VALUE, get KEY, or trim".to_owned()),
+            // The leader also does this by itself, once the stream has grown by a megabyte.
+            ["compact" | "trim"] => stream.compact().await.map(|()| "ok".to_owned()),
+            _ => Ok("set KEY VALUE, get KEY, del KEY, or compact".to_owned()),
         };
         println!("{}", answer.unwrap_or_else(|error| format!("error: {error}")));
     }

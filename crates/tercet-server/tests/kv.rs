@@ -1,6 +1,6 @@
 //! Runs the key-value store of `examples/kv.rs` on three processes, and kills them under load. No
 //! acknowledged value may be lost, and the reads must be linearizable. The store must also start again
-//! after its log was trimmed.
+//! after its stream was compacted.
 //!
 //! The three processes are this program itself, with the arguments of the example. This is why it
 //! has a `main` of its own instead of Rust's test harness.
@@ -19,12 +19,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use tercet_client::Client;
+use tercet_client::{Client, Start};
 
 const TESTS: [(&str, fn()); 3] = [
     ("the_checker_finds_what_is_wrong", the_checker_finds_what_is_wrong),
     ("no_value_is_lost_when_processes_are_killed", no_value_is_lost_when_processes_are_killed),
-    ("the_store_starts_again_after_trims", the_store_starts_again_after_trims),
+    ("the_store_starts_again_after_compactions", the_store_starts_again_after_compactions),
 ];
 /// How many processes are killed, and how many commands are answered before each kill.
 const KILLS: usize = 12;
@@ -154,16 +154,17 @@ fn no_value_is_lost_when_processes_are_killed() {
     let operations = operations.concat();
 
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let records = runtime.block_on(async {
-        let client = Client::new([0, 1, 2].map(|n| format!("127.0.0.1:{}", port + n)));
-        client.expect("they are addresses").read(1, u64::MAX).await.expect("two nodes are up")
+    // The stream is too small for a pass, so it has every value.
+    let log = runtime.block_on(async {
+        let client = Client::new([0, 1, 2].map(|n| format!("127.0.0.1:{}", port + n)))?;
+        let (mut reader, mut log) = (client.stream("kv").read(Start::First).await?, Vec::new());
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        while let Some(record) = reader.next().await? {
+            log.push((text(record.key()), text(record.value())));
+        }
+        Ok::<_, tercet_client::ApiError>(log)
     });
-    let command = |record: &tercet_client::v1::Record| {
-        let text = String::from_utf8_lossy(&record.value);
-        let (key, value) = text.split_once(' ').expect("a key and a value");
-        (key.to_owned(), value.to_owned())
-    };
-    let log: Vec<_> = records.iter().map(command).collect();
+    let log = log.expect("two nodes are up");
     check(&log, &operations).expect("the store is linearizable");
     println!("{} operations, {} values in the log, {KILLS} kills", operations.len(), log.len());
 
@@ -227,49 +228,50 @@ fn use_store(
     }
 }
 
-/// In each round, two processes write a snapshot and trim at the same time, and one of them is killed
-/// meanwhile. The third has read nothing since the round before, so the trim overtakes it.
-fn the_store_starts_again_after_trims() {
+/// In each round, one process replaces the values, deletes a key, asks for a pass and is killed meanwhile.
+/// Another has read nothing since the round before, so the holes overtake it.
+fn the_store_starts_again_after_compactions() {
+    const KEYS: usize = 12;
     let temporary = tempfile::tempdir().expect("a directory");
     let (dir, port) = (temporary.path(), six_free_ports());
     let open = |id| Terminal::of(start(dir, id, port));
     let mut terminals = [1, 2, 3].map(open);
-    // The snapshot soon needs several records.
-    let value = |key: usize| format!("{key}-{}", "v".repeat(50_000));
-    let has_all = |terminal: &mut Terminal, keys: usize| {
-        for key in 0..keys {
-            assert!(terminal.insist(&format!("get {key}")) == value(key), "key {key} of {keys}");
+    // A pass needs several entries.
+    let value = |key: usize, round: u8| format!("{key}-{round}-{}", "v".repeat(50_000));
+    let has_all = |terminal: &mut Terminal, round: u8| {
+        for key in 0..KEYS {
+            let wanted =
+                if key <= round.into() { "no value".to_owned() } else { value(key, round) };
+            assert!(terminal.insist(&format!("get {key}")) == wanted, "key {key} in round {round}");
         }
     };
-    let mut keys = 0;
     for round in 0..6_u8 {
-        let [victim, rival, idle] = [0, 1, 2].map(|n| usize::from((round + n) % 3));
-        for _ in 0..5 {
-            assert_eq!(terminals[victim].insist(&format!("set {keys} {}", value(keys))), "ok");
-            keys += 1;
+        let [victim, idle] = [0, 1].map(|n| usize::from((round + n) % 3));
+        for key in round.into()..KEYS {
+            assert_eq!(terminals[victim].insist(&format!("set {key} {}", value(key, round))), "ok");
         }
-        terminals[victim].send("trim");
-        terminals[rival].send("trim");
+        assert_eq!(terminals[victim].insist(&format!("del {round}")), "ok");
+        assert_eq!(terminals[victim].insist("compact"), "ok");
         // This only varies the moment of the kill.
-        std::thread::sleep(Duration::from_millis(10) * u32::from(round));
+        std::thread::sleep(Duration::from_millis(50) * u32::from(round));
         terminals[victim].kill();
-        if terminals[rival].answer() != "ok" {
-            assert_eq!(terminals[rival].insist("trim"), "ok");
-        }
         terminals[victim] = open(round % 3 + 1);
-        has_all(&mut terminals[victim], keys);
-        has_all(&mut terminals[idle], keys);
+        has_all(&mut terminals[victim], round);
+        has_all(&mut terminals[idle], round);
     }
 
+    let (runtime, begun) = (tokio::runtime::Runtime::new().expect("a runtime"), Instant::now());
+    let info = || async { Client::new([format!("127.0.0.1:{port}")])?.stream("kv").info().await };
+    while runtime.block_on(info()).map(|info| info.record_count()) != Ok(KEYS as u64) {
+        assert!(
+            begun.elapsed() < PATIENCE,
+            "each key has one record: {:?}",
+            runtime.block_on(info())
+        );
+        std::thread::sleep(Duration::from_millis(20));
+    }
     terminals.iter_mut().for_each(Terminal::kill);
-    let mut terminals = [1, 2, 3].map(open);
-    terminals.iter_mut().for_each(|terminal| has_all(terminal, keys));
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let tail = runtime.block_on(async {
-        let client = Client::new([format!("127.0.0.1:{port}")]).expect("it is an address");
-        client.tail(false).await.expect("all nodes are up")
-    });
-    assert!(tail.first_seq > keys as u64, "the values are in the snapshot alone: {tail:?}");
+    [1, 2, 3].map(open).iter_mut().for_each(|terminal| has_all(terminal, 5));
 }
 
 /// A process of the store, which is killed when this is dropped.

@@ -65,6 +65,26 @@ async function download(page, button) {
   return readFile(await file.path())
 }
 
+test('a compacted stream shows its true count, and pages across its holes', async context => {
+  const cluster = await startNodes(context)
+  await send(cluster.page, 'PUT', 'streams/table?compact')
+  const record = seq => ({ key: `k${seq % 100 === 0 ? seq : ''}`, value: `value ${seq};` })
+  await append(cluster.page, [{ stream: 'table', records: range(1, 6001).map(record) }])
+  await send(cluster.page, 'POST', 'streams/table/compact')
+  const { page, failed, close } = await open(`${cluster.page}#streams`)
+  context.after(close)
+  await has(page, 'tr', /table\s*61.*latest of each key/)
+  await page.getByRole('link', { name: 'table' }).click()
+  await has(page, 'footer', /Records 1.200 to 6.000\..*up to 1.199 older/)
+  assert.equal(await page.locator('.rows td.value').count(), 50)
+  await press(page, '← Older')
+  await has(page, 'footer', /Records 1 to 1.199\./)
+  assert.equal(await page.locator('.rows td.value').count(), 11)
+  await jump(page, '150')
+  await has(page, '*', 'Compaction has removed record 150.')
+  assert.deepEqual(failed, [])
+})
+
 test('the view is loaded when it is opened, only reads, and shows a cluster with only default', async context => {
   const cluster = await startNodes(context)
   const { page, failed, close } = await open(cluster.page)

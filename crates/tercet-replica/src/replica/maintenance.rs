@@ -128,7 +128,9 @@ impl<D: Disk> Log<D> {
         host: &mut Host<'_, D>,
         job: Job<D::File>,
     ) -> Result<(), Fatal> {
-        match self.streams.end_job(&self.wal, elapsed(host.now), self.lead(), job) {
+        // The retention of tombstones counts from the time that the next entry will get.
+        let lead = self.lead().map(|lead| Lead { log_ms: self.log_clock.read(host.now), ..lead });
+        match self.streams.end_job(&self.wal, elapsed(host.now), lead, job) {
             Err(Failure::Wal(WalError::Faulty { index, .. })) => self.begin_repair(host, index),
             proposals => self.propose_all(host, proposals?),
         }

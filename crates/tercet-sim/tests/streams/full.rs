@@ -4,7 +4,7 @@ use super::*;
 
 impl Cluster {
     /// Leaves so many bytes above the reserve of the configuration on all disks.
-    fn limit_disks(&mut self, spare: u64) {
+    pub(super) fn limit_disks(&mut self, spare: u64) {
         let free = self.world.config().wal().reserve_bytes + spare;
         self.world.node_ids().into_iter().for_each(|id| self.world.disk(id).limit_free_bytes(free));
     }

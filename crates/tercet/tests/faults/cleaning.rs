@@ -20,7 +20,7 @@ use crate::disks::SmallDisk;
 use crate::foreign::{appended, expect, expect_of};
 use crate::{dirs, metric, not_run, on_cluster, on_three_with};
 
-const SMALL: [&str; 2] = ["--segment=1MiB", "--disk-reserve=2MiB"];
+pub(crate) const SMALL: [&str; 2] = ["--segment=1MiB", "--disk-reserve=2MiB"];
 const BUSY_BYTES: u64 = 2 << 20;
 const STREAMS: [&str; 3] = ["busy", "quiet", "default"];
 
@@ -417,7 +417,7 @@ fn small_streams_are_not_blamed_for_a_full_disk() {
     });
 }
 
-fn restore_all(cluster: &mut Cluster, flags: &str, said: &str) -> anyhow::Result<()> {
+pub(crate) fn restore_all(cluster: &mut Cluster, flags: &str, said: &str) -> anyhow::Result<()> {
     cluster.stop_all()?;
     for id in 1..=3 {
         fs::remove_dir_all(cluster.data(id))?;

@@ -8,6 +8,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use tercet_client::v1;
 use tercet_kafka::{Api, BatchLimits, Code, RawBatch, encode_batch};
 use tercet_replica::StreamRecord;
+use tercet_streams::format::kafka::{HEAD_BYTES, Head};
 use tercet_testkit::Cluster;
 
 use crate::diagnosis::corrupt_at_restart;
@@ -441,5 +442,42 @@ fn the_records_before_a_corrupt_one_are_fetched() {
         check(0, Code::None, &[1, 2])?;
         check(2, Code::NotLeaderOrFollower, &[])?;
         check(3, Code::None, &[4])
+    });
+}
+
+/// Returns a batch with its records in gzip, and with this count in its head.
+fn gzipped(plain: &[u8], count: i32) -> anyhow::Result<Vec<u8>> {
+    let mut encoder =
+        flate2::write::GzEncoder::new(plain[..HEAD_BYTES].to_vec(), Default::default());
+    encoder.write_all(&plain[HEAD_BYTES..])?;
+    let (mut batch, head) = (encoder.finish()?, Head::of(plain).context("it is a batch")?);
+    Head { attributes: 1, count, last_delta: count - 1, ..head }.seal(&mut batch);
+    Ok(batch)
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_batch_is_checked_and_stored_as_it_came() {
+    let flags = ["--kafka-serve-compressed=true"];
+    crate::on_three_with("a_batch_is_checked_and_stored_as_it_came", 1, &flags, |cluster, _| {
+        let (mut client, plain) = (Connection::start(cluster, 1, &[])?, batch(1000, 1..=100));
+        for count in [99, 101] {
+            client.send_batch(0, &gzipped(&plain, count)?)?;
+            ensure!(client.produced()?.0 == Code::InvalidRecord as i16, "{count} for 100 records");
+        }
+        let sent = gzipped(&plain, 100)?;
+        client.produce(0, &sent)?;
+        let info = cluster.run(cluster.client().stream("t").info())?;
+        ensure!(info.next_seq == 101 && info.bytes < sent.len() as u64 + 400, "{info:?}");
+        // This version of the request is older than zstd, so its client gets no compression.
+        ensure!(client.fetch(AT_ONCE)?[0].batches == plain);
+        let middle = client.fetch(Fetch { offsets: &[98], ..AT_ONCE })?;
+        ensure!(middle[0].times()? == [99, 100]);
+
+        client.delete()?;
+        client.create(1, &[("cleanup.policy", "compact")])?;
+        client.send_batch(0, &sent)?;
+        ensure!(client.produced()?.0 == Code::InvalidRecord as i16, "its records have no keys");
+        Ok(())
     });
 }

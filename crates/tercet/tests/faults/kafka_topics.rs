@@ -342,7 +342,7 @@ fn settings_are_stored_and_shown_again() {
         for (resource, edits, code) in [
             (
                 topic,
-                &[edits[0], ("cleanup.policy", Edit::APPEND, "compact")][..],
+                &[edits[0], ("cleanup.policy", Edit::APPEND, "shred")][..],
                 Code::InvalidConfig,
             ),
             (topic, &[edits[0], edits[0]], Code::InvalidRequest),

@@ -18,6 +18,8 @@ mod bench;
 mod classic;
 mod cleaning;
 mod clients;
+mod compaction;
+mod compaction_faults;
 mod compat;
 mod dev;
 mod diagnosis;

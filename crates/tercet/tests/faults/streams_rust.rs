@@ -1,7 +1,7 @@
 //! Streams and snapshots in the Rust client.
 
 use anyhow::{Context as _, ensure};
-use tercet_client::v1::{NewRecord, Retention, StreamRecord, Trim};
+use tercet_client::v1::{Compaction, NewRecord, Retention, StreamRecord, Trim};
 use tercet_client::{
     ApiError, Client, Outcome, Position, Reason, Replicated, Start, StreamHandle, SubmitOptions,
     to_status,
@@ -24,7 +24,7 @@ pub(crate) async fn records(
 }
 
 /// Checks that a call is refused for this reason, and returns the error.
-fn refused<T>(result: Result<T, ApiError>, reason: Reason) -> anyhow::Result<ApiError> {
+pub(crate) fn refused<T>(result: Result<T, ApiError>, reason: Reason) -> anyhow::Result<ApiError> {
     let error = result.err().with_context(|| format!("it succeeds instead of {reason}"))?;
     ensure!(
         (error.reason, error.outcome) == (reason, Outcome::NotAppended),
@@ -33,7 +33,7 @@ fn refused<T>(result: Result<T, ApiError>, reason: Reason) -> anyhow::Result<Api
     Ok(error)
 }
 
-fn with_client(name: &str, body: impl AsyncFnOnce(&Client) -> anyhow::Result<()>) {
+pub(crate) fn with_client(name: &str, body: impl AsyncFnOnce(&Client) -> anyhow::Result<()>) {
     on_three(name, 1, |cluster, _| {
         cluster.start_all()?;
         cluster.await_leader()?;
@@ -247,7 +247,12 @@ fn a_snapshot_deletes_nothing_but_older_snapshots() {
         text_of(&other).snapshot_and_trim().await?;
         let limit = Retention { records: Some(2), ..Retention::default() };
         client.stream("limited").create(limit).await?;
+        client
+            .stream("table")
+            .create_compacted(Compaction::default(), Retention::default())
+            .await?;
         for (name, why) in [
+            ("table", "it is compacted"),
             ("used", "record 1 is no part of a snapshot"),
             ("other.snapshot", "it has the snapshot of other"),
             ("limited", "a limit would delete"),

@@ -3,8 +3,9 @@
 import importlib
 import re
 import sys
+import time
 
-from support import Record, http
+from support import TIMEOUT, Record, http
 
 NAME = sys.argv[1]
 client = importlib.import_module(f"with_{NAME}")
@@ -57,6 +58,8 @@ def each_compression_is_taken():
         client.produce(topic, batch, compression)
         records += batch
     assert stored(topic) == records
+    assert http(f"/v1/streams/{topic}")["bytes"] < sum(len(it.value) for it in records) / 2
+    assert client.consume(topic, f"{NAME}-codecs", len(records)) == records
 
 
 def a_group_goes_on_at_its_offsets():
@@ -95,7 +98,31 @@ def topics_are_managed():
     assert http(f"/v1/streams/{topic}")["first_seq"] == 3
     client.delete(topic)
     assert http(f"/v1/streams?prefix={topic}")["streams"] == []
-    refused("compacted|INVALID_CONFIG", client.create, topic, 1, {"cleanup.policy": "compact"})
+    refused("cleanup.policy|INVALID_CONFIG", client.create, topic, 1, {"cleanup.policy": "shred"})
+
+
+def a_compacted_topic_is_read_to_its_end():
+    topic, path = f"{NAME}.table", f"/v1/streams/{NAME}.table"
+    client.create(topic, 1, {"cleanup.policy": "compact"})
+    says = "INVALID_RECORD|InvalidRecord|validate record|Delivery failed"
+    refused(says, client.produce, topic, [Record(0, None, b"no key", [])])
+    first = [Record(0, b"first", b"1", [("h", b"1")]), Record(0, b"gone", b"2", [])]
+    client.produce(topic, first, client.COMPRESSIONS[0])
+    for _ in range(10):
+        http("/v1/append", {"appends": [{"stream": topic, "records": [{"key": "busy"}] * 10_000}]})
+    last = [Record(0, b"busy", b"3", []), Record(0, b"gone", None, [])]
+    client.produce(topic, last)
+    http(f"{path}/compact", method="POST")
+    deadline = time.monotonic() + TIMEOUT
+    while http(path)["records"] > 3:
+        assert time.monotonic() < deadline, http(path)
+        time.sleep(0.05)
+    assert client.consume(topic, f"{NAME}-whole", 3) == first[:1] + last
+    # This group begins in the middle of a hole of 100,000 offsets, and goes on into the tail.
+    last.append(Record(0, b"first", b"4", []))
+    client.produce(topic, last[2:], client.COMPRESSIONS[-1])
+    http(f"{path}/consumers/{NAME}-inside?next_seq=50000", method="PUT")
+    assert client.consume(topic, f"{NAME}-inside", 3) == last
 
 
 def transactions_are_refused():
@@ -108,6 +135,7 @@ records_are_the_same_on_both_ports()
 each_compression_is_taken()
 a_group_goes_on_at_its_offsets()
 an_offset_is_found_by_time()
+a_compacted_topic_is_read_to_its_end()
 if hasattr(client, "delete"):
     topics_are_managed()
 transactions_are_refused()

@@ -34,13 +34,13 @@ def librdkafka():
     return {"bootstrap.servers": BROKERS, **(login if CA else {})}
 
 
-def http(path, body=None):
+def http(path, body=None, method=None):
     """Sends a request to the client port, and returns its JSON."""
-    headers = {"Content-Type": "application/json"}
+    headers = {"Content-Type": "application/json"} if body else {}
     if CA:
         headers["Authorization"] = f"Bearer {TOKEN}"
     url = f"{'https' if CA else 'http'}://{os.environ['TERCET_ADDRESS']}{path}"
-    request = urllib.request.Request(url, body and json.dumps(body).encode(), headers)
+    request = urllib.request.Request(url, body and json.dumps(body).encode(), headers, method=method)
     tls = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=CA))
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), tls)
     with opener.open(request, timeout=TIMEOUT) as answer:

@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, reason = "tests talk to people")]
 
 mod rolling_group;
+mod rolling_holes;
 
 use std::fs;
 use std::path::Path;

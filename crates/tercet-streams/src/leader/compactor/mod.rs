@@ -255,7 +255,7 @@ impl<F: DiskFile> Compactor<F> {
                 let Ok(base) = find_cut(catalog, next, TrimTo::Before(first_seq)) else {
                     return Step::Wait;
                 };
-                let outcome = pass.outcome(self.node.log_ms.max(draft.log_ms()));
+                let outcome = pass.outcome(draft.log_ms());
                 draft.change(
                     id,
                     Change::Pass(PassStep::Switch { base, tail: pass.horizon, outcome }),

@@ -20,6 +20,7 @@ CONFLUENT_TESTS = "1.7.0"
 # Those tests commit the end of a partition as a message, which this client still allows.
 CONFLUENT = "2.3.0"
 QUIX = "3.28.1"
+FAUST = "0.15.3"
 # The release of Debian that pins Go and Sarama 1.45, which never asks a broker for its versions.
 DEBIAN = "trixie"
 GO = "1.24"
@@ -159,6 +160,12 @@ def quix(directory):
     pip(directory, "install", f"quixstreams=={QUIX}")
 
 
+@installs(f"faust-{FAUST}")
+def faust(directory):
+    call(sys.executable, "-m", "venv", directory)
+    pip(directory, "install", f"faust-streaming=={FAUST}")
+
+
 @installs("rsyslog")
 def rsyslog(directory):
     """Takes the build for this machine's release of Debian, whose libraries it needs."""
@@ -172,7 +179,7 @@ def sarama_library(directory):
 
 
 def sarama():
-    """Returns the path of programs/copy.go, built."""
+    """Builds the programs in Go, and puts them beside the library."""
     root = sarama_library()
     settings = {
         "GOROOT": f"{root}/usr/lib/go-{GO}",
@@ -181,6 +188,6 @@ def sarama():
         "GO111MODULE": "off",
         "CGO_ENABLED": "0",
     }
-    build = ["build", "-gcflags=all=-N -l", "-o", root / "copy", HERE / "programs/copy.go"]
-    call(f"{settings['GOROOT']}/bin/go", *build, env=os.environ | settings)
-    return root / "copy"
+    for name in ["copy", "offsets"]:
+        build = ["build", "-gcflags=all=-N -l", "-o", root / name, HERE / f"programs/{name}.go"]
+        call(f"{settings['GOROOT']}/bin/go", *build, env=os.environ | settings)

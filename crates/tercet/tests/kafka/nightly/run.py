@@ -23,11 +23,19 @@ from pathlib import Path
 import install
 import tomllib
 from cluster import Cluster
-from suites import INITIAL_DELAY, SCENARIOS, SUITES
+from suites import AS_STORED, INITIAL_DELAY, SCENARIOS, SUITES
 
 LOGS = install.TOOLS / "logs" / time.strftime("%Y%m%d-%H%M%S")
-PROGRAMS = {"quix": install.quix, "rsyslog": install.rsyslog, "sarama": install.sarama}
-INSTALLS = PROGRAMS | {
+# Each program with its installation, and the script that tests it.
+PROGRAMS = {
+    "quix": (install.quix, "faults.py"),
+    "rsyslog": (install.rsyslog, "faults.py"),
+    "sarama": (install.sarama, "faults.py"),
+    "quix-state": (install.quix, "state.py"),
+    "faust": (install.faust, "state.py"),
+    "sarama-holes": (install.sarama, "holes.py"),
+}
+INSTALLS = {name: installation for name, (installation, _) in PROGRAMS.items()} | {
     "librdkafka": install.librdkafka,
     "kafka-python": install.kafka_python,
     "confluent-kafka": install.confluent_kafka,
@@ -116,7 +124,7 @@ def run_suite(args, suite, tests):
     with contextlib.ExitStack() as stack:
         clusters = {}
         for index, scenario in enumerate(sorted({test.scenario for test in tests})):
-            settings = SCENARIOS[scenario] | INITIAL_DELAY | STABLE_LEADER
+            settings = SCENARIOS[scenario] | INITIAL_DELAY | AS_STORED | STABLE_LEADER
             cluster = Cluster(args.tercet, 10000 + 100 * index, LOGS / suite / scenario, settings)
             clusters[scenario] = stack.enter_context(cluster)
         jobs = [(test, test.variables(clusters[test.scenario].brokers)) for test in tests]
@@ -147,7 +155,7 @@ def run_programs(args, programs):
 
     def run(index, name):
         logs = LOGS / name
-        script = [install.python() / "bin/python", install.HERE / "faults.py"]
+        script = [install.python() / "bin/python", install.HERE / PROGRAMS[name][1]]
         command = [*script, args.tercet, name, str(11000 + 100 * index), logs]
         succeeded, output = execute(command, logs / "faults.log")
         said = "; ".join(re.findall(r"^(?:\d+ records, |\w+Error: ).*", output, re.MULTILINE))

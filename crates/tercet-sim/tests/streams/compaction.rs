@@ -1,0 +1,176 @@
+//! Compaction in situations that the swarm reaches rarely or never: full disks, recoveries, and long runs.
+
+use tercet_replica::{Compaction, NewRecord, Obstacle, RecordPage, StreamInfo};
+
+use super::*;
+
+const VALUE_BYTES: usize = 4_000;
+
+impl Cluster {
+    fn with_table(config: WorldConfig, settings: &[(&str, &str)]) -> Self {
+        let all = [(Compaction::POLICY, "compact")].into_iter().chain(settings.iter().copied());
+        let settings = all.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
+        let mut cluster = Self::new(config);
+        cluster
+            .ask(vec![on("t", Action::CreateWith(Retention::default(), settings.collect()))])
+            .unwrap();
+        cluster
+    }
+
+    /// Gives these keys new values, five in each request.
+    fn set(&mut self, keys: std::ops::Range<u64>) -> Result<(), SubmitError> {
+        let record = |key: &u64| NewRecord {
+            key: Some(key.to_string().into()),
+            ..Bytes::from("v".repeat(VALUE_BYTES)).into()
+        };
+        for keys in keys.collect::<Vec<_>>().chunks(5) {
+            let records = keys.iter().map(record).collect();
+            self.ask(vec![on("t", Action::Append { records, expect_next: None })])?;
+            run_ms(&mut self.world, 50);
+        }
+        Ok(())
+    }
+
+    fn compact(&mut self) {
+        self.ask(vec![on("t", Action::Compact)]).unwrap();
+        self.settle();
+    }
+
+    fn table(&self) -> StreamInfo {
+        self.world.replica(node(1)).unwrap().stream(&name("t")).unwrap()
+    }
+
+    fn page(&self, id: NodeId) -> RecordPage {
+        let reading = Reading::of(name("t"), None, Start::First, usize::MAX, usize::MAX);
+        self.world.replica(id).unwrap().read_page(reading).unwrap()
+    }
+
+    /// Checks that each node holds the records with these numbers.
+    fn holds(&self, seqs: impl Iterator<Item = u64> + Clone) {
+        for id in self.world.node_ids() {
+            let found = Vec::from_iter(self.page(id).records.iter().map(|record| record.seq));
+            assert_eq!(found, Vec::from_iter(seqs.clone()), "{id}");
+        }
+    }
+
+    fn obstacles(&mut self) -> Vec<(Name, Obstacle)> {
+        let leader = await_leader(&mut self.world);
+        self.world.replica(leader).unwrap().obstacles()
+    }
+}
+
+#[test]
+fn a_pass_begins_when_the_tail_is_as_large_as_the_base() {
+    let mut cluster = Cluster::with_table(config(40), &[("segment.bytes", "1")]);
+    cluster.set(0..100).unwrap();
+    cluster.compact();
+    let (base, before, mut peak) = (cluster.table().bytes, cluster.cleaning(), 0);
+    cluster.set(0..90).unwrap();
+    cluster.settle();
+    assert_eq!(cluster.cleaning().passes, before.passes);
+    for first in (90..2_000).step_by(10).map(|it| it % 100) {
+        cluster.set(first..first + 10).unwrap();
+        peak = peak.max(cluster.table().bytes);
+    }
+    let passes = cluster.cleaning().passes - before.passes;
+    assert!((15..=20).contains(&passes), "{passes} passes for 20 times the base");
+    assert!(peak < base * 5 / 2, "{peak} bytes with a base of {base}");
+    cluster.compact();
+    cluster.holds(2_001..=2_100);
+    let CleaningStatus { live_bytes, used_bytes, slack_bytes, .. } = cluster.cleaning();
+    assert_eq!(live_bytes, cluster.table().bytes, "no other base is left");
+    assert!(used_bytes < live_bytes * 5 / 2 + slack_bytes + 3 * SEGMENT_BYTES);
+}
+
+#[test]
+fn more_keys_than_the_map_holds_take_several_passes() {
+    let config = WorldConfig { compaction_keys_max: Some(20), ..config(41) };
+    let mut cluster = Cluster::with_table(config, &[]);
+    (0..2).for_each(|_| cluster.set(0..100).unwrap());
+    cluster.compact();
+    assert_eq!(cluster.cleaning().passes, 10);
+    cluster.holds(101..=200);
+    cluster.lose_derived_files();
+    cluster.holds(101..=200);
+}
+
+#[test]
+fn a_tombstone_stays_for_its_retention_and_then_goes_by_itself() {
+    let mut cluster =
+        Cluster::with_table(config(42), &[(Compaction::TOMBSTONE_RETENTION, "60000")]);
+    cluster.set(0..3).unwrap();
+    let records = ["0", "1"].map(|key| NewRecord { key: Some(key.into()), ..NewRecord::default() });
+    cluster
+        .ask(vec![on("t", Action::Append { records: records.into(), expect_next: None })])
+        .unwrap();
+    // The time before the first pass does not count.
+    run_ms(&mut cluster.world, 100_000);
+    cluster.ask(vec![on("t", Action::Compact)]).unwrap();
+    for _ in 0..5 {
+        run_ms(&mut cluster.world, 10_000);
+        cluster.holds(3..=5);
+        cluster.restart();
+    }
+    run_ms(&mut cluster.world, 25_000);
+    cluster.holds([3, 5].into_iter());
+    assert_eq!(cluster.page(node(1)).purged_seq, 5);
+}
+
+#[test]
+fn a_pass_without_room_does_not_begin_and_says_so() {
+    let mut cluster = Cluster::with_table(config(43), &[]);
+    cluster.set(0..1_000).unwrap();
+    cluster.compact();
+    let before = cluster.cleaning();
+    cluster.limit_disks(before.reserve_bytes + (1 << 20));
+    cluster.set(0..5).unwrap();
+    cluster.compact();
+    let obstacles = cluster.obstacles();
+    assert!(matches!(obstacles[..], [(_, Obstacle::Disk(4_000_000..4_200_000))]), "{obstacles:?}");
+    assert_eq!(cluster.cleaning().compacted_bytes, before.compacted_bytes);
+    cluster.set(5..10).unwrap();
+    cluster.limit_disks(before.reserve_bytes + (6 << 20));
+    run_ms(&mut cluster.world, 10_000);
+    cluster.holds(11..=1_010);
+    assert_eq!(cluster.obstacles(), []);
+}
+
+#[test]
+fn a_pass_frees_the_disks_that_its_tail_has_filled() {
+    let mut cluster = Cluster::with_table(config(44), &[(Compaction::MIN_LAG, "100000000")]);
+    cluster.limit_disks(8 << 20);
+    assert_eq!((0..500).find_map(|_| cluster.set(0..10).err()), Some(SubmitError::DiskFull));
+    cluster.settle();
+    let no_lag = vec![(Compaction::MIN_LAG.to_owned(), None)];
+    cluster.ask(vec![on("t", Action::Settings(no_lag))]).unwrap();
+    cluster.settle();
+    assert_eq!(cluster.table().records(), 10);
+    cluster.set(0..500).unwrap();
+}
+
+/// The survivor is a follower, and the others are lost at some entry of a pass.
+#[test]
+fn a_recovery_during_a_pass_keeps_the_latest_records() {
+    for entries in 1..8 {
+        let mut cluster = Cluster::with_table(config(45), &[]);
+        cluster.set(0..150).unwrap();
+        cluster.compact();
+        cluster.set(0..50).unwrap();
+        let survivor = cluster.follower();
+        cluster.ask(vec![on("t", Action::Compact)]).unwrap();
+        let durable = |world: &World| world.status(survivor).unwrap().durable.0;
+        let until = durable(&cluster.world) + entries;
+        run_until(&mut cluster.world, 2_000, |world| durable(world) >= until);
+        for id in cluster.world.node_ids() {
+            cluster.world.crash(id, CrashSurvival::None);
+            if id != survivor {
+                wipe(&mut cluster.world, id, Wipe::Directory);
+            }
+        }
+        let options = cluster.world.config().wal();
+        recover(cluster.world.disk(survivor), options, Incarnation(0x5a1e << 64)).unwrap();
+        cluster.world.node_ids().into_iter().for_each(|id| start(&mut cluster.world, id));
+        cluster.settle();
+        cluster.holds(51..=200);
+    }
+}
