@@ -34,20 +34,22 @@ fn measure(programs: [&Path; 2], codec: &str, runs: usize) -> anyhow::Result<[Re
         note(&format!("{codec}, run {} of {runs}", run + 1));
         let clusters =
             [started(programs[0], &["--kafka-serve-compressed=true"])?, started(programs[1], &[])?];
+        let (mut sent, mut means) = ([0.0; 2], [0.0; 2]);
         for at in turns(run) {
-            let (cluster, brokers) = &clusters[at];
-            let (rate, sent) =
-                produce_with(cluster, brokers, "json", &format!("compression.type={codec}"))?;
+            let ((cluster, brokers), setting) =
+                (&clusters[at], format!("compression.type={codec}"));
+            let (rate, bytes) = produce_with(cluster, brokers, "json", &setting)?;
+            sent[at] = bytes;
             results[at].written.push(rate);
-            results[at]
-                .growth
-                .push(cluster.metric(cluster.await_leader()?, "tercet_log_used_bytes")? / sent);
         }
-        let mut means = [0.0; 2];
         for at in (run..run + READS).flat_map(turns) {
             means[at] += consume(&clusters[at].1)? / READS as f64;
         }
-        results.iter_mut().zip(means).for_each(|(results, mean)| results.read.push(mean));
+        for (at, (cluster, _)) in clusters.iter().enumerate() {
+            let log = cluster.metric(cluster.await_leader()?, "tercet_log_used_bytes")?;
+            results[at].read.push(means[at]);
+            results[at].growth.push(log / sent[at]);
+        }
     }
     Ok(results)
 }

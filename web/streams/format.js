@@ -57,7 +57,12 @@ export const recordCount = stream =>
 
 /** @param {Stream} stream */
 export const retention = ({ retention: { age_ms, bytes, records }, compaction }) =>
-  [compaction?.enabled && 'latest of each key', age_ms && duration(age_ms), bytes && size(bytes), records && counted(records, 'record')]
+  [
+    compaction?.enabled && 'latest of each key',
+    age_ms && duration(age_ms),
+    bytes && size(bytes),
+    records && counted(records, 'record'),
+  ]
     .filter(Boolean)
     .join(', ') || 'unlimited'
 

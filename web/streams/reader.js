@@ -51,8 +51,7 @@ export class Reader {
         if (this.#matches(record) && excerpt.records.push(record) && isFull(excerpt)) return excerpt
       }
       excerpt.to = Math.max(excerpt.to, page.next_seq)
-      if (excerpt.to >= page.end_seq || page.records.length === 0 || isSpent(searched))
-        return excerpt
+      if (excerpt.to >= page.end_seq || page.records.length === 0 || isSpent(searched)) return excerpt
     }
   }
 

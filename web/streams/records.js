@@ -187,7 +187,10 @@ function footer({ place, stream, excerpt, isReading, readFailure, source }, acti
     stream && excerpt && !follow ? Math.max(0, stream.next_seq - Math.max(to, stream.first_seq)) : 0
   const range = `${grouped(from)} to ${grouped(to - 1)}`
   const bound = (/** @type {number} */ seq) => (seq < holesBefore(stream) ? 'up to ' : '')
-  const others = [older > 0 && `${bound(from - older)}${grouped(older)} older`, newer > 0 && `${bound(to)}${grouped(newer)} newer`]
+  const others = [
+    older > 0 && `${bound(from - older)}${grouped(older)} older`,
+    newer > 0 && `${bound(to)}${grouped(newer)} newer`,
+  ]
     .filter(Boolean)
     .join(' and ')
   const trimmed = records.filter(({ seq }) => seq < (stream?.first_seq ?? 0)).length

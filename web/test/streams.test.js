@@ -155,16 +155,25 @@ test('pages cross holes of any length in both directions, with few requests', as
   let requests = 0
   const read = async ({ from = end, limit }) => {
     requests++
-    const records = seqs.filter(seq => seq >= from).slice(0, limit).map(seq => ({ seq, value: `value ${seq};` }))
-    return { records, next_seq: (records.at(-1)?.seq ?? end - 1) + 1, first_seq: 1, end_seq: end, compacted_seq }
+    const records = seqs
+      .filter(seq => seq >= from)
+      .slice(0, limit)
+      .map(seq => ({ seq, value: `value ${seq};` }))
+    return {
+      records,
+      next_seq: (records.at(-1)?.seq ?? end - 1) + 1,
+      first_seq: 1,
+      end_seq: end,
+      compacted_seq,
+    }
   }
   for (const find of ['', '000;']) {
     const [reader, expected] = [new Reader(read, find), seqs.filter(seq => `${seq};`.includes(find))]
     let [page, all] = [await reader.forwards(1), []]
-    for (; all.push(...numbers(page)), page.to < end; ) page = await reader.forwards(page.to)
+    for (; all.push(...numbers(page)), page.to < end;) page = await reader.forwards(page.to)
     assert.deepEqual(all, expected)
     ;[page, all] = [await reader.backwards(), []]
-    for (; all.unshift(...numbers(page)), page.from > 1; ) page = await reader.backwards(page.from)
+    for (; all.unshift(...numbers(page)), page.from > 1;) page = await reader.backwards(page.from)
     assert.deepEqual(all, expected)
     assert.ok(!(await reader.extended({ from: 1, to: 2, records: [] })).isOvertaken, 'a hole is no trim')
   }

@@ -176,7 +176,7 @@ impl<F: DiskFile> Streams<F> {
                 }
                 Turn::Expiry => Work::Expiry(self.leader.as_mut()?.expiry.take_job()?),
                 Turn::Census => Work::Census(self.leader.as_mut()?.census.take_job()?),
-                Turn::Compaction => Work::Compaction(self.begin_compaction_job(wal)?),
+                Turn::Compaction => Work::Compaction(self.begin_compaction_job(wal, now)?),
             };
             self.schedule.turn = turn + 1;
             Some(Job(work))

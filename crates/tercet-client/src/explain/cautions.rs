@@ -40,9 +40,13 @@ impl Cluster<'_> {
         }
         cautions.extend(self.certificate_cautions());
         cautions.extend(self.kafka_cautions());
-        // All nodes have the same catalog, so one of them speaks for it.
-        let of_catalog = self.view.cautions.iter().filter_map(|it| it.strip_prefix("the catalog"));
-        cautions.extend(of_catalog.map(|rest| format!("The catalog{rest}.")));
+        // All nodes have the same catalog, so one of them speaks for it and for the streams.
+        let of_catalog = self
+            .view
+            .cautions
+            .iter()
+            .filter(|it| it.starts_with("the catalog") || it.starts_with("the stream "));
+        cautions.extend(of_catalog.map(|caution| format!("T{}.", &caution[1..])));
         if self.leads() {
             // These links are needed only for the next election.
             let is_reached =

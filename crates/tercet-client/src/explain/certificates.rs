@@ -37,7 +37,10 @@ impl Cluster<'_> {
     /// Returns the warnings of the nodes about their certificates.
     pub(super) fn certificate_cautions(&self) -> impl Iterator<Item = String> {
         self.known.iter().flat_map(|status| {
-            let cautions = status.cautions.iter().filter(|it| it.contains("certificate"));
+            let cautions = status
+                .cautions
+                .iter()
+                .filter(|it| it.contains("certificate") && !it.starts_with("the stream "));
             cautions.map(|caution| format!("n{}: {caution}.", status.node))
         })
     }

@@ -318,8 +318,9 @@ impl<F: DiskFile> Streams<F> {
     pub(crate) fn begin_compaction_job<D: Disk<File = F>>(
         &mut self,
         wal: &Wal<D>,
+        now: Duration,
     ) -> Option<Box<Pass<F>>> {
-        let (mut pass, first_seq) = self.leader.as_mut()?.compactor.take_job(&self.catalog)?;
+        let (mut pass, first_seq) = self.leader.as_mut()?.compactor.take_job(now, &self.catalog)?;
         match pass.reading(first_seq).map(|reading| self.find(wal, reading)) {
             Some(Ok(FoundRecords::All(page))) => pass.input = Input::Batches(page.batches),
             Some(Ok(FoundRecords::OnDisk(pending))) => pass.input = Input::Pending(pending),

@@ -99,7 +99,7 @@ fn an_entry_that_does_not_fit_is_an_error() {
         (extended(&[(2, offset("any text", 1)), (0, group(Some(3)))]), None),
         (extended(&[(0, Change::Extend(2))]), Some("again")),
         (extended(&[(0, group(Some(2)))]), Some("id of an earlier")),
-        (extended(&[(0, group(Some(3))), (3, Change::Delete)]), Some("of a group")),
+        (extended(&[(0, group(Some(3))), (3, Change::Delete)]), Some("an internal stream")),
         (extended(&[(0, group(Some(3))), (3, at(1))]), Some("does not exist")),
         (extended(&[(0, bare)]), Some("has nothing")),
         (change(0, &producer(write)), Some("unknown")),

@@ -90,7 +90,7 @@ fn the_command_line_compacts_a_stream() {
                 (
                     "tercet streams t",
                     "stream  records [..]\nt       4 [..]latest of each key  c (lag 3)\n\n\
-                    Compaction keeps tombstones for 1d. There may be holes before record 7.\n[...]",
+                    Compaction keeps tombstones for 1day. There may be holes before record 7.\n[...]",
                 ),
                 ("tercet read --stream t", "2\n4\n\n6\n"),
                 (
@@ -138,7 +138,7 @@ fn a_client_that_knows_no_holes_fails_at_the_first() {
                 ),
                 (
                     "curl -s $N/v1/streams/t/records | grep -o '\"[a-z_]*seq\":[0-9]*' | tr -d '\"\n'",
-                    "seq:2seq:4seq:5seq:6next_seq:7first_seq:1end_seq:7compacted_seq:7",
+                    "next_seq:7seq:2seq:4seq:5seq:6first_seq:1end_seq:7compacted_seq:7",
                 ),
                 (&format!("{text} $N/v1/streams/t/records"), "{[..]holes[..]with_holes=true[..]}"),
                 (&format!("{text} $N/v1/streams/t/records?with_holes"), "2\n4\n\n6\n"),
@@ -175,7 +175,9 @@ fn readers_and_counts_are_right_among_holes() {
         stream.create_compacted(Compaction::default(), Retention::default()).await?;
         // Every thousandth record has a key of its own.
         let record = |seq| set(if seq % 1000 == 0 { seq } else { 0 }, seq).with_time_ms(seq);
-        stream.append((1..=20_001).map(record)).await?;
+        for seqs in [1..=10_000, 10_001..=20_000, 20_001..=20_001] {
+            stream.append(seqs.map(record)).await?;
+        }
         let mut follow = ReadOptions::default();
         follow.follow = true;
         for (name, seq) in [("early", 1), ("inside", 17_500), ("late", 20_001)] {

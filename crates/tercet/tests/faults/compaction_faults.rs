@@ -172,7 +172,7 @@ fn a_pass_waits_for_room_on_full_disks() {
             }
             if !is_during {
                 let says =
-                    "[...]the stream t is not being compacted, because a pass needs about[...]";
+                    "[...]The stream t is not being compacted, because a pass needs about[...]";
                 expect_of(
                     cluster,
                     &[(

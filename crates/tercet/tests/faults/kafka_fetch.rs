@@ -462,8 +462,10 @@ fn a_batch_is_checked_and_stored_as_it_came() {
     crate::on_three_with("a_batch_is_checked_and_stored_as_it_came", 1, &flags, |cluster, _| {
         let (mut client, plain) = (Connection::start(cluster, 1, &[])?, batch(1000, 1..=100));
         for count in [99, 101] {
-            client.send_batch(0, &gzipped(&plain, count)?)?;
-            ensure!(client.produced()?.0 == Code::InvalidRecord as i16, "{count} for 100 records");
+            // Such a batch costs the client its connection.
+            let mut liar = client.another()?;
+            liar.send_batch(0, &gzipped(&plain, count)?)?;
+            ensure!(liar.produced()?.0 == Code::InvalidRecord as i16, "{count} for 100 records");
         }
         let sent = gzipped(&plain, 100)?;
         client.produce(0, &sent)?;

@@ -108,8 +108,9 @@ def a_compacted_topic_is_read_to_its_end():
     refused(says, client.produce, topic, [Record(0, None, b"no key", [])])
     first = [Record(0, b"first", b"1", [("h", b"1")]), Record(0, b"gone", b"2", [])]
     client.produce(topic, first, client.COMPRESSIONS[0])
+    busy = [{"key": "busy", "value": ""}] * 10_000
     for _ in range(10):
-        http("/v1/append", {"appends": [{"stream": topic, "records": [{"key": "busy"}] * 10_000}]})
+        http("/v1/append", {"appends": [{"stream": topic, "records": busy}]})
     last = [Record(0, b"busy", b"3", []), Record(0, b"gone", None, [])]
     client.produce(topic, last)
     http(f"{path}/compact", method="POST")

@@ -40,7 +40,9 @@ def http(path, body=None, method=None):
     if CA:
         headers["Authorization"] = f"Bearer {TOKEN}"
     url = f"{'https' if CA else 'http'}://{os.environ['TERCET_ADDRESS']}{path}"
-    request = urllib.request.Request(url, body and json.dumps(body).encode(), headers, method=method)
+    request = urllib.request.Request(
+        url, body and json.dumps(body).encode(), headers, method=method
+    )
     tls = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=CA))
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), tls)
     with opener.open(request, timeout=TIMEOUT) as answer:

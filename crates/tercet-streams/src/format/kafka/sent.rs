@@ -118,7 +118,7 @@ impl RecordBatch {
         let mut bytes = Vec::new();
         let mut writer = BatchWriter::begin(&mut bytes, 1);
         for (seq, NewRecord { value, key, headers, time_ms }) in (1..).zip(records) {
-            let time_ms = time_ms.map_or(-1, |it| i64::try_from(it).unwrap_or(i64::MAX));
+            let time_ms = time_ms.map_or(-1, |it| it.min(u64::MAX / 4).cast_signed());
             writer.push(
                 &mut bytes,
                 (seq, time_ms),

@@ -36,10 +36,14 @@ use crate::format::{Change, millis};
 use crate::index::{Bounds, Index};
 use crate::{Name, ReadError, TrimTo};
 
-/// The size of the survivors in one entry, unless segments are smaller. Requests of clients wait behind one at most.
+/// The size of the survivors in one entry, or a quarter of a small segment. Requests of clients wait behind one at most.
 const ENTRY_BYTES: u64 = 256 << 10;
-/// The time between two searches for a stream that is due.
-const INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two searches for a stream that is due, and what each compacted stream adds to it.
+const INTERVAL: (Duration, Duration) = (Duration::from_millis(40), Duration::from_micros(50));
+/// The shortest rest of a stream after its pass.
+const REST_MIN: Duration = Duration::from_millis(250);
+/// If clients have added so many entries during a job, the pass pauses for one and a half times as long as that took.
+const BUSY_ENTRIES: u64 = 4;
 /// A stream rests for so many times the duration of its pass: after one that failed, and before one that only
 /// time causes. Otherwise a short retention of tombstones would keep the leader copying.
 const REST_TIMES: u32 = 10;
@@ -83,6 +87,10 @@ pub(crate) struct Compactor<F> {
     rests: BTreeMap<u64, Rest>,
     /// The index that the catalog must reach before the pass goes on; `None` until the next tick after a refusal.
     awaited: Option<u64>,
+    /// When the last job began, and the index of the catalog then.
+    job_begun: (Duration, u64),
+    /// The end of the pause after it.
+    resume_at: Duration,
     /// The node as of the last tick.
     node: NodeView,
     /// The survivors that were appended since records are refused. The other disks are unknown.
@@ -98,6 +106,8 @@ impl<F: DiskFile> Compactor<F> {
             writing: None,
             rests: BTreeMap::new(),
             awaited: Some(last_index),
+            job_begun: (Duration::ZERO, 0),
+            resume_at: Duration::ZERO,
             node: NodeView::default(),
             borrowed: 0,
         }
@@ -122,14 +132,16 @@ impl<F: DiskFile> Compactor<F> {
         if !is_applied || !matches!(self.stage, Stage::Idle(at) if at <= node.now) {
             return;
         }
-        self.stage = Stage::Idle(node.now + INTERVAL);
+        let mut search_at = node.now + INTERVAL.0;
         let due = due::compacted(catalog).filter_map(|(id, settings)| {
+            search_at += INTERVAL.1;
             let stream = catalog.get(id)?;
             let subject = Subject::of(catalog, (id, stream), settings);
             let cause = subject.cause(stream.compacted().wanted_seq, node.log_ms)?;
             Some((id, (subject, cause)))
         });
         let due: BTreeMap<_, _> = due.collect();
+        self.stage = Stage::Idle(search_at);
         // An obstacle is reported for as long as its stream is due.
         self.rests.retain(|id, rest| match rest.obstacle {
             Some(_) => due.contains_key(id),
@@ -156,16 +168,21 @@ impl<F: DiskFile> Compactor<F> {
             }
         };
         let keys_max = node.keys_max.unwrap_or(KEYS_MAX);
-        let entry_bytes = usize::try_from(ENTRY_BYTES.min(view.sizes.segment)).expect("small");
+        let entry_bytes = usize::try_from(ENTRY_BYTES.min(view.sizes.segment / 4)).expect("small");
         let pass = Pass::new(subject, phase, (node.now, node.log_ms), (keys_max, entry_bytes));
         (self.last_id, self.stage) = (subject.id, Stage::Passing(Some(Box::new(pass))));
     }
 
-    /// Returns the pass for a job, and the first number of its stream, unless it waits for its last entry.
-    pub(crate) fn take_job(&mut self, catalog: &Catalog) -> Option<(Box<Pass<F>>, u64)> {
+    /// Returns the pass for a job, and the first number of its stream, unless it pauses or waits for its last entry.
+    pub(crate) fn take_job(
+        &mut self,
+        now: Duration,
+        catalog: &Catalog,
+    ) -> Option<(Box<Pass<F>>, u64)> {
         let Stage::Passing(pass) = &mut self.stage else { return None };
-        let mut pass =
-            pass.take_if(|_| self.awaited.is_some_and(|index| index <= catalog.index()))?;
+        let is_applied = self.awaited.is_some_and(|index| index <= catalog.index());
+        let mut pass = pass.take_if(|_| is_applied && self.resume_at <= now)?;
+        self.job_begun = (now, catalog.index());
         let stream = catalog.get(pass.id);
         // Raft may have refused the entry that creates it.
         pass.next
@@ -191,6 +208,9 @@ impl<F: DiskFile> Compactor<F> {
         }
         let (mut step, mut ended) = (Step::Wait, Ended::default());
         if let Some((draft, find_cut)) = draft {
+            if draft.catalog().index() >= self.job_begun.1 + BUSY_ENTRIES {
+                self.resume_at = now + now.saturating_sub(self.job_begun.0) * 3 / 2;
+            }
             ended.written_bytes = pass.note_written(draft.catalog());
             self.borrowed += ended.written_bytes;
             step = self.step(&mut pass, self.room(&sizes), draft, find_cut);
@@ -206,9 +226,9 @@ impl<F: DiskFile> Compactor<F> {
             Step::Stopped(None) => (Cause::Size, None),
             Step::Stopped(obstacle) => (Cause::Request, obstacle),
         };
-        let until = now + INTERVAL.max(now.saturating_sub(pass.begun_at) * REST_TIMES);
+        let until = now + REST_MIN.max(now.saturating_sub(pass.begun_at) * REST_TIMES);
         self.rests.insert(pass.id, Rest { until, cause, obstacle });
-        let search_at = if step == Step::Switched { now } else { now + INTERVAL };
+        let search_at = if step == Step::Switched { now } else { now + REST_MIN };
         (self.writing, self.stage) = (None, Stage::Idle(search_at));
         if let Phase::Failed(ReadError::Damaged { index }) = pass.phase {
             // The draft is dropped, and the next sweep deletes the base.

@@ -232,7 +232,7 @@ impl<F: DiskFile> Pass<F> {
         if is_mapping && !self.keys.has_room_for(&batch.span.seqs()) {
             self.left.end = self.left.start;
         }
-        if self.left.is_empty() {
+        if self.left.is_empty() || batch.span.next_seq() <= self.left.start {
             return Some(());
         }
         let (unpacked, left) = (batch.unpack(&stored.0)?, self.left.clone());
@@ -251,6 +251,10 @@ impl<F: DiskFile> Pass<F> {
         self.left.start = batch.span.next_seq().min(left.end);
         if is_mapping {
             self.horizon = cut_after(&batch);
+        } else {
+            // A batch without a survivor need not be read again.
+            self.left.start =
+                self.left.clone().find(|seq| !self.keys.is_replaced(*seq)).unwrap_or(left.end);
         }
         records.is_complete().then_some(())
     }

@@ -84,7 +84,9 @@ class Cluster:
         """Compacts all partitions of a topic now, and returns the number of records that are left."""
         nodes = ",".join(f"127.0.0.1:{self.base + node}" for node in self.processes)
         command = [self.program, "--json", "stream", "compact", topic, f"--node={nodes}"]
-        return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)["records"]
+        return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)[
+            "records"
+        ]
 
     def leader(self):
         def find():

@@ -45,10 +45,16 @@ class Counting:
 
     def __init__(self, name, cluster, logs):
         self.command, self.cluster, self.logs = PROGRAMS[name](cluster.brokers), cluster, logs
-        settings = {"bootstrap.servers": cluster.brokers, "reconnect.backoff.max.ms": 500, "log_level": 0}
+        settings = {
+            "bootstrap.servers": cluster.brokers,
+            "reconnect.backoff.max.ms": 500,
+            "log_level": 0,
+        }
         self.producer = Producer(settings | {"enable.idempotence": True})
         self.consumer = Consumer(settings | {"group.id": "check", "enable.auto.commit": False})
-        self.consumer.assign([TopicPartition("out", it, OFFSET_BEGINNING) for it in range(PARTITIONS)])
+        self.consumer.assign(
+            [TopicPartition("out", it, OFFSET_BEGINNING) for it in range(PARTITIONS)]
+        )
         self.sent, self.counts, self.process = Counter(), {}, None
 
     def start(self):
@@ -58,7 +64,9 @@ class Counting:
         directory.mkdir()
         variables = os.environ | {"BROKERS": self.cluster.brokers}
         with open(self.logs / "program.log", "ab") as log:
-            self.process = subprocess.Popen(self.command, cwd=directory, env=variables, stdout=log, stderr=log)
+            self.process = subprocess.Popen(
+                self.command, cwd=directory, env=variables, stdout=log, stderr=log
+            )
 
     def stop(self):
         """Lets it commit: after a kill, both programs may count a record twice, on Kafka, too."""
@@ -92,7 +100,11 @@ class Counting:
     def check(self):
         def wrong():
             self.listen()
-            return {key: (self.counts.get(key), self.sent[key]) for key in KEYS if self.counts.get(key) != self.sent[key]}
+            return {
+                key: (self.counts.get(key), self.sent[key])
+                for key in KEYS
+                if self.counts.get(key) != self.sent[key]
+            }
 
         with contextlib.suppress(TimeoutError):
             until("the right counts", lambda: not wrong())
@@ -135,7 +147,9 @@ def run_faults(cluster, counting):
 def main(tercet, name, port, logs):
     with Cluster(tercet, int(port), logs, AS_STORED) as cluster:
         admin = AdminClient({"bootstrap.servers": cluster.brokers, "log_level": 0})
-        for created in admin.create_topics([NewTopic(it, PARTITIONS) for it in ["in", "out"]]).values():
+        for created in admin.create_topics(
+            [NewTopic(it, PARTITIONS) for it in ["in", "out"]]
+        ).values():
             created.result(TIMEOUT)
         counting = Counting(name, cluster, Path(logs))
         try:

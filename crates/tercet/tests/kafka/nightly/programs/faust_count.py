@@ -11,7 +11,8 @@ out = app.topic("out", key_type=str)
 
 @app.agent(app.topic("in", key_type=str))
 async def count(stream):
-    async for key, _value in stream.items():
+    async for event in stream.events():
+        key = event.key
         counts[key] += 1
         await out.send(key=key, value=counts[key])
 
