@@ -10,7 +10,7 @@ use tercet_testkit::Cluster;
 
 use crate::costs::started_with;
 use crate::load::Settings;
-use crate::output::{Table, note, paired_ratio, ratio};
+use crate::output::{Runs, Table, note, paired_ratio, ratio};
 use crate::pulse::Pulse;
 use crate::streams::drive;
 use crate::{mib, per_second, resident, write_back};
@@ -61,15 +61,17 @@ fn compact(
     Ok(())
 }
 
-/// Writes each key a hundred times, while the leader compacts by its defaults.
-fn steady(program: &Path) -> anyhow::Result<()> {
+/// Writes `--records` to the keys in turn, while the leader compacts by its defaults.
+pub(crate) fn steady(program: &Path, settings: &Settings) -> anyhow::Result<()> {
     let columns = &[
         "records/s",
         "copied for each new byte",
         "with cleaning",
-        "largest size to that of the latest records",
+        "size before a switch to that of the latest records",
+        "at worst",
     ];
-    let mut table = Table::new("100,000 keys, each written 100 times", columns);
+    let mut table = Table::new("100,000 keys", columns);
+    let times = settings.records.div_ceil(KEYS);
     for rate in [Some(100_000), None] {
         let cluster = started_with(program, &[])?;
         let stream = cluster.client().stream(TABLE);
@@ -83,24 +85,27 @@ fn steady(program: &Path) -> anyhow::Result<()> {
             anyhow::Ok(cluster.run(other.info())?.bytes)
         })?;
         cluster.run(cluster.client().stream("round").delete())?;
-        let (mut peak, begun) = (0, Instant::now());
+        let (mut sizes, begun) = (Vec::new(), Instant::now());
         std::thread::scope(|scope| {
-            let load = scope.spawn(|| write(&cluster, (KEYS, 100), rate));
+            let load = scope.spawn(|| write(&cluster, (KEYS, times), rate));
             while !load.is_finished() {
-                peak = peak.max(info(&cluster)?.bytes);
+                sizes.push(info(&cluster)?.bytes);
                 std::thread::sleep(SAMPLE);
             }
             load.join().expect("the load does not panic")
         })?;
-        let rate = per_second(100.0 * KEYS as f64, begun.elapsed());
+        let rate = per_second((times * KEYS) as f64, begun.elapsed());
         let metric = |name| (1..=3).map(|id| cluster.metric(id, name)).sum::<anyhow::Result<f64>>();
-        let (copied, new) = (metric("tercet_compacted_bytes_total")?, 100.0 * round as f64);
+        let (copied, new) = (metric("tercet_compacted_bytes_total")?, (times * round) as f64);
         let cleaned = cluster.metric(cluster.await_leader()?, "tercet_relocated_bytes_total")?;
+        let mut peaks = Runs::default();
+        sizes.windows(2).filter(|pair| pair[0] > pair[1]).for_each(|pair| peaks.add(mib(pair[0])));
         table.row([
             format!("{rate:.0}").into(),
             ratio(copied, new),
             ratio(copied + cleaned, new),
-            ratio(mib(peak), mib(round)),
+            ratio(peaks.median(), mib(round)),
+            ratio(mib(sizes.into_iter().max().unwrap_or(0)), mib(round)),
         ]);
     }
     table.print();
@@ -169,7 +174,6 @@ fn neighbours(cluster: &Cluster, settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(crate) fn figures(program: &Path, settings: &Settings) -> anyhow::Result<()> {
-    neighbours(&passes(program)?, settings)?;
-    steady(program)
+pub(crate) fn pass(program: &Path, settings: &Settings) -> anyhow::Result<()> {
+    neighbours(&passes(program)?, settings)
 }

@@ -142,8 +142,10 @@ enum Figure {
     /// The size in the log of compressed JSON lines, and librdkafka's rates with them next to those with the
     /// program of --against
     KafkaCompressed,
-    /// The bytes that compaction copies, its memory and time, and its effect on other submits
+    /// The bytes that compaction copies, and the size of a stream whose keys are written again and again
     Compaction,
+    /// The memory and the time of one pass of a compaction, and its effect on other submits
+    CompactionPass,
     /// The size of a log with a quiet stream and a busy one, next to its bound
     Cleaning,
     /// Peak memory with 1,000 readers of large records, and with 48 writers of the most expensive requests
@@ -214,7 +216,8 @@ fn main() -> anyhow::Result<()> {
             Figure::KafkaRoom => kafka_room::room(&program)?,
             Figure::KafkaAgainst => kafka::against(&program, &settings)?,
             Figure::KafkaCompressed => kafka_compressed::against(&program, &settings)?,
-            Figure::Compaction => compaction::figures(&program, &settings)?,
+            Figure::Compaction => compaction::steady(&program, &settings)?,
+            Figure::CompactionPass => compaction::pass(&program, &settings)?,
             Figure::Cleaning => streams::cleaning(&program, &settings)?,
             Figure::Memory => crowds::memory(&program, &crowd)?,
             Figure::Against => against::against(&program, &settings)?,

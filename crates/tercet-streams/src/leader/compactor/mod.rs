@@ -16,6 +16,7 @@
 
 mod due;
 mod keys;
+mod pace;
 mod pass;
 mod writer;
 
@@ -26,6 +27,7 @@ use tercet_wal::DiskFile;
 
 use self::due::Cause;
 pub use self::keys::KEYS_MAX;
+use self::pace::Pace;
 pub(crate) use self::pass::{Input, Pass};
 use self::pass::{Phase, Subject};
 use super::NodeView;
@@ -42,8 +44,6 @@ const ENTRY_BYTES: u64 = 256 << 10;
 const INTERVAL: (Duration, Duration) = (Duration::from_millis(40), Duration::from_micros(50));
 /// The shortest rest of a stream after its pass.
 const REST_MIN: Duration = Duration::from_millis(250);
-/// If clients have added so many entries during a job, the pass pauses for one and a half times as long as that took.
-const BUSY_ENTRIES: u64 = 4;
 /// A stream rests for so many times the duration of its pass: after one that failed, and before one that only
 /// time causes. Otherwise a short retention of tombstones would keep the leader copying.
 const REST_TIMES: u32 = 10;
@@ -87,10 +87,7 @@ pub(crate) struct Compactor<F> {
     rests: BTreeMap<u64, Rest>,
     /// The index that the catalog must reach before the pass goes on; `None` until the next tick after a refusal.
     awaited: Option<u64>,
-    /// When the last job began, and the index of the catalog then.
-    job_begun: (Duration, u64),
-    /// The end of the pause after it.
-    resume_at: Duration,
+    pace: Pace,
     /// The node as of the last tick.
     node: NodeView,
     /// The survivors that were appended since records are refused. The other disks are unknown.
@@ -106,8 +103,7 @@ impl<F: DiskFile> Compactor<F> {
             writing: None,
             rests: BTreeMap::new(),
             awaited: Some(last_index),
-            job_begun: (Duration::ZERO, 0),
-            resume_at: Duration::ZERO,
+            pace: Pace::default(),
             node: NodeView::default(),
             borrowed: 0,
         }
@@ -170,6 +166,7 @@ impl<F: DiskFile> Compactor<F> {
         let keys_max = node.keys_max.unwrap_or(KEYS_MAX);
         let entry_bytes = usize::try_from(ENTRY_BYTES.min(view.sizes.segment / 4)).expect("small");
         let pass = Pass::new(subject, phase, (node.now, node.log_ms), (keys_max, entry_bytes));
+        self.pace = Pace::default();
         (self.last_id, self.stage) = (subject.id, Stage::Passing(Some(Box::new(pass))));
     }
 
@@ -181,8 +178,9 @@ impl<F: DiskFile> Compactor<F> {
     ) -> Option<(Box<Pass<F>>, u64)> {
         let Stage::Passing(pass) = &mut self.stage else { return None };
         let is_applied = self.awaited.is_some_and(|index| index <= catalog.index());
-        let mut pass = pass.take_if(|_| is_applied && self.resume_at <= now)?;
-        self.job_begun = (now, catalog.index());
+        let mut pass = pass.take_if(|pass| {
+            is_applied && self.pace.begin_step(now, catalog.index(), pass.is_urgent(catalog))
+        })?;
         let stream = catalog.get(pass.id);
         // Raft may have refused the entry that creates it.
         pass.next
@@ -208,9 +206,6 @@ impl<F: DiskFile> Compactor<F> {
         }
         let (mut step, mut ended) = (Step::Wait, Ended::default());
         if let Some((draft, find_cut)) = draft {
-            if draft.catalog().index() >= self.job_begun.1 + BUSY_ENTRIES {
-                self.resume_at = now + now.saturating_sub(self.job_begun.0) * 3 / 2;
-            }
             ended.written_bytes = pass.note_written(draft.catalog());
             self.borrowed += ended.written_bytes;
             step = self.step(&mut pass, self.room(&sizes), draft, find_cut);

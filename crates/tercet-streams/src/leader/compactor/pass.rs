@@ -21,6 +21,8 @@ use crate::{Compaction, Name, PendingRecords, ReadError, Reading, Start, StoredB
 
 /// One job handles the records for so many entries, if all survive.
 const SLICE_ENTRIES: usize = 8;
+/// A pass no longer pauses when its stream has grown by this part of its size.
+const GROWTH_PART: u64 = 64;
 /// The most batches of one job.
 const SLICE_BATCHES: usize = 1 << 16;
 
@@ -152,6 +154,14 @@ impl<F: DiskFile> Pass<F> {
                 Some(reading.leaving(Undecoded::All))
             }
         }
+    }
+
+    /// Returns whether the stream grows so fast that a pause would let it get much larger.
+    pub(super) fn is_urgent(&self, catalog: &Catalog) -> bool {
+        catalog.get(self.id).is_some_and(|stream| {
+            let growth = stream.extent.total_bytes.saturating_sub(self.tail.total_bytes);
+            growth > catalog.bytes_of(stream) / GROWTH_PART
+        })
     }
 
     /// Lets the base begin where the stream does by now. No record has been copied yet.

@@ -1,0 +1,49 @@
+//! Lets a pass give way to clients. A *step* is one job, with the commit of its entry.
+
+use std::time::Duration;
+
+/// If a client has written during a step, the pass pauses so many times as long.
+const PAUSE_TIMES: u32 = 2;
+
+#[derive(Default, Debug)]
+pub(super) struct Pace {
+    /// When the present step began, and the applied index then.
+    step: Option<(Duration, u64)>,
+    resume_at: Duration,
+}
+
+impl Pace {
+    /// Ends the last step, and begins the next one unless the pass pauses. Returns whether it has begun.
+    pub(super) fn begin_step(&mut self, now: Duration, index: u64, is_urgent: bool) -> bool {
+        // One entry may be the step's own.
+        if let Some((begun_at, _)) = self.step.take().filter(|(_, before)| index > before + 1) {
+            self.resume_at = now + now.saturating_sub(begun_at) * PAUSE_TIMES;
+        }
+        self.step = (is_urgent || self.resume_at <= now).then_some((now, index));
+        self.step.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_pauses_only_for_clients_and_unless_it_is_urgent() {
+        let mut pace = Pace::default();
+        for (ms, index, is_urgent, begins) in [
+            (0, 10, false, true),
+            (5, 11, false, true),
+            (10, 13, false, false),
+            (19, 20, false, false),
+            (20, 21, false, true),
+            (30, 40, true, true),
+        ] {
+            assert_eq!(
+                pace.begin_step(Duration::from_millis(ms), index, is_urgent),
+                begins,
+                "{ms}"
+            );
+        }
+    }
+}
