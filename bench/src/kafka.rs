@@ -57,6 +57,12 @@ fn kcat(brokers: &str, arguments: &[&str]) -> Command {
     kcat
 }
 
+fn run_kcat(brokers: &str, arguments: &[&str]) -> anyhow::Result<()> {
+    let status = kcat(brokers, arguments).status().context("this figure needs the command kcat")?;
+    ensure!(status.success(), "kcat ({status})");
+    Ok(())
+}
+
 fn rate(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
     let begun = Instant::now();
     work()?;
@@ -97,42 +103,40 @@ fn produce(cluster: &Cluster, brokers: &str, is_idempotent: bool) -> anyhow::Res
     Ok(produce_with(cluster, brokers, &VALUE_BYTES.to_string(), &setting)?.0)
 }
 
-/// Runs `librdkafka.py` for these values. Returns its records per second, and the bytes that it has sent.
-fn librdkafka(brokers: &str, values: &str, settings: &[&str]) -> anyhow::Result<(f64, f64)> {
-    let mut client = Command::new("python3");
-    client.args(["-c", include_str!("librdkafka.py"), TOPIC]);
-    client.args([RECORDS / BATCH_RECORDS, BATCH_RECORDS].map(|it| it.to_string())).arg(values);
-    client.arg(format!("bootstrap.servers={brokers}")).args(settings);
-    let output = client.stderr(Stdio::inherit()).output().context("this figure needs python3")?;
-    ensure!(
-        output.status.success(),
-        "the client ({}); it needs the library of kcat",
-        output.status
-    );
-    let said = String::from_utf8(output.stdout)?;
-    let (seconds, bytes) = said.trim().split_once(' ').context("a time and a size")?;
-    Ok((per_second(RECORDS as f64, Duration::from_secs_f64(seconds.parse()?)), bytes.parse()?))
-}
-
-/// Returns the records per second that librdkafka writes with these values, and the bytes that it sends.
+/// Returns the records per second that `producer.py` writes with these values, and the bytes that it sends.
 pub(crate) fn produce_with(
     cluster: &Cluster,
     brokers: &str,
     values: &str,
     setting: &str,
 ) -> anyhow::Result<(f64, f64)> {
-    let written =
-        librdkafka(brokers, values, &[&format!("batch.num.messages={BATCH_RECORDS}"), setting])?;
+    let mut producer = Command::new("python3");
+    producer.args(["-c", include_str!("producer.py"), TOPIC]);
+    producer.args([RECORDS / BATCH_RECORDS, BATCH_RECORDS].map(|it| it.to_string())).arg(values);
+    producer.arg(format!("bootstrap.servers={brokers}"));
+    producer.arg(format!("batch.num.messages={BATCH_RECORDS}"));
+    producer.arg(setting);
+    let output = producer.stderr(Stdio::inherit()).output().context("this figure needs python3")?;
+    ensure!(
+        output.status.success(),
+        "the producer ({}); it needs the library of kcat",
+        output.status
+    );
+    let said = String::from_utf8(output.stdout)?;
+    let (seconds, bytes) = said.trim().split_once(' ').context("a time and a size")?;
+    let (seconds, bytes) = (seconds.parse()?, bytes.parse()?);
+    let written = per_second(RECORDS as f64, Duration::from_secs_f64(seconds));
     ensure!(next_seq(cluster)? == RECORDS + 1, "librdkafka has not written all records");
     write_back(cluster)?;
-    Ok(written)
+    Ok((written, bytes))
 }
 
 /// Returns the records per second that librdkafka reads.
 pub(crate) fn consume(brokers: &str) -> anyhow::Result<f64> {
     // With its default queue, the library pauses for up to a second whenever it is ahead of its program.
-    let queue = ["queued.min.messages=10000000", "queued.max.messages.kbytes=1000000"];
-    Ok(librdkafka(brokers, "read", &queue)?.0)
+    let queue = ["-Xqueued.min.messages=10000000", "-Xqueued.max.messages.kbytes=1000000"];
+    let count = format!("-c{RECORDS}");
+    rate(|| run_kcat(brokers, &[&["-C", "-obeginning", "-f", "", &count], &queue[..]].concat()))
 }
 
 pub(crate) fn throughput(program: &Path, settings: &Settings) -> anyhow::Result<()> {

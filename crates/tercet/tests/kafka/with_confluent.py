@@ -17,7 +17,7 @@ def produce(topic, records, compression="none"):
             topic, value, key, partition, lambda error, _: errors.append(error), headers=headers
         )
     producer.flush(TIMEOUT)
-    assert errors == [None] * len(records), errors
+    assert [it and it.name() for it in errors] == [None] * len(records), errors
 
 
 def consume(topic, group, count):

@@ -1,9 +1,9 @@
-"""Writes or reads records with librdkafka. Prints the seconds that it took, and a producer's bytes.
+"""Writes records with librdkafka, and prints the seconds that it took and the bytes that it sent.
 
-usage: librdkafka.py TOPIC BATCHES RECORDS VALUE_BYTES|json|read [SETTING=VALUE ...]
+usage: producer.py TOPIC BATCHES RECORDS VALUE_BYTES|json [SETTING=VALUE ...]
 
-It hands the library whole batches, and lets it drop what it reads. With kcat or Python's binding, their own
-work for each record would be measured, too.
+It hands the library whole batches. With kcat or Python's binding, their own work for each record would be
+measured, too.
 """
 
 from __future__ import annotations
@@ -15,11 +15,10 @@ import sys
 import time
 from ctypes import byref, c_char_p, c_int, c_int32, c_int64, c_size_t, c_void_p
 
-PRODUCER, CONSUMER = 0, 1
-BEGINNING = -2
+PRODUCER = 0
 # The library then waits for room in its queue, and does not copy the values.
 BLOCK = 4
-TIMEOUT_MS = 120_000
+FLUSH_TIMEOUT_MS = 120_000
 # So many different batches take turns.
 POOL = 20
 STATISTICS = ctypes.CFUNCTYPE(c_int, c_void_p, c_char_p, c_size_t, c_void_p)
@@ -61,7 +60,7 @@ def json_line(draw: random.Random) -> bytes:
     return json.dumps(line).encode()
 
 
-def connect(library: ctypes.CDLL, kind: int, settings: list[str], on_statistics: object) -> Handle:
+def connect(library: ctypes.CDLL, settings: list[str], on_statistics: object) -> Handle:
     config, why = library.rd_kafka_conf_new(), ctypes.create_string_buffer(512)
     room = c_size_t(len(why))
     for setting in settings:
@@ -69,28 +68,17 @@ def connect(library: ctypes.CDLL, kind: int, settings: list[str], on_statistics:
         if library.rd_kafka_conf_set(config, name, value, why, room) != 0:
             sys.exit(why.value.decode())
     library.rd_kafka_conf_set_stats_cb(config, on_statistics)
-    client: Handle = library.rd_kafka_new(kind, config, why, room)
-    if not client:
+    producer: Handle = library.rd_kafka_new(PRODUCER, config, why, room)
+    if not producer:
         sys.exit(why.value.decode())
-    return client
+    return producer
 
 
-def consume(library: ctypes.CDLL, count: int) -> None:
-    # A function of the C library that does nothing with its argument.
-    ignore = ctypes.CDLL(None).abs
-    begun = time.monotonic()
-    consumer = connect(library, CONSUMER, sys.argv[5:], None)
-    topic = library.rd_kafka_topic_new(consumer, sys.argv[1].encode(), None)
-    library.rd_kafka_consume_start(topic, 0, c_int64(BEGINNING))
-    while count > 0:
-        read = library.rd_kafka_consume_callback(topic, 0, TIMEOUT_MS, ignore, None)
-        if read <= 0:
-            sys.exit(f"{count} records have not come")
-        count -= read
-    print(time.monotonic() - begun, 0)
-
-
-def produce(library: ctypes.CDLL, batches: int, records: int) -> None:
+def main() -> None:
+    batches, records = map(int, sys.argv[2:4])
+    library = ctypes.CDLL("librdkafka.so.1")
+    for function in ("rd_kafka_conf_new", "rd_kafka_new", "rd_kafka_topic_new"):
+        getattr(library, function).restype = Handle
     draw = random.Random(1)
     sent: list[int] = []
 
@@ -106,15 +94,13 @@ def produce(library: ctypes.CDLL, batches: int, records: int) -> None:
     on_statistics = STATISTICS(note)
 
     begun = time.monotonic()
-    producer = connect(
-        library, PRODUCER, ["statistics.interval.ms=500", *sys.argv[5:]], on_statistics
-    )
+    producer = connect(library, ["statistics.interval.ms=500", *sys.argv[5:]], on_statistics)
     topic = library.rd_kafka_topic_new(producer, sys.argv[1].encode(), None)
     for number in range(batches):
         batch = pool[number % POOL]
         if library.rd_kafka_produce_batch(topic, 0, BLOCK, byref(batch), records) != records:
             sys.exit("the library has refused a record")
-    if library.rd_kafka_flush(producer, TIMEOUT_MS) != 0:
+    if library.rd_kafka_flush(producer, FLUSH_TIMEOUT_MS) != 0:
         sys.exit("not all records are acknowledged")
     seconds = time.monotonic() - begun
     library.rd_kafka_poll(producer, 0)
@@ -122,17 +108,6 @@ def produce(library: ctypes.CDLL, batches: int, records: int) -> None:
     while not sent:
         library.rd_kafka_poll(producer, 100)
     print(seconds, sent[-1])
-
-
-def main() -> None:
-    batches, records = map(int, sys.argv[2:4])
-    library = ctypes.CDLL("librdkafka.so.1")
-    for function in ("rd_kafka_conf_new", "rd_kafka_new", "rd_kafka_topic_new"):
-        getattr(library, function).restype = Handle
-    if sys.argv[4] == "read":
-        consume(library, batches * records)
-    else:
-        produce(library, batches, records)
 
 
 if __name__ == "__main__":
