@@ -7,7 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use tercet_replica::{
-    ClientName, LogEnd, RESTORED_FILE, RestoreError, Restored, Restoring, revoked_in,
+    ClientName, LogEnd, RESTORED_FILE, RestoreError, Restored, Restoring, StreamInfo, revoked_in,
     time_of_day_ms,
 };
 use tercet_text::show_time;
@@ -54,7 +54,7 @@ pub struct RestoreReport {
     /// The sequence numbers of the records in the log.
     pub records: Range<u64>,
     /// The streams, if the log has named ones or positions.
-    pub streams: Vec<tercet_replica::StreamInfo>,
+    pub streams: Vec<StreamInfo>,
     /// The time of the last record, in milliseconds since 1970.
     pub last_time_ms: Option<u64>,
     /// The index of the last entry that is from the backup.
@@ -252,9 +252,19 @@ impl<'a> Plan<'a> {
     /// Removes the limits of the streams. Returns the warnings about `keep_trimmed`.
     fn keep_streams(&mut self, contents: &Contents) -> Result<Vec<String>, Error> {
         let mut warnings = Vec::new();
-        let streams = self.log.streams().streams().into_iter();
-        let lost: Vec<_> =
-            streams.filter(|it| it.first_seq > 1).map(|it| (it.name, 1..it.first_seq)).collect();
+        let streams = self.log.streams().streams();
+        let has_holes = |it: &&StreamInfo| it.compaction.is_some_and(|it| it.compacted_seq > 0);
+        let with_holes =
+            Vec::from_iter(streams.iter().filter(has_holes).map(|it| it.name.as_str()));
+        if !with_holes.is_empty() {
+            warnings.push(format!(
+                "--keep-trimmed cannot fill all holes in {}: the backup had to copy the whole log after a \
+                 compaction",
+                with_holes.join(", ")
+            ));
+        }
+        let trimmed = streams.into_iter().filter(|it| it.first_seq > 1);
+        let lost: Vec<_> = trimmed.map(|it| (it.name, 1..it.first_seq)).collect();
         if !lost.is_empty() {
             let earlier = if contents.jumps.iter().any(|jump| jump.before_ms.is_some()) {
                 ". Those that it has from earlier runs can be restored on their own, with --until"

@@ -291,12 +291,44 @@ fn each_compression_is_decoded_up_to_the_limit() {
 }
 
 #[test]
-fn gzip_and_zstd_may_have_several_frames() {
-    for (codec, compress) in [(1, gzip as Compress), (4, zstd)] {
-        let in_pieces = |plain: &[u8]| plain.chunks(30).flat_map(compress).collect();
+fn a_framing_that_some_consumers_cannot_read_is_stored_without_compression() {
+    use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
+    let plain = encoded(&sample());
+    let records = &plain[RECORDS..];
+    let in_pieces = |compress: Compress| records.chunks(30).flat_map(compress).collect();
+    let lz4_with = |info: FrameInfo| {
+        let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+        encoder.write_all(records).unwrap();
+        encoder.finish().unwrap()
+    };
+    let checked = FrameInfo::new().block_checksums(true).content_checksum(true);
+    let flipped = |mut bytes: Vec<u8>, at: fn(usize) -> usize| {
+        let at = at(bytes.len());
+        bytes[at] ^= 2;
+        bytes
+    };
+    let size = u8::try_from(records.len()).unwrap();
+    let zstd_of_size = |stated| {
+        [&[0x28, 0xb5, 0x2f, 0xfd, 0x20, stated, size << 3 | 1, size >> 5, 0], records].concat()
+    };
+    for (what, codec, bytes, is_portable) in [
+        ("two members", 1, in_pieces(gzip), false),
+        ("another version", 2, flipped(xerial(records), |_| 15), false),
+        ("a byte after the frame", 3, [lz4(records), vec![7]].concat(), false),
+        ("linked blocks", 3, lz4_with(FrameInfo::new().block_mode(BlockMode::Linked)), false),
+        ("all options", 3, lz4_with(checked.content_size(Some(size.into()))), true),
+        ("two frames", 4, in_pieces(zstd), false),
+        ("a wrong checksum", 4, flipped(zstd(records), |length| length - 1), false),
+        ("a wrong size", 4, zstd_of_size(size + 1), false),
+        ("the right size", 4, zstd_of_size(size), true),
+    ] {
+        let stored = decode_within(&compressed(&plain, codec, |_| bytes.clone()), LIMITS)
+            .expect(what)
+            .records;
         assert_eq!(
-            decode(&compressed(&encoded(&sample()), codec, in_pieces)),
-            Ok(as_new(&sample()))
+            (stored.is_compressed(), stored.to_records()),
+            (is_portable, as_new(&sample())),
+            "{what}"
         );
     }
 }

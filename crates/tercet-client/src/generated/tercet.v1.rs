@@ -515,7 +515,7 @@ pub struct Compaction {
     #[prost(uint64, optional, tag = "3")]
     pub min_lag_ms: ::core::option::Option<u64>,
 }
-/// The compaction of a stream. The first three fields are those of `Compaction`.
+/// The compaction of a stream. The first three fields are those of `Compaction`; the times are 0 while it is off.
 #[derive(serde::Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

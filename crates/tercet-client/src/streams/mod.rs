@@ -21,6 +21,9 @@ use crate::v1;
 use crate::v1::change_stream_request::Change;
 use crate::write::Write;
 
+const TOO_OLD: &str = "the node's program is too old for compaction: install a newer one on all nodes, and \
+                       run `tercet upgrade`";
+
 /// The name of the stream that [`Client::submit`] appends to.
 pub const DEFAULT_STREAM: &str = "default";
 
@@ -279,7 +282,15 @@ impl StreamHandle {
     /// [`Reason::Invalid`] if the stream is not compacted.
     pub async fn compact(&self) -> Result<(), ApiError> {
         let request = v1::ChangeStreamRequest { compact: true, ..self.change_request(self.id) };
-        self.client.write(request, SubmitOptions::default()).await.map(drop)
+        self.client.write(request, SubmitOptions::default()).await.map(drop).map_err(|error| {
+            // Release 0.2.0 sees a request without a change.
+            match error.message.starts_with("say what to change") {
+                true => {
+                    ApiError::new(Reason::UpgradeNeeded, TOO_OLD).with_outcome(Outcome::NotAppended)
+                }
+                false => error,
+            }
+        })
     }
 
     /// Deletes the stream with its records and positions.
@@ -304,9 +315,7 @@ impl StreamHandle {
         let done = self.client.write(request, SubmitOptions::default()).await?;
         if compaction.is_some() && !done.knows_compaction {
             let why = format!(
-                "the node has stored only the limits of {}, because its program is too old for \
-                 compaction: install a newer one on all nodes, run `tercet upgrade`, and then \
-                 `tercet stream set {0} --compact`",
+                "{TOO_OLD}. It has stored only the limits, so go on with `tercet stream set {} --compact`",
                 self.name
             );
             return Err(ApiError::new(Reason::UpgradeNeeded, why).with_outcome(Outcome::Unknown));

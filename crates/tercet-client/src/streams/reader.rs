@@ -85,6 +85,7 @@ pub struct Reader {
     /// The numbers of the compaction in the last page.
     compacted_seq: u64,
     purged_seq: u64,
+    has_missed_tombstones: bool,
     call: Option<Call>,
     /// The number of calls in a row that broke without a record.
     breaks: u32,
@@ -158,7 +159,8 @@ impl StreamHandle {
             end_seq: if options.follow { u64::MAX } else { page.next_seq },
             left: options.limit.unwrap_or(u64::MAX),
             compacted_seq: 0,
-            purged_seq: 0,
+            purged_seq: page.purged_seq,
+            has_missed_tombstones: false,
             call: Some(call),
             breaks: 0,
         };
@@ -268,6 +270,12 @@ impl Reader {
         if by_limit < self.end_seq { by_limit } else { self.end_seq }
     }
 
+    /// Returns whether a compaction has removed tombstones ahead of this reader since it began. A table that is
+    /// built from its records may then have keys that were deleted.
+    pub const fn has_missed_tombstones(&self) -> bool {
+        self.has_missed_tombstones
+    }
+
     /// Returns the numbers `compacted_seq` and `purged_seq` that came with the latest records.
     pub(crate) const fn compaction(&self) -> (u64, u64) {
         (self.compacted_seq, self.purged_seq)
@@ -339,6 +347,7 @@ impl Reader {
     fn take(&mut self, page: v1::ReadRecordsResponse) -> Result<(), ApiError> {
         let v1::ReadRecordsResponse { mut records, resume_seq, compacted_seq, purged_seq, .. } =
             page;
+        self.has_missed_tombstones |= purged_seq > self.purged_seq.max(self.resume_seq);
         // A record before the end may have given way to one that came after it.
         self.end_seq = self.end_seq.max(compacted_seq);
         let count = records.len();

@@ -246,7 +246,7 @@ impl<'a> Batch<'a> {
         let Some(Embedded { head, bytes, plain_bytes, .. }) = self.embedded() else {
             return self.record_bytes().map(|bytes| owner.slice_ref(bytes));
         };
-        head.records(&owner.slice_ref(bytes), (plain_bytes, plain_bytes)).ok()
+        head.records(&owner.slice_ref(bytes), (plain_bytes, plain_bytes)).ok().map(|it| it.0)
     }
 
     /// Returns the records in what [`Self::unpack`] has returned.

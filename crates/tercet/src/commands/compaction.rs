@@ -70,6 +70,13 @@ pub(super) async fn run(
     let began = Instant::now();
     let after = loop {
         match Totals::of(client, name).await {
+            Ok(totals) if !totals.settings.enabled => {
+                return Err(Failure::new(
+                    1,
+                    format!("the compaction of {name} was turned off meanwhile"),
+                )
+                .into());
+            }
             Ok(totals) if !totals.is_pending => break totals,
             Err(error) if !error.is_retryable() && error.reason != Reason::Deadline => {
                 return Err(read_failure(&error));
@@ -86,10 +93,14 @@ pub(super) async fn run(
         }
     };
     let earlier = before.map_or(String::new(), |before| format!(", from {}", before.text()));
+    let young = match after.settings.min_lag_ms {
+        0 => String::new(),
+        ms => format!("; records stay for {} at least", show_duration(Duration::from_millis(ms))),
+    };
     let Totals { records, bytes, .. } = after;
     Ok((
         json!({ "stream": name, "complete": true, "records": records, "bytes": bytes }),
-        format!("{name} is compacted to {}{earlier}", after.text()),
+        format!("{name} is compacted to {}{earlier}{young}", after.text()),
     ))
 }
 
@@ -99,6 +110,7 @@ struct Totals {
     records: u64,
     bytes: u64,
     is_pending: bool,
+    settings: v1::CompactionInfo,
 }
 
 impl Totals {
@@ -108,6 +120,7 @@ impl Totals {
         let mut all = vec![client.stream(name).info().await?];
         all.extend(client.streams_with(options).await?);
         Ok(Self {
+            settings: all[0].compaction.unwrap_or_default(),
             records: all.iter().map(v1::StreamInfo::record_count).sum(),
             bytes: all.iter().map(|info| info.bytes).sum(),
             is_pending: all.iter().any(|info| info.compaction.is_some_and(|it| it.pending)),

@@ -110,6 +110,10 @@ async fn print(client: &Client, mut what: Selection, format: Format) -> anyhow::
     if let Some(name) = what.consumer.clone() {
         let info = stream.info().await.map_err(|error| read_failure(&error))?;
         let stored = info.position(&name);
+        if stored.is_some_and(|seq| seq > 1 && seq < info.compaction.unwrap_or_default().purged_seq)
+        {
+            warn_of_missed_tombstones();
+        }
         (stream, what.start) = (stream.with_id(info.id), stored.map_or(Start::First, Start::Seq));
         let stream = stream.clone();
         consumer = Some(Consumer { stream, name, stored, printed: stored, is_in_doubt: false });
@@ -131,6 +135,13 @@ async fn print(client: &Client, mut what: Selection, format: Format) -> anyhow::
     Ok(0)
 }
 
+fn warn_of_missed_tombstones() {
+    output::note(
+        "warning: compaction has removed tombstones ahead of this reader, so it may miss deletions: \
+         to build a table, read again from the beginning",
+    );
+}
+
 struct Printer {
     what: Selection,
     reader: Reader,
@@ -147,7 +158,7 @@ impl Printer {
         } else {
             indicatif::ProgressBar::hidden()
         };
-        let mut lines = Vec::new();
+        let (mut lines, mut has_warned) = (Vec::new(), false);
         loop {
             let position = self.reader.position();
             let page = match self.next_page().await {
@@ -159,6 +170,9 @@ impl Printer {
                     return Err(self.what.failure(&error).context(ended));
                 }
             };
+            if self.reader.has_missed_tombstones() && !std::mem::replace(&mut has_warned, true) {
+                warn_of_missed_tombstones();
+            }
             lines.clear();
             self.format.add_page(&page, self.what.stream.is_some(), &mut lines);
             self.format.note_breaks(&page, &lines);

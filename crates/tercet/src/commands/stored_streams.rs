@@ -36,7 +36,7 @@ pub(super) fn lacking_json(lacking: &[(Name, u64)]) -> Value {
 /// Describes one stream in one line.
 pub(super) fn describe_stream(stream: &StreamInfo) -> String {
     let mut records = tercet_backup::describe(&(stream.first_seq..stream.next_seq));
-    if stream.compaction.is_some() {
+    if stream.compaction.is_some_and(|it| it.compacted_seq > 0) {
         let bound = if stream.needs_read(stream.first_seq) { "at most " } else { "" };
         records = format!("{records}, of which compaction has left {bound}{}", stream.records());
     }

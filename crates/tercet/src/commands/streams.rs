@@ -179,6 +179,12 @@ pub(crate) async fn change(command: StreamCommand, json: bool) -> anyhow::Result
                 }
             };
             let retention = info.as_ref().map(|info| info.retention.unwrap_or_default());
+            let is_off = info.as_ref().is_some_and(|it| !it.compaction.unwrap_or_default().enabled);
+            if is_off && limits.tombstone_retention.or(limits.compaction_lag).is_some() {
+                output::note(&format!(
+                    "warning: {name} is not compacted, so that has no effect until --compact"
+                ));
+            }
             let compaction = info.and_then(|info| info.compaction);
             (
                 json!({ "stream": name, "retention": retention, "compaction": compaction }),

@@ -104,7 +104,10 @@ def topics_are_managed():
 def a_compacted_topic_is_read_to_its_end():
     topic, path = f"{NAME}.table", f"/v1/streams/{NAME}.table"
     client.create(topic, 1, {"cleanup.policy": "compact"})
-    says = "INVALID_RECORD|InvalidRecord|validate record|Delivery failed"
+    # aiokafka has no name for this code.
+    says = (
+        "UnknownError" if NAME == "aiokafka" else "INVALID_?RECORD|validate record|the validation"
+    )
     refused(says, client.produce, topic, [Record(0, None, b"no key", [])])
     first = [Record(0, b"first", b"1", [("h", b"1")]), Record(0, b"gone", b"2", [])]
     client.produce(topic, first, client.COMPRESSIONS[0])

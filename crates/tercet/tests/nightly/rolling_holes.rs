@@ -41,8 +41,11 @@ fn meet(old: &str) -> anyhow::Result<()> {
     }
     ensure!(run(old, &cluster, "read --stream t --from 3")?.1 == "3\n4\n");
 
-    let said = run(TERCET, &started(old)?, "stream create t --compact")?;
-    ensure!(!said.0 && said.2.contains("too old for compaction"), "{said:?}");
+    let cluster = started(old)?;
+    for words in ["stream create t --compact", "stream compact t"] {
+        let said = run(TERCET, &cluster, words)?;
+        ensure!(!said.0 && said.2.contains("too old for compaction"), "{words}: {said:?}");
+    }
     Ok(())
 }
 

@@ -31,9 +31,9 @@ pub const VERSION: u8 = 2;
 pub const VERSION_AT: usize = 16;
 /// The attribute by which all records have the batch's greatest time.
 pub const APPEND_TIME: i16 = 0x08;
-/// The attributes that name the compression, and their value for LZ4.
+/// The attributes that name the compression, and their value for gzip.
 const CODEC: i16 = 0x07;
-const LZ4: i16 = 3;
+const GZIP: i16 = 1;
 /// The first bytes that the length and the checksum cover.
 const AFTER_LENGTH: usize = 12;
 const AFTER_CHECKSUM: usize = 21;
@@ -122,19 +122,19 @@ impl Head {
     }
 
     /// Returns the records of a batch without their compression, unless they take more than `bytes_max`.
-    /// `bytes_likely` is allocated at once.
+    /// `bytes_likely` is allocated at once. The second result says whether all consumers can decompress them.
     pub(crate) fn records(
         &self,
         batch: &Bytes,
         (bytes_likely, bytes_max): (usize, usize),
-    ) -> Result<Bytes, BatchError> {
+    ) -> Result<(Bytes, bool), BatchError> {
         match self.attributes & CODEC {
-            0 => Ok(batch.slice(HEAD_BYTES..)),
+            0 => Ok((batch.slice(HEAD_BYTES..), true)),
             #[cfg(not(target_family = "wasm"))]
             codec => {
-                let out = Vec::with_capacity(bytes_likely.min(bytes_max));
-                compression::decompress(codec, &batch[HEAD_BYTES..], out, bytes_max)
-                    .map(Bytes::from)
+                let mut out = Vec::with_capacity(bytes_likely.min(bytes_max));
+                compression::decompress(codec, &batch[HEAD_BYTES..], &mut out, bytes_max)
+                    .map(|is_portable| (out.into(), is_portable))
             }
             #[cfg(target_family = "wasm")]
             _ => Err(BatchError::UnknownCodec).inspect_err(|_| _ = (bytes_likely, bytes_max)),

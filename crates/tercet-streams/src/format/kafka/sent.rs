@@ -49,8 +49,8 @@ pub struct RecordBatch {
 
 impl RecordBatch {
     /// Checks the records of a batch, which may take `plain_bytes_max` without compression. The result is
-    /// compressed only if it `may_stay_compressed` and [has times](Self::has_times). Any other batch is stored
-    /// as a list of records, and the leader's thread must not decompress it for that.
+    /// compressed only if it `may_stay_compressed`, all consumers can decompress it, and it [has times](Self::has_times).
+    /// Without times it is stored as a list, and the leader's thread must not decompress it for that.
     ///
     /// # Errors
     /// Returns what is wrong with the records. The checksum is the caller's concern.
@@ -64,7 +64,8 @@ impl RecordBatch {
         if head.last_delta != head.count - 1 {
             return Err(BatchError::Offsets);
         }
-        let plain = head.records(&bytes, (RATIO_LIKELY * bytes.len(), plain_bytes_max))?;
+        let (plain, is_portable) =
+            head.records(&bytes, (RATIO_LIKELY * bytes.len(), plain_bytes_max))?;
         let mut batch = Self {
             bytes,
             head,
@@ -86,7 +87,7 @@ impl RecordBatch {
         if !rest.is_empty() {
             return Err(BatchError::Malformed);
         }
-        if head.is_compressed() && !(may_stay_compressed && batch.has_times()) {
+        if head.is_compressed() && !(may_stay_compressed && is_portable && batch.has_times()) {
             let mut bytes = [&batch.bytes[..HEAD_BYTES], &plain].concat();
             batch.head = Head { attributes: 0, bytes: bytes.len(), ..head };
             batch.head.seal(&mut bytes);
@@ -153,7 +154,7 @@ impl RecordBatch {
     /// Decodes the records.
     pub fn to_records(&self) -> Vec<NewRecord> {
         let sizes = (self.plain_bytes, self.plain_bytes);
-        let plain = self.head.records(&self.bytes, sizes).expect("the batch was checked");
+        let (plain, _) = self.head.records(&self.bytes, sizes).expect("the batch was checked");
         let mut rest = &plain[..];
         let slice = |bytes: Option<&[u8]>| bytes.map(|bytes| plain.slice_ref(bytes));
         let new = |Record { delta_ms, key, value, mut headers, .. }| NewRecord {
@@ -179,9 +180,9 @@ impl RecordBatch {
             ..sent
         };
         if stored == sent {
-            stored.place(&mut out[start..])
+            stored.place(&mut out[start..]);
         } else {
-            stored.seal(&mut out[start..])
+            stored.seal(&mut out[start..]);
         }
     }
 

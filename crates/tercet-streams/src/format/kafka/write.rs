@@ -75,12 +75,12 @@ impl BatchWriter {
         #[cfg(not(target_family = "wasm"))]
         if compresses {
             let plain = out.split_off(records_at);
-            super::compression::put_lz4(out, &plain);
+            super::compression::put_gzip(out, &plain);
         }
         let head = Head {
             first_offset: self.first_seq.cast_signed() - 1,
             bytes: out.len() - self.start,
-            attributes: flags | if compresses { super::LZ4 } else { 0 },
+            attributes: flags | if compresses { super::GZIP } else { 0 },
             last_delta: self.delta_of(next_seq - 1),
             first_ms: self.times_ms.0,
             greatest_ms: self.times_ms.1.cast_signed(),

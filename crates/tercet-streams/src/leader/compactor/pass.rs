@@ -253,7 +253,7 @@ impl<F: DiskFile> Pass<F> {
                 Some(key) if is_mapping => self.keys.insert(key, record.seq),
                 None if is_mapping => self.keyless += 1,
                 _ if self.keeps(&record) => {
-                    self.writer.push(record, batch.span.log_ms, is_compressed)
+                    self.writer.push(record, batch.span.log_ms, is_compressed);
                 }
                 Some(_) | None => {}
             }

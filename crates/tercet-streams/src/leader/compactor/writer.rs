@@ -36,7 +36,7 @@ struct Open {
     writer: BatchWriter,
     bytes: Vec<u8>,
     next_seq: u64,
-    /// Whether a record of it came compressed.
+    /// Whether a record of it came compressed, so that all are.
     compresses: bool,
 }
 

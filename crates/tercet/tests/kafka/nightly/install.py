@@ -21,6 +21,8 @@ CONFLUENT_TESTS = "1.7.0"
 CONFLUENT = "2.3.0"
 QUIX = "3.28.1"
 FAUST = "0.15.3"
+# That Faust imports a function that aiokafka 0.15 lacks.
+FAUST_AIOKAFKA = "0.13.0"
 # The release of Debian that pins Go and Sarama 1.45, which never asks a broker for its versions.
 DEBIAN = "trixie"
 GO = "1.24"
@@ -160,10 +162,10 @@ def quix(directory):
     pip(directory, "install", f"quixstreams=={QUIX}")
 
 
-@installs(f"faust-{FAUST}")
+@installs(f"faust-{FAUST}-{FAUST_AIOKAFKA}")
 def faust(directory):
     call(sys.executable, "-m", "venv", directory)
-    pip(directory, "install", f"faust-streaming=={FAUST}")
+    pip(directory, "install", f"faust-streaming=={FAUST}", f"aiokafka=={FAUST_AIOKAFKA}")
 
 
 @installs("rsyslog")
