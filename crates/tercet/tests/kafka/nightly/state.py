@@ -80,13 +80,18 @@ class Counting:
                 self.counts[record.key().decode().strip('"')] = int(record.value())
 
     def await_assignment(self):
-        """A new group may begin at the end, so it gets other keys until all partitions answer."""
+        """Sends other keys until all partitions answer.
+
+        A new group may begin at the end. And as its recovery ends, Faust can drop a record that it has fetched.
+        """
+        self.listen()
+        probes, before = [f"probe{it}" for it in range(PARTITIONS)], dict(self.counts)
 
         def answers():
-            for partition in range(PARTITIONS):
-                self.producer.produce("in", "1", f"probe{partition}", partition)
+            for partition, probe in enumerate(probes):
+                self.producer.produce("in", "1", probe, partition)
             self.listen()
-            return len(self.counts) == PARTITIONS
+            return all(self.counts.get(it) != before.get(it) for it in probes)
 
         until("the program reads all partitions", answers)
 
@@ -96,6 +101,17 @@ class Counting:
                 self.producer.produce("in", "1", key)
                 self.sent[key] += 1
         assert self.producer.flush(TIMEOUT) == 0
+
+    def dump(self):
+        """Keeps all streams with their offsets, because the cluster's data ends with the run."""
+        leader = self.cluster.leader()
+        with open(self.logs / "streams.txt", "w") as file:
+            for stream in self.cluster.http(leader, "/v1/streams")["streams"]:
+                print(stream, file=file)
+                for it in self.cluster.http(leader, f"/v1/streams/{stream['name']}/records")[
+                    "records"
+                ]:
+                    print(" ", it["seq"], it.get("key"), it["value"], file=file)
 
     def check(self):
         def wrong():
@@ -108,6 +124,8 @@ class Counting:
 
         with contextlib.suppress(TimeoutError):
             until("the right counts", lambda: not wrong())
+        if wrong():
+            self.dump()
         assert not wrong(), f"counted and sent: {wrong()}"
 
 
@@ -135,6 +153,7 @@ def run_faults(cluster, counting):
         assert left == len(KEYS) + PARTITIONS, f"{changelog} has {left} records"
         with without_leader(cluster):
             counting.start()
+            counting.await_assignment()
             counting.send()
             counting.check()
     print(
