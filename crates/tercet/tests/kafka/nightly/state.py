@@ -38,6 +38,8 @@ def faust(_brokers):
 
 
 PROGRAMS = {"quix-state": quix, "faust": faust}
+# As its recovery ends, Faust can drop a record that it has fetched. So it gets none until it says this.
+READY = {"faust": "[^Worker]: Ready"}
 
 
 class Counting:
@@ -56,6 +58,7 @@ class Counting:
             [TopicPartition("out", it, OFFSET_BEGINNING) for it in range(PARTITIONS)]
         )
         self.sent, self.counts, self.process = Counter(), {}, None
+        self.ready = READY.get(name)
 
     def start(self):
         """Starts the program in an empty directory."""
@@ -63,10 +66,14 @@ class Counting:
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir()
         variables = os.environ | {"BROKERS": self.cluster.brokers}
-        with open(self.logs / "program.log", "ab") as log:
+        path = self.logs / "program.log"
+        with open(path, "ab") as log:
+            start = log.tell()
             self.process = subprocess.Popen(
                 self.command, cwd=directory, env=variables, stdout=log, stderr=log
             )
+        if self.ready:
+            until("the program is ready", lambda: self.ready.encode() in path.read_bytes()[start:])
 
     def stop(self):
         """Lets it commit: after a kill, both programs may count a record twice, on Kafka, too."""
@@ -80,18 +87,13 @@ class Counting:
                 self.counts[record.key().decode().strip('"')] = int(record.value())
 
     def await_assignment(self):
-        """Sends other keys until all partitions answer.
-
-        A new group may begin at the end. And as its recovery ends, Faust can drop a record that it has fetched.
-        """
-        self.listen()
-        probes, before = [f"probe{it}" for it in range(PARTITIONS)], dict(self.counts)
+        """A new group may begin at the end, so it gets other keys until all partitions answer."""
 
         def answers():
-            for partition, probe in enumerate(probes):
-                self.producer.produce("in", "1", probe, partition)
+            for partition in range(PARTITIONS):
+                self.producer.produce("in", "1", f"probe{partition}", partition)
             self.listen()
-            return all(self.counts.get(it) != before.get(it) for it in probes)
+            return len(self.counts) == PARTITIONS
 
         until("the program reads all partitions", answers)
 
@@ -153,7 +155,6 @@ def run_faults(cluster, counting):
         assert left == len(KEYS) + PARTITIONS, f"{changelog} has {left} records"
         with without_leader(cluster):
             counting.start()
-            counting.await_assignment()
             counting.send()
             counting.check()
     print(
