@@ -67,10 +67,11 @@ async function download(page, button) {
 
 test('a compacted stream shows its true count, and pages across its holes', async context => {
   const cluster = await startNodes(context)
-  await send(cluster.page, 'PUT', 'streams/table?compact')
+  const [node] = cluster.nodes
+  await send(node, 'PUT', 'streams/table?compact')
   const record = seq => ({ key: `k${seq % 100 === 0 ? seq : ''}`, value: `value ${seq};` })
-  await append(cluster.page, [{ stream: 'table', records: range(1, 6001).map(record) }])
-  await send(cluster.page, 'POST', 'streams/table/compact')
+  await append(node, [{ stream: 'table', records: range(1, 6001).map(record) }])
+  await send(node, 'POST', 'streams/table/compact')
   const { page, failed, close } = await open(`${cluster.page}#streams`)
   context.after(close)
   await has(page, 'tr', /table\s*61.*latest of each key/)

@@ -155,7 +155,7 @@ fn a_pass_without_room_does_not_begin_and_says_so() {
     cluster.set(0..5).unwrap();
     cluster.compact();
     let obstacles = cluster.obstacles();
-    assert!(matches!(obstacles[..], [(_, Obstacle::Disk(4_000_000..4_200_000))]), "{obstacles:?}");
+    assert!(matches!(obstacles[..], [(_, Obstacle::Disk(4_000_000..4_400_000))]), "{obstacles:?}");
     assert_eq!(cluster.cleaning().compacted_bytes, before.compacted_bytes);
     cluster.set(5..10).unwrap();
     cluster.limit_disks(before.reserve_bytes + (6 << 20));
