@@ -158,7 +158,8 @@ fn a_pass_without_room_does_not_begin_and_says_so() {
     assert!(matches!(obstacles[..], [(_, Obstacle::Disk(4_000_000..4_400_000))]), "{obstacles:?}");
     assert_eq!(cluster.cleaning().compacted_bytes, before.compacted_bytes);
     cluster.set(5..10).unwrap();
-    cluster.limit_disks(before.reserve_bytes + (6 << 20));
+    // Half of such a small segment is kept for votes.
+    cluster.limit_disks(before.reserve_bytes + (12 << 20));
     run_ms(&mut cluster.world, 10_000);
     cluster.holds(11..=1_010);
     assert_eq!(cluster.obstacles(), []);
