@@ -58,8 +58,8 @@ test('any document is indented as JSON.stringify does it', () => {
 
 test('sizes, limits, times and bytes are written for people', () => {
   assert.deepEqual([0, 310, 1536, 10 * 2 ** 30].map(size), ['0 B', '310 B', '1.5 KiB', '10 GiB'])
-  assert.equal(retention({ age_ms: 7 * 86_400_000, bytes: null, records: 1 }), '7 d, 1 record')
-  assert.equal(retention({ age_ms: null, bytes: null, records: null }), 'unlimited')
+  assert.equal(retention({ retention: { age_ms: 7 * 86_400_000, bytes: null, records: 1 } }), '7 d, 1 record')
+  assert.equal(retention({ retention: { age_ms: null, bytes: null, records: null } }), 'unlimited')
   assert.deepEqual(localTime(new Date(2026, 0, 2, 3, 4, 5, 6).getTime()), ['2026-01-02', '03:04:05.006'])
   assert.deepEqual(localTime(9e15), ['', '9000000000000000 ms'])
   assert.equal(visible('a\0\u202eb\n\té'), 'a\\u0000\\u202eb\n\té')
