@@ -293,7 +293,10 @@ fn only_a_terminal_gets_further_escapes() {
                     &format!("{{\"seq\":1,[..],\"value\":\"{json}\"}}\r\n"),
                 ),
                 (&shown("streams default"), &format!("[...]\nc [..] {text}\r\n")),
-                (&shown("streams default --json"), &format!("{{[..],\"note\":\"{json}\"}}]}}\r\n")),
+                (
+                    &shown("streams default --json"),
+                    &format!("{{[..],\"note\":\"{json}\"}}],[..]}}\r\n"),
+                ),
                 ("tercet read --json", &format!("{{\"seq\":1,\"value\":\"{raw}\"}}\n")),
             ],
         )

@@ -8,7 +8,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use tercet_client::v1;
 use tercet_kafka::{Api, BatchLimits, Code, RawBatch, encode_batch};
 use tercet_replica::StreamRecord;
-use tercet_streams::format::kafka::{HEAD_BYTES, Head};
+use tercet_streams::format::kafka::{HEAD_BYTES, Head, Record};
 use tercet_testkit::Cluster;
 
 use crate::diagnosis::corrupt_at_restart;
@@ -49,8 +49,11 @@ impl Fetched {
         let (mut rest, mut times) = (self.batches.clone(), Vec::new());
         while !rest.is_empty() {
             let batch = rest.split_to(12 + (&rest[8..]).get_u32() as usize);
-            let batch = RawBatch::new(&batch, BatchLimits::of_bytes(8 << 20))?.check(true)?;
-            times.extend(batch.records.to_records().iter().filter_map(|record| record.time_ms));
+            let head = Head::of(&batch).context("it is a batch")?;
+            RawBatch::new(&batch, BatchLimits::of_bytes(8 << 20))?.check(true)?;
+            let mut records = &batch[HEAD_BYTES..];
+            let records = std::iter::from_fn(|| Record::decode(&mut records));
+            times.extend(records.map(|record| head.time_of(&record).cast_unsigned()));
         }
         Ok(times)
     }
