@@ -284,7 +284,7 @@ impl StreamHandle {
         let request = v1::ChangeStreamRequest { compact: true, ..self.change_request(self.id) };
         self.client.write(request, SubmitOptions::default()).await.map(drop).map_err(|error| {
             // Release 0.2.0 sees a request without a change.
-            match error.message.starts_with("say what to change") {
+            match error.message.contains("say what to change") {
                 true => {
                     ApiError::new(Reason::UpgradeNeeded, TOO_OLD).with_outcome(Outcome::NotAppended)
                 }
