@@ -20,7 +20,7 @@ use super::{Catalog, Checked, Cut, Edit, Extent, Stream, require};
 use crate::format::get_number;
 use crate::{Compaction, CompactionInfo, IS_COMPLETE, Name, Retention};
 
-/// What the catalog knows of a stream from its first pass on.
+/// The state of a stream's compaction, from its first pass on.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Compacted {
     /// The id of the base.
@@ -32,7 +32,7 @@ pub(crate) struct Compacted {
     pub(crate) outcome: Outcome,
 }
 
-/// What the last pass has left.
+/// The result of the last pass.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Outcome {
     /// The first number that its base covers, and the records there, trimmed or not.

@@ -1,4 +1,4 @@
-//! What a read asks for, and what it returns.
+//! The arguments and the result of a read.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ pub enum Start {
 pub enum Undecoded {
     /// None: all records are decoded.
     Nothing,
-    /// Those that a Kafka client has sent without compression, if all their records are wanted.
+    /// The batches that a Kafka client has sent without compression, if all their records are wanted.
     Uncompressed,
     /// The compressed ones, too.
     Sent,

@@ -320,7 +320,7 @@ impl<F: DiskFile> Compactor<F> {
     }
 }
 
-/// What a job of a pass has brought.
+/// The result of one job of a pass.
 #[derive(Default, Debug)]
 pub(crate) struct Ended {
     /// The size of the survivors that have got into the log since the last job.
@@ -330,7 +330,7 @@ pub(crate) struct Ended {
     pub(crate) corrupt: Option<u64>,
 }
 
-/// What becomes of a pass after a job.
+/// The next step of a pass after a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
     GoOn,

@@ -39,7 +39,7 @@ pub(super) enum Phase<F> {
     Failed(ReadError),
 }
 
-/// What the next job works on.
+/// The input of the next job.
 #[derive(Debug)]
 pub(crate) enum Input<F> {
     None,

@@ -18,7 +18,7 @@ pub(crate) const MIN_LAG: &str = "min.compaction.lag.ms";
 /// The most that the head of a record batch and its compression add, in bytes.
 const BATCH_OVERHEAD: u64 = 100;
 
-/// What the passes over a stream have done.
+/// The results of all passes over a stream.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Passes {
     /// The horizon and the log time of each.
