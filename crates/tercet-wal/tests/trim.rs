@@ -222,3 +222,22 @@ fn a_trimmed_log_misses_what_is_lost() {
     damaged.damage("wal/head", 40, &[1]);
     assert!(matches!(Wal::open(&mut damaged, small()), Err(WalError::Corrupt { .. })));
 }
+
+/// The first entry is too large for the first segment, and the trim leaves a segment without entries.
+#[test]
+fn each_segment_end_is_an_entry_of_the_log() {
+    let mut disk = MemDisk::new();
+    let mut wal = Wal::create(&mut disk, small()).unwrap();
+    for index in 1..=6 {
+        wal.stage(append(vec![entry(1, index, &[7; 200_000])]));
+        wal.commit(&mut disk).unwrap();
+        if index == 2 {
+            wal.trim(&mut disk, head(2, 1)).unwrap();
+        }
+        for end in wal.segment_ends() {
+            assert!(end.index >= wal.first_index(), "{end:?} after entry {index}");
+            assert_eq!(wal.header(end.index).unwrap().index, end.index);
+        }
+    }
+    assert_eq!(wal.segment_ends().last().map(|end| end.index), Some(5));
+}

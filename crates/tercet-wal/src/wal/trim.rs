@@ -9,7 +9,8 @@ use crate::format::SegmentHeader;
 use crate::head::Head;
 
 impl<D: Disk> Wal<D> {
-    /// Returns the ends of all segments but the newest, the oldest first.
+    /// Returns the ends of all segments but the newest, the oldest first. Each is an entry of the log, so a
+    /// segment that is empty or wholly trimmed counts as a part of the next one.
     pub fn segment_ends(&self) -> Vec<SegmentEnd> {
         let (mut index, mut bytes_after) = (0, self.bytes());
         let pairs = self.segments.windows(2).map(|pair| {
@@ -18,7 +19,7 @@ impl<D: Disk> Wal<D> {
             bytes_after -= pair[0].bytes;
             SegmentEnd { index, bytes_after }
         });
-        pairs.collect()
+        pairs.filter(|end| end.index >= self.first_index()).collect()
     }
 
     /// Does the work of [`Self::request_trim`] and [`Self::commit`].
