@@ -6,6 +6,7 @@ use crate::support::{
 };
 use bytes::Bytes;
 use tercet_raft::{Event, NodeId};
+use tercet_replica::ReadError;
 use tercet_sim::{What, World, WorldConfig};
 use tercet_wal::{CrashSurvival, Disk, MemDisk};
 
@@ -66,6 +67,29 @@ fn a_bit_that_flips_under_a_running_node_is_found() {
         assert_eq!(repaired(&mut world, id, PASS_SECONDS), damaged.len(), "{id}, {is_cached}");
         assert!(damaged.iter().all(|record| place(world.disk(id), record).is_some()));
     }
+}
+
+/// A read may report an entry after its repair. If the node believed that, it would need another copy.
+#[test]
+fn a_late_report_does_not_make_a_repaired_entry_corrupt() {
+    let (mut world, records) = filled(3);
+    let id = node(1);
+    world.crash(id, CrashSurvival::All);
+    world.start(id).unwrap();
+    run_ms(&mut world, 2_000);
+    let (name, at) = place(world.disk(id), &records[0]).unwrap();
+    world.disk(id).damage(&name, at, &[4]);
+    let Err(ReadError::Damaged { index }) = world.replica(id).unwrap().read(1, 1, usize::MAX)
+    else {
+        panic!("the read finds the corrupt entry");
+    };
+    assert_eq!(repaired(&mut world, id, 2), 1);
+    for other in [2, 3].map(node) {
+        world.crash(other, CrashSurvival::All);
+    }
+    world.replica(id).unwrap().suspect(index);
+    run_ms(&mut world, 2_000);
+    assert_eq!(world.replica(id).unwrap().read(1, 1, usize::MAX).unwrap()[0].value, records[0]);
 }
 
 /// A node can repair an entry by itself from its copy in memory.

@@ -118,7 +118,8 @@ impl<D: Disk> Log<D> {
 
     /// Records that an entry is corrupt, and starts its repair.
     pub(super) fn begin_repair(&mut self, host: &mut Host<'_, D>, index: u64) -> Result<(), Fatal> {
-        if index < self.wal.first_index() {
+        // The report may come from a read that began before a repair.
+        if index < self.wal.first_index() || self.wal.is_intact_on_disk(index) {
             return Ok(());
         }
         self.wal.note_faulty(index).map_err(fatal)?;

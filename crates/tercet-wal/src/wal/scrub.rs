@@ -68,6 +68,12 @@ impl<D: Disk> Wal<D> {
         self.kept().min(self.unwritten_from.map_or(u64::MAX, |first| first - 1))
     }
 
+    /// Reads an entry from the disk, and returns whether that has worked.
+    pub fn is_intact_on_disk(&self, index: u64) -> bool {
+        (self.first_index()..=self.last_written()).contains(&index)
+            && self.find_on_disk(index, index, 0).and_then(EntryRange::read).is_ok()
+    }
+
     /// Returns the next part to scrub: about `bytes_max` bytes of one segment, from the entry `first`
     /// on. Trimmed entries are skipped. Returns `None` after the last entry.
     pub fn begin_scrub(&self, first: u64, bytes_max: u64) -> Option<PendingScrub<D::File>> {
