@@ -76,12 +76,14 @@ pub struct Refusal {
     pub code: Code,
     /// The cause, and the next step.
     pub message: String,
+    /// The positions of the records that have caused the refusal of their batch, unless all have.
+    pub records: Vec<i32>,
 }
 
 impl Code {
     /// Returns a refusal with this code.
     pub fn because(self, message: impl Into<String>) -> Refusal {
-        Refusal { code: self, message: message.into() }
+        Refusal { code: self, message: message.into(), records: Vec::new() }
     }
 }
 

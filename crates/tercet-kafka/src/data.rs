@@ -53,11 +53,14 @@ pub(crate) fn encode_produced<'w>(
 ) -> &'w mut Writer {
     w.topics(topics, |w, result| {
         let produced = result.as_ref().ok();
+        let records = result.as_ref().err().map_or(&[][..], |refusal| &refusal.records);
         w.code_of(result)
             .number(produced.map(|it| it.offset))
             .since(2, |w| w.number(produced.and_then(|it| it.time_ms)))
             .since(5, |w| w.number(produced.and_then(|it| it.first_offset)))
-            .since(8, |w| w.empty_array().message_of(result))
+            .since(8, |w| {
+                w.structs(records, |w, at| w.i32(*at).nullable_string(None)).message_of(result)
+            })
     })
     .throttle(1)
 }

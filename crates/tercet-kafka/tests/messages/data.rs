@@ -38,6 +38,11 @@ impl Case {
                 index: 4,
                 error_code: REFUSED,
                 base_offset: -1,
+                record_errors: self.since(
+                    8,
+                    vec![make!(produce_response::BatchIndexAndErrorMessage { batch_index: 9 })],
+                    Vec::new()
+                ),
                 error_message: self.since(8, Some(text("why")), None)
             }),
         ];
@@ -48,7 +53,7 @@ impl Case {
         self.writes(
             Response::Produce(topic([
                 Ok(Produced { offset: 70, time_ms: Some(5), first_offset: Some(60) }),
-                Err(refusal()),
+                Err(Refusal { records: vec![9], ..refusal() }),
             ])),
             make!(ProduceResponse { responses: vec![data] }),
         );

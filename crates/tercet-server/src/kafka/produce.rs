@@ -99,7 +99,7 @@ impl Pipeline {
                 Request { order: Order { term: None, place: Some(self.place) }, ..request };
             self.place.1 += 1;
             (
-                attempt_of(&request, term),
+                (attempt_of(&request, term), keyless_of(&request)),
                 submit::hand_over(client.node(), request, Some(Arc::clone(&memory))),
             )
         };
@@ -196,6 +196,14 @@ fn attempt_of(request: &Request, term: u64) -> Option<Attempt> {
     Some(Attempt { term, sequence, stream: request.operations().first()?.stream.clone() })
 }
 
+/// Returns the records to name if the stream turns out to be compacted.
+fn keyless_of(request: &Request) -> Vec<i32> {
+    let [Operation { action: Action::Produce { batch, .. }, .. }] = request.operations() else {
+        return Vec::new();
+    };
+    batch.keyless.clone()
+}
+
 /// A client that wants no response learns of an error only by the end of its connection.
 fn reply(acks: i16, offsets: Topics<Result<Produced, Refusal>>, is_last: bool) -> Reply {
     if acks == 0 {
@@ -215,7 +223,11 @@ impl Client {
         }
     }
 
-    fn refusal_of_batch(&self, error: ApiError, attempt: Option<Attempt>) -> Refusal {
+    fn refusal_of_batch(
+        &self,
+        error: ApiError,
+        (attempt, keyless): (Option<Attempt>, Vec<i32>),
+    ) -> Refusal {
         if matches!(
             error.reason,
             Reason::DiskFull
@@ -227,7 +239,7 @@ impl Client {
             self.log(&error.message);
         }
         if error.reason == Reason::Invalid {
-            return Code::InvalidRecord.because(error.message);
+            return Refusal { records: keyless, ..Code::InvalidRecord.because(error.message) };
         }
         let refusal = refusal_of(error);
         match attempt.filter(|_| refusal.code == Code::OutOfOrderSequenceNumber) {

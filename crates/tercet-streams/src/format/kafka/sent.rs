@@ -7,6 +7,8 @@ use crate::{Header, NewRecord};
 
 /// Most records take less than so many times their compressed size.
 const RATIO_LIKELY: usize = 12;
+/// The most records that a refusal names.
+const KEYLESS_MAX: usize = 1_000;
 
 /// The reason why the records of a batch cannot be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -45,6 +47,8 @@ pub struct RecordBatch {
     pub times_ms: (i64, i64),
     /// Whether each has a key.
     pub has_keys: bool,
+    /// If only some have none: the positions of the first of these, for a refusal.
+    pub keyless: Vec<i32>,
 }
 
 impl RecordBatch {
@@ -75,17 +79,25 @@ impl RecordBatch {
             header_count: 0,
             times_ms: (i64::MAX, i64::MIN),
             has_keys: true,
+            keyless: Vec::new(),
         };
-        let mut rest = &plain[..];
+        let (mut rest, mut has_some_key) = (&plain[..], false);
         for offset_delta in 0..head.count {
             let record = Record::decode(&mut rest).ok_or(BatchError::Malformed)?;
             batch.note(record).ok_or(BatchError::Malformed)?;
+            has_some_key |= record.key.is_some();
             if record.offset_delta != offset_delta {
                 return Err(BatchError::Offsets);
             }
         }
         if !rest.is_empty() {
             return Err(BatchError::Malformed);
+        }
+        if has_some_key && !batch.has_keys {
+            let mut rest = &plain[..];
+            let records = std::iter::from_fn(|| Record::decode(&mut rest));
+            let keyless = records.filter(|record| record.key.is_none()).take(KEYLESS_MAX);
+            batch.keyless = keyless.map(|record| record.offset_delta).collect();
         }
         if head.is_compressed() && !(may_stay_compressed && is_portable && batch.has_times()) {
             let mut bytes = [&batch.bytes[..HEAD_BYTES], &plain].concat();
@@ -189,5 +201,26 @@ impl RecordBatch {
     /// Returns the bytes as they came.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_records_without_a_key_are_named_if_others_have_one() {
+        let of = |has_keys: &[bool]| {
+            let record = |has_key: &bool| NewRecord {
+                key: has_key.then(Bytes::new),
+                ..NewRecord::default()
+            };
+            let batch = RecordBatch::of(&Vec::from_iter(has_keys.iter().map(record)), true);
+            (batch.has_keys, batch.keyless)
+        };
+        assert_eq!(of(&[true, true]), (true, Vec::new()));
+        assert_eq!(of(&[false, false]), (false, Vec::new()));
+        assert_eq!(of(&[false, true, false]), (false, vec![0, 2]));
+        assert_eq!(of(&[false, true].repeat(2 * KEYLESS_MAX)).1.len(), KEYLESS_MAX);
     }
 }
