@@ -99,7 +99,7 @@ impl Oracle {
                     latest.nth(usize::try_from(skipped).expect("few")).map_or(0, |it| it.seq)
                 };
                 let [early, late] = [&stream, &before].map(|view| latest(view, count) + 1);
-                let has_switched = before.horizon() != stream.horizon();
+                let has_switched = before.pass_count() != stream.pass_count();
                 let late = if has_switched { next_seq } else { late };
                 start >= early.max(oldest) && held(late.max(first_seq), start).next().is_none()
             }
@@ -186,7 +186,10 @@ impl Oracle {
             matches!(query.start, Start::Seq(seq) if after.is_some_and(|it| !it.holds(seq)));
         let states = [
             (is_in_hole, "a read that begins in a hole"),
-            (before.map(Stream::horizon) != after.map(Stream::horizon), "a read across a switch"),
+            (
+                before.map(Stream::pass_count) != after.map(Stream::pass_count),
+                "a read across a switch",
+            ),
             (is_whole(query, moments) && page.compacted_seq > 0, "a table read whole"),
         ];
         states.into_iter().filter_map(|(is_met, state)| is_met.then_some(state))

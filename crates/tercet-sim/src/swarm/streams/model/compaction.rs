@@ -66,6 +66,11 @@ impl Stream {
         self.passes.done.last().map_or(0, |(horizon, _)| *horizon)
     }
 
+    /// Returns how many passes have ended. Two of them may have one horizon.
+    pub(crate) fn pass_count(&self) -> usize {
+        self.passes.done.len()
+    }
+
     pub(crate) fn holds(&self, seq: u64) -> bool {
         !self.passes.removed.contains(&seq)
     }
