@@ -1,6 +1,8 @@
 //! Compaction in situations that the swarm reaches rarely or never: full disks, recoveries, and long runs.
 
-use tercet_replica::{Compaction, NewRecord, Obstacle, RecordBatch, RecordPage, StreamInfo};
+use tercet_replica::{
+    Compaction, FoundRecords, NewRecord, Obstacle, RecordBatch, RecordPage, StreamInfo,
+};
 
 use super::*;
 
@@ -124,6 +126,24 @@ fn more_keys_than_the_map_holds_take_several_passes() {
 }
 
 #[test]
+fn a_read_goes_on_in_the_new_base_when_its_own_is_gone() {
+    let mut cluster = Cluster::with_table(WorldConfig { tail_bytes: 0, ..config(48) }, &[]);
+    cluster.set(0..100).unwrap();
+    cluster.compact();
+    let reading = Reading::of(name("t"), None, Start::First, usize::MAX, usize::MAX);
+    let Ok(FoundRecords::OnDisk(pending)) = cluster.world.replica(node(1)).unwrap().find(reading)
+    else {
+        panic!("the node keeps no records in memory");
+    };
+    let begun = pending.read();
+    (0..10).for_each(|_| cluster.set(0..100).unwrap());
+    cluster.compact();
+    let page = cluster.world.replica(node(1)).unwrap().read_page(begun).unwrap();
+    let seqs = Vec::from_iter(page.records.iter().map(|record| record.seq));
+    assert!(seqs.ends_with(&Vec::from_iter(1_001..=1_100)), "{seqs:?}");
+}
+
+#[test]
 fn a_tombstone_stays_for_its_retention_and_then_goes_by_itself() {
     let mut cluster =
         Cluster::with_table(config(42), &[(Compaction::TOMBSTONE_RETENTION, "60000")]);
@@ -163,6 +183,21 @@ fn a_pass_without_room_does_not_begin_and_says_so() {
     run_ms(&mut cluster.world, 10_000);
     cluster.holds(11..=1_010);
     assert_eq!(cluster.obstacles(), []);
+}
+
+/// The new segment takes more free space than all survivors need.
+#[test]
+fn a_pass_on_a_nearly_full_disk_goes_on_in_a_new_segment() {
+    let config = WorldConfig { segment_bytes: 1 << 20, ..config(47) };
+    let mut cluster = Cluster::with_table(config, &[(Compaction::MIN_LAG, "100000000")]);
+    cluster.set(0..200).unwrap();
+    cluster.settle();
+    let reserve = cluster.cleaning().reserve_bytes;
+    cluster.limit_disks(reserve);
+    let no_lag = vec![(Compaction::MIN_LAG.to_owned(), None)];
+    cluster.ask(vec![on("t", Action::Settings(no_lag))]).unwrap();
+    cluster.compact();
+    assert_eq!((cluster.cleaning().passes, cluster.obstacles()), (1, Vec::new()));
 }
 
 #[test]

@@ -69,6 +69,8 @@ pub(crate) struct Sizes {
     pub(crate) used: u64,
     /// That part, with the ends of segments that stay unused.
     pub(crate) occupied: u64,
+    /// The rest of the newest segment.
+    pub(crate) unused: u64,
     pub(crate) segment: u64,
     /// The free space above the reserve of the configuration.
     pub(crate) spare: u64,
@@ -82,6 +84,7 @@ impl Sizes {
             files: wal.bytes(),
             used: wal.used_bytes(),
             occupied: wal.occupied_bytes(),
+            unused: wal.unused_bytes(),
             segment: wal.segment_bytes(),
             spare: wal.spare_bytes(),
             head: (catalog.bytes() + request_bytes).min(HEAD_BYTES_MAX) as u64,
@@ -97,6 +100,11 @@ impl Sizes {
     /// Returns the part of the reserve that a compaction may use. Cleaning then takes smaller steps.
     pub(crate) const fn lendable(&self) -> u64 {
         self.files / PART / 2 + self.segment
+    }
+
+    /// Returns how many bytes a compaction may write. A new segment takes free space, and is room itself.
+    pub(crate) const fn room_for_pass(&self) -> u64 {
+        self.spare.saturating_add(self.unused).saturating_sub(self.reserve() - self.lendable())
     }
 }
 

@@ -497,6 +497,11 @@ impl<D: Disk> Wal<D> {
         self.segments.iter().map(occupied).sum()
     }
 
+    /// Returns how many bytes of the newest segment are still unused.
+    pub fn unused_bytes(&self) -> u64 {
+        self.segments.last().map_or(0, Segment::room)
+    }
+
     /// Returns about how many of [`Self::used_bytes`] belong to trimmed entries.
     pub fn trimmed_bytes(&self) -> u64 {
         let (first, oldest) = (self.first_index(), &self.segments[0]);

@@ -234,7 +234,7 @@ impl<F: DiskFile> Compactor<F> {
 
     /// Returns how many bytes of survivors the disks take.
     fn room(&self, sizes: &Sizes) -> u64 {
-        let own = sizes.spare.saturating_sub(sizes.reserve() - sizes.lendable());
+        let own = sizes.room_for_pass();
         if self.node.refuses_records {
             own.min(sizes.lendable().saturating_sub(self.borrowed))
         } else {

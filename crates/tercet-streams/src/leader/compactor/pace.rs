@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// If a client has written during a step, the pass pauses so many times as long.
 const PAUSE_TIMES: u32 = 2;
+/// The longest pause. A step takes longer only if the cluster was stalled.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default, Debug)]
 pub(super) struct Pace {
@@ -17,7 +19,7 @@ impl Pace {
     pub(super) fn begin_step(&mut self, now: Duration, index: u64, is_urgent: bool) -> bool {
         // One entry may be the step's own.
         if let Some((begun_at, _)) = self.step.take().filter(|(_, before)| index > before + 1) {
-            self.resume_at = now + now.saturating_sub(begun_at) * PAUSE_TIMES;
+            self.resume_at = now + PAUSE_MAX.min(now.saturating_sub(begun_at) * PAUSE_TIMES);
         }
         self.step = (is_urgent || self.resume_at <= now).then_some((now, index));
         self.step.is_some()
@@ -38,6 +40,8 @@ mod tests {
             (19, 20, false, false),
             (20, 21, false, true),
             (30, 40, true, true),
+            (60_000, 50, false, false),
+            (62_000, 50, false, true),
         ] {
             assert_eq!(
                 pace.begin_step(Duration::from_millis(ms), index, is_urgent),
