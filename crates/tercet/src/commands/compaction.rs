@@ -60,6 +60,7 @@ pub(super) async fn run(
     timeout: Option<Duration>,
 ) -> anyhow::Result<(Value, String)> {
     let before = Totals::of(client, name).await;
+    let stream_id = before.as_ref().ok().map(|before| before.stream_id);
     client.stream(name).compact().await.map_err(|error| change_failure(&error))?;
     // The right to operate does not include reading.
     let may_read = !before.as_ref().is_err_and(|error| error.reason == Reason::Forbidden);
@@ -70,6 +71,10 @@ pub(super) async fn run(
     let began = Instant::now();
     let after = loop {
         match Totals::of(client, name).await {
+            Ok(totals) if stream_id.is_some_and(|id| id != totals.stream_id) => {
+                let why = format!("{name} was deleted and created again meanwhile");
+                return Err(Failure::new(1, why).into());
+            }
             Ok(totals) if !totals.settings.enabled => {
                 return Err(Failure::new(
                     1,
@@ -107,6 +112,7 @@ pub(super) async fn run(
 /// The sums over the partitions of a stream.
 #[derive(Clone, Copy)]
 struct Totals {
+    stream_id: u64,
     records: u64,
     bytes: u64,
     is_pending: bool,
@@ -120,6 +126,7 @@ impl Totals {
         let mut all = vec![client.stream(name).info().await?];
         all.extend(client.streams_with(options).await?);
         Ok(Self {
+            stream_id: all[0].id,
             settings: all[0].compaction.unwrap_or_default(),
             records: all.iter().map(v1::StreamInfo::record_count).sum(),
             bytes: all.iter().map(|info| info.bytes).sum(),

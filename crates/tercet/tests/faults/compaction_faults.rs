@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Write as _;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use tercet_client::v1::{Compaction, NewRecord, Retention};
@@ -12,11 +13,13 @@ use crate::cleaning::SMALL;
 use crate::compaction::{Table, apply, compact};
 use crate::disks::SmallDisk;
 use crate::foreign::{expect, expect_of};
-use crate::{eventually, not_run, on_three_with};
+use crate::{TERCET, eventually, not_run, on_three_with};
 
 /// Their records take 12 MB, so that a pass has some fifty entries.
 const KEYS: u64 = 1200;
 const VALUE_BYTES: usize = 10_000;
+/// Free space that is enough for requests, and too little for a pass.
+const SPARE_BYTES: u64 = 10 << 20;
 
 /// A compacted stream, and the map of all that was acknowledged.
 struct Written {
@@ -163,13 +166,7 @@ fn a_pass_waits_for_room_on_full_disks() {
             if is_during {
                 written.begin_pass(cluster, 3)?;
             }
-            for path in &fillers {
-                let mut file = fs::File::create(path)?;
-                while file.write_all(&[0; 1 << 16]).is_ok() {}
-                if !is_during {
-                    file.set_len(file.metadata()?.len() - (10 << 20))?;
-                }
-            }
+            fill(&fillers, if is_during { 0 } else { SPARE_BYTES })?;
             if !is_during {
                 let says =
                     "[...]The stream t is not being compacted, because a pass needs about[...]";
@@ -195,6 +192,34 @@ fn a_pass_waits_for_room_on_full_disks() {
             fillers.iter().try_for_each(fs::remove_file)?;
             written.check(cluster)?;
         }
+
+        // The command does not report a pass that has never run.
+        let changes = [
+            ("tercet stream set t --no-compact", "turned off"),
+            ("tercet stream delete t; tercet stream create t --compact", "created again"),
+        ];
+        for (change, says) in changes {
+            expect_of(cluster, &[("tercet stream set t --compact >/dev/null", "")])?;
+            written.check(cluster)?;
+            written.write(cluster, (0..KEYS).step_by(9))?;
+            fill(&fillers, SPARE_BYTES)?;
+            let line = format!(
+                "'{TERCET}' stream compact t & until tercet streams t | grep -q requested; do kill -0 $!; \
+                 sleep 0.05; done; kill -STOP $!; ({change}) >/dev/null || true; kill -CONT $!; wait $!"
+            );
+            expect_of(cluster, &[(&line, &format!("error: [..]{says} meanwhile\n[exit 1]"))])?;
+            fillers.iter().try_for_each(fs::remove_file)?;
+        }
         cluster.stop_all()
     });
+}
+
+/// Makes each of these files so large that its disk has only so many bytes left.
+fn fill(paths: &[PathBuf], left: u64) -> anyhow::Result<()> {
+    for path in paths {
+        let mut file = fs::File::create(path)?;
+        while file.write_all(&[0; 1 << 16]).is_ok() {}
+        file.set_len(file.metadata()?.len() - left)?;
+    }
+    Ok(())
 }
