@@ -259,7 +259,7 @@ impl<'a> Plan<'a> {
         if !with_holes.is_empty() {
             warnings.push(format!(
                 "--keep-trimmed cannot fill all holes in {}: the backup had to copy the whole log after a \
-                 compaction",
+                 compaction. What it has from earlier runs can be restored on its own, with --until-entry",
                 with_holes.join(", ")
             ));
         }

@@ -41,8 +41,8 @@ fn describe(Room { table, used, limit, largest }: &Room, version: u32) -> String
 fn describe_obstacle((stream, obstacle): &(Name, Obstacle), others: usize) -> String {
     let why = match obstacle {
         Obstacle::Disk(bytes) => format!(
-            "a pass needs about {} of free space on each disk, besides the reserves: make space, or trim \
-             the stream",
+            "a pass needs about {} of free space besides the reserves, and the leader's disk or those of a \
+             majority lack it: make space, or trim another stream",
             show_size(*bytes)
         ),
         Obstacle::Catalog => {

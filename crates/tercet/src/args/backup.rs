@@ -43,7 +43,7 @@ pub(crate) struct RestoreArgs {
     /// Last entry of the log to restore, which depends on no clock. `tercet inspect DIR` lists entries
     #[arg(long, value_name = "INDEX", conflicts_with = "until")]
     pub(crate) until_entry: Option<u64>,
-    /// Undo all trims and compactions, as far as the backup has their records
+    /// Undo all trims and compactions since the backup last had to copy the whole log
     #[arg(long)]
     pub(crate) keep_trimmed: bool,
     /// Number of the new generation, if clients have seen a later one than that of the backup [default:

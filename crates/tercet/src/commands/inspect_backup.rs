@@ -31,7 +31,7 @@ pub(super) fn run(location: &Path, all: bool, json: bool) -> anyhow::Result<u8> 
     let but = if gaps.is_empty() && jumps.is_empty() {
         ""
     } else {
-        ", without some that were trimmed before they were copied (see `tercet verify`)"
+        ", without some that were trimmed or compacted before they were copied (see `tercet verify`)"
     };
     output::note(&format!(
         "The backup has the entries {} to {}{but}.{which} To undo an entry and all later ones, give the number \
