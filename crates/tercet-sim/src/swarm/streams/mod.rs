@@ -40,7 +40,8 @@ use crate::world::Answer;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A log without streams deletes by age only this often. Until then, its leader keeps appending no-ops.
 const PLAIN_AGE_INTERVAL: Duration = Duration::from_mins(1);
-/// A pass takes seconds here. Tombstones may need two more, and a stream rests ten times as long before each.
+/// The extra time for a compacted stream. Its tombstones may need two more passes, which take seconds here, and
+/// each waits ten times as long as the last one took.
 const COMPACTION_RESTS: Duration = Duration::from_mins(2);
 /// The size of a segment. Half of it is kept for votes.
 const SEGMENT_BYTES: u64 = 140 << 10;
@@ -165,7 +166,10 @@ impl SimulationRun<'_> {
         self.world.node_ids().into_iter().try_for_each(|id| self.read_all(id).map(drop))?;
         let oracle = &self.clients().oracle;
         let is_plain = !oracle.has_catalog_at(oracle.index());
-        let most = PATIENCE + if is_plain { PLAIN_AGE_INTERVAL } else { COMPACTION_RESTS };
+        let mut most = if is_plain { PATIENCE + PLAIN_AGE_INTERVAL } else { PATIENCE };
+        if oracle.latest().streams.values().any(model::Stream::is_compacted) {
+            most += COMPACTION_RESTS;
+        }
         let (end, idle) = (self.world.now().after(most), AGE_MAX + Duration::from_secs(1));
         loop {
             let before = self.clients().oracle.index();
