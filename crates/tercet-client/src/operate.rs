@@ -1,4 +1,4 @@
-//! The calls behind `tercet upgrade` and `tercet backup`. Nodes of release 0.1.1 have neither.
+//! The calls behind `tercet upgrade`, `tercet backup` and `tercet transactions`. Older nodes may lack them.
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
@@ -23,6 +23,21 @@ impl Repeatable for v1::UpgradeRequest {
 
 impl Repeatable for v1::ReadEntriesRequest {
     const CHANGES: bool = false;
+}
+
+impl Repeatable for v1::ListTransactionsRequest {
+    const CHANGES: bool = false;
+}
+
+impl Repeatable for v1::AbortTransactionRequest {
+    const CHANGES: bool = true;
+}
+
+impl v1::Transaction {
+    /// Returns whether it has records, before which readers wait.
+    pub fn holds_readers_back(&self) -> bool {
+        self.streams.iter().any(|stream| stream.first_seq.is_some())
+    }
 }
 
 /// Gives a reason and a sentence to the answer of a node that does not know a call.
@@ -53,6 +68,37 @@ impl Client {
             })
         })
         .await
+    }
+
+    /// Returns the open transactions of Kafka's producers, the oldest first. It needs the right to operate.
+    ///
+    /// # Errors
+    /// [`ApiError::reason`] is the reason of the failure.
+    pub async fn transactions(&self) -> Result<Vec<v1::Transaction>, ApiError> {
+        let listed = self.call(v1::ListTransactionsRequest {}, |node, call| async move {
+            AdminClient::new(node.channel).list_transactions(call).await.map_err(|status| {
+                let why = format!(
+                    "the program at {} has no transactions: install a newer one",
+                    node.address
+                );
+                explain_older(status, Reason::UpgradeNeeded, why)
+            })
+        });
+        Ok(listed.await?.transactions)
+    }
+
+    /// Aborts one of [`Self::transactions`], and fences its producer. The leader must be among this client's
+    /// addresses.
+    ///
+    /// # Errors
+    /// [`Reason::Conflict`] if the transaction has ended in another way. The call can be repeated.
+    pub async fn abort_transaction(&self, open: &v1::Transaction) -> Result<(), ApiError> {
+        let v1::Transaction { id, client, producer_id, epoch, .. } = open.clone();
+        let request = v1::AbortTransactionRequest { id, client, producer_id, epoch };
+        let abort = self.call(request, |node, call| async move {
+            AdminClient::new(node.channel).abort_transaction(call).await
+        });
+        abort.await.map(drop)
     }
 
     /// Returns the committed entries of the log as they are on disk. It needs the right to operate. If

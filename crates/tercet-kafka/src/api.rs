@@ -3,10 +3,11 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use tercet_streams::{Isolation, ProducerEpoch};
 
 use crate::code::{Code, Refusal, code_of};
 use crate::wire::{ELEMENTS_MAX, Reader, Topic, Topics, Writer};
-use crate::{admin, cluster, data, groups};
+use crate::{admin, cluster, data, groups, transactions};
 
 /// A kind of request, with its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,6 +33,10 @@ pub enum Api {
     DeleteTopics = 20,
     DeleteRecords = 21,
     InitProducerId = 22,
+    AddPartitionsToTxn = 24,
+    AddOffsetsToTxn = 25,
+    EndTxn = 26,
+    TxnOffsetCommit = 28,
     DescribeConfigs = 32,
     AlterConfigs = 33,
     DescribeLogDirs = 35,
@@ -43,12 +48,15 @@ pub enum Api {
     ListPartitionReassignments = 46,
     OffsetDelete = 47,
     DescribeCluster = 60,
+    DescribeTransactions = 65,
+    ListTransactions = 66,
 }
 
 impl Api {
     /// All kinds with their versions. Clients infer features from the lower ends: librdkafka compresses only
-    /// if `Produce` begins at 0. The batches of versions before 3 are refused.
-    pub const ALL: [(Self, RangeInclusive<i16>); 30] = [
+    /// if `Produce` begins at 0. The batches of versions before 3 are refused. Only brokers send versions of
+    /// `AddPartitionsToTxn` after 3.
+    pub const ALL: [(Self, RangeInclusive<i16>); 36] = [
         (Self::Produce, 0..=11),
         (Self::Fetch, 4..=17),
         (Self::ListOffsets, 0..=9),
@@ -68,6 +76,10 @@ impl Api {
         (Self::DeleteTopics, 0..=6),
         (Self::DeleteRecords, 0..=2),
         (Self::InitProducerId, 0..=5),
+        (Self::AddPartitionsToTxn, 0..=3),
+        (Self::AddOffsetsToTxn, 0..=4),
+        (Self::EndTxn, 0..=4),
+        (Self::TxnOffsetCommit, 0..=4),
         (Self::DescribeConfigs, 0..=4),
         (Self::AlterConfigs, 0..=2),
         (Self::DescribeLogDirs, 0..=4),
@@ -79,6 +91,8 @@ impl Api {
         (Self::ListPartitionReassignments, 0..=0),
         (Self::OffsetDelete, 0..=0),
         (Self::DescribeCluster, 0..=1),
+        (Self::DescribeTransactions, 0..=0),
+        (Self::ListTransactions, 0..=1),
     ];
 
     pub(crate) fn has(self, version: i16) -> bool {
@@ -89,7 +103,10 @@ impl Api {
     fn is_flexible(self, version: i16) -> bool {
         let first = match self {
             Self::SaslHandshake | Self::OffsetDelete => return false,
-            Self::ListPartitionReassignments | Self::DescribeCluster => 0,
+            Self::ListPartitionReassignments
+            | Self::DescribeCluster
+            | Self::DescribeTransactions
+            | Self::ListTransactions => 0,
             Self::IncrementalAlterConfigs => 1,
             Self::DeleteRecords
             | Self::InitProducerId
@@ -99,7 +116,13 @@ impl Api {
             | Self::CreatePartitions
             | Self::DeleteGroups
             | Self::ElectLeaders => 2,
-            Self::FindCoordinator | Self::ListGroups | Self::ApiVersions => 3,
+            Self::FindCoordinator
+            | Self::ListGroups
+            | Self::ApiVersions
+            | Self::AddPartitionsToTxn
+            | Self::AddOffsetsToTxn
+            | Self::EndTxn
+            | Self::TxnOffsetCommit => 3,
             Self::Heartbeat
             | Self::LeaveGroup
             | Self::SyncGroup
@@ -164,17 +187,26 @@ pub enum Request {
     DescribeCluster(cluster::DescribeCluster),
     /// Asks for the coordinator of groups, or of transactions.
     FindCoordinator(cluster::FindCoordinator),
-    /// Asks for the id of an idempotent producer.
-    InitProducerId {
-        /// Whether the producer wants transactions.
-        is_transactional: bool,
-    },
+    /// Asks for the id of an idempotent or a transactional producer.
+    InitProducerId(transactions::Init),
+    /// Lets a transaction write to partitions.
+    AddPartitionsToTxn(transactions::Transactor, Topics<()>),
+    /// Lets a transaction move the offsets of a group.
+    AddOffsetsToTxn(transactions::Transactor, String),
+    /// Adds offsets of a group to a transaction.
+    TxnOffsetCommit(transactions::Transactor, groups::Membership, Topics<groups::Committed>),
+    /// Commits a transaction, or else aborts it.
+    EndTxn(transactions::Transactor, bool),
+    /// Asks for the transactional ids.
+    ListTransactions(transactions::Filter),
+    /// Asks for the state of transactional ids.
+    DescribeTransactions(Vec<String>),
     /// Appends batches.
     Produce(data::Produce),
     /// Reads records.
     Fetch(data::Fetch),
     /// Asks for offsets by time.
-    ListOffsets(Topics<data::Seek>),
+    ListOffsets(Isolation, Topics<data::Seek>),
     /// Joins a group, or joins its next generation.
     JoinGroup(groups::Join),
     /// Asks for a member's assignment.
@@ -185,8 +217,9 @@ pub enum Request {
     LeaveGroup(String, Vec<groups::MemberId>),
     /// Stores offsets of a group.
     OffsetCommit(groups::Membership, Topics<groups::Committed>),
-    /// Asks for offsets of groups: for all of a group's, if it has no list of topics.
-    OffsetFetch(Vec<(String, Option<Topics<()>>)>),
+    /// Asks for offsets of groups: for all of a group's, if it has no list of topics. The flag says that
+    /// an offset which an open transaction would move is to be refused.
+    OffsetFetch(Vec<(String, Option<Topics<()>>)>, bool),
     /// Deletes some offsets of a group.
     OffsetDelete(String, Topics<()>),
     /// Asks for the names of the groups.
@@ -235,8 +268,20 @@ pub enum Response {
     DescribeCluster(Result<cluster::Metadata, Refusal>),
     /// The keys of the request, and the coordinator of all of them.
     FindCoordinator(Vec<String>, Result<cluster::Broker, Refusal>),
-    /// The id of the producer.
-    InitProducerId(Result<u64, Refusal>),
+    /// The id and the epoch of the producer.
+    InitProducerId(Result<ProducerEpoch, Code>),
+    /// The result for each partition.
+    AddPartitionsToTxn(Topics<Code>),
+    /// Whether the transaction is open.
+    AddOffsetsToTxn(Code),
+    /// The result for each offset.
+    TxnOffsetCommit(Topics<Code>),
+    /// Whether the transaction has ended as asked.
+    EndTxn(Code),
+    /// The transactional ids.
+    ListTransactions(Result<transactions::Listed, Code>),
+    /// The state of each transactional id.
+    DescribeTransactions(Vec<(String, Result<transactions::Description, Code>)>),
     /// The result for each batch.
     Produce(Topics<Result<data::Produced, Refusal>>),
     /// The records, by the topics as the request names them, or an error of its session.
@@ -312,12 +357,27 @@ fn decode_body(api: Api, r: &mut Reader) -> Option<Request> {
         Api::Metadata => Request::Metadata(cluster::MetadataRequest::decode(r)?),
         Api::DescribeCluster => Request::DescribeCluster(cluster::DescribeCluster::decode(r)?),
         Api::FindCoordinator => Request::FindCoordinator(cluster::FindCoordinator::decode(r)?),
-        Api::InitProducerId => {
-            Request::InitProducerId { is_transactional: !r.string()?.is_empty() }
+        Api::InitProducerId => Request::InitProducerId(transactions::Init::decode(r)?),
+        Api::AddPartitionsToTxn => Request::AddPartitionsToTxn(
+            transactions::Transactor::decode(r)?,
+            r.selection()?.unwrap_or_default(),
+        ),
+        Api::AddOffsetsToTxn => {
+            Request::AddOffsetsToTxn(transactions::Transactor::decode(r)?, r.string()?)
         }
+        Api::TxnOffsetCommit => {
+            let (by, of, offsets) = transactions::decode_offsets(r)?;
+            Request::TxnOffsetCommit(by, of, offsets)
+        }
+        Api::EndTxn => Request::EndTxn(transactions::Transactor::decode(r)?, r.bool()?),
+        Api::ListTransactions => Request::ListTransactions(transactions::Filter::decode(r)?),
+        Api::DescribeTransactions => Request::DescribeTransactions(r.array(Reader::string)?),
         Api::Produce => Request::Produce(data::Produce::decode(r)?),
         Api::Fetch => Request::Fetch(data::Fetch::decode(r)?),
-        Api::ListOffsets => Request::ListOffsets(data::decode_seeks(r)?),
+        Api::ListOffsets => {
+            let (_replica, isolation) = (r.i32()?, data::decode_isolation(r, 2)?);
+            Request::ListOffsets(isolation, data::decode_seeks(r)?)
+        }
         Api::JoinGroup => Request::JoinGroup(groups::Join::decode(r)?),
         Api::SyncGroup => Request::SyncGroup(groups::SyncRequest::decode(r)?),
         Api::Heartbeat => Request::Heartbeat(groups::Membership::decode(r, 3)?),
@@ -325,7 +385,9 @@ fn decode_body(api: Api, r: &mut Reader) -> Option<Request> {
         Api::OffsetCommit => {
             Request::OffsetCommit(groups::Membership::decode(r, 7)?, groups::decode_commits(r)?)
         }
-        Api::OffsetFetch => Request::OffsetFetch(groups::decode_offset_fetch(r)?),
+        Api::OffsetFetch => {
+            Request::OffsetFetch(groups::decode_offset_fetch(r)?, r.since(7, Reader::bool)?)
+        }
         Api::OffsetDelete => Request::OffsetDelete(r.string()?, r.topics(|_| Some(()))?),
         Api::ListGroups => Request::ListGroups(groups::Filter::decode(r)?),
         Api::DescribeGroups => Request::DescribeGroups {
@@ -381,9 +443,14 @@ impl Response {
             Self::DescribeCluster(result) => cluster::encode_cluster(w, result),
             Self::FindCoordinator(keys, result) => cluster::encode_coordinator(w, keys, result),
             Self::InitProducerId(result) => {
-                let epoch = if result.is_ok() { 0 } else { -1 };
-                w.throttle(0).code_of(result).number(result.as_ref().ok().copied()).i16(epoch)
+                transactions::put_instance(w.throttle(0).code(code_of(result)), result.ok())
             }
+            Self::AddPartitionsToTxn(topics) | Self::TxnOffsetCommit(topics) => {
+                w.throttle(0).topics(topics, |w, code| w.code(*code))
+            }
+            Self::AddOffsetsToTxn(code) | Self::EndTxn(code) => w.throttle(0).code(*code),
+            Self::ListTransactions(result) => transactions::encode_listed(w, result),
+            Self::DescribeTransactions(results) => transactions::encode_descriptions(w, results),
             Self::Produce(topics) => data::encode_produced(w, topics),
             Self::Fetch(result) => data::encode_fetched(w, result),
             Self::ListOffsets(topics) => data::encode_found(w, topics),

@@ -15,6 +15,7 @@ pub enum Code {
     RequestTimedOut = 7,
     MessageTooLarge = 10,
     OffsetMetadataTooLarge = 12,
+    NetworkException = 13,
     CoordinatorLoadInProgress = 14,
     CoordinatorNotAvailable = 15,
     NotCoordinator = 16,
@@ -47,7 +48,11 @@ pub enum Code {
     OutOfOrderSequenceNumber = 45,
     DuplicateSequenceNumber = 46,
     InvalidProducerEpoch = 47,
+    InvalidTxnState = 48,
+    InvalidProducerIdMapping = 49,
+    InvalidTransactionTimeout = 50,
     TransactionalIdAuthorizationFailed = 53,
+    OperationNotAttempted = 55,
     KafkaStorageError = 56,
     SaslAuthenticationFailed = 58,
     UnknownProducerId = 59,
@@ -63,7 +68,10 @@ pub enum Code {
     ElectionNotNeeded = 84,
     GroupSubscribedToTopic = 86,
     InvalidRecord = 87,
+    UnstableOffsetCommit = 88,
+    ProducerFenced = 90,
     UnknownTopicId = 100,
+    TransactionalIdNotFound = 105,
     MismatchedEndpointType = 114,
     UnsupportedEndpointType = 115,
 }
@@ -84,15 +92,6 @@ impl Code {
     /// Returns a refusal with this code.
     pub fn because(self, message: impl Into<String>) -> Refusal {
         Refusal { code: self, message: message.into(), records: Vec::new() }
-    }
-}
-
-impl Refusal {
-    /// Returns the refusal of a transaction. No other code makes all clients give up at once.
-    pub fn of_transactions() -> Self {
-        Code::TransactionalIdAuthorizationFailed.because(
-            "Tercet has no transactions: use an idempotent producer without a transactional id",
-        )
     }
 }
 

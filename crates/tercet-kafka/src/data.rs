@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tercet_streams::Isolation;
 
 use crate::code::{Code, Refusal, code_of};
 use crate::wire::{Reader, Topic, Topics, Writer};
@@ -10,8 +11,8 @@ use crate::wire::{Reader, Topic, Topics, Writer};
 /// A request to append one batch to each of some partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Produce {
-    /// Whether the producer is in a transaction.
-    pub is_transactional: bool,
+    /// The transactional id of the producer; empty if it has none.
+    pub transactional_id: String,
     /// 0 if the client wants no response, and otherwise 1 or -1.
     pub acks: i16,
     /// How long the client waits.
@@ -23,7 +24,7 @@ pub struct Produce {
 impl Produce {
     pub(crate) fn decode(r: &mut Reader) -> Option<Self> {
         Some(Self {
-            is_transactional: !r.since(3, Reader::string)?.is_empty(),
+            transactional_id: r.since(3, Reader::string)?,
             acks: r.i16()?,
             timeout: millis(r.i32()?),
             batches: r.topics(Reader::bytes)?,
@@ -74,6 +75,8 @@ pub struct Fetch {
     pub bytes_min: usize,
     /// The size of all records.
     pub bytes_max: usize,
+    /// The records of transactions that the client wants.
+    pub isolation: Isolation,
     /// The fetch session that the client continues or closes, or 0. No response opens one.
     pub session_id: i32,
     /// 0 or -1 if the request names all its partitions. Otherwise it names only those that changed.
@@ -92,7 +95,7 @@ impl Fetch {
             let _replica = r.i32()?;
         }
         let (wait, bytes_min, bytes_max) = (millis(r.i32()?), size(r)?, size(r)?);
-        let _isolation = r.i8()?;
+        let isolation = decode_isolation(r, 4)?;
         let (session_id, session_epoch) =
             if r.version >= 7 { (r.i32()?, r.i32()?) } else { (0, -1) };
         let from = r.structs(|r| {
@@ -106,7 +109,7 @@ impl Fetch {
             })?;
             Some((topic, partitions))
         })?;
-        Some(Self { wait, bytes_min, bytes_max, session_id, session_epoch, from })
+        Some(Self { wait, bytes_min, bytes_max, isolation, session_id, session_epoch, from })
     }
 }
 
@@ -117,6 +120,8 @@ pub struct Fetched {
     pub first_offset: u64,
     /// The offset after its last record.
     pub end_offset: u64,
+    /// The first offset of its oldest open transaction, or else `end_offset`.
+    pub stable_offset: u64,
     /// Consecutive batches that [`encode_batch`](crate::encode_batch) has made.
     pub records: Vec<Bytes>,
 }
@@ -134,11 +139,10 @@ pub(crate) fn encode_fetched<'w>(
         };
         w.partitions(partitions, |w, result| {
             let fetched = result.as_ref().ok();
-            // Without transactions all records are stable, and none is aborted.
-            let end = fetched.map(|fetched| fetched.end_offset);
+            // A consumer of committed records gets no aborted ones, so it needs no list of them.
             w.code_of(result)
-                .number(end)
-                .number(end)
+                .number(fetched.map(|fetched| fetched.end_offset))
+                .number(fetched.map(|fetched| fetched.stable_offset))
                 .since(5, |w| w.number(fetched.map(|fetched| fetched.first_offset)))
                 .empty_array()
                 .since(11, |w| w.i32(-1))
@@ -164,8 +168,13 @@ pub enum Seek {
     Unknown,
 }
 
+/// Takes an isolation level, which exists from a version on.
+pub(crate) fn decode_isolation(r: &mut Reader, since: i16) -> Option<Isolation> {
+    let is_committed = r.since(since, Reader::bool)?;
+    Some(if is_committed { Isolation::Committed } else { Isolation::Uncommitted })
+}
+
 pub(crate) fn decode_seeks(r: &mut Reader) -> Option<Topics<Seek>> {
-    let (_replica, _isolation) = (r.i32()?, r.since(2, Reader::i8)?);
     r.topics(|r| {
         let (_leader_epoch, time_ms) = (r.since(4, Reader::i32)?, r.i64()?);
         if r.version == 0 {

@@ -29,7 +29,8 @@ const FORBIDDEN: [Code; 3] = [
 ];
 
 /// Codes, each with the one that says the same in another request.
-const EQUIVALENT: [(Code, Code); 5] = [
+const EQUIVALENT: [(Code, Code); 6] = [
+    (Code::ProducerFenced, Code::InvalidProducerEpoch),
     (Code::NotLeaderOrFollower, Code::NotCoordinator),
     (Code::InvalidTopic, Code::UnknownTopicOrPartition),
     (Code::UnknownTopicId, Code::UnknownTopicOrPartition),
@@ -66,6 +67,8 @@ impl Api {
                 OutOfOrderSequenceNumber,
                 DuplicateSequenceNumber,
                 InvalidProducerEpoch,
+                InvalidProducerIdMapping,
+                InvalidTxnState,
                 UnknownProducerId,
                 InvalidRequest,
                 PolicyViolation,
@@ -128,6 +131,7 @@ impl Api {
                 TopicAuthorizationFailed,
                 UnknownTopicOrPartition,
                 InvalidGroupId,
+                UnstableOffsetCommit,
             ],
             // AbstractCoordinator, for this one and the next four.
             Self::FindCoordinator => &[
@@ -211,12 +215,61 @@ impl Api {
                 TopicAuthorizationFailed,
                 UnknownTopicOrPartition,
             ],
-            // TransactionManager. A producer without transactions has no coordinator to look for.
+            // TransactionManager, for this one and the next three.
             Self::InitProducerId => &[
+                NotCoordinator,
+                CoordinatorNotAvailable,
                 CoordinatorLoadInProgress,
                 ClusterAuthorizationFailed,
                 TransactionalIdAuthorizationFailed,
+                InvalidTransactionTimeout,
+                ProducerFenced,
+                InvalidProducerEpoch,
             ],
+            Self::AddPartitionsToTxn => &[
+                NotCoordinator,
+                CoordinatorNotAvailable,
+                TransactionalIdAuthorizationFailed,
+                TopicAuthorizationFailed,
+                UnknownTopicOrPartition,
+                OperationNotAttempted,
+                InvalidProducerIdMapping,
+                ProducerFenced,
+                InvalidProducerEpoch,
+            ],
+            Self::AddOffsetsToTxn | Self::EndTxn => &[
+                NotCoordinator,
+                CoordinatorNotAvailable,
+                TransactionalIdAuthorizationFailed,
+                GroupAuthorizationFailed,
+                InvalidProducerIdMapping,
+                InvalidTxnState,
+                ProducerFenced,
+                InvalidProducerEpoch,
+            ],
+            Self::TxnOffsetCommit => &[
+                NotCoordinator,
+                CoordinatorNotAvailable,
+                CoordinatorLoadInProgress,
+                TransactionalIdAuthorizationFailed,
+                GroupAuthorizationFailed,
+                TopicAuthorizationFailed,
+                UnknownTopicOrPartition,
+                OffsetMetadataTooLarge,
+                InvalidCommitOffsetSize,
+                InvalidGroupId,
+                UnknownMemberId,
+                IllegalGeneration,
+                FencedInstanceId,
+                InvalidProducerIdMapping,
+                InvalidTxnState,
+                InvalidProducerEpoch,
+            ],
+            // ListTransactionsHandler and DescribeTransactionsHandler.
+            Self::ListTransactions => &[CoordinatorNotAvailable, CoordinatorLoadInProgress],
+            Self::DescribeTransactions => {
+                &[NotCoordinator, CoordinatorLoadInProgress, TransactionalIdNotFound]
+            }
             // SaslClientAuthenticator and NetworkClient.
             Self::SaslHandshake => &[UnsupportedSaslMechanism, IllegalSaslState],
             Self::SaslAuthenticate => &[SaslAuthenticationFailed, IllegalSaslState],
@@ -311,10 +364,15 @@ impl Api {
         if code == Code::None {
             return code;
         }
-        // Older clients do not know this code, and would not retry.
+        // Older clients do not know these codes.
         let is_too_new = |code: &Code| {
-            *code == Code::KafkaStorageError
-                && matches!((self, version), (Self::Produce, ..4) | (Self::Fetch, ..6))
+            matches!(
+                (code, self, version),
+                (Code::KafkaStorageError, Self::Produce, ..4)
+                    | (Code::KafkaStorageError, Self::Fetch, ..6)
+                    | (Code::ProducerFenced, Self::InitProducerId, ..4)
+                    | (Code::ProducerFenced, _, ..2)
+            )
         };
         let equivalent = EQUIVALENT.into_iter().filter(|it| it.0 == code).map(|it| it.1);
         let class = [&RETRIABLE[..], &FORBIDDEN].into_iter().filter(|it| it.contains(&code));

@@ -2,9 +2,11 @@
 //! for all other records.
 //!
 //! Many clients have hung at empty batches. So a new batch begins and ends with a record, whatever holes
-//! compaction has left around it.
+//! compaction has left around it. Only a marker takes a consumer past numbers that it must not see.
 
-use tercet_streams::format::kafka::{APPEND_TIME, BatchWriter, HEAD_BYTES, Head, Record};
+use tercet_streams::format::kafka::{
+    APPEND_TIME, BatchWriter, CONTROL, HEAD_BYTES, Head, Record, TRANSACTIONAL,
+};
 use tercet_streams::{StoredBatch, StreamRecord};
 
 use crate::wire::signed;
@@ -37,6 +39,18 @@ pub fn encode_page(
         }
         out.extend_from_slice(stored.map_or(&[], StoredBatch::sent));
     }
+}
+
+/// Appends the marker of an abort with this sequence number. A consumer moves past it, and shows nothing.
+pub fn encode_marker(out: &mut Vec<u8>, seq: u64) {
+    // The key has a version and the kind, and the value a version and the epoch of the coordinator.
+    let (start, [key, value]) = (out.len(), [&[0; 4][..], &[0; 6]].map(Some));
+    let mut writer = BatchWriter::begin(out, seq);
+    writer.push(out, (seq, 0), [key, value], std::iter::empty());
+    writer.end(out, seq + 1, TRANSACTIONAL | CONTROL, false);
+    // Some clients look for a marker only in a batch that has a producer.
+    let head = Head::of(&out[start..]).expect("it was just encoded");
+    Head { producer: (0, 0, -1), ..head }.seal(&mut out[start..]);
 }
 
 fn put_batch(out: &mut Vec<u8>, records: &[StreamRecord], flags: i16) {

@@ -27,7 +27,7 @@ pub struct MemberId {
 
 impl MemberId {
     /// Takes the names. The second exists from a version on.
-    fn decode(r: &mut Reader, since: i16) -> Option<Self> {
+    pub(crate) fn decode(r: &mut Reader, since: i16) -> Option<Self> {
         Some(Self { id: r.string()?, instance: r.since(since, Reader::nullable_string)? })
     }
 

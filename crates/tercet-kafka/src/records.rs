@@ -3,13 +3,12 @@
 
 use bytes::Bytes;
 use tercet_streams::format::kafka::{
-    BatchError, Head, RECORD_BYTES_MIN, VERSION, VERSION_AT, has_checksum,
+    BatchError, CONTROL, Head, RECORD_BYTES_MIN, TRANSACTIONAL, VERSION, VERSION_AT, has_checksum,
 };
 use tercet_streams::{RecordBatch, Sequence};
 
 use crate::code::{Code, Refusal};
 
-const TRANSACTIONAL_OR_CONTROL: i16 = 0x30;
 /// The most bytes of the lengths and numbers in a record. The limits count those of headers as content.
 const FRAMING_BYTES: usize = 36;
 /// A batch has one header for so many bytes of its limit. By default, that admits the megabyte that clients
@@ -40,6 +39,7 @@ impl BatchLimits {
 pub struct RawBatch {
     limits: BatchLimits,
     sequence: Option<Sequence>,
+    is_transactional: bool,
     count: usize,
     is_compressed: bool,
     bytes: Bytes,
@@ -50,6 +50,8 @@ pub struct RawBatch {
 pub struct Batch {
     /// Its name, if the producer is idempotent.
     pub sequence: Option<Sequence>,
+    /// Whether it belongs to a transaction. It then has a sequence.
+    pub is_transactional: bool,
     /// Its records.
     pub records: RecordBatch,
     /// The memory that it uses besides that of its request, in bytes.
@@ -64,7 +66,7 @@ impl RawBatch {
     /// Checks the bytes that a request has for one partition.
     ///
     /// # Errors
-    /// Returns a refusal unless they are one batch within the limits, outside of a transaction.
+    /// Returns a refusal unless they are one batch within the limits.
     pub fn new(bytes: &Bytes, limits: BatchLimits) -> Result<Self, Refusal> {
         if bytes.get(VERSION_AT).is_some_and(|version| *version != VERSION) {
             let why = "records need the format of Kafka 0.11 or later: do not fix the client's API version";
@@ -77,14 +79,18 @@ impl RawBatch {
         if !has_checksum(bytes) {
             return Err(Code::CorruptMessage.because("the batch does not match its checksum"));
         }
-        if head.attributes & TRANSACTIONAL_OR_CONTROL != 0 {
-            return Err(Refusal::of_transactions());
+        if head.attributes & CONTROL != 0 {
+            return Err(invalid("only a node writes the markers of transactions"));
         }
+        let is_transactional = head.attributes & TRANSACTIONAL != 0;
         let (producer, epoch, first) = head.producer;
         let sequence = match (producer.try_into(), epoch.try_into(), first.try_into()) {
             (Ok(producer), Ok(epoch), Ok(first)) => Some(Sequence { producer, epoch, first }),
             (Ok(_), ..) => {
                 return Err(invalid("the batch has a producer, but no epoch or sequence"));
+            }
+            (Err(_), ..) if is_transactional => {
+                return Err(invalid("the batch belongs to a transaction, but has no producer"));
             }
             (Err(_), ..) => None,
         };
@@ -101,7 +107,7 @@ impl RawBatch {
             return Err(Code::MessageTooLarge.because(why));
         }
         let (is_compressed, bytes) = (head.is_compressed(), bytes.clone());
-        Ok(Self { limits, sequence, count, is_compressed, bytes })
+        Ok(Self { limits, sequence, is_transactional, count, is_compressed, bytes })
     }
 
     /// Returns whether the size of the records shows only when they are checked.
@@ -142,6 +148,11 @@ impl RawBatch {
         }
         let is_unpacked = self.is_compressed && !records.is_compressed();
         let memory = if is_unpacked { records.bytes() } else { 0 };
-        Ok(Batch { sequence: self.sequence, records, memory })
+        Ok(Batch {
+            sequence: self.sequence,
+            is_transactional: self.is_transactional,
+            records,
+            memory,
+        })
     }
 }

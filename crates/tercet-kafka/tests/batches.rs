@@ -439,8 +439,8 @@ fn each_unusable_batch_has_its_code() {
     for (at, bytes, code) in [
         (VERSION, &[0][..], Code::UnsupportedForMessageFormat),
         (VERSION, &[1], Code::UnsupportedForMessageFormat),
-        (ATTRIBUTES, &[0, 0x10], Code::TransactionalIdAuthorizationFailed),
-        (ATTRIBUTES, &[0, 0x20], Code::TransactionalIdAuthorizationFailed),
+        (ATTRIBUTES, &[0, 0x10], Code::InvalidRecord),
+        (ATTRIBUTES, &[0, 0x20], Code::InvalidRecord),
         (ATTRIBUTES, &[0, 5], Code::UnsupportedCompressionType),
         (PRODUCER, &[0; 8], Code::InvalidRecord),
         (name, &[0xff], Code::InvalidRecord),

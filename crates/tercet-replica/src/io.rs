@@ -74,7 +74,8 @@ pub struct Submitted {
     pub key_held_ms: Option<u64>,
     /// The members that are known to have the records durably.
     pub durable_on: NodeSet,
-    /// One number for each operation. `first_seq` and `last_seq` mean nothing unless there is one append.
+    /// One number for each operation, or the two of a `TransactionStep::Init`. `first_seq` and `last_seq` mean
+    /// nothing unless there is one append.
     pub results: Vec<u64>,
 }
 

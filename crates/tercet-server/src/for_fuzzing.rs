@@ -203,6 +203,8 @@ pub(crate) fn answer(command: Command) {
             };
             let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned() };
             let _ = reply.send(Ok(vec![StreamInfo {
+                stable_seq: NEXT_SEQ,
+                aborted_seq: 0,
                 id: u64::from(!name.is_default()),
                 name,
                 first_seq: 1,

@@ -11,7 +11,7 @@ use tercet_wal::{Disk, DiskFile, EntryHeader, Wal};
 use crate::catalog::{Catalog, Cut, Extent};
 use crate::format::{Body, Span, millis};
 use crate::index::{Bounds, Index};
-use crate::{DEFAULT_ID, Reading, Start, Streams, TrimTo};
+use crate::{DEFAULT_ID, Isolation, Reading, Start, Streams, TrimTo};
 
 /// The headers of a log's entries. A test can supply them without a disk.
 pub(crate) trait LogHeaders {
@@ -182,7 +182,8 @@ impl<F: DiskFile> Streams<F> {
                     let applied = self.catalog.get(id).filter(|it| it.base() == Some(base));
                     let count = count - (next_seq - applied.ok_or(Unknown)?.extent.next_seq);
                     let reading =
-                        Reading::of(stream.name.clone(), Some(id), Start::Last(count), 0, 0);
+                        Reading::of(stream.name.clone(), Some(id), Start::Last(count), 0, 0)
+                            .with_isolation(Isolation::Uncommitted);
                     TrimTo::Before(self.read_here(wal, reading).map_err(|_| Unknown)?.resume_seq)
                 }
                 TrimTo::Before(_) | TrimTo::OlderThan(_) => to,

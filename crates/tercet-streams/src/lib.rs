@@ -23,6 +23,9 @@
 //! A **compacted** stream keeps only the latest record of each key. Its leader appends those to an internal
 //! stream, and then trims the stream itself (`leader/compactor/`).
 //!
+//! The records of a **transaction** are appended at once. Readers wait before them until one entry commits or
+//! aborts them in all their streams (`catalog/transactions.rs`).
+//!
 //! [`Streams`] holds all this for one node. Its caller, the replica, tells it what happens to the log, and
 //! asks it for proposals while the node leads:
 //!

@@ -288,6 +288,12 @@ impl<F: DiskFile> Streams<F> {
         Ok(catalog.find(name).map(|(id, stream)| (id, catalog.seqs_of(stream))))
     }
 
+    /// Returns the first number of the oldest open transaction in the stream with an id, if it has one.
+    pub fn held_back_at(&self, id: u64) -> Option<u64> {
+        let stream = self.catalog.get(id).filter(|it| IS_COMPLETE && it.aborted_seq > 0)?;
+        Some(self.catalog.stable_seq(id, stream)).filter(|seq| *seq < stream.extent.next_seq)
+    }
+
     /// Returns the next sequence number of the stream with an id, or `None` if this node knows none.
     pub fn next_seq_of(&self, id: u64) -> Option<u64> {
         if id == DEFAULT_ID {
@@ -313,7 +319,7 @@ impl<F: DiskFile> Streams<F> {
             }
             let Range { start: first_seq, end: next_seq } = self.default_seqs();
             let bytes = (next_seq - first_seq) * self.plain_record_bytes(wal, log_next_seq);
-            StreamInfo { first_seq, next_seq, bytes, ..info }
+            StreamInfo { first_seq, next_seq, stable_seq: next_seq, bytes, ..info }
         }))
     }
 
@@ -343,7 +349,7 @@ impl<F: DiskFile> Streams<F> {
     }
 
     /// Returns the shortest limit of age among the streams that hold records, the tombstones that wait to be
-    /// removed, and the idle groups.
+    /// removed, and the idle groups. The timeout of an open transaction counts as one, too.
     pub fn shortest_age(
         &self,
         of_default: Option<Duration>,
@@ -357,7 +363,9 @@ impl<F: DiskFile> Streams<F> {
                 stream.extent.retention.age.filter(|_| !self.catalog.seqs_of(stream).is_empty());
             own.into_iter().chain(of_tombstones.map(|it| it.tombstone_retention))
         });
-        named.chain(of_default.filter(|_| !self.default_seqs().is_empty())).chain(of_groups).min()
+        let of_default = of_default.filter(|_| !self.default_seqs().is_empty());
+        let of_transactions = self.catalog.transactions.shortest_timeout();
+        named.chain(of_default).chain(of_groups).chain(of_transactions).min()
     }
 
     /// Returns a sentence if this node cannot serve all of its streams, or cannot store their index.

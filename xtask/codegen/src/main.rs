@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 19] = [
+const SENT_AS_JSON: [&str; 22] = [
     "StatusResponse",
     "PeerStatus",
     "CertificateStatus",
@@ -26,6 +26,9 @@ const SENT_AS_JSON: [&str; 19] = [
     "ConsumerInfo",
     "CompactionInfo",
     "ChangeStreamResponse",
+    "ListTransactionsResponse",
+    "Transaction",
+    "TransactionStream",
 ];
 const JSON_TRAITS: &str =
     "#[derive(serde::Serialize)]\n#[cfg_attr(feature = \"openapi\", derive(utoipa::ToSchema))]";

@@ -423,7 +423,8 @@ pub struct ReadRecordsResponse {
     /// The first sequence number that the stream keeps.
     #[prost(uint64, tag = "4")]
     pub first_seq: u64,
-    /// The sequence number after the stream's last committed record on this node.
+    /// The sequence number after the stream's last committed record on this node. An open transaction of a
+    /// Kafka producer ends the stream at its first record.
     #[prost(uint64, tag = "5")]
     pub next_seq: u64,
     /// As in `CompactionInfo`. A read without `follow` goes on to this number, even if the stream ended
@@ -434,6 +435,9 @@ pub struct ReadRecordsResponse {
     /// reader may have missed the deletion of a key.
     #[prost(uint64, tag = "7")]
     pub purged_seq: u64,
+    /// Aborted transactions have left holes only before this number.
+    #[prost(uint64, tag = "8")]
+    pub aborted_seq: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListStreamsRequest {
@@ -500,6 +504,13 @@ pub struct StreamInfo {
     /// It is absent unless the stream is compacted, or has holes from the time when it was.
     #[prost(message, optional, tag = "9")]
     pub compaction: ::core::option::Option<CompactionInfo>,
+    /// If a transaction is open in the stream: the number of its first record, at which readers wait.
+    #[prost(uint64, optional, tag = "10")]
+    pub stable_seq: ::core::option::Option<u64>,
+    /// If aborted transactions have left holes: the number after the last one. `records` and each `lag`
+    /// count these holes, too.
+    #[prost(uint64, optional, tag = "11")]
+    pub aborted_seq: ::core::option::Option<u64>,
 }
 /// The settings by which a stream keeps only the latest record of each key. Those that are absent stay as
 /// they are, or get their defaults. All times are the log's own.
@@ -666,6 +677,66 @@ pub struct UpgradeResponse {
     #[prost(bool, tag = "2")]
     pub raised: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTransactionsRequest {}
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTransactionsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub transactions: ::prost::alloc::vec::Vec<Transaction>,
+}
+/// An open transaction. Its times are the log's own.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Transaction {
+    /// The transactional id of its producer.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The name of the client that has this id; empty without tokens or certificates.
+    #[prost(string, tag = "2")]
+    pub client: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub producer_id: u64,
+    #[prost(uint32, tag = "4")]
+    pub epoch: u32,
+    #[prost(uint64, tag = "5")]
+    pub age_ms: u64,
+    /// The age at which the leader aborts it.
+    #[prost(uint64, tag = "6")]
+    pub timeout_ms: u64,
+    #[prost(message, repeated, tag = "7")]
+    pub streams: ::prost::alloc::vec::Vec<TransactionStream>,
+    /// The groups whose offsets its commit would move.
+    #[prost(string, repeated, tag = "8")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A stream that a transaction may write to.
+#[derive(serde::Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactionStream {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The transaction's first record there, if it has one. Readers wait at this record, or earlier.
+    #[prost(uint64, optional, tag = "2")]
+    pub first_seq: ::core::option::Option<u64>,
+}
+/// The fields are those of a `Transaction`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortTransactionRequest {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub client: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub producer_id: u64,
+    #[prost(uint32, tag = "4")]
+    pub epoch: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortTransactionResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {}
 #[derive(serde::Serialize)]
@@ -3821,6 +3892,57 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Admin", "Upgrade"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the open transactions of Kafka's producers, the oldest first.
+        pub async fn list_transactions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTransactionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Admin/ListTransactions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Admin", "ListTransactions"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Aborts an open transaction, and fences its producer. Only the leader can. It fails with CONFLICT if
+        /// the transaction has ended in another way.
+        pub async fn abort_transaction(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AbortTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbortTransactionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Admin/AbortTransaction",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Admin", "AbortTransaction"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3856,6 +3978,23 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::UpgradeRequest>,
         ) -> std::result::Result<tonic::Response<super::UpgradeResponse>, tonic::Status>;
+        /// Lists the open transactions of Kafka's producers, the oldest first.
+        async fn list_transactions(
+            &self,
+            request: tonic::Request<super::ListTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTransactionsResponse>,
+            tonic::Status,
+        >;
+        /// Aborts an open transaction, and fences its producer. Only the leader can. It fails with CONFLICT if
+        /// the transaction has ended in another way.
+        async fn abort_transaction(
+            &self,
+            request: tonic::Request<super::AbortTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbortTransactionResponse>,
+            tonic::Status,
+        >;
     }
     /// Backups and upgrades. Each call needs the right to operate.
     #[derive(Debug)]
@@ -4008,6 +4147,96 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpgradeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Admin/ListTransactions" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTransactionsSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ListTransactionsRequest>
+                    for ListTransactionsSvc<T> {
+                        type Response = super::ListTransactionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTransactionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::list_transactions(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTransactionsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Admin/AbortTransaction" => {
+                    #[allow(non_camel_case_types)]
+                    struct AbortTransactionSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::AbortTransactionRequest>
+                    for AbortTransactionSvc<T> {
+                        type Response = super::AbortTransactionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AbortTransactionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::abort_transaction(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AbortTransactionSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -345,15 +345,22 @@ impl Reader {
     }
 
     fn take(&mut self, page: v1::ReadRecordsResponse) -> Result<(), ApiError> {
-        let v1::ReadRecordsResponse { mut records, resume_seq, compacted_seq, purged_seq, .. } =
-            page;
+        let v1::ReadRecordsResponse {
+            mut records,
+            resume_seq,
+            compacted_seq,
+            purged_seq,
+            aborted_seq,
+            ..
+        } = page;
+        let holes_seq = compacted_seq.max(aborted_seq);
         self.has_missed_tombstones |= purged_seq > self.purged_seq.max(self.resume_seq);
         // A record before the end may have given way to one that came after it.
         self.end_seq = self.end_seq.max(compacted_seq);
         let count = records.len();
         records.retain(|record| record.seq < self.end_seq);
         records.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
-        let goes_on = |from: u64, to: u64| from == to || from < to && to <= compacted_seq;
+        let goes_on = |from: u64, to: u64| from == to || from < to && to <= holes_seq;
         let next =
             |next, record: &v1::StreamRecord| goes_on(next, record.seq).then(|| record.seq + 1);
         let Some(next_seq) = records.iter().try_fold(self.resume_seq, next) else {
@@ -367,7 +374,7 @@ impl Reader {
         self.left -= if self.options.limit.is_some() { records.len() as u64 } else { 0 };
         // The page may end in a hole, and so may the read.
         let passed =
-            if records.len() == count || self.left > 0 { resume_seq.min(compacted_seq) } else { 0 };
+            if records.len() == count || self.left > 0 { resume_seq.min(holes_seq) } else { 0 };
         (self.resume_seq, self.arrived) = (next_seq.max(passed), records.into());
         (self.compacted_seq, self.purged_seq) = (compacted_seq, purged_seq);
         if self.resume_seq >= self.end() {

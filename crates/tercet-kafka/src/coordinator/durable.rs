@@ -141,7 +141,10 @@ impl<W> Durable<W> {
         let (now, memory) = (step.shared.now, &mut step.shared.memory);
         let Call { rights, in_log, ask, .. } = &call;
         let allowed = match ask {
-            Ask::Commit(of, topic_ids) => group.allow_commit(now, (rights, *in_log), of, topic_ids),
+            Ask::Commit(of, topic_ids) | Ask::CommitPending(of, topic_ids) => {
+                let is_pending = matches!(ask, Ask::CommitPending(..));
+                group.allow_commit(now, (rights, *in_log), (of, is_pending), topic_ids)
+            }
             Ask::DeleteOffsets(topics) => group.allow_offset_deletion(rights, *in_log, topics),
             Ask::Delete => group.allow_deletion(rights, *in_log),
             Ask::Heartbeat(of) => Err(group.heartbeat(now, of)),
@@ -173,8 +176,8 @@ impl<W> Durable<W> {
             // The log would refuse the write, because it has another generation.
             Ok(_) if self.committed < self.fence.1 => self.deferred.push((waiter, call, deadline)),
             Ok(refused) => {
-                let lingers =
-                    matches!(call.ask, Ask::Commit(..)) && step.name.len() <= LINGER_NAME_BYTES;
+                let lingers = matches!(call.ask, Ask::Commit(..) | Ask::CommitPending(..))
+                    && step.name.len() <= LINGER_NAME_BYTES;
                 self.lingers_until = if lingers { now + LINGER } else { now };
                 let permit = Permit { term: step.lead.term, generation: self.fence.0, refused };
                 step.shared.outputs.push_back(Output::Write(waiter, permit));
@@ -350,7 +353,9 @@ impl Ask {
     /// Returns the id of the member that sends nothing more until this is answered.
     fn member(&self) -> Option<&str> {
         match self {
-            Self::Heartbeat(of) | Self::Commit(of, _) => Some(&of.member.id),
+            Self::Heartbeat(of) | Self::Commit(of, _) | Self::CommitPending(of, _) => {
+                Some(&of.member.id)
+            }
             Self::Sync(request) => Some(&request.of.member.id),
             Self::Join(joiner) => Some(&joiner.request.member.id),
             Self::Leave(_) | Self::Describe | Self::DeleteOffsets(_) | Self::Delete => None,

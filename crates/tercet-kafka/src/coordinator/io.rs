@@ -78,6 +78,8 @@ pub enum Ask {
     Describe,
     /// Commits offsets on these topics, which have these ids now. Gets [`Output::Write`].
     Commit(Membership, BTreeMap<String, u64>),
+    /// Does the same in a transaction.
+    CommitPending(Membership, BTreeMap<String, u64>),
     /// Deletes the offsets on these topics. Gets [`Output::Write`].
     DeleteOffsets(Vec<String>),
     /// Deletes the group. Gets [`Output::Write`].

@@ -12,17 +12,19 @@ type Allowed = Result<BTreeMap<String, Code>, Answer>;
 
 impl<W> Group<W> {
     /// A member may commit until its partitions can have gone to another. Others may commit to an empty group.
+    /// In a transaction they may commit to any, as in Kafka: older producers cannot name a member.
     pub(super) fn allow_commit(
         &mut self,
         now: Duration,
         (rights, in_log): (&Rights, InLog),
-        of: &Membership,
+        (of, is_pending): (&Membership, bool),
         topic_ids: &BTreeMap<String, u64>,
     ) -> Allowed {
         if of.generation < 0 && !self.is_open_to(rights, in_log) {
             return Err(not_authorized());
         }
-        if self.state == State::Empty && of.generation < 0 {
+        let is_unnamed = is_pending && of.member.id.is_empty();
+        if of.generation < 0 && (self.state == State::Empty || is_unnamed) {
             return Ok(BTreeMap::new());
         }
         if self.state == State::Empty && self.generation == 0 {
@@ -36,7 +38,8 @@ impl<W> Group<W> {
         let refused: BTreeMap<_, _> = (topic_ids.iter().filter(is_recreated))
             .map(|(topic, _)| (topic.clone(), Code::IllegalGeneration))
             .collect();
-        if self.state == State::Completing {
+        // Producers do not expect this code.
+        if self.state == State::Completing && !is_pending {
             return Err(Answer::Refused(Code::RebalanceInProgress));
         }
         if !refused.is_empty() {

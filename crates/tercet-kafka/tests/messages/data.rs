@@ -6,7 +6,7 @@ impl Case {
     pub(super) fn produce(&mut self) {
         for transactional_id in [None, Some(text("x"))] {
             let ours = Produce {
-                is_transactional: transactional_id.is_some(),
+                transactional_id: if transactional_id.is_some() { "x" } else { "" }.into(),
                 acks: -1,
                 timeout: Duration::from_secs(2),
                 batches: topic(["batch".into()]),
@@ -77,6 +77,7 @@ impl Case {
             max_wait_ms: 500,
             min_bytes: 7,
             max_bytes: 900,
+            isolation_level: 1,
             session_id,
             session_epoch,
             topics: vec![data; 2]
@@ -89,6 +90,7 @@ impl Case {
                 wait,
                 bytes_min: 7,
                 bytes_max: 900,
+                isolation: Isolation::Committed,
                 session_id,
                 session_epoch,
                 from,
@@ -101,7 +103,7 @@ impl Case {
             make!(fetch_response::PartitionData {
                 partition_index: 3,
                 high_watermark: 80,
-                last_stable_offset: 80,
+                last_stable_offset: 75,
                 log_start_offset: self.since(5, 60, -1),
                 records: Some(records.concat().into())
             }),
@@ -117,7 +119,7 @@ impl Case {
             partitions
         });
         let ours = vec![
-            (3, Ok(Fetched { first_offset: 60, end_offset: 80, records })),
+            (3, Ok(Fetched { first_offset: 60, end_offset: 80, stable_offset: 75, records })),
             (4, Err(refusal())),
         ];
         self.writes(
@@ -148,7 +150,12 @@ impl Case {
             self.since(9, Seek::LastTiered, Seek::Unknown),
             Seek::Unknown,
         ]);
-        self.reads(make!(ListOffsetsRequest { topics: vec![data] }), Request::ListOffsets(ours));
+        let (isolation_level, isolation) =
+            self.since(2, (1, Isolation::Committed), (0, Isolation::Uncommitted));
+        self.reads(
+            make!(ListOffsetsRequest { isolation_level, topics: vec![data] }),
+            Request::ListOffsets(isolation, ours),
+        );
 
         let partitions = vec![
             make!(list_offsets_response::ListOffsetsPartitionResponse {
@@ -165,22 +172,5 @@ impl Case {
             make!(list_offsets_response::ListOffsetsTopicResponse { name: text("t"), partitions });
         let ours = topic([Ok(Found { offset: Some(70), time_ms: Some(501) }), Err(refusal())]);
         self.writes(Response::ListOffsets(ours), make!(ListOffsetsResponse { topics: vec![data] }));
-    }
-
-    pub(super) fn init_producer_id(&mut self) {
-        for (id, is_transactional) in [(None, false), (Some(text("x")), true)] {
-            self.reads(
-                make!(InitProducerIdRequest { transactional_id: id }),
-                Request::InitProducerId { is_transactional },
-            );
-        }
-        self.writes(
-            Response::InitProducerId(Ok(77)),
-            make!(InitProducerIdResponse { producer_id: k::ProducerId(77) }),
-        );
-        self.writes(
-            Response::InitProducerId(Err(refusal())),
-            make!(InitProducerIdResponse { error_code: REFUSED, producer_epoch: -1 }),
-        );
     }
 }

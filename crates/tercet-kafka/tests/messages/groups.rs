@@ -48,8 +48,12 @@ impl Case {
         });
         for (theirs, ours) in [(Some(vec![data]), Some(topic([(), ()]))), (None, None)] {
             self.reads(
-                make!(OffsetFetchRequest { group_id: text("g"), topics: theirs }),
-                Request::OffsetFetch(vec![("g".into(), ours)]),
+                make!(OffsetFetchRequest {
+                    group_id: text("g"),
+                    topics: theirs,
+                    require_stable: self.version >= 7
+                }),
+                Request::OffsetFetch(vec![("g".into(), ours)], self.version >= 7),
             );
         }
         for (code, number) in [(Code::None, 0), (Code::NotCoordinator, 16)] {
@@ -88,7 +92,7 @@ impl Case {
         };
         let groups = vec![group("g", Some(vec![data])), group("h", None)];
         let ours = vec![("g".into(), Some(topic([(), ()]))), ("h".into(), None)];
-        self.reads(make!(OffsetFetchRequest { groups }), Request::OffsetFetch(ours));
+        self.reads(make!(OffsetFetchRequest { groups }), Request::OffsetFetch(ours, false));
 
         let partition = |(index, offset, note, code)| {
             make!(offset_fetch_response::OffsetFetchResponsePartitions {

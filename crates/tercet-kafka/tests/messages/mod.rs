@@ -28,6 +28,7 @@ use tercet_kafka::{
     Api, Code, DecodeError, ELEMENTS_MAX, Header, Refusal, Request, Response, Topic, TopicId,
     Topics, decode,
 };
+use tercet_streams::Isolation;
 
 use crate::seeded;
 
@@ -62,6 +63,7 @@ mod admin;
 mod cluster;
 mod data;
 mod groups;
+mod transactions;
 
 fn text<T: From<StrBytes>>(text: &'static str) -> T {
     StrBytes::from_static_str(text).into()
@@ -208,6 +210,12 @@ impl Case {
             Api::DeleteTopics => self.delete_topics(),
             Api::DeleteRecords => self.delete_records(),
             Api::InitProducerId => self.init_producer_id(),
+            Api::AddPartitionsToTxn => self.add_partitions_to_txn(),
+            Api::AddOffsetsToTxn => self.add_offsets_to_txn(),
+            Api::EndTxn => self.end_txn(),
+            Api::TxnOffsetCommit => self.txn_offset_commit(),
+            Api::ListTransactions => self.list_transactions(),
+            Api::DescribeTransactions => self.describe_transactions(),
             Api::DescribeConfigs => self.describe_configs(),
             Api::AlterConfigs => self.alter_configs(),
             Api::SaslAuthenticate => self.sasl_authenticate(),
@@ -290,7 +298,10 @@ fn the_oldest_versions_have_other_fields() {
     check(
         Api::ListOffsets,
         0,
-        (&[NONE, partition, &[0xff; 8], ONE], Request::ListOffsets(topic([Seek::End]))),
+        (
+            &[NONE, partition, &[0xff; 8], ONE],
+            Request::ListOffsets(Isolation::Uncommitted, topic([Seek::End])),
+        ),
         (
             Response::ListOffsets(topic([Ok(Found { offset: Some(70), time_ms: None })])),
             &[partition, &[0; 2], ONE, SEVENTY],
@@ -361,7 +372,8 @@ fn produce_before_version_3_has_fewer_fields() {
     let partition = b"\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x03";
     let request = [&b"\0\x01\0\0\0\x09"[..], partition, b"\0\0\0\x01b"].concat();
     let (timeout, batches) = (Duration::from_millis(9), topic(["b".into()]));
-    let expected = Request::Produce(Produce { is_transactional: false, acks: 1, timeout, batches });
+    let expected =
+        Request::Produce(Produce { transactional_id: String::new(), acks: 1, timeout, batches });
     let time_and_throttle = [&[0xff; 8][..], &[0; 4]].concat();
     for (version, end) in [(0, &[][..]), (1, &[0; 4]), (2, &time_and_throttle)] {
         assert_eq!(decode_body(Api::Produce, version, &request), Ok(expected.clone()));
@@ -450,7 +462,9 @@ fn only_codes_that_clients_expect_are_sent() {
         (Api::OffsetCommit, 7, Code::PolicyViolation, Code::InvalidCommitOffsetSize),
         (Api::OffsetFetch, 5, Code::CoordinatorNotAvailable, Code::NotCoordinator),
         (Api::JoinGroup, 5, Code::TopicAuthorizationFailed, Code::GroupAuthorizationFailed),
-        (Api::InitProducerId, 1, Code::NotLeaderOrFollower, Code::CoordinatorLoadInProgress),
+        (Api::InitProducerId, 1, Code::NotLeaderOrFollower, Code::NotCoordinator),
+        (Api::EndTxn, 3, Code::RequestTimedOut, Code::NotCoordinator),
+        (Api::Produce, 9, Code::ProducerFenced, Code::InvalidProducerEpoch),
         (Api::CreateTopics, 4, Code::NotLeaderOrFollower, Code::NotController),
     ] {
         assert_eq!(api.expected(version, code), sent, "{api:?} {version} {code:?}");
@@ -487,7 +501,8 @@ fn all_arrays_of_a_request_share_one_limit() {
 fn large_batches_are_sent_without_a_copy() {
     let parts = [(1, 70_000), (2, 70_000), (3, 9), (4, 70_000)];
     let records = parts.map(|(byte, size)| Bytes::from(vec![byte; size]));
-    let fetched = Ok(Fetched { first_offset: 0, end_offset: 9, records: records.to_vec() });
+    let fetched =
+        Ok(Fetched { first_offset: 0, end_offset: 9, stable_offset: 9, records: records.to_vec() });
     let partitions = vec![(0, fetched.clone()), (1, fetched)];
     let response = Response::Fetch(Ok(vec![(Topic::Name("t".into()), partitions)]));
     let case = Case::new(Api::Fetch, 11);

@@ -62,6 +62,7 @@ impl<D: Disk> Log<D> {
             log_ms: self.encoder.log_time_ms,
             time_of_day_ms: self.encoder.time_of_day_ms,
             may_extend: self.versions.cluster >= VERSION_GROUPS,
+            generation: self.generation,
         })
     }
 

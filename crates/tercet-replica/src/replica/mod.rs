@@ -98,6 +98,8 @@ struct Log<D: Disk> {
     cluster_id: u128,
     /// The knowledge of this node about other generations.
     others: OtherGenerations,
+    /// The number of the generation that this log belongs to.
+    generation: u64,
     /// The versions that this node names in each message.
     versions: Versions,
     peer_versions: PeerVersions,

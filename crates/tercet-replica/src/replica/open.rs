@@ -308,6 +308,7 @@ impl<D: Disk> Replica<D> {
             copies: None,
             was_streams_job: false,
             others: OtherGenerations::default(),
+            generation: self.identity.generation.number,
             versions: self.versions(),
             peer_versions: PeerVersions::default(),
             raft: Raft::new(self.raft_config(), tercet_raft::Recovered::default(), now),

@@ -161,6 +161,11 @@ impl<D: Disk> Replica<D> {
         self.log().map_or(without_log, |log| log.streams.bounds_of(name.as_str()))
     }
 
+    /// Returns the first number of the oldest open transaction in the stream with an id, if it has one.
+    pub fn held_back_at(&self, id: u64) -> Option<u64> {
+        self.log()?.streams.held_back_at(id)
+    }
+
     /// Calls `look` with the applied catalog.
     ///
     /// # Errors

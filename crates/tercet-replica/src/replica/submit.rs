@@ -131,6 +131,7 @@ fn write_of<'a>(request: &'a Request, label: &'a [u8], none: &'a Arc<[Operation]
         is_remembered: matches!(request.name, RequestName::Key(_) | RequestName::Session(_)),
         producer,
         group: if let Command::Group(it) = &request.command { Some(it) } else { None },
+        transaction: if let Command::Transaction(it) = &request.command { Some(it) } else { None },
         operations: if let Command::Operations(it) = &request.command { it } else { none },
     }
 }
@@ -146,6 +147,8 @@ fn concerns_one_partition(request: &Request, why: &SubmitError) -> bool {
                 | StreamRefusal::TooLarge { .. }
                 | StreamRefusal::BatchTooLarge { .. }
                 | StreamRefusal::KeyMissing
+                | StreamRefusal::Invalid(_)
+                | StreamRefusal::Transaction(_)
         )
 }
 
@@ -162,8 +165,10 @@ impl<D: Disk> Log<D> {
         encoded.clear();
         label.encode(&mut encoded);
         let write = write_of(request, &encoded, &none);
-        let is_for_streams =
-            write.producer.is_some() || write.group.is_some() || !write.operations.is_empty();
+        let is_for_streams = write.producer.is_some()
+            || write.group.is_some()
+            || write.transaction.is_some()
+            || !write.operations.is_empty();
         // A repetition, a trim and the beginning of the catalog look into the log, so all before must be there.
         if group.labels.contains(&label)
             || write.operations.iter().any(|step| matches!(step.action, Action::Trim(_)))
@@ -254,6 +259,7 @@ impl<D: Disk> Log<D> {
             _ if write.plain_trim().is_some() => return self.decide(write),
             Command::Operations(_)
             | Command::Group(_)
+            | Command::Transaction(_)
             | Command::Recall
             | Command::OpenSession { .. }
             | Command::Register { .. } => {}

@@ -7,7 +7,7 @@ use tercet_raft::{Index, Raft, RoleKind};
 
 use crate::dedup::{KEPT_MS, RequestRecord};
 use crate::io::{Effect, SubmitError, Submitted};
-use crate::{Order, Request, RequestName};
+use crate::{Command, Order, Request, RequestName, TransactionStep};
 
 /// What the answer to a request needs of it.
 #[derive(Clone, Copy, Debug)]
@@ -16,17 +16,18 @@ pub(super) struct Caller {
     pub(super) order: Order,
     pub(super) wait_all: bool,
     pub(super) has_key: bool,
-    pub(super) has_operations: bool,
+    pub(super) has_results: bool,
 }
 
 impl Caller {
     pub(super) fn of(tag: u64, request: &Request) -> Self {
+        let is_init = matches!(&request.command, Command::Transaction(it) if matches!(it.step, TransactionStep::Init { .. }));
         Self {
             tag,
             order: request.order,
             wait_all: request.wait_all,
             has_key: matches!(request.name, RequestName::Key(_)),
-            has_operations: !request.operations().is_empty(),
+            has_results: !request.operations().is_empty() || is_init,
         }
     }
 }
@@ -57,7 +58,7 @@ impl PendingSubmit {
                 .has_key
                 .then(|| time_ms.saturating_add(KEPT_MS).saturating_sub(log_time_ms)),
             durable_on: raft.durable_on(Index(index)),
-            results: if self.caller.has_operations { results.collect() } else { Vec::new() },
+            results: if self.caller.has_results { results.collect() } else { Vec::new() },
         }
     }
 

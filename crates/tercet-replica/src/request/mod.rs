@@ -15,7 +15,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tercet_streams::format::plain;
-use tercet_streams::{Action, ClientName, GroupChange, Operation, Sequence, TrimTo};
+use tercet_streams::{
+    Action, ClientName, GroupChange, Operation, Sequence, TransactionRequest, TrimTo,
+};
 
 pub use self::label::{KEY_BYTES_MAX, RequestId, Unlisted};
 pub use self::member::{ADDRESS_BYTES_MAX, MemberRequest};
@@ -59,6 +61,8 @@ pub enum Command {
     },
     /// Stores or deletes a group of Kafka's clients.
     Group(GroupChange),
+    /// Opens, extends or ends a transaction of Kafka's clients.
+    Transaction(TransactionRequest),
 }
 
 /// The name of a request. As long as the log remembers it, no other request with that name is appended.
@@ -136,7 +140,8 @@ impl Request {
     pub fn is_local(&self) -> bool {
         let is_local =
             |it: &Operation| matches!(it.action, Action::Produce { .. } | Action::Commit { .. });
-        matches!(self.command, Command::Group(_)) || self.operations().iter().any(is_local)
+        matches!(self.command, Command::Group(_) | Command::Transaction(_))
+            || self.operations().iter().any(is_local)
     }
 
     /// Returns the label under which the log and the peers know the request.

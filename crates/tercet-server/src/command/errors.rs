@@ -1,7 +1,7 @@
 //! The errors that several layers give, so that all protocols have the same reasons and words.
 
 use tercet_client::{ApiError, Outcome, Reason};
-use tercet_replica::{Name, ReadError, StreamError, StreamRefusal};
+use tercet_replica::{Name, ReadError, StreamError, StreamRefusal, TransactionRefusal};
 
 pub(crate) fn invalid(why: impl Into<String>) -> ApiError {
     ApiError::new(Reason::Invalid, why)
@@ -32,18 +32,22 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
         StreamRefusal::Moved { position, .. } => (Reason::Conflict, Some(position), None),
         StreamRefusal::Future { next_seq } => (Reason::Future, Some(next_seq), None),
         StreamRefusal::Trimmed { first_seq } => (Reason::Trimmed, None, Some(first_seq)),
-        StreamRefusal::TooManyStreams | StreamRefusal::TooManyPositions => {
-            (Reason::TooMany, None, None)
-        }
+        StreamRefusal::TooManyStreams
+        | StreamRefusal::TooManyPositions
+        | StreamRefusal::Transaction(TransactionRefusal::TooMany) => (Reason::TooMany, None, None),
         StreamRefusal::OutOfOrder { .. } => (Reason::Conflict, None, None),
         StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
         StreamRefusal::TooManyProducers => (Reason::Overloaded, None, None),
-        StreamRefusal::OtherGeneration => (Reason::Conflict, None, None),
+        StreamRefusal::OtherGeneration | StreamRefusal::Transaction(TransactionRefusal::Ended) => {
+            (Reason::Conflict, None, None)
+        }
         StreamRefusal::UpgradeNeeded => (Reason::UpgradeNeeded, None, None),
         StreamRefusal::TooLarge { .. } | StreamRefusal::BatchTooLarge { .. } => {
             (Reason::TooLarge, None, None)
         }
-        StreamRefusal::Invalid(_) | StreamRefusal::KeyMissing => (Reason::Invalid, None, None),
+        StreamRefusal::Invalid(_) | StreamRefusal::KeyMissing | StreamRefusal::Transaction(_) => {
+            (Reason::Invalid, None, None)
+        }
     };
     let mut answer = ApiError::new(reason, error.to_string()).with_outcome(Outcome::NotAppended);
     (answer.next_seq, answer.first_seq) = (next_seq, first_seq);

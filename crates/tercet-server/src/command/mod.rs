@@ -29,8 +29,9 @@ pub(crate) use self::errors::{
 };
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
 pub(crate) use self::read::{
-    Bounds, DescribeReply, EntriesPage, Found, Inspection, LIST_BYTES, Page, PartitionsReply,
-    Query, Range, ReadReply, Source, TopicBounds, TopicKey, TopicQuery, offset_bytes,
+    Bounds, DescribeReply, EntriesPage, Found, Inspection, LIST_BYTES, Page, PartitionsQuery,
+    PartitionsReply, Query, Range, ReadReply, Source, TopicBounds, TopicKey, TopicQuery,
+    offset_bytes,
 };
 pub(crate) use self::state::Condition;
 pub use self::state::Progress;
@@ -60,7 +61,7 @@ pub(crate) enum Command {
     /// Find the bounds of streams as this node has applied them. `None` stands for an unknown one.
     Bounds { streams: Vec<Name>, reply: oneshot::Sender<Result<Vec<Option<Bounds>>, ApiError>> },
     /// Find the bounds of partitions with all that this node has acknowledged, if it leads.
-    Partitions { topics: Vec<TopicQuery>, reply: PartitionsReply },
+    Partitions { query: PartitionsQuery, reply: PartitionsReply },
     /// Say which nodes there are, and where they listen.
     Topology { reply: oneshot::Sender<Topology> },
     /// Find the first applied record that is not older than this, in the log's own time.

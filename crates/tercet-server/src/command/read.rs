@@ -8,8 +8,8 @@ use std::sync::LazyLock;
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{
-    Catalog, CommittedEntries, Name, Reading, RecordPage, Start, StoredBatch, StreamInfo,
-    StreamRecord, Undecoded,
+    Catalog, CommittedEntries, Isolation, Name, Reading, RecordPage, Start, StoredBatch,
+    StreamInfo, StreamRecord, Undecoded,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -42,24 +42,27 @@ pub(crate) struct Range {
     /// instead, because it could take a short page for the end of the stream.
     pub(crate) up_to_damage: bool,
     pub(crate) undecoded: Undecoded,
+    pub(crate) isolation: Isolation,
 }
 
 /// Committed records of a stream, and its bounds when they were read.
 #[derive(Default, Debug)]
 pub(crate) struct Page {
     pub(crate) records: Vec<StreamRecord>,
-    /// This and the three fields after `resume_seq` are those of a [`RecordPage`].
+    /// This and the five fields after `resume_seq` are those of a [`RecordPage`].
     pub(crate) batches: Vec<StoredBatch>,
     pub(crate) stream_id: u64,
     /// The first record that the stream keeps.
     pub(crate) first_seq: u64,
-    /// The sequence number after the stream's last applied record, which may be beyond this page.
+    /// The sequence number after the last applied record that the reader may see, which may be beyond this page.
     pub(crate) next_seq: u64,
     /// The sequence number after this page. It exceeds `next_seq` if the read began beyond the end.
     pub(crate) resume_seq: u64,
     pub(crate) records_left: Option<u64>,
     pub(crate) compacted_seq: u64,
     pub(crate) purged_seq: u64,
+    pub(crate) appended_seq: u64,
+    pub(crate) aborted_seq: u64,
     /// The memory of the records; `None` until [`ReadReply::send`] sets it.
     pub(crate) taken: Option<Reservation>,
 }
@@ -74,6 +77,12 @@ impl Page {
     fn items(&self) -> impl Iterator<Item = (std::ops::Range<u64>, u64)> {
         let records = self.records.iter().map(|it| (it.seq..it.seq + 1, it.bytes() as u64));
         records.chain(self.batches.iter().map(|it| (it.seqs(), it.sent().len() as u64)))
+    }
+
+    /// Returns the number of its last record, or the last one of its last batch, or 0.
+    pub(crate) fn last_seq(&self) -> u64 {
+        let of_batches = self.batches.last().map_or(0, |last| last.seqs().end - 1);
+        self.records.last().map_or(0, |last| last.seq).max(of_batches)
     }
 
     pub(crate) fn memory(&self) -> usize {
@@ -123,6 +132,8 @@ impl From<RecordPage> for Page {
             records_left: page.records_left,
             compacted_seq: page.compacted_seq,
             purged_seq: page.purged_seq,
+            appended_seq: page.appended_seq,
+            aborted_seq: page.aborted_seq,
             taken: None,
         }
     }
@@ -230,6 +241,13 @@ pub(crate) enum TopicKey {
 /// A topic, and the numbers of some of its partitions. `None` names no topic.
 pub(crate) type TopicQuery = (Option<TopicKey>, Vec<i32>);
 
+/// The topics of a consumer, and the records that it sees.
+#[derive(Debug)]
+pub(crate) struct PartitionsQuery {
+    pub(crate) topics: Vec<TopicQuery>,
+    pub(crate) isolation: Isolation,
+}
+
 /// The answer to a [`TopicQuery`].
 #[derive(Debug)]
 pub(crate) struct TopicBounds {
@@ -243,11 +261,13 @@ pub(crate) struct TopicBounds {
 /// The channel on which a caller waits for topics. `None` stands for an unknown one.
 pub(crate) type PartitionsReply = oneshot::Sender<Result<Vec<Option<TopicBounds>>, ApiError>>;
 
-/// The records that a stream holds.
+/// The records of a stream that a reader sees.
 #[derive(Clone, Debug)]
 pub(crate) struct Bounds {
     pub(crate) stream_id: u64,
     pub(crate) seqs: std::ops::Range<u64>,
+    /// The numbers from the first one of an open transaction to the stream's end, if there are such.
+    pub(crate) unstable: Option<std::ops::Range<u64>>,
     /// `seqs` as they change. The channel is closed when the stream is deleted. It also reports a change
     /// when this node stops leading.
     pub(crate) changes: watch::Receiver<std::ops::Range<u64>>,

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
-use tercet_replica::{Name, PARTITIONS_MAX, ReadError, StreamInfo, VERSION_STREAMS};
+use tercet_replica::{Isolation, Name, PARTITIONS_MAX, ReadError, StreamInfo, VERSION_STREAMS};
 use tokio::sync::watch;
 
 use super::Driver;
@@ -23,8 +24,8 @@ pub(super) struct CatalogWaiters {
     /// Requests whose barrier is confirmed, each with the index that the catalog must reach and its
     /// deadline. Both rise from front to back.
     requests: VecDeque<(u64, Instant, BarrierWaiter)>,
-    /// The records of each stream that has followers, by its id.
-    bounds: BTreeMap<u64, (Name, watch::Sender<Range<u64>>)>,
+    /// The records of each stream that has followers, by its id and by what they see.
+    bounds: BTreeMap<(u64, Isolation), (Name, watch::Sender<Range<u64>>)>,
     /// The catalog index as of which `bounds` are published.
     published: u64,
     /// Whether this node led then.
@@ -37,6 +38,11 @@ impl CatalogWaiters {
     pub(super) fn due(&self) -> Option<Instant> {
         self.requests.front().map(|(_, deadline, _)| *deadline)
     }
+}
+
+/// Returns the numbers that a reader sees, if an open transaction begins at `held_back`.
+fn visible(seqs: Range<u64>, held_back: Option<u64>, isolation: Isolation) -> Range<u64> {
+    seqs.start..held_back.filter(|_| isolation == Isolation::Committed).unwrap_or(seqs.end)
 }
 
 impl Driver<'_> {
@@ -78,10 +84,12 @@ impl Driver<'_> {
         }
         // Only `default`, with the id 0, can change without the catalog.
         let is_changed = std::mem::replace(&mut self.catalog.published, index) != index;
-        let ids = ..=if is_changed { u64::MAX } else { 0 };
-        let ended = self.catalog.bounds.extract_if(ids, |id, (name, known)| {
+        self.desk.catalog_index.store(index, Ordering::Relaxed);
+        let ids = ..=(if is_changed { u64::MAX } else { 0 }, Isolation::Uncommitted);
+        let ended = self.catalog.bounds.extract_if(ids, |(id, isolation), (name, known)| {
             let found = self.replica.bounds_of(name).ok().flatten();
             let Some((_, seqs)) = found.filter(|(found, _)| found == id) else { return true };
+            let seqs = visible(seqs, self.replica.held_back_at(*id), *isolation);
             known.send_if_modified(|known| std::mem::replace(known, seqs.clone()) != seqs);
             known.is_closed()
         });
@@ -94,11 +102,18 @@ impl Driver<'_> {
         self.serve_partitions();
     }
 
-    pub(super) fn bounds(&mut self, name: Name) -> Result<Option<Bounds>, ApiError> {
+    pub(super) fn bounds(
+        &mut self,
+        name: Name,
+        isolation: Isolation,
+    ) -> Result<Option<Bounds>, ApiError> {
         Ok(self.replica.bounds_of(&name).map_err(read_error)?.map(|(stream_id, seqs)| {
-            let entry = self.catalog.bounds.entry(stream_id);
+            let held_back = self.replica.held_back_at(stream_id);
+            let unstable = held_back.map(|first_seq| first_seq..seqs.end);
+            let seqs = visible(seqs, held_back, isolation);
+            let entry = self.catalog.bounds.entry((stream_id, isolation));
             let (_, known) = entry.or_insert_with(|| (name, watch::Sender::new(seqs.clone())));
-            Bounds { stream_id, seqs, changes: known.subscribe() }
+            Bounds { stream_id, seqs, unstable, changes: known.subscribe() }
         }))
     }
 

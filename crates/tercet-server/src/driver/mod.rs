@@ -36,13 +36,14 @@ use std::fs::File;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tercet_client::ApiError;
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
-    CompletedJob, CompletedRead, Effect, Fatal, Identity, Migration, Notice, OpenError, PendingJob,
-    PendingRead, PendingRecords, Reading, Replica, ReplicaConfig, Request,
+    CompletedJob, CompletedRead, Effect, Fatal, Identity, Isolation, Migration, Notice, OpenError,
+    PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig, Request,
 };
 use tercet_wal::{FileDisk, WalOptions};
 use tokio::net::TcpListener;
@@ -101,6 +102,8 @@ pub(crate) struct DriverChannels {
     pub(crate) reporter: Reporter,
     pub(crate) lab: lab::Hooks,
     pub(crate) options: ServerOptions,
+    /// The index up to which the catalog has seen the log.
+    pub(crate) catalog_index: Arc<AtomicU64>,
 }
 
 /// The reason for which the driver ended without an error.
@@ -554,9 +557,14 @@ impl Driver<'_> {
                 self.serve_waiter(BarrierWaiter::Inspect(look));
             }
             Command::Bounds { streams, reply } => {
-                let _ = reply.send(streams.into_iter().map(|name| self.bounds(name)).collect());
+                let _ = reply.send(
+                    streams
+                        .into_iter()
+                        .map(|name| self.bounds(name, Isolation::Committed))
+                        .collect(),
+                );
             }
-            Command::Partitions { topics, reply } => self.find_partitions(topics, reply)?,
+            Command::Partitions { query, reply } => self.find_partitions(query, reply)?,
             Command::Topology { reply } => drop(reply.send(self.topology())),
             Command::FirstSince { age, reply } => {
                 let _ = reply.send(self.replica.first_since(self.now(), age).map_err(read_error));
@@ -603,12 +611,13 @@ impl Driver<'_> {
                         continue;
                     };
                     let result = result.inspect_err(|error| self.log_lack_of_room(error));
+                    let transaction = result.as_ref().err().and_then(errors::of_transaction);
                     let result = result.map_err(|error| self.submit_error(error));
                     self.desk.metrics.count_submit(&result, records);
                     match reply {
                         ReplyTo::Here { reply, .. } => {
                             let at = self.stopwatch.answered(tag, &self.desk.metrics);
-                            let _ = reply.send(Answered { result, at });
+                            let _ = reply.send(Answered { result, transaction, at });
                         }
                         ReplyTo::Peer { node, id, .. } => self.answer_forwarded(node, id, &result),
                     }

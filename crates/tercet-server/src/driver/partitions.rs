@@ -6,45 +6,51 @@
 use std::collections::VecDeque;
 
 use tercet_client::ApiError;
-use tercet_replica::{Fatal, Name, SubmitError};
+use tercet_replica::{Fatal, Isolation, Name, SubmitError};
 
 use super::Driver;
 use super::reads::BarrierWaiter;
-use crate::command::{PartitionsReply, TopicBounds, TopicKey, TopicQuery, read_error};
+use crate::command::{
+    PartitionsQuery, PartitionsReply, TopicBounds, TopicKey, TopicQuery, read_error,
+};
 
 /// The questions that wait, each with the index that the catalog must reach. It rises from front to back.
-pub(super) type PartitionWaiters = VecDeque<(u64, Vec<TopicQuery>, PartitionsReply)>;
+pub(super) type PartitionWaiters = VecDeque<(u64, PartitionsQuery, PartitionsReply)>;
 
 impl Driver<'_> {
     pub(super) fn find_partitions(
         &mut self,
-        topics: Vec<TopicQuery>,
+        query: PartitionsQuery,
         reply: PartitionsReply,
     ) -> Result<(), Fatal> {
         match self.replica.raft() {
             // Until then, a new leader does not know all that the one before has acknowledged.
             Some(raft) if self.leads() && !raft.committed_own_term() => {
-                return self.read_barrier(BarrierWaiter::Partitions(topics, reply));
+                return self.read_barrier(BarrierWaiter::Partitions(query, reply));
             }
-            Some(_) | None => self.await_commit_index(topics, reply),
+            Some(_) | None => self.await_commit_index(query, reply),
         }
         Ok(())
     }
 
-    pub(super) fn await_commit_index(&mut self, topics: Vec<TopicQuery>, reply: PartitionsReply) {
+    pub(super) fn await_commit_index(&mut self, query: PartitionsQuery, reply: PartitionsReply) {
         let commit = self.replica.raft().map_or(0, |raft| raft.commit().0);
-        self.catalog.partitions.push_back((commit, topics, reply));
+        self.catalog.partitions.push_back((commit, query, reply));
         self.serve_partitions();
     }
 
     /// Answers the questions that the catalog has caught up with, or all if this node does not lead.
     pub(super) fn serve_partitions(&mut self) {
         let (index, leads) = (self.replica.catalog_index(), self.leads());
-        while let Some((_, topics, reply)) = (self.catalog.partitions)
+        while let Some((_, query, reply)) = (self.catalog.partitions)
             .pop_front_if(|(needed, _, reply)| *needed <= index || !leads || reply.is_closed())
         {
             let _ = reply.send(match leads {
-                true => topics.into_iter().map(|topic| self.topic_bounds(topic)).collect(),
+                true => query
+                    .topics
+                    .into_iter()
+                    .map(|it| self.topic_bounds(it, query.isolation))
+                    .collect(),
                 false => Err(self.submit_error(SubmitError::NotLeader)),
             });
         }
@@ -53,6 +59,7 @@ impl Driver<'_> {
     fn topic_bounds(
         &mut self,
         (topic, numbers): TopicQuery,
+        isolation: Isolation,
     ) -> Result<Option<TopicBounds>, ApiError> {
         let found = self.replica.inspect(|catalog| {
             let name = match topic? {
@@ -63,7 +70,8 @@ impl Driver<'_> {
         });
         let Some((has_append_time, name)) = found.map_err(read_error)? else { return Ok(None) };
         let stream = |number| -> Option<Name> { name.partition(u32::try_from(number).ok()?) };
-        let bounds = |number| stream(number).map_or(Ok(None), |stream| self.bounds(stream));
+        let bounds =
+            |number| stream(number).map_or(Ok(None), |stream| self.bounds(stream, isolation));
         let partitions = numbers.into_iter().map(bounds).collect::<Result<_, _>>()?;
         Ok(Some(TopicBounds { name, has_append_time, partitions }))
     }

@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 use crate::command::{
-    DescribeReply, EntriesPage, Inspection, Page, PartitionsReply, Query, Range, ReadReply,
-    TopicQuery, read_error,
+    DescribeReply, EntriesPage, Inspection, Page, PartitionsQuery, PartitionsReply, Query, Range,
+    ReadReply, read_error,
 };
 
 /// Records are read on a worker thread if at least this many bytes of them are on disk. Fewer bytes
@@ -30,7 +30,7 @@ pub(super) enum BarrierWaiter {
     /// A caller that looks at the catalog.
     Inspect(Inspection),
     /// A consumer at a new leader.
-    Partitions(Vec<TopicQuery>, PartitionsReply),
+    Partitions(PartitionsQuery, PartitionsReply),
 }
 
 impl BarrierWaiter {
@@ -92,7 +92,7 @@ impl Driver<'_> {
     pub(super) fn serve_waiter(&mut self, waiter: BarrierWaiter) {
         match waiter {
             BarrierWaiter::Barrier(reply) => drop(reply.send(Ok(()))),
-            BarrierWaiter::Partitions(topics, reply) => self.await_commit_index(topics, reply),
+            BarrierWaiter::Partitions(query, reply) => self.await_commit_index(query, reply),
             BarrierWaiter::Read(range, reply) => self.read(range, reply),
             BarrierWaiter::Describe(query, reply) => drop(reply.send(self.describe(&query))),
             BarrierWaiter::Inspect(Inspection(look)) => match self.replica.inspect(|_| ()) {
@@ -132,14 +132,15 @@ impl Driver<'_> {
         }
         let limit = usize::try_from(range.limit).unwrap_or(usize::MAX);
         let bytes_max = usize::try_from(range.bytes_max).unwrap_or(usize::MAX);
-        let Range { source, start, up_to_damage, undecoded, .. } = range;
+        let Range { source, start, up_to_damage, undecoded, isolation, .. } = range;
         if !source.name.is_default()
             && let Err(error) = self.check_streams()
         {
             return reply.send(Err(error));
         }
-        let reading =
-            Reading::of(source.name, source.id, start, limit, bytes_max).leaving(undecoded);
+        let reading = Reading::of(source.name, source.id, start, limit, bytes_max)
+            .leaving(undecoded)
+            .with_isolation(isolation);
         self.go_on_reading(if up_to_damage { reading.up_to_damage() } else { reading }, reply);
     }
 

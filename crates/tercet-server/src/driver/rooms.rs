@@ -1,22 +1,29 @@
-//! Warns when a table of the catalog is nearly full, when it refuses a client, and when compaction lacks room.
+//! Warns when a table of the catalog is nearly full, when it refuses a client, when compaction lacks room, and
+//! when a transaction holds readers back.
 
 use std::time::{Duration, Instant};
 
+use tercet_client::v1;
 use tercet_replica::{
-    Name, Obstacle, Room, StreamError, StreamRefusal, SubmitError, Table, VERSION_GROUPS,
+    Name, Obstacle, Room, StreamError, StreamRefusal, SubmitError, Table, TransactionRefusal,
+    VERSION_GROUPS,
 };
 use tercet_text::show_size;
 
 use super::Driver;
+use crate::command::quoted;
+use crate::service::transactions::open_transactions;
 
 /// The percentage from which a table counts as nearly full. A client's share ends later.
 const WARNING_PERCENT: usize = 80;
 /// The least time between two lines about refusals of one table.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// The age from which a transaction that holds readers back is named, in milliseconds.
+const LONG_TRANSACTION_MS: u64 = 10_000;
 
 /// When a refusal of each table was logged last.
 #[derive(Default, Debug)]
-pub(super) struct RoomRefusals([Option<Instant>; 3]);
+pub(super) struct RoomRefusals([Option<Instant>; 4]);
 
 /// Says how full a table is, who fills it, and what frees it.
 fn describe(Room { table, used, limit, largest }: &Room, version: u32) -> String {
@@ -28,6 +35,9 @@ fn describe(Room { table, used, limit, largest }: &Room, version: u32) -> String
         }
         Table::Producers => {
             "keep Kafka producers open instead of making new ones; idle ones go within ten minutes"
+        }
+        Table::Transactions => {
+            "give each instance of a program the same transactional.id at each start; idle ones go within ten minutes"
         }
     };
     let most = largest.as_ref().filter(|(_, bytes)| 2 * bytes > *used);
@@ -54,17 +64,42 @@ fn describe_obstacle((stream, obstacle): &(Name, Obstacle), others: usize) -> St
     format!("the stream {stream}{others} is not being compacted, because {why}")
 }
 
+/// Names the oldest of these transactions that has held readers back for long.
+fn describe_transactions(open: &[v1::Transaction]) -> Option<String> {
+    let mut holding = open.iter().filter(|it| it.age_ms >= LONG_TRANSACTION_MS).filter_map(|it| {
+        Some((it, it.streams.iter().find_map(|stream| Some((&stream.name, stream.first_seq?)))?))
+    });
+    let (oldest, (stream, seq)) = holding.next()?;
+    let others = Some(holding.count()).filter(|count| *count > 0);
+    Some(format!(
+        "the transaction of {}{} has been open for {} s, so readers of committed records wait at record {seq} of \
+         {stream}: it is aborted after {} s, or see tercet transactions",
+        quoted(&oldest.id),
+        others.map_or_else(String::new, |count| format!(" (and {count} more)")),
+        oldest.age_ms / 1000,
+        oldest.timeout_ms.div_ceil(1000),
+    ))
+}
+
 impl Driver<'_> {
     fn rooms(&self) -> impl Iterator<Item = Room> {
         self.replica.inspect(|catalog| catalog.rooms()).into_iter().flatten()
     }
 
-    /// Returns a sentence for each table that is nearly full, and one if compaction cannot go on.
+    /// Returns a sentence for each table that is nearly full, one if compaction cannot go on, and one for long
+    /// transactions.
     pub(super) fn room_cautions(&self) -> impl Iterator<Item = String> {
         let full = self.rooms().filter(|room| room.used * 100 >= room.limit * WARNING_PERCENT);
         let obstacles = self.replica.obstacles();
         let obstacle = obstacles.first().map(|first| describe_obstacle(first, obstacles.len() - 1));
-        full.map(|room| describe(&room, self.replica.versions().cluster)).chain(obstacle)
+        // A node that is behind could name one that has ended.
+        let log_ms = self.leads().then(|| self.replica.log_ms(self.now()));
+        let open =
+            log_ms.and_then(|log_ms| self.replica.inspect(|it| open_transactions(it, log_ms)).ok());
+        let long = open.and_then(|open| describe_transactions(&open));
+        full.map(|room| describe(&room, self.replica.versions().cluster))
+            .chain(obstacle)
+            .chain(long)
     }
 
     /// Logs that a full table has refused a request. Kafka's responses cannot carry the cause.
@@ -74,6 +109,7 @@ impl Driver<'_> {
             (StreamRefusal::TooManyStreams, Table::Streams),
             (StreamRefusal::TooManyPositions, Table::Offsets),
             (StreamRefusal::TooManyProducers, Table::Producers),
+            (TransactionRefusal::TooMany.into(), Table::Transactions),
         ];
         let Some((_, table)) = table.into_iter().find(|(refusal, _)| refusal == why) else {
             return;

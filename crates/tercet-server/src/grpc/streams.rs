@@ -111,7 +111,15 @@ async fn change_stream(mut call: Call) -> Reply {
 
 fn message_of(page: Page) -> v1::ReadRecordsResponse {
     let Page {
-        records, resume_seq, stream_id, first_seq, next_seq, compacted_seq, purged_seq, ..
+        records,
+        resume_seq,
+        stream_id,
+        first_seq,
+        next_seq,
+        compacted_seq,
+        purged_seq,
+        aborted_seq,
+        ..
     } = page;
     let record = |StreamRecord { seq, time_ms, value, key, headers }| {
         let headers = headers.into_iter().map(header_message).collect();
@@ -126,5 +134,6 @@ fn message_of(page: Page) -> v1::ReadRecordsResponse {
         next_seq,
         compacted_seq,
         purged_seq,
+        aborted_seq,
     }
 }

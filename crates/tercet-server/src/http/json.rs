@@ -333,6 +333,7 @@ mod tests {
                 limit: 1,
                 bytes_max: 1,
                 up_to_damage: false,
+                isolation: tercet_replica::Isolation::Committed,
                 undecoded: tercet_replica::Undecoded::Nothing,
             };
             let page = page_to_json(

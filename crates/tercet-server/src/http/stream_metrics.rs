@@ -5,12 +5,13 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
-use tercet_client::v1::StreamInfo;
+use tercet_client::v1::{StreamInfo, Transaction};
 use tercet_replica::{Catalog, Room};
 
 use crate::command::Query;
 use crate::service::NodeHandle;
 use crate::service::counts::Counter;
+use crate::service::transactions::open_transactions;
 
 /// The most streams that have series of their own, and the most consumers.
 const SERIES_MAX: usize = 1000;
@@ -29,6 +30,13 @@ pub(crate) struct StreamMetrics {
     bytes: u64,
     consumers: u64,
     rooms: Vec<Room>,
+    /// The open transactions, the oldest first.
+    transactions: Vec<Transaction>,
+}
+
+/// Returns a text as the value of a label.
+fn escaped(text: &str) -> String {
+    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 impl StreamMetrics {
@@ -49,6 +57,7 @@ impl StreamMetrics {
             metrics.add(counted);
         }
         metrics.rooms = node.inspect(false, deadline, Catalog::rooms).await?.into();
+        metrics.transactions = node.inspect_with_time(false, deadline, open_transactions).await?;
         Ok(metrics)
     }
 
@@ -78,7 +87,7 @@ impl StreamMetrics {
             self.streams.iter().map(series).collect()
         };
         let lags = self.lags.iter().map(|(lag, stream, consumer)| {
-            let consumer = consumer.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            let consumer = escaped(consumer);
             (format!("{{stream=\"{stream}\",consumer=\"{consumer}\"}}"), *lag)
         });
         let by_table = |value: fn(&Room) -> usize| {
@@ -87,6 +96,13 @@ impl StreamMetrics {
             self.rooms.iter().map(series).collect()
         };
         let lag_max = self.lags.first().map_or(0, |(lag, ..)| *lag);
+        let holding = self.transactions.iter().filter(|it| it.holds_readers_back());
+        let age_max = holding.clone().next().map_or(0, |it| it.age_ms / 1000);
+        // Series for the short ones would come and go with each scrape.
+        let ages = holding.take(SERIES_MAX).filter(|it| it.age_ms >= 1000).map(|it| {
+            let (id, client) = (escaped(&it.id), escaped(&it.client));
+            (format!("{{id=\"{id}\",client=\"{client}\"}}"), it.age_ms / 1000)
+        });
         let mut out = String::new();
         for (name, help, series) in [
             ("streams", "Streams, including default", total(self.count)),
@@ -104,6 +120,17 @@ impl StreamMetrics {
             ),
             ("stream_bytes", "What the records of a stream take", by_stream(|of| of.bytes)),
             ("consumer_lag", "Records from a position to the end of its stream", lags.collect()),
+            ("transactions_open", "Open transactions", total(self.transactions.len() as u64)),
+            (
+                "transaction_age_max_seconds",
+                "The greatest age of one that holds readers back",
+                total(age_max),
+            ),
+            (
+                "transaction_age_seconds",
+                "The age of a transaction that holds readers back",
+                ages.collect(),
+            ),
         ] {
             out += &format!("# HELP tercet_{name} {help}.\n# TYPE tercet_{name} gauge\n");
             out.extend(

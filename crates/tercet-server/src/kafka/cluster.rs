@@ -19,14 +19,17 @@ const LOG_DIR: &str = "/tercet";
 impl Client {
     pub(super) async fn find_coordinator(&self, request: FindCoordinator) -> Response {
         let result = match request.kind {
-            FindCoordinator::GROUP => {
+            FindCoordinator::TRANSACTION if let Err(refusal) = self.allow_transactions() => {
+                Err(refusal)
+            }
+            FindCoordinator::GROUP | FindCoordinator::TRANSACTION => {
                 let nodes = self.nodes(self.barrier().await.is_ok()).await.unwrap_or_default();
                 let leader = nodes.brokers.into_iter().find(|it| Some(it.id) == nodes.leader);
                 let why = "this node knows no leader with a Kafka address: see tercet explain";
                 leader.ok_or_else(|| Code::CoordinatorNotAvailable.because(why))
             }
-            FindCoordinator::TRANSACTION => Err(self.logged(Refusal::of_transactions())),
-            _ => Err(Code::InvalidRequest.because("only consumer groups have a coordinator here")),
+            _ => Err(Code::InvalidRequest
+                .because("only consumer groups and transactions have a coordinator here")),
         };
         Response::FindCoordinator(request.keys, result)
     }

@@ -10,14 +10,14 @@ use futures_util::future::select_all;
 use tercet_client::{ApiError, Reason};
 use tercet_kafka::data::{Fetch, Fetched};
 use tercet_kafka::{BATCH_HEAD_BYTES, Code, Refusal, Topic, Topics};
-use tercet_replica::{Name, Undecoded};
+use tercet_replica::{Isolation, Name, Undecoded};
 
 use super::errors::refusal_of;
 use super::fill::{Filling, Part, Partition, Span};
 use super::topic_id::TopicIds;
 use super::turns::Turns;
 use super::{Client, no_such_partition};
-use crate::command::{Command, Source, TopicBounds, TopicKey};
+use crate::command::{Bounds, Command, PartitionsQuery, Source, TopicBounds, TopicKey};
 use crate::security::Right;
 use crate::service::Subscription;
 
@@ -107,11 +107,22 @@ impl Client {
         let mut results = located.into_iter().zip(draft.parts);
         let mut next_result = |topic: &Topic| {
             let (wanted, part) = results.next().expect("each partition was located");
-            let first_offset = wanted?.partition.bounds.seqs.start - 1;
+            let Bounds { seqs, unstable, .. } = wanted?.partition.bounds;
             let part = part.expect("each partition was read").map_err(refusal_of_read);
             let is_gone = |refusal: &Refusal| refusal.code == Code::UnknownTopicOrPartition;
             let part = part.map_err(|it| if is_gone(&it) { unknown(topic) } else { it })?;
-            Ok(Fetched { first_offset, end_offset: part.end_seq - 1, records: part.batches })
+            let unstable = unstable.unwrap_or(part.end_seq..part.end_seq);
+            let stable_seq = if request.isolation == Isolation::Committed {
+                part.end_seq
+            } else {
+                unstable.start
+            };
+            Ok(Fetched {
+                first_offset: seqs.start - 1,
+                end_offset: part.appended_seq.max(unstable.end) - 1,
+                stable_offset: stable_seq - 1,
+                records: part.batches,
+            })
         };
         let of_topic = |(topic, partitions): (Topic, Vec<(i32, _)>)| {
             let results = partitions.iter().map(|(number, _)| (*number, next_result(&topic)));
@@ -193,10 +204,6 @@ impl Client {
         Draft { filling, parts }
     }
 
-    fn leads(&self) -> bool {
-        self.node().progress.borrow().leader == Some(self.node().id())
-    }
-
     /// Finds the partitions, and makes the client their follower.
     async fn locate_for_certain(&self, request: &Fetch) -> Located {
         let is_doubtful = |refusal: &Refusal| {
@@ -228,8 +235,9 @@ impl Client {
             };
             (key, partitions.iter().map(|(number, _)| *number).collect())
         };
-        let topics = request.from.iter().map(query).collect();
-        let command = |reply| Command::Partitions { topics, reply };
+        let (topics, isolation) = (request.from.iter().map(query).collect(), request.isolation);
+        let command =
+            |reply| Command::Partitions { query: PartitionsQuery { topics, isolation }, reply };
         let found = self.node().ask(Instant::now() + READ_TIMEOUT, command).await.flatten();
         let found = found.and_then(|found| self.node().check_reader().map(|()| found));
         let (mut located, found) = (Vec::new(), found.map_err(refusal_of_read));
@@ -242,7 +250,12 @@ impl Client {
                     Topic::Name(name) => name,
                     Topic::Id(_) => found.clone()?.name.as_str(),
                 };
-                self.wanted(self.stream(Right::Read, name, *number)?, (found.clone()?, at), *from)
+                self.wanted(
+                    self.stream(Right::Read, name, *number)?,
+                    (found.clone()?, at),
+                    *from,
+                    isolation,
+                )
             };
             located.extend(partitions.iter().enumerate().map(wanted));
         }
@@ -254,10 +267,12 @@ impl Client {
         name: Name,
         (topic, at): (&TopicBounds, usize),
         (offset, bytes_max): (i64, usize),
+        isolation: Isolation,
     ) -> Result<Wanted, Refusal> {
         let bounds = topic.partitions[at].clone().ok_or_else(no_such_partition)?;
         let seq = u64::try_from(offset).map_or(0, |offset| offset + 1);
-        if !(bounds.seqs.start..=bounds.seqs.end).contains(&seq) {
+        let end_seq = bounds.unstable.as_ref().unwrap_or(&bounds.seqs).end;
+        if !(bounds.seqs.start..=end_seq).contains(&seq) {
             return Err(Code::OffsetOutOfRange.because("the partition does not have this offset"));
         }
         let source = Source { name, id: Some(bounds.stream_id) };
@@ -266,10 +281,14 @@ impl Client {
         } else {
             Undecoded::Uncompressed
         };
-        let subscription =
-            self.context.fanout.subscribe(&source, self.node().present_generation(), undecoded);
+        let subscription = self.context.fanout.subscribe(
+            &source,
+            self.node().present_generation(),
+            (undecoded, isolation),
+        );
         let (span, has_append_time) = (Span { seq, bytes_max }, topic.has_append_time);
-        let partition = Partition { source, bounds, has_append_time, undecoded, subscription };
+        let partition =
+            Partition { source, bounds, has_append_time, undecoded, isolation, subscription };
         Ok(Wanted { partition, span, uncounted: Some(span) })
     }
 }

@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tercet_client::ApiError;
-use tercet_kafka::{BATCH_HEAD_BYTES, RECORD_BYTES_MIN, cut_batches, encode_page};
-use tercet_replica::{Start, Undecoded};
+use tercet_kafka::{BATCH_HEAD_BYTES, RECORD_BYTES_MIN, cut_batches, encode_marker, encode_page};
+use tercet_replica::{Isolation, Start, Undecoded};
 
 use crate::budget::{self, Reservation};
 use crate::command::{Bounds, Page, Source};
@@ -28,6 +28,10 @@ const APPEND_TIME: Format =
 fn encode(page: &Page, has_append_time: bool) -> Vec<u8> {
     let mut batches = Vec::new();
     encode_page(&mut batches, &page.records, &page.batches, has_append_time);
+    // Otherwise the consumer would ask for the aborted records again, and never reach the end.
+    if (page.last_seq() + 2..=page.aborted_seq).contains(&page.resume_seq) {
+        encode_marker(&mut batches, page.resume_seq - 1);
+    }
     batches
 }
 
@@ -37,6 +41,7 @@ pub(super) struct Partition {
     pub(super) bounds: Bounds,
     pub(super) has_append_time: bool,
     pub(super) undecoded: Undecoded,
+    pub(super) isolation: Isolation,
     pub(super) subscription: Option<Arc<Subscription>>,
 }
 
@@ -52,9 +57,10 @@ pub(super) struct Span {
 pub(super) struct Part {
     pub(super) batches: Vec<Bytes>,
     pub(super) bytes: usize,
-    /// The sequence numbers after these records, and after the partition's last one.
+    /// The sequence numbers after these records, after the last one that the consumer may see, and after all.
     pub(super) resume_seq: u64,
     pub(super) end_seq: u64,
+    pub(super) appended_seq: u64,
     /// Whether the next record has not fitted.
     pub(super) is_cut: bool,
 }
@@ -105,8 +111,14 @@ impl Filling {
         span: Span,
     ) -> Result<Part, ApiError> {
         let end_seq = partition.bounds.seqs.end;
-        let mut part =
-            Part { batches: Vec::new(), bytes: 0, resume_seq: span.seq, end_seq, is_cut: false };
+        let mut part = Part {
+            batches: Vec::new(),
+            bytes: 0,
+            resume_seq: span.seq,
+            end_seq,
+            appended_seq: end_seq,
+            is_cut: false,
+        };
         if span.seq >= end_seq {
             return Ok(part);
         }
@@ -138,13 +150,14 @@ impl Filling {
     async fn read(
         &mut self,
         node: &NodeHandle,
-        Partition { source, bounds, has_append_time, undecoded, subscription }: &Partition,
+        Partition { source, bounds, has_append_time, undecoded, isolation, subscription }: &Partition,
         bytes_max: usize,
         part: &mut Part,
     ) -> Result<(), ApiError> {
         let format = if *has_append_time { APPEND_TIME } else { CREATE_TIME };
         let mut cursor = Cursor::new(node.clone(), source.clone(), Start::Seq(part.resume_seq))
             .leaving(*undecoded)
+            .with_isolation(*isolation)
             .with_subscription(subscription.clone(), bounds.clone());
         while part.resume_seq < bounds.seqs.end && !part.is_cut && !self.is_full {
             let (room, is_first) = (bytes_max.saturating_sub(part.bytes), self.records == 0);
@@ -160,7 +173,8 @@ impl Filling {
             let mode = Mode { is_linearizable: false, is_ahead, deadline: self.deadline };
             let Encoded { mut body, page, size, is_shared } =
                 cursor.read_shared(mode, format).await?;
-            let mut resume_seq = Some(page.resume_seq).filter(|_| size.0 > 0);
+            let mut resume_seq =
+                Some(page.resume_seq).filter(|seq| *seq > part.resume_seq && !body.is_empty());
             self.read_bytes += body.len();
             if body.len() > room {
                 // This copies only a page that other followers have, too.
@@ -168,7 +182,7 @@ impl Filling {
                 resume_seq = cut_batches(&mut batches, room, is_first);
                 (body, part.is_cut) = (batches.into(), true);
             }
-            let count = resume_seq.map_or(0, |seq| size.0.min(seq - part.resume_seq));
+            let count = resume_seq.map_or(0, |seq| size.0.max(1).min(seq - part.resume_seq));
             self.records += usize::try_from(count).expect("a page is in memory");
             self.bytes += body.len();
             self.is_full = self.records >= RECORDS_MAX || self.read_bytes >= READ_BYTES_MAX;
@@ -177,9 +191,11 @@ impl Filling {
             part.bytes += body.len();
             part.resume_seq = resume_seq;
             part.end_seq = part.end_seq.max(page.next_seq);
+            part.appended_seq = part.appended_seq.max(page.appended_seq);
             part.batches.push(body);
             // Shared pages may be short. With only one of them in a response, a slow consumer would fall behind.
-            if !is_shared && self.bytes >= self.bytes_min {
+            // A page without records has taken long: it has skipped the most that one may.
+            if !is_shared && (self.bytes >= self.bytes_min || size.0 == 0) {
                 break;
             }
         }

@@ -26,6 +26,7 @@ mod seek;
 mod serve;
 mod settings;
 mod topic_id;
+mod transactions;
 mod turns;
 mod unsupported;
 
@@ -36,7 +37,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
 use tercet_kafka::{Code, Header, Refusal, Request, Response, Topics};
-use tercet_replica::{Catalog, Name, StreamInfo, VERSION_GROUPS};
+use tercet_replica::{Catalog, Connection, Name, StreamInfo, VERSION_GROUPS};
 use tokio::sync::watch;
 
 use self::coordination::Groups;
@@ -91,6 +92,7 @@ struct Client {
     context: Context,
     principal: Arc<Principal>,
     from: IpAddr,
+    connection: Connection,
     /// A client that waits for a topic asks again and again, and is logged once.
     lacks_topic: Once,
     consumer: Mutex<fetch::Consumer>,
@@ -119,6 +121,10 @@ impl Client {
         &self.context.node
     }
 
+    fn leads(&self) -> bool {
+        self.node().progress.borrow().leader == Some(self.node().id())
+    }
+
     /// Returns whether the cluster's version stores groups and settings.
     fn is_upgraded(&self) -> bool {
         self.node().condition.borrow().version >= VERSION_GROUPS
@@ -136,12 +142,31 @@ impl Client {
             Request::Metadata(request) => return self.metadata(request).await,
             Request::DescribeCluster(request) => return self.describe_cluster(request).await,
             Request::FindCoordinator(request) => self.find_coordinator(request).await,
-            Request::InitProducerId { is_transactional: true } => {
-                Response::InitProducerId(Err(self.logged(Refusal::of_transactions())))
+            Request::InitProducerId(request) if request.id.is_empty() => {
+                return self.register_producer().await;
             }
-            Request::InitProducerId { .. } => return self.register_producer().await,
+            Request::InitProducerId(request) => self.init_transactions(request).await,
+            Request::AddPartitionsToTxn(by, topics) => {
+                return self.add_to_transaction(&by, topics).await;
+            }
+            Request::AddOffsetsToTxn(by, group) => {
+                return self.add_group_to_transaction(&by, &group).await;
+            }
+            Request::TxnOffsetCommit(by, of, offsets) => {
+                let codes = self.commit(&of, Some(&by), offsets).await;
+                return transactions::reply_with(codes, Response::TxnOffsetCommit);
+            }
+            Request::EndTxn(by, commits) => return self.end_transaction(&by, commits).await,
+            Request::ListTransactions(filter) => {
+                Response::ListTransactions(self.list_transactions(filter).await)
+            }
+            Request::DescribeTransactions(ids) => {
+                Response::DescribeTransactions(self.describe_transactions(ids).await)
+            }
             Request::Fetch(request) => Response::Fetch(self.fetch(request, header.version).await),
-            Request::ListOffsets(seeks) => Response::ListOffsets(self.list_offsets(seeks).await),
+            Request::ListOffsets(isolation, seeks) => {
+                Response::ListOffsets(self.list_offsets(isolation, seeks).await)
+            }
             Request::JoinGroup(request) => {
                 Response::JoinGroup(self.join(&header.client_id, request).await)
             }
@@ -151,9 +176,11 @@ impl Client {
                 Response::LeaveGroup(self.leave(&group, members).await)
             }
             Request::OffsetCommit(of, offsets) => {
-                Response::OffsetCommit(self.commit(&of, offsets).await)
+                Response::OffsetCommit(self.commit(&of, None, offsets).await)
             }
-            Request::OffsetFetch(groups) => Response::OffsetFetch(self.committed(groups).await),
+            Request::OffsetFetch(groups, must_be_stable) => {
+                Response::OffsetFetch(self.committed(groups, must_be_stable).await)
+            }
             Request::OffsetDelete(group, topics) => {
                 Response::OffsetDelete(self.delete_offsets(&group, topics).await)
             }

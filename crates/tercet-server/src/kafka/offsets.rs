@@ -1,7 +1,8 @@
 //! The offsets of groups. They are the positions of a consumer with the group's name.
 //!
 //! A change needs the coordinator's permit. It is repeated while this node leads, also if its outcome is
-//! unknown, because storing an offset twice does no harm.
+//! unknown, because storing an offset twice does no harm. In a transaction it takes the same way, and waits there
+//! for the commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,10 +11,12 @@ use futures_util::{StreamExt as _, stream};
 use tercet_client::{ApiError, Reason};
 use tercet_kafka::coordinator::{Answer, Ask, Call, InLog, Permit, Rights};
 use tercet_kafka::groups::{Committed, Membership, Offsets};
+use tercet_kafka::transactions::Transactor;
 use tercet_kafka::{Code, Topics};
 use tercet_replica::{
-    Action, Catalog, Command, ConsumerName, GROUP_NOTE_BYTES_MAX, GroupChange, NOTE_BYTES_MAX,
-    Name, OPERATIONS_MAX, OffsetInfo, Operation, Order, Request,
+    Action, Catalog, Command, Connection, ConsumerName, GROUP_NOTE_BYTES_MAX, GroupChange,
+    NOTE_BYTES_MAX, Name, OPERATIONS_MAX, OffsetInfo, Operation, Order, PendingOffset,
+    PendingOffsets, ProducerEpoch, Request, TransactionRequest, TransactionStep,
 };
 use tercet_text::shortened;
 
@@ -23,7 +26,7 @@ use super::groups::in_log;
 use super::{Client, distinct, map_partitions, partitions};
 use crate::security::Right;
 use crate::service::NodeHandle;
-use crate::service::submit::hand_over;
+use crate::service::submit::{Failure, hand_over};
 
 /// The backoff before a change is repeated.
 const BACKOFF: Duration = Duration::from_millis(10);
@@ -50,6 +53,8 @@ struct Facts {
 struct Change<'a> {
     group: ConsumerName,
     purpose: Purpose<'a>,
+    /// For a commit in a transaction: the transactional id, the instance, and its connection.
+    transaction: Option<(&'a str, ProducerEpoch, Connection)>,
     left: BTreeMap<Name, Committed>,
     failed: BTreeMap<Name, Code>,
 }
@@ -69,11 +74,23 @@ impl Change<'_> {
         };
         let (group, offsets): (_, Vec<_>) =
             (self.group.clone(), self.left.iter().map(with_id).collect());
+        let transaction = self.transaction.map(|(id, by, over)| (id.into(), by, over));
         Box::new(move |permit: &Permit| {
             let order = Order { term: Some(permit.term), place: None };
             let submit = |request| hand_over(&node, Request { order, ..request }, None);
             if deletes_all {
                 return vec![submit(Request::new(Command::Group(GroupChange::Delete(group))))];
+            }
+            let allowed =
+                offsets.into_iter().filter(|it| !permit.refused.contains_key(it.0.split().0));
+            if let Some((id, by, over)) = transaction {
+                let offsets = allowed.filter_map(pending).collect();
+                let offsets = PendingOffsets { group, generation: permit.generation, offsets };
+                let step = TransactionStep::Offsets(by, over, offsets);
+                return vec![submit(Request::new(Command::Transaction(TransactionRequest {
+                    id,
+                    step,
+                })))];
             }
             let operation = |(stream, stream_id, Committed { offset, leader_epoch, note })| {
                 let (group, next_seq) = (group.clone(), offset.map(|offset| offset + 1));
@@ -86,8 +103,6 @@ impl Change<'_> {
                 };
                 Operation { stream_id, ..Operation::new(stream, action) }
             };
-            let allowed =
-                offsets.into_iter().filter(|it| !permit.refused.contains_key(it.0.split().0));
             let operations: Vec<_> = allowed.map(operation).collect();
             operations
                 .chunks(OPERATIONS_MAX)
@@ -95,6 +110,12 @@ impl Change<'_> {
                 .collect()
         })
     }
+}
+
+/// A negative offset deletes nothing in a transaction, and is left out.
+fn pending((stream, stream_id, it): (Name, Option<u64>, Committed)) -> Option<PendingOffset> {
+    let Committed { offset, leader_epoch, note } = it;
+    Some(PendingOffset { stream, stream_id, next_seq: offset? + 1, note, leader_epoch })
 }
 
 /// Returns whether another attempt, with new facts and perhaps in another term, may succeed.
@@ -109,25 +130,27 @@ fn committed(position: OffsetInfo<'_>) -> Committed {
     Committed { offset: Some(next_seq - 1), leader_epoch, note: note.to_owned() }
 }
 
-/// Returns the offsets of a group in some partitions, or else all that the client may read.
+/// Returns the offsets of a group in some partitions, or else all that the client may read. With
+/// `must_be_stable`, the client has to ask again for one that an open transaction would move.
 fn offsets_in(
     (catalog, rights): (&Catalog, &Rights),
-    group: &str,
+    (group, must_be_stable): (&str, bool),
     wanted: Option<&Topics<Result<Name, Code>>>,
 ) -> Topics<Result<Option<Committed>, Code>> {
     let consumer = catalog.consumer(group);
+    let unstable = if must_be_stable { catalog.pending_offsets(group) } else { BTreeSet::new() };
+    let find = |stream: &Name| match unstable.contains(stream) {
+        true => Err(Code::UnstableOffsetCommit),
+        false => Ok(consumer.and_then(|it| it.position(stream.as_str())).map(committed)),
+    };
     if let Some(wanted) = wanted {
-        let find = |stream: Name| Some(committed(consumer?.position(stream.as_str())?));
-        return map_partitions(wanted.clone(), |_, _, stream| stream.map(find));
+        return map_partitions(wanted.clone(), |_, _, stream| find(&stream?));
     }
     let mut topics = BTreeMap::<&str, Vec<_>>::new();
     for position in consumer.iter().flat_map(|it| it.positions()) {
         let (topic, number) = position.stream.split();
         if rights.may_read(topic) {
-            topics
-                .entry(topic)
-                .or_default()
-                .push((number.cast_signed(), Ok(Some(committed(position)))));
+            topics.entry(topic).or_default().push((number.cast_signed(), find(position.stream)));
         }
     }
     topics.into_iter().map(|(topic, partitions)| (topic.to_owned(), partitions)).collect()
@@ -138,11 +161,18 @@ impl Client {
         self.stream(Right::Read, topic, partition).map_err(|refusal| refusal.code)
     }
 
-    pub(super) async fn commit(&self, of: &Membership, offsets: Topics<Committed>) -> Topics<Code> {
-        let group = match self.group(&of.group) {
-            Ok(group) => group,
-            Err(code) => return map_partitions(offsets, |_, _, _| code),
-        };
+    pub(super) async fn commit(
+        &self,
+        of: &Membership,
+        by: Option<&Transactor>,
+        offsets: Topics<Committed>,
+    ) -> Topics<Code> {
+        let transaction = by.map(|by| Ok((by.id.as_str(), self.instance_of(by)?, self.connection)));
+        let (transaction, group) =
+            match transaction.transpose().and_then(|it| Ok((it, self.group(&of.group)?))) {
+                Ok(found) => found,
+                Err(code) => return map_partitions(offsets, |_, _, _| code),
+            };
         let mut left = BTreeMap::new();
         let streams = map_partitions(offsets, |topic, number, committed| {
             let stream = self.readable(topic, number)?;
@@ -150,8 +180,13 @@ impl Client {
             left.insert(stream.clone(), committed);
             Ok(stream)
         });
-        let mut change =
-            Change { group, purpose: Purpose::Commit(of), left, failed: BTreeMap::new() };
+        let mut change = Change {
+            group,
+            purpose: Purpose::Commit(of),
+            transaction,
+            left,
+            failed: BTreeMap::new(),
+        };
         if let Err(code) = self.carry_out(&mut change).await {
             change.fail(|_| Some(code));
         }
@@ -180,8 +215,13 @@ impl Client {
         let streams = map_partitions(topics, |topic, number, ()| self.readable(topic, number));
         let left =
             partitions(&streams).flatten().map(|it| (it.clone(), Committed::default())).collect();
-        let mut change =
-            Change { group, purpose: Purpose::DeleteOffsets, left, failed: BTreeMap::new() };
+        let mut change = Change {
+            group,
+            purpose: Purpose::DeleteOffsets,
+            transaction: None,
+            left,
+            failed: BTreeMap::new(),
+        };
         self.carry_out(&mut change).await?;
         Ok(codes(streams, &change.failed))
     }
@@ -196,8 +236,13 @@ impl Client {
 
     async fn delete_group(&self, name: &str) -> Result<(), Code> {
         let (left, failed) = (BTreeMap::new(), BTreeMap::new());
-        let mut change =
-            Change { group: self.group(name)?, purpose: Purpose::DeleteGroup, left, failed };
+        let mut change = Change {
+            group: self.group(name)?,
+            purpose: Purpose::DeleteGroup,
+            transaction: None,
+            left,
+            failed,
+        };
         self.carry_out(&mut change).await?;
         change.failed.into_values().next().map_or(Ok(()), Err)
     }
@@ -285,6 +330,9 @@ impl Client {
     ) -> Result<bool, Code> {
         let (group, write) = (change.group.to_string(), change.write(self.node().clone(), &facts));
         let ask = match change.purpose {
+            Purpose::Commit(of) if change.transaction.is_some() => {
+                Ask::CommitPending(of.clone(), facts.topic_ids)
+            }
             Purpose::Commit(of) => Ask::Commit(of.clone(), facts.topic_ids),
             Purpose::DeleteOffsets => Ask::DeleteOffsets(facts.topic_ids.into_keys().collect()),
             Purpose::DeleteGroup => Ask::Delete,
@@ -303,10 +351,13 @@ impl Client {
         }
         change.fail(|stream| permit.refused.get(stream.split().0).copied());
         for request in requests {
-            match request.answer(deadline).await {
+            match request.outcome(deadline).await {
                 Ok(_) => (0..OPERATIONS_MAX).for_each(|_| drop(change.left.pop_first())),
-                Err(error) if may_pass(&error) => return Err(Code::NotCoordinator),
-                Err(error) => {
+                Err(Failure { error, .. }) if may_pass(&error) => return Err(Code::NotCoordinator),
+                Err(failure) if let Some((id, ..)) = change.transaction => {
+                    return Err(self.transaction_failure(id, failure));
+                }
+                Err(Failure { error, .. }) => {
                     let stream = error.stream().and_then(|name| change.left.get_key_value(name));
                     let stream = stream.map(|(name, _)| name.clone());
                     let code = self.failure(&change.group, error);
@@ -338,14 +389,20 @@ impl Client {
     pub(super) async fn committed(
         &self,
         mut groups: Vec<(String, Option<Topics<()>>)>,
+        must_be_stable: bool,
     ) -> Vec<Offsets> {
         let mut seen = BTreeSet::new();
         groups.retain(|(name, _)| seen.insert(name.clone()));
-        let fetch = |(group, topics)| self.committed_by(group, topics);
+        let fetch = |(group, topics)| self.committed_by(group, topics, must_be_stable);
         stream::iter(groups).map(fetch).buffered(LOADS_MAX).collect().await
     }
 
-    async fn committed_by(&self, group: String, mut topics: Option<Topics<()>>) -> Offsets {
+    async fn committed_by(
+        &self,
+        group: String,
+        mut topics: Option<Topics<()>>,
+        must_be_stable: bool,
+    ) -> Offsets {
         let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
         for (topic, partitions) in topics.iter_mut().flatten() {
             let seen = seen.entry(topic.clone()).or_default();
@@ -356,7 +413,7 @@ impl Client {
         let found = async {
             let (group, wanted) = (self.group(&group)?, wanted.clone());
             self.find_in_catalog(true, move |it, rights| {
-                offsets_in((it, rights), group.as_str(), wanted.as_ref())
+                offsets_in((it, rights), (group.as_str(), must_be_stable), wanted.as_ref())
             })
             .await
         };

@@ -12,15 +12,20 @@ use bytes::Bytes;
 use tercet_client::{ApiError, Reason, random_u64};
 use tercet_kafka::data::{Produce, Produced};
 use tercet_kafka::{BatchLimits, Code, RawBatch, Refusal, Response, Topics};
-use tercet_replica::{Action, Command, Name, Operation, Order, Request, RequestName, Submitted};
+use tercet_replica::{
+    Action, Command, Name, Operation, Order, ProducerEpoch, Request, RequestName, Submitted,
+};
+use tercet_text::shortened;
 use tokio::sync::Semaphore;
 
 use super::errors::refusal_of;
 use super::gaps::Attempt;
+use super::transactions;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
 use crate::command::{Memory, Submission, of_stream};
 use crate::security::{Right, Scope};
+use crate::service::submit::Failure;
 use crate::service::{rights, submit};
 
 /// The bytes of a connection's batches that may wait for their commit. A client without a limit of its own
@@ -66,18 +71,18 @@ impl Pipeline {
         request: Produce,
         mut taken: Reservation,
     ) -> impl Future<Output = Reply> + use<> {
-        let (begun, Produce { is_transactional, acks, timeout, batches }) =
+        let (begun, Produce { transactional_id, acks, timeout, batches }) =
             (Instant::now(), request);
         let (mut requests, mut decoded) = (Vec::new(), 0);
         let batches = client.streams(Right::Append, batches);
         for batch in partitions(&batches) {
             requests.push(match batch {
-                _ if is_transactional => Err(client.logged(Refusal::of_transactions())),
                 _ if !(-1..=1).contains(&acks) => {
                     Err(Code::InvalidRequiredAcks.because("acks is 0, 1 or all"))
                 }
                 Ok((stream, bytes)) => {
-                    self.check(client, (stream, bytes), &mut taken, &mut decoded).await
+                    self.check(client, (&transactional_id, stream, bytes), &mut taken, &mut decoded)
+                        .await
                 }
                 Err(refusal) => Err(refusal.clone()),
             });
@@ -111,12 +116,20 @@ impl Pipeline {
             let (_held, mut offsets) = (taken, Vec::new());
             for answer in answers {
                 offsets.push(match answer {
-                    Ok((attempt, sent)) => match sent.answer(deadline).await {
+                    Ok((attempt, sent)) => match sent.outcome(deadline).await {
                         Ok(Submitted { results, .. }) => {
                             let (offset, time_ms) = (results[0] - 1, results.get(1).copied());
                             Ok(Produced { offset, time_ms, first_offset: None })
                         }
-                        Err(error)
+                        Err(Failure { error, transaction: Some(why) }) => {
+                            let message = format!(
+                                "the transactional id {:?}: {}",
+                                shortened(&transactional_id),
+                                error.message
+                            );
+                            Err(client.logged(transactions::code_of(why).because(message)))
+                        }
+                        Err(Failure { error, .. })
                             if matches!(
                                 error.reason,
                                 Reason::NotFound | Reason::TooLarge | Reason::Invalid
@@ -124,7 +137,7 @@ impl Pipeline {
                         {
                             Err(client.refusal_of_batch(error, attempt))
                         }
-                        Err(error) => {
+                        Err(Failure { error, .. }) => {
                             is_last = true;
                             if !has_failed.swap(true, Ordering::Relaxed) {
                                 client.await_handover(&error).await;
@@ -144,7 +157,7 @@ impl Pipeline {
     async fn check(
         &mut self,
         client: &Client,
-        (stream, bytes): (&Name, &Bytes),
+        (transactional_id, stream, bytes): (&str, &Name, &Bytes),
         taken: &mut Reservation,
         decoded: &mut usize,
     ) -> Result<Request, Refusal> {
@@ -173,7 +186,7 @@ impl Pipeline {
         let batch = raw.check(client.is_upgraded() && !stream.is_default());
         taken.resize_anyway(before + batch.as_ref().map_or(0, |batch| batch.memory));
         // A bomb costs the time to decompress it, so the connection gets no second one.
-        let batch = batch.map_err(refuse).inspect_err(|_| self.is_broken = is_compressed)?;
+        let mut batch = batch.map_err(refuse).inspect_err(|_| self.is_broken = is_compressed)?;
         *decoded += batch.records.plain_bytes;
         if batch.records.times_ms.0 < -1 && !std::mem::replace(&mut self.has_warned_of_time, true) {
             tracing::warn!(
@@ -184,6 +197,10 @@ impl Pipeline {
         }
         let checked = of_node.check_batch(&batch.records).map_err(|error| of_stream(stream, error));
         checked.map_err(|error| client.logged(refusal_of(error)))?;
+        if let Some(sequence) = batch.sequence.filter(|_| batch.is_transactional) {
+            let instance = ProducerEpoch { producer: sequence.producer, epoch: sequence.epoch };
+            batch.records.transaction = Some((transactional_id.into(), instance));
+        }
         let append = Action::Produce { batch: Box::new(batch.records), sent_bytes: bytes.len() };
         let operations = [Operation::new(stream.clone(), append)];
         let name = batch.sequence.map_or(RequestName::None, RequestName::Producer);
@@ -253,18 +270,18 @@ impl Client {
         // An index of the log would be used again after a recovery, and then one producer could pass for another.
         let id = random_u64() >> 1;
         let what = format_args!("the registration of a producer");
-        if let Err(error) =
-            rights::allow(self.node(), &self.principal, Right::Append, Scope::Any, what)
-        {
-            return Response::InitProducerId(Err(
-                Code::ClusterAuthorizationFailed.because(error.message)
-            ))
-            .into();
+        if rights::allow(self.node(), &self.principal, Right::Append, Scope::Any, what).is_err() {
+            return Response::InitProducerId(Err(Code::ClusterAuthorizationFailed)).into();
         }
         let (begun, request) = (Instant::now(), Request::new(Command::Register { producer: id }));
         let submission = Submission::new(request, begun + 2 * BARRIER_TIMEOUT);
         let done = submit::run(self.node(), submission, begun, &mut None).await;
-        let result = done.map(|_| id).map_err(|error| self.logged(refusal_of(error)));
+        let code_of = |error| match self.logged(refusal_of(error)).code {
+            code @ (Code::PolicyViolation | Code::TopicAuthorizationFailed) => code,
+            // A producer without transactions has no coordinator to look for.
+            _ => Code::CoordinatorLoadInProgress,
+        };
+        let result = done.map(|_| ProducerEpoch { producer: id, epoch: 0 }).map_err(code_of);
         // This node may be cut off, and the client would ask it again and again.
         Reply { is_last: result.is_err(), response: Some(Response::InitProducerId(result)) }
     }

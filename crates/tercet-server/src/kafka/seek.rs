@@ -6,7 +6,7 @@ use std::time::Instant;
 use tercet_client::ApiError;
 use tercet_kafka::data::{Found, Seek};
 use tercet_kafka::{Code, Refusal, Topics};
-use tercet_replica::{Name, Start};
+use tercet_replica::{Isolation, Name, Start};
 
 use super::fetch::{READ_TIMEOUT, refusal_of_read};
 use super::{Client, partitions, with_values};
@@ -18,7 +18,11 @@ use crate::service::{Cursor, Mode};
 type Timed = (u64, u64);
 
 impl Client {
-    pub(super) async fn list_offsets(&self, seeks: Topics<Seek>) -> Topics<Result<Found, Refusal>> {
+    pub(super) async fn list_offsets(
+        &self,
+        isolation: Isolation,
+        seeks: Topics<Seek>,
+    ) -> Topics<Result<Found, Refusal>> {
         let (seeks, mut counts) = (self.streams(Right::Read, seeks), BTreeMap::new());
         for (name, _) in partitions(&seeks).flatten() {
             *counts.entry(name).or_insert(0) += 1;
@@ -31,17 +35,22 @@ impl Client {
                     Err(Code::InvalidRequest.because("the request names this partition twice"))
                 }
                 (Err(refusal), _) | (_, Err(refusal)) => Err(refusal.clone()),
-                (Ok((name, seek)), Ok(())) => self.seek(name, *seek, mode).await,
+                (Ok((name, seek)), Ok(())) => self.seek(name, *seek, (isolation, mode)).await,
             });
         }
         with_values(seeks, results)
     }
 
-    async fn seek(&self, name: &Name, seek: Seek, mode: Mode) -> Result<Found, Refusal> {
+    async fn seek(
+        &self,
+        name: &Name,
+        seek: Seek,
+        (isolation, mode): (Isolation, Mode),
+    ) -> Result<Found, Refusal> {
         let read = |start, limit| {
             let source = Source { name: name.clone(), id: None };
-            let mut cursor = Cursor::new(self.node().clone(), source, start).with_pages(limit, 1);
-            async move { cursor.read(mode).await }
+            let cursor = Cursor::new(self.node().clone(), source, start).with_isolation(isolation);
+            async move { cursor.with_pages(limit, 1).read(mode).await }
         };
         let record_at = |start| async move {
             let page = read(start, 1).await?;
@@ -69,7 +78,12 @@ impl Client {
 async fn latest<F: Future<Output = Result<Option<Timed>, ApiError>>>(
     record_at: impl Fn(Start) -> F,
 ) -> Result<Option<Timed>, ApiError> {
-    let Some((_, mut reached)) = record_at(Start::Last(1)).await? else { return Ok(None) };
+    let known = match record_at(Start::Last(1)).await? {
+        // The last number may be that of a marker.
+        None => record_at(Start::Since(0)).await?,
+        last => last,
+    };
+    let Some((_, mut reached)) = known else { return Ok(None) };
     let (mut possible, mut step) = (u64::MAX, 1_u64);
     while reached < possible {
         let probe = reached + step.min((possible - reached).div_ceil(2));

@@ -7,16 +7,17 @@
 //! in Kafka, except that no request goes on waiting for records or for other members ([`grace_after_close`]).
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use tercet_client::{ApiError, ClusterUrl, Reason};
+use tercet_client::{ApiError, ClusterUrl, Reason, random_u64};
 use tercet_kafka::cluster::Login;
 use tercet_kafka::{Api, Code, DecodeError, Header, Request, Response, decode};
-use tercet_replica::ClientName;
+use tercet_replica::{ClientName, Connection};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -111,12 +112,15 @@ fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Arc<Client>, ApiError
     arrival.connection.assign(&principal.name)?;
     let principal = Arc::new(principal);
     let context = port.context.for_principal(Arc::clone(&principal));
+    // A client sends no request for a transaction before this, because it waits for the versions or its login.
+    let opened_at = context.node.catalog_index.load(Ordering::Relaxed);
     Ok(Arc::new(Client {
         port,
         listener,
         context,
         principal,
         from: arrival.from,
+        connection: Connection { id: random_u64(), opened_at },
         lacks_topic: Once::new(),
         consumer: Default::default(),
     }))

@@ -6,17 +6,8 @@ use tercet_kafka::Api;
 /// The features of Kafka that Tercet lacks: what to do instead, and the keys and names of their requests.
 const LACKING: [(&str, &[(i16, &str)]); 11] = [
     (
-        "there are no transactions: take transactional.id away",
-        &[
-            (24, "AddPartitionsToTxn"),
-            (25, "AddOffsetsToTxn"),
-            (26, "EndTxn"),
-            (27, "WriteTxnMarkers"),
-            (28, "TxnOffsetCommit"),
-            (61, "DescribeProducers"),
-            (65, "DescribeTransactions"),
-            (66, "ListTransactions"),
-        ],
+        "no transaction can hang in one partition: see and abort them with tercet transactions",
+        &[(27, "WriteTxnMarkers"), (61, "DescribeProducers")],
     ),
     (
         "there are no ACLs: limit a client with tercet token --may and --prefix",
@@ -108,7 +99,7 @@ mod tests {
     #[test]
     fn a_request_is_named_with_the_next_step() {
         for (key, version, name, step) in [
-            (26, 0, "EndTxn", "transactional.id"),
+            (27, 0, "WriteTxnMarkers", "tercet transactions"),
             (30, 1, "CreateAcls", "tercet token"),
             (68, 0, "ConsumerGroupHeartbeat", "group.protocol=classic"),
             (1, 0, "version 0 of Fetch", "a newer version"),

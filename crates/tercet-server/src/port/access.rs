@@ -54,7 +54,7 @@ const READ_ANY: Need = Need::OfAny(Right::Read);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
 /// of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 60] = [
+const ROUTES: [(&str, &str, Need); 62] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -111,6 +111,8 @@ const ROUTES: [(&str, &str, Need); 60] = [
     ("POST", "/tercet.v1.Cluster/Revoke", OPERATE),
     ("POST", "/tercet.v1.Admin/ReadEntries", OPERATE),
     ("POST", "/tercet.v1.Admin/Upgrade", OPERATE),
+    ("POST", "/tercet.v1.Admin/ListTransactions", OPERATE),
+    ("POST", "/tercet.v1.Admin/AbortTransaction", OPERATE),
     ("POST", "/tercet.v1.Lab/Look", READ),
     ("POST", "/tercet.v1.Lab/Interfere", OPERATE),
     ("POST", "/grpc.health.v1.Health/Check", Need::Nothing),

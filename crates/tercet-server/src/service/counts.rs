@@ -41,6 +41,8 @@ impl<'a> Counter<'a> {
             id: info.id,
             first_seq: info.first_seq,
             next_seq: info.next_seq,
+            stable_seq: Some(info.stable_seq).filter(|seq| *seq < info.next_seq),
+            aborted_seq: Some(info.aborted_seq).filter(|seq| *seq > info.first_seq),
             bytes: info.bytes,
             retention: Some(retention_message(info.retention)),
             consumers,

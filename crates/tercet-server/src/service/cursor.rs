@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, Stream, stream};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{Start, Undecoded};
+use tercet_replica::{Isolation, Start, Undecoded};
 
 use super::handle::LEAST_TIME;
 use super::{Context, NodeHandle, Subscription};
@@ -83,8 +83,9 @@ pub(crate) struct Cursor {
     range: Range,
     /// How many more records the client wants.
     left: u64,
-    /// The end of the stream, as it was seen last.
+    /// The end of the stream, as it was seen last: for this reader, and with its open transactions.
     end: u64,
+    appended: u64,
     /// The number before which the read ends.
     until: u64,
     /// If the client cannot go on across holes: what it would have to send.
@@ -104,13 +105,15 @@ impl Cursor {
             bytes_max: PAGE_BYTES,
             up_to_damage: false,
             undecoded: Undecoded::Nothing,
+            isolation: Isolation::Committed,
         };
-        let [left, end, until] = [u64::MAX; 3];
+        let [left, end, appended, until] = [u64::MAX; 4];
         Self {
             node,
             range,
             left,
             end,
+            appended,
             until,
             without_holes: None,
             subscription: None,
@@ -129,6 +132,12 @@ impl Cursor {
     /// Lets the pages have batches as they are stored.
     pub(crate) const fn leaving(mut self, undecoded: Undecoded) -> Self {
         self.range.undecoded = undecoded;
+        self
+    }
+
+    /// Sets which records of transactions the reader sees. The default is the committed ones.
+    pub(crate) const fn with_isolation(mut self, isolation: Isolation) -> Self {
+        self.range.isolation = isolation;
         self
     }
 
@@ -165,12 +174,12 @@ impl Cursor {
 
     /// Refuses a read that began beyond the end of its stream, with `FUTURE`.
     pub(crate) fn check_start(&self) -> Result<(), ApiError> {
-        if !matches!(self.range.start, Start::Seq(seq) if seq > self.end) {
+        if !matches!(self.range.start, Start::Seq(seq) if seq > self.appended) {
             return Ok(());
         }
         let mut error =
-            ApiError::new(Reason::Future, format!("the next sequence number is {}", self.end));
-        error.next_seq = Some(self.end);
+            ApiError::new(Reason::Future, format!("the next sequence number is {}", self.appended));
+        error.next_seq = Some(self.appended);
         let name = &self.range.source.name;
         Err(if name.is_default() { error } else { of_stream(name, error) })
     }
@@ -178,7 +187,13 @@ impl Cursor {
     /// Checks that the stream exists and has the start, without reading records.
     pub(crate) async fn open(&mut self, mode: Mode) -> Result<(), ApiError> {
         let page = fetch(&self.node, &Range { limit: 0, ..self.range() }, mode, 0).await?;
-        self.advance(&page, 0, None)
+        let start = self.range.start;
+        self.advance(&page, 0, None)?;
+        // A reader that has got nothing yet keeps its start, so that a trim cannot overtake it.
+        if page.resume_seq < page.next_seq {
+            self.range.start = start;
+        }
+        Ok(())
     }
 
     /// Reads the next page.
@@ -257,7 +272,7 @@ impl Cursor {
         self.subscription = context.fanout.subscribe(
             &self.range.source,
             self.node.generation,
-            self.range.undecoded,
+            (self.range.undecoded, self.range.isolation),
         );
     }
 
@@ -309,12 +324,13 @@ impl Cursor {
         // A page is made when the one before is in flight, so a client that does not read costs nothing.
         let state = (self.read_ahead(), self);
         let rest = stream::try_unfold(state, move |(ahead, mut cursor)| async move {
+            let start = cursor.start();
             if let Some(ahead) = ahead {
                 let page = match ahead.await {
                     Err(error) if error == budget::no_room() => cursor.read(Mode::local()).await,
                     page => page.and_then(|page| cursor.pass(page)),
                 }?;
-                if page.records.is_empty() && cursor.wanted() > 0 {
+                if cursor.start() == start && cursor.wanted() > 0 {
                     return Err(lost_state());
                 }
                 let ahead = cursor.read_ahead();
@@ -322,8 +338,8 @@ impl Cursor {
             }
             while cursor.wanted() > 0 {
                 cursor.wait().await?;
-                let Encoded { body, size, .. } = cursor.read_shared(Mode::local(), format).await?;
-                if size.0 > 0 {
+                let Encoded { body, .. } = cursor.read_shared(Mode::local(), format).await?;
+                if cursor.start() != start {
                     return Ok(Some((body, (None, cursor))));
                 }
             }
@@ -359,21 +375,23 @@ impl Cursor {
     fn advance(&mut self, page: &Page, count: u64, first_seq: Option<u64>) -> Result<(), ApiError> {
         let named = if let Start::Seq(seq) = self.range.start { Some(seq) } else { None };
         if let Some((option, from)) = self.without_holes.zip(named.or(first_seq))
-            && from < page.compacted_seq
+            && from < page.compacted_seq.max(page.aborted_seq)
             && page.resume_seq - from != count
         {
+            let cause =
+                if from < page.compacted_seq { "compaction" } else { "an aborted transaction" };
             let why = format!(
-                "compaction has left holes between its records from {from} on: read it with a newer \
+                "{cause} has left holes between its records from {from} on: read it with a newer \
                  client, or send {option}"
             );
             return Err(of_stream(&self.range.source.name, invalid(why)));
         }
         self.node.generation = self.node.generation.or_else(|| self.node.present_generation());
         (self.range.source.id, self.end) = (Some(page.stream_id), page.next_seq);
+        self.appended = page.appended_seq;
         // A record before the end of the read may have given way to one after it.
         (self.left, self.until) = (self.left - count, self.until.max(page.compacted_seq));
-        // A reader that has got nothing yet keeps its start, so that a trim cannot overtake it.
-        if count > 0 || named.is_some() || page.resume_seq >= page.next_seq {
+        if self.range.limit > 0 || page.resume_seq >= page.next_seq {
             self.range.start = Start::Seq(page.resume_seq);
         }
         Ok(())

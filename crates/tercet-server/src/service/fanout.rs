@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tercet_replica::{Name, Start, Undecoded};
+use tercet_replica::{Isolation, Name, Start, Undecoded};
 use tokio::sync::watch;
 
 use super::{Cursor, Encoded, Format, Mode, NodeHandle, PAGE_RECORDS};
@@ -33,8 +33,8 @@ const PAUSE_EACH: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The generation, the id and the name of a stream. Rights are checked by name, so that must match, too. Last
-/// is the form of its pages: Kafka's consumers get batches that others must have decoded.
-type Key = (u64, u64, Name, Undecoded);
+/// is the form of its pages: Kafka's consumers get batches that others must have decoded, or must not see.
+type Key = (u64, u64, Name, (Undecoded, Isolation));
 
 /// The pages that the followers of all streams share.
 #[derive(Debug)]
@@ -95,9 +95,9 @@ impl Fanout {
         self: &Arc<Self>,
         source: &Source,
         generation: Option<u64>,
-        undecoded: Undecoded,
+        form: (Undecoded, Isolation),
     ) -> Option<Arc<Subscription>> {
-        let key = (generation?, source.id?, source.name.clone(), undecoded);
+        let key = (generation?, source.id?, source.name.clone(), form);
         lock(&self.state).feeds.entry(key.clone()).or_default().followers += 1;
         Some(Arc::new(Subscription { fanout: Arc::clone(self), key }))
     }
@@ -113,7 +113,8 @@ impl Fanout {
         node.generation = Some(key.0);
         let mut cursor = Cursor::new(node, source, Start::Seq(from))
             .with_pages(PAGE_RECORDS, SHARED_BYTES)
-            .leaving(key.3);
+            .leaving(key.3.0)
+            .with_isolation(key.3.1);
         let read = cursor.read(Mode::local()).await;
         let mut state = lock(&self.state);
         let Some(feed) = state.feeds.get_mut(&key) else { return };

@@ -3,6 +3,7 @@
 //! `node.ask(deadline, |reply| Command::Status { reply })`. The files beside this one add further methods.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -43,6 +44,8 @@ pub struct Shared {
     pub(crate) commands: mpsc::UnboundedSender<Command>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) condition: watch::Receiver<Condition>,
+    /// The index up to which this node's catalog has seen the log. All entries up to it are committed.
+    pub(crate) catalog_index: Arc<AtomicU64>,
     /// What happened on this node lately.
     pub(crate) history: Arc<History>,
     pub(crate) metrics: Arc<Metrics>,

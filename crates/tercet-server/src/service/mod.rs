@@ -19,6 +19,7 @@ pub(crate) mod rights;
 #[cfg(any(test, feature = "fuzzing"))]
 mod stand_in;
 pub(crate) mod submit;
+pub(crate) mod transactions;
 pub(crate) mod warnings;
 
 use std::sync::Arc;

@@ -39,7 +39,15 @@ impl Page {
         }
         let (stream_id, resume_seq) =
             (u64::from(!range.source.name.is_default()), from + records.len() as u64);
-        Self { records, stream_id, first_seq: 1, next_seq, resume_seq, ..Self::default() }
+        Self {
+            records,
+            stream_id,
+            first_seq: 1,
+            next_seq,
+            resume_seq,
+            appended_seq: next_seq,
+            ..Self::default()
+        }
     }
 }
 
@@ -73,6 +81,7 @@ impl NodeHandle {
             commands,
             progress,
             condition: STAND_IN.subscribe(),
+            catalog_index: Arc::default(),
             history: Arc::new(History::new(Instant::now())),
             metrics,
             sessions: Mutex::default(),

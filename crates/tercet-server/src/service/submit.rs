@@ -12,7 +12,7 @@ use tercet_client::v1::Trim;
 use tercet_client::{ApiError, Outcome, Reason, random_u64};
 use tercet_replica::{
     self as replica, MemberRequest, Numbered, Operation, Request, RequestName, Submitted,
-    session_id,
+    TransactionRefusal, session_id,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -110,14 +110,26 @@ pub(crate) fn hand_over(
 /// A request that the driver has got.
 pub(crate) struct InFlight(oneshot::Receiver<Answered>);
 
+/// The error of a request, with [its cause](Answered::transaction) if that concerns a transaction.
+pub(crate) struct Failure {
+    pub(crate) error: ApiError,
+    pub(crate) transaction: Option<TransactionRefusal>,
+}
+
 impl InFlight {
     pub(crate) async fn answer(self, deadline: Instant) -> Result<Submitted, ApiError> {
+        self.outcome(deadline).await.map_err(|failure| failure.error)
+    }
+
+    pub(crate) async fn outcome(self, deadline: Instant) -> Result<Submitted, Failure> {
         let error = match tokio::time::timeout_at(deadline.into(), self.0).await {
-            Ok(Ok(answer)) => return answer.result,
+            Ok(Ok(Answered { result, transaction, .. })) => {
+                return result.map_err(|error| Failure { error, transaction });
+            }
             Ok(Err(_)) => stopping(),
             Err(_) => ApiError::new(Reason::Deadline, "no majority has it on disk yet"),
         };
-        Err(error.with_outcome(Outcome::Unknown))
+        Err(Failure { error: error.with_outcome(Outcome::Unknown), transaction: None })
     }
 }
 

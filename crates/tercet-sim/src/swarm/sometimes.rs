@@ -155,6 +155,19 @@ pub const RARE_WITH_COMPACTION: &[&str] = &[
     "a read that begins in a hole",
     "a read across a switch",
     "a table read whole",
+    "a transaction committed",
+    "a transaction aborted",
+    "a transaction aborted by an operator",
+    "a transaction aborted at its timeout",
+    "offsets in a transaction",
+    "an instance started beside another",
+    "a batch of a zombie refused",
+    "a commit of a zombie refused",
+    "a batch outside its transaction refused",
+    "a delayed commit refused",
+    "a read held back by a transaction",
+    "a read across an abort",
+    "a pass across an abort",
 ];
 
 /// Returns the faults and states that never occurred in a large swarm with streams.

@@ -58,6 +58,12 @@ impl Offset {
         (self.note().len() as u64) << 2 | u64::from(has_epoch) << 1 | u64::from(self.is_of_group)
     }
 
+    /// Returns the length of its encoding.
+    pub(crate) fn bytes(&self) -> usize {
+        let epoch = self.leader_epoch().map_or(0, |_| 4);
+        8 + varint_bytes(self.length_and_flags()) + self.note().len() + epoch
+    }
+
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.next_seq);
         put_varint(out, self.length_and_flags());
@@ -157,11 +163,10 @@ impl Consumers {
 
     /// Returns the size of an offset in an encoded catalog. Version 3 repeats the name in each.
     pub(super) fn offset_bytes(&self, id: u64, name: &ConsumerName, offset: &Offset) -> usize {
-        let framing = match self.usage.is_extended {
-            true => varint_bytes(id) + varint_bytes(offset.length_and_flags()),
-            false => 1 + name.as_str().len() + 1,
-        };
-        framing + 8 + offset.note().len() + offset.leader_epoch().map_or(0, |_| 4)
+        match self.usage.is_extended {
+            true => varint_bytes(id) + offset.bytes(),
+            false => 1 + name.as_str().len() + 8 + 1 + offset.note().len(),
+        }
     }
 
     /// Returns the size there of a consumer with its offsets.

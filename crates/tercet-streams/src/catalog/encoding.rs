@@ -17,10 +17,11 @@ use crate::format::{
 use crate::{ConsumerName, Name};
 
 /// The bits in the encoded number of streams which say that producers follow, that the catalog is extended,
-/// and that it has the states of compacted streams.
+/// that it has the states of compacted streams, and that it has those of transactions.
 const HAS_PRODUCERS: u64 = 1 << 32;
 const IS_EXTENDED: u64 = 1 << 33;
 const HAS_COMPACTED: u64 = 1 << 34;
+const HAS_TRANSACTIONS: u64 = 1 << 35;
 
 fn put_count(out: &mut Vec<u8>, count: usize) {
     out.put_u32_le(u32::try_from(count).expect("the tables are limited"));
@@ -31,7 +32,8 @@ impl Stream {
     pub(super) fn bytes(&self, is_extended: bool) -> usize {
         let settings = self.settings.iter().map(|(name, value)| 1 + name.len() + 2 + value.len());
         let compacted = self.compacted.as_ref().map_or(0, |_| Compacted::BYTES);
-        let extension = 1 + self.owner.as_str().len() + 1 + settings.sum::<usize>() + compacted;
+        let parts = settings.sum::<usize>() + compacted + if self.aborted_seq > 0 { 16 } else { 0 };
+        let extension = 1 + self.owner.as_str().len() + 1 + parts;
         8 + 1 + self.stored_name().len() + 6 * 8 + 3 * 8 + if is_extended { extension } else { 4 }
     }
 
@@ -55,6 +57,7 @@ impl Catalog {
         let compacted: Vec<_> = compacted.collect();
         let count = self.streams.len() as u64
             | if compacted.is_empty() { 0 } else { HAS_COMPACTED }
+            | if self.has_transactions() { HAS_TRANSACTIONS } else { 0 }
             | if has_producers { HAS_PRODUCERS } else { 0 }
             | if self.is_extended() { IS_EXTENDED } else { 0 };
         out.reserve(88 + self.bytes());
@@ -95,6 +98,9 @@ impl Catalog {
         }
         if has_producers {
             self.producers.encode(out, |id| &self.streams[&id].name);
+        }
+        if count & HAS_TRANSACTIONS != 0 {
+            self.encode_transactions(out);
         }
         if let Some(at) = length_at {
             let length = u32::try_from(out.len() - at - 4).expect("the tables are limited");
@@ -157,7 +163,7 @@ impl Catalog {
             let length = rest.try_get_u32_le().ok()? as usize;
             bytes_after = Some(rest.len().checked_sub(length)?);
         }
-        for _ in 0..count & !(HAS_PRODUCERS | IS_EXTENDED | HAS_COMPACTED) {
+        for _ in 0..count & !(HAS_PRODUCERS | IS_EXTENDED | HAS_COMPACTED | HAS_TRANSACTIONS) {
             catalog.decode_stream(rest)?;
         }
         if catalog.is_extended() {
@@ -169,6 +175,9 @@ impl Catalog {
         }
         if count & HAS_PRODUCERS != 0 {
             catalog.producers = Producers::decode(rest, &catalog)?;
+        }
+        if count & HAS_TRANSACTIONS != 0 {
+            catalog.decode_transactions(rest)?;
         }
         let ends_right = bytes_after.is_none_or(|bytes| bytes == rest.len());
         (ends_right && catalog.check().is_ok()).then_some(catalog)

@@ -18,6 +18,7 @@ mod encoding;
 mod extent;
 mod producers;
 mod queries;
+mod transactions;
 mod usage;
 mod window;
 
@@ -33,6 +34,10 @@ pub(crate) use self::extent::{Cut, Extent};
 use self::producers::ProducerEdit;
 pub(crate) use self::producers::{ProducerChange, ProducerKey, Producers};
 pub use self::queries::{ConsumerInfo, GroupInfo, OffsetInfo, PartitionInfo, TopicInfo};
+pub(crate) use self::transactions::{
+    LastUse, Transaction, TransactionChange, TransactionEdit, TransactionKey, TransactionState,
+    Transactions,
+};
 use self::usage::Usage;
 pub use self::usage::{Room, Table};
 pub(crate) use self::window::Written;
@@ -66,6 +71,8 @@ pub(crate) struct Stream {
     /// Its own records. If it has a [`Base`], they are only its tail.
     pub(crate) extent: Extent,
     pub(crate) compacted: Option<Box<Compacted>>,
+    /// The number after its last marker of an abort, or 1 if it has none. It is 0 until a transaction adds it.
+    pub(crate) aborted_seq: u64,
     /// The offsets of its consumers, in the order of their names.
     pub(crate) offsets: Vec<(ConsumerName, Offset)>,
     /// The client in whose share it counts.
@@ -81,6 +88,7 @@ impl Stream {
             name,
             extent,
             compacted: None,
+            aborted_seq: 0,
             offsets: Vec::new(),
             owner,
             settings: BTreeMap::new(),
@@ -101,6 +109,8 @@ pub(crate) enum Edit {
     Consumer(ConsumerName, Option<Consumer>),
     Extend(Option<u64>),
     Producer(Box<ProducerEdit>),
+    Transaction(TransactionKey, Box<TransactionEdit>),
+    Aborted(u64, u64),
     /// Several edits, in order.
     All(Vec<Self>),
 }
@@ -125,6 +135,7 @@ pub struct Catalog {
     extended_ms: Option<u64>,
     pub(crate) producers: Producers,
     pub(crate) consumers: Consumers,
+    pub(crate) transactions: Transactions,
     streams: BTreeMap<u64, Stream>,
     ids: BTreeMap<Name, u64>,
     pub(crate) stream_usage: Usage,
@@ -142,6 +153,7 @@ impl Catalog {
         extended_ms: None,
         producers: Producers::new(false),
         consumers: Consumers::new(false),
+        transactions: Transactions::new(),
         streams: BTreeMap::new(),
         ids: BTreeMap::new(),
         stream_usage: Usage::new(Table::Streams, false),
@@ -223,11 +235,11 @@ impl Catalog {
 
     /// Returns about how many bytes the catalog takes in a head.
     pub(crate) fn bytes(&self) -> usize {
-        if self.is_plain() {
-            0
-        } else {
-            self.stream_usage.bytes() + self.consumers.usage.bytes() + self.producers.usage.bytes()
-        }
+        if self.is_plain() { 0 } else { self.usages().into_iter().map(Usage::bytes).sum() }
+    }
+
+    const fn usages(&self) -> [&Usage; 4] {
+        [&self.stream_usage, &self.consumers.usage, &self.producers.usage, &self.transactions.usage]
     }
 
     /// Checks all invariants. A change checks only those that it could break.
@@ -249,6 +261,7 @@ impl Catalog {
         owned.sort_unstable();
         let internal = self.by_id(0).filter(|(_, stream)| stream.name.is_internal());
         require(internal.map(|(id, _)| id).eq(owned), "an internal stream has not one owner")?;
+        self.check_transactions()?;
         self.check_bases()
     }
 
@@ -301,6 +314,7 @@ impl Catalog {
                 for batch in body.batches().filter(|batch| !deleted.contains(&batch.span.stream)) {
                     self.check_encoding(&batch)?;
                     self.append(&batch.span, batch.size(), batch.greatest_ms)?;
+                    batch.marker().map(|it| self.note_marker(&batch.span, it)).transpose()?;
                 }
             }
         }
@@ -345,8 +359,10 @@ impl Catalog {
                 let windows = self.producers.forget_stream(id).map(Edit::Producer);
                 let consumers = stream?.offsets.iter().filter_map(|it| self.after_removal(&it.0));
                 let streams = stream?.compacted().owned().chain([id]).map(Edit::Remove);
-                Edit::All(windows.chain(streams).chain(consumers).collect())
+                let transactions = self.transactions.forget_stream(id);
+                Edit::All(windows.chain(transactions).chain(streams).chain(consumers).collect())
             }
+            Change::Transaction(key, change) => self.edit_for_transaction(key, change)?,
             Change::Producer(key, change) => {
                 Edit::Producer(self.producers.edit_for(key, change, |name| self.id_of(name))?)
             }
@@ -379,8 +395,13 @@ impl Catalog {
         Ok(Edit::Extent(span.stream, before))
     }
 
-    /// Checks that only an extended catalog gets Kafka's encoding, and only a base gets holes.
+    /// Checks that only an extended catalog gets Kafka's encoding, only a base gets holes, and only an open
+    /// transaction gets records.
     fn check_encoding(&self, batch: &Batch<'_>) -> Checked {
+        if let Some(part) = batch.transaction().filter(|_| batch.marker().is_none()) {
+            let is_open = self.transactions.is_open_in(batch.span.stream, part.first_seq);
+            require(is_open, "its transaction is not open")?;
+        }
         let Some(embedded) = batch.embedded() else { return Ok(()) };
         require(self.is_extended(), NOT_EXTENDED)?;
         let is_internal = self.get(batch.span.stream).is_some_and(|it| it.name.is_internal());
@@ -445,6 +466,13 @@ impl Catalog {
             Edit::Consumer(name, new) => {
                 let old = self.consumers.set(&name, new);
                 Edit::Consumer(name, old)
+            }
+            Edit::Aborted(id, new) => {
+                Edit::Aborted(id, self.resize(id, |it| std::mem::replace(&mut it.aborted_seq, new)))
+            }
+            Edit::Transaction(key, edit) => {
+                let inverse = self.transactions.edit(&key, *edit);
+                Edit::Transaction(key, Box::new(inverse))
             }
             Edit::Extend(new) => {
                 let old = std::mem::replace(&mut self.extended_ms, new);

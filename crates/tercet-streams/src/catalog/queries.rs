@@ -127,6 +127,8 @@ impl Catalog {
                 id,
                 first_seq: self.seqs_of(stream).start,
                 next_seq: extent.next_seq,
+                stable_seq: self.stable_seq(id, stream),
+                aborted_seq: stream.aborted_seq,
                 bytes: self.bytes_of(stream),
                 retention: extent.retention,
                 consumers: offsets.iter().map(position).collect(),
@@ -193,7 +195,7 @@ impl Catalog {
     }
 
     /// Returns how full each table is.
-    pub fn rooms(&self) -> [Room; 3] {
-        [&self.stream_usage, &self.consumers.usage, &self.producers.usage].map(|it| it.room())
+    pub fn rooms(&self) -> [Room; 4] {
+        self.usages().map(super::Usage::room)
     }
 }

@@ -1,4 +1,4 @@
-//! The room in a catalog. A head holds the catalog, so each of its three tables has a limit in encoded bytes.
+//! The room in a catalog. A head holds the catalog, so each of its four tables has a limit in encoded bytes.
 //!
 //! A client with a name may fill only a share of what the others leave, so that it cannot lock them out.
 
@@ -15,6 +15,8 @@ pub enum Table {
     Offsets,
     /// The idempotent producers.
     Producers,
+    /// The transactional ids, with their open transactions.
+    Transactions,
 }
 
 impl Table {
@@ -24,6 +26,7 @@ impl Table {
             Self::Streams => "streams",
             Self::Offsets => "offsets",
             Self::Producers => "producers",
+            Self::Transactions => "transactions",
         }
     }
 
@@ -32,6 +35,7 @@ impl Table {
         match (self, is_extended) {
             (Self::Streams | Self::Offsets, true) => (5 << 20, 7),
             (Self::Producers, true) => (4 << 20, 7),
+            (Self::Transactions, _) => (768 << 10, 7),
             (Self::Streams, false) => (4 << 20, 8),
             (Self::Offsets, false) => (2 << 20, 8),
             (Self::Producers, false) => (2 << 20, 4),
@@ -88,7 +92,7 @@ impl Usage {
         self.bytes + bytes <= limit && (client.is_anonymous() || own + bytes <= left * eighths / 8)
     }
 
-    pub(super) const fn limit(&self) -> usize {
+    pub(crate) const fn limit(&self) -> usize {
         self.table.limits(self.is_extended).0
     }
 

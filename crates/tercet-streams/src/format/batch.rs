@@ -6,17 +6,18 @@
 //!  └────────┴──────────────────────────────────────────────────┴───────────┴────────┴─────────┘
 //! ```
 //! A batch names its own place in its stream. So cleaning can copy its bytes to any later entry, where they
-//! mean the same. Its records are a list (`list.rs`), or one record batch of Kafka (`kafka/`).
+//! mean the same. Its records are a list (`list.rs`), or one record batch of Kafka (`kafka/`). The
+//! fields of a transaction may come before them, or a marker in their place (`transaction.rs`).
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-use super::get_number;
 use super::kafka::{self, Head, RecordBatch};
 use super::list::{get_bytes, length, put_record};
 use super::records::{Encoding, Records};
+use super::{Marker, TransactionPart, get_number};
 use crate::{ClientName, DEFAULT_ID, IS_COMPLETE, NewRecord};
 
 /// The bytes that each batch adds to a stream's size for the entry, the request, the frame
@@ -28,6 +29,9 @@ pub(crate) const BATCH_BYTES_MIN: u64 = 4 + Span::BYTES as u64 + 2 * 8 + 1;
 /// The first byte of records in Kafka's encoding: those of a producer, and survivors. No list begins so.
 const SENT: u8 = 0x40;
 const SURVIVORS: u8 = 0x41;
+/// The first byte of records that belong to a transaction, and of a marker.
+const TRANSACTIONAL: u8 = 0x42;
+const MARKER: u8 = 0x43;
 /// No leader stores records that take more without their compression.
 const PLAIN_BYTES_MAX: usize = 32 << 20;
 
@@ -92,6 +96,8 @@ pub(crate) enum Content<'a> {
     /// The batch of a producer, and whether its records get the leader's time.
     Sent(&'a RecordBatch, bool),
     Survivors(Survivors),
+    Transactional(TransactionPart, Box<Self>),
+    Marker(Marker),
 }
 
 /// Records that a compaction keeps, as a record batch of Kafka.
@@ -115,6 +121,8 @@ impl Content<'_> {
             Self::List(records) => records.len() as u64,
             Self::Sent(batch, _) => batch.count() as u64,
             Self::Survivors(survivors) => survivors.seqs.end - survivors.seqs.start,
+            Self::Transactional(_, records) => records.count().into(),
+            Self::Marker(_) => 1,
         };
         u32::try_from(count).expect("far below 4 billion")
     }
@@ -128,6 +136,52 @@ impl Content<'_> {
             Self::Sent(_, true) => time_of_day_ms,
             Self::Sent(batch, false) => batch.times_ms.1.cast_unsigned(),
             Self::Survivors(survivors) => survivors.greatest_ms,
+            Self::Transactional(_, records) => records.greatest_ms(time_of_day_ms),
+            Self::Marker(_) => 0,
+        }
+    }
+
+    fn length(&self) -> usize {
+        match self {
+            Self::List(records) => {
+                let mut bytes = 0;
+                records.iter().for_each(|it| put_record(&mut |piece| bytes += piece.len(), it));
+                bytes
+            }
+            Self::Sent(batch, _) => 1 + 4 + batch.bytes(),
+            Self::Survivors(survivors) => 1 + 4 + 8 + survivors.bytes.len(),
+            Self::Transactional(_, records) => 1 + TransactionPart::BYTES + records.length(),
+            Self::Marker(_) => 1 + TransactionPart::BYTES + 8,
+        }
+    }
+
+    fn encode(&self, out: &mut Vec<u8>, first_seq: u64, time_of_day_ms: u64) {
+        match self {
+            Self::List(records) => {
+                records.iter().for_each(|it| put_record(&mut |piece| out.put_slice(piece), it));
+            }
+            _ if !IS_COMPLETE => unreachable!("this build has only lists"),
+            Self::Sent(batch, is_stamped) => {
+                out.put_u8(SENT);
+                out.put_slice(&length(batch.plain_bytes));
+                batch.put(out, first_seq, is_stamped.then_some(time_of_day_ms));
+            }
+            Self::Survivors(Survivors { plain_bytes, records_before, bytes, .. }) => {
+                out.put_u8(SURVIVORS);
+                out.put_slice(&length(*plain_bytes));
+                out.put_u64_le(*records_before);
+                out.put_slice(bytes);
+            }
+            Self::Transactional(part, records) => {
+                out.put_u8(TRANSACTIONAL);
+                part.encode(out);
+                records.encode(out, first_seq, time_of_day_ms);
+            }
+            Self::Marker(Marker { part, after_previous }) => {
+                out.put_u8(MARKER);
+                part.encode(out);
+                out.put_u64_le(*after_previous);
+            }
         }
     }
 }
@@ -159,15 +213,7 @@ pub(crate) struct Embedded<'a> {
 impl<'a> Batch<'a> {
     /// Returns the length of the batch that [`Self::encode`] makes.
     pub(crate) fn length_of(client: &ClientName, content: &Content<'_>) -> usize {
-        let mut bytes = 4 + Span::BYTES + 2 * 8 + client.encoded_bytes();
-        match content {
-            Content::List(records) => {
-                records.iter().for_each(|it| put_record(&mut |piece| bytes += piece.len(), it));
-            }
-            Content::Sent(batch, _) => bytes += 1 + 4 + batch.bytes(),
-            Content::Survivors(survivors) => bytes += 1 + 4 + 8 + survivors.bytes.len(),
-        }
-        bytes
+        4 + Span::BYTES + 2 * 8 + client.encoded_bytes() + content.length()
     }
 
     /// Appends a batch to `out`. `times` are its `greatest_ms` and the leader's time of day.
@@ -184,23 +230,7 @@ impl<'a> Batch<'a> {
         out.put_u64_le(times.0);
         out.put_u64_le(times.1);
         client.encode(out);
-        match content {
-            Content::List(records) => {
-                records.iter().for_each(|it| put_record(&mut |piece| out.put_slice(piece), it));
-            }
-            _ if !IS_COMPLETE => unreachable!("this build has only lists"),
-            Content::Sent(batch, is_stamped) => {
-                out.put_u8(SENT);
-                out.put_slice(&length(batch.plain_bytes));
-                batch.put(out, span.first_seq, is_stamped.then_some(times.1));
-            }
-            Content::Survivors(Survivors { plain_bytes, records_before, bytes, .. }) => {
-                out.put_u8(SURVIVORS);
-                out.put_slice(&length(*plain_bytes));
-                out.put_u64_le(*records_before);
-                out.put_slice(bytes);
-            }
-        }
+        content.encode(out, span.first_seq, times.1);
         let rest = length(out.len() - start - 4);
         out[start..start + 4].copy_from_slice(&rest);
     }
@@ -221,9 +251,31 @@ impl<'a> Batch<'a> {
         self.bytes.len() as u64 + OVERHEAD_BYTES
     }
 
-    fn record_bytes(&self) -> Option<&'a [u8]> {
+    fn after_client(&self) -> Option<&'a [u8]> {
         let mut rest = self.client_and_records;
         ClientName::skip(&mut rest).map(|()| rest)
+    }
+
+    fn record_bytes(&self) -> Option<&'a [u8]> {
+        match self.after_client()? {
+            [TRANSACTIONAL, rest @ ..] if IS_COMPLETE => rest.get(TransactionPart::BYTES..),
+            [MARKER, rest @ ..] if IS_COMPLETE => rest.get(TransactionPart::BYTES + 8..),
+            all => Some(all),
+        }
+    }
+
+    /// Returns the transaction of its records, or of its marker.
+    pub(crate) fn transaction(&self) -> Option<TransactionPart> {
+        let [TRANSACTIONAL | MARKER, rest @ ..] = self.after_client()? else { return None };
+        TransactionPart::decode(&mut { rest }).filter(|_| IS_COMPLETE)
+    }
+
+    /// Returns the marker, if it has one in the place of records.
+    pub(crate) fn marker(&self) -> Option<Marker> {
+        let [MARKER, rest @ ..] = self.after_client()? else { return None };
+        let rest = &mut { rest };
+        let part = TransactionPart::decode(rest).filter(|_| IS_COMPLETE)?;
+        Some(Marker { part, after_previous: get_number(rest)? })
     }
 
     /// Returns the record batch of Kafka, unless the records are a list.
@@ -253,7 +305,10 @@ impl<'a> Batch<'a> {
     pub(crate) fn records<'b>(&self, unpacked: &'b [u8]) -> Records<'b> {
         let (count, encoding) = match self.embedded() {
             Some(Embedded { head, .. }) => (head.count.cast_unsigned(), Encoding::Kafka(head)),
-            None => (self.span.count, Encoding::List { time_of_day_ms: self.time_of_day_ms }),
+            None => {
+                let count = if self.marker().is_some() { 0 } else { self.span.count };
+                (count, Encoding::List { time_of_day_ms: self.time_of_day_ms })
+            }
         };
         Records { rest: unpacked, count, seqs: self.span.seqs(), encoding }
     }
@@ -282,6 +337,19 @@ impl<'a> Batch<'a> {
             && stream.max(first_seq).max(log_ms).max(bytes_before) < u64::MAX / 2
             && ClientName::decode(&mut { self.client_and_records }).is_some()
             && self.embedded().map_or_else(is_list, |it| it.fits(&self.span))
+            && self.fits_transaction()
+    }
+
+    fn fits_transaction(&self) -> bool {
+        let Some([tag @ (TRANSACTIONAL | MARKER), ..]) = self.after_client() else { return true };
+        let fits = |it: Marker| {
+            self.span.count == 1
+                && it.part.first_seq < self.span.first_seq
+                && (1..=self.span.first_seq).contains(&it.after_previous)
+                && self.record_bytes().is_some_and(<[u8]>::is_empty)
+        };
+        self.transaction().is_some_and(|part| part.fits(&self.span))
+            && (*tag == TRANSACTIONAL || self.marker().is_some_and(fits))
     }
 
     /// Returns whether all records of a valid batch can be decoded. `owner` holds it.

@@ -17,7 +17,9 @@ use super::{
     get_retention, get_settings, get_text, put_long_text, put_position, put_retention,
     put_settings, put_text,
 };
-use crate::catalog::{Consumer, Cut, Offset, PassStep, ProducerChange, ProducerKey};
+use crate::catalog::{
+    Consumer, Cut, Offset, PassStep, ProducerChange, ProducerKey, TransactionChange, TransactionKey,
+};
 use crate::{
     Catalog, ClientName, Compaction, ConsumerName, DEFAULT_ID, IS_COMPLETE, Name, Retention,
 };
@@ -68,6 +70,7 @@ pub(crate) enum Change {
     Extend(u64),
     /// `None` removes the consumer with its offsets.
     Consumer(ConsumerName, Option<Consumer>),
+    Transaction(TransactionKey, TransactionChange),
     /// A step of the stream's compaction.
     Pass(PassStep),
 }
@@ -88,6 +91,7 @@ const NO_OFFSET: u8 = 12;
 const CONSUMER: u8 = 13;
 const NO_CONSUMER: u8 = 14;
 const PASS: u8 = 15;
+const TRANSACTION: u8 = 16;
 
 impl Change {
     pub(crate) fn encode(&self, id: u64, out: &mut Vec<u8>) {
@@ -139,6 +143,10 @@ impl Change {
                 out.put_u8(PASS);
                 step.encode(out);
             }
+            Self::Transaction(key, change) => {
+                out.put_u8(TRANSACTION);
+                change.encode(key, out);
+            }
             Self::Delete => out.put_u8(DELETE),
             Self::Producer(key, change) => {
                 out.put_u8(PRODUCER);
@@ -168,6 +176,9 @@ impl Change {
             PASS if id != DEFAULT_ID => Self::Pass(PassStep::decode(rest)?),
             DELETE if id != DEFAULT_ID => Self::Delete,
             PRODUCER => ProducerChange::decode(rest).map(|(key, it)| Self::Producer(key, it))?,
+            TRANSACTION => {
+                TransactionChange::decode(rest).map(|(key, it)| Self::Transaction(key, it))?
+            }
             _ => return None,
         };
         Some((id, change))

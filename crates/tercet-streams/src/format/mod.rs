@@ -22,6 +22,7 @@ mod list;
 pub mod plain;
 mod receipt;
 mod records;
+mod transaction;
 
 use tercet_wal::{Entry, KIND_APPEND, KIND_RELOCATE};
 
@@ -36,6 +37,7 @@ pub(crate) use self::fields::{
 pub use self::fields::{get_text, put_text};
 pub use self::receipt::{Receipt, digest_of};
 pub(crate) use self::records::RecordRef;
+pub(crate) use self::transaction::{Marker, TransactionPart};
 
 /// The kind of the entry that begins the catalog.
 pub const KIND_CATALOG: u8 = 7;
@@ -114,7 +116,7 @@ pub fn is_readable(entry: &Entry) -> bool {
 }
 
 /// Returns whether an entry has new records of a client. Those of a group or a compaction come without an
-/// operation.
+/// operation, and a marker is none.
 pub fn has_new_records(entry: &Entry) -> bool {
     entry.header.record_count > 0
         || Receipt::of(entry).is_some_and(|it| it.record_count > 0 && it.results().len() > 0)

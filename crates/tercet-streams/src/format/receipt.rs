@@ -75,7 +75,8 @@ impl<'a> Receipt<'a> {
         let (client, label) = (ClientName::decode(&mut rest)?, get_label(&mut rest)?);
         let digest = rest.try_get_u32_le().ok()?;
         let (results, []) = rest.as_chunks() else { return None };
-        let record_count = body.batches().fold(0_u32, |sum, it| sum.saturating_add(it.span.count));
+        let with_records = body.batches().filter(|batch| batch.marker().is_none());
+        let record_count = with_records.fold(0_u32, |sum, it| sum.saturating_add(it.span.count));
         let is_valid = label[0] != OPEN_SESSION
             && results.len() <= usize::from(u16::MAX)
             && results.iter().all(|result| get_number(&mut &result[..]).is_some());

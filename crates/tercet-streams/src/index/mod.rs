@@ -1,6 +1,6 @@
 //! The index: which entry holds each batch. It lists applied entries only, and can be made again from
 //! the log. A *row* says, for example, "records 17 to 19 of stream 4 are in entry 812". Plain entries need no
-//! rows, because their headers count their records.
+//! rows, because their headers count their records. The marker of an abort has a second row, under another id.
 //!
 //! ```text
 //!  entries   ├── file ──────────┼─ file ─┼─ gap ─┼─ file ─┼─ frozen ─┼─ recent ─┤
@@ -58,16 +58,22 @@ impl Table {
         (self.entries.end, self.term) = (place.index + 1, entry.header.term);
         self.entry_bytes += entry.frame.len() as u64;
         for batch in Body::of(entry).into_iter().flat_map(Body::batches) {
-            let row = Row { span: batch.span, place };
-            let runs = self.runs.entry(row.span.stream).or_default();
-            let continues =
-                |run: &&mut Vec<Row>| run[run.len() - 1].span.next_seq() == row.span.first_seq;
-            match runs.iter_mut().rev().take(4).find(continues) {
-                Some(run) => run.push(row),
-                None => runs.push(vec![row]),
+            self.push(Row { span: batch.span, place });
+            if let Some(marker) = batch.marker() {
+                self.push(Row { span: marker.row_for(batch.span), place });
             }
-            self.row_count += 1;
         }
+    }
+
+    fn push(&mut self, row: Row) {
+        let runs = self.runs.entry(row.span.stream).or_default();
+        let continues =
+            |run: &&mut Vec<Row>| run[run.len() - 1].span.next_seq() == row.span.first_seq;
+        match runs.iter_mut().rev().take(4).find(continues) {
+            Some(run) => run.push(row),
+            None => runs.push(vec![row]),
+        }
+        self.row_count += 1;
     }
 
     const fn is_full(&self, entry_bytes_max: u64) -> bool {

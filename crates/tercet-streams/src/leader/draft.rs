@@ -14,6 +14,7 @@
 mod compaction;
 mod consumers;
 mod records;
+mod transactions;
 
 use std::sync::Arc;
 
@@ -72,6 +73,7 @@ pub(crate) struct Draft<'a> {
     savepoint: Option<usize>,
     receipt: Receipt<'a>,
     log_ms: u64,
+    generation: u64,
     results: Vec<u64>,
     changes: Vec<u8>,
     /// Each new batch, with the latest time in its stream.
@@ -92,9 +94,18 @@ fn refuse(stream: &Name) -> impl Fn(StreamRefusal) -> Refusal {
 impl<'a> Draft<'a> {
     pub(crate) fn new(tip: &'a mut Tip, receipt: Receipt<'a>, lead: &Lead) -> Self {
         let (savepoint, (results, changes, batches)) = (Some(tip.undo.len()), Default::default());
-        let log_ms = lead.log_ms;
-        let mut draft =
-            Self { tip, savepoint, receipt, log_ms, results, changes, batches, batch_bytes: 0 };
+        let Lead { log_ms, generation, .. } = *lead;
+        let mut draft = Self {
+            tip,
+            savepoint,
+            receipt,
+            log_ms,
+            generation,
+            results,
+            changes,
+            batches,
+            batch_bytes: 0,
+        };
         if lead.may_extend && !draft.catalog().is_plain() && !draft.catalog().is_extended() {
             draft.change(DEFAULT_ID, Change::Extend(log_ms));
         }
@@ -282,6 +293,12 @@ impl<'a> Draft<'a> {
         let id = self.catalog().id_of(stream.as_str());
         if id.is_none() && matches!(append.action, Action::Produce { .. }) {
             return Err(refuse(StreamRefusal::NotFound));
+        }
+        // A fenced producer must not hear that its batch is out of order, or it would try to repair that.
+        if let Action::Produce { batch, .. } = &append.action
+            && let Some(producer) = &batch.transaction
+        {
+            self.check_holder(producer).map_err(|why| refuse(why.into()))?;
         }
         let known = self.catalog().producers.check(&key, id, sequence, count);
         if let Some(first_seq) = known.map_err(refuse)? {

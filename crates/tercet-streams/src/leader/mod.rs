@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  decide(request) ──► draft.rs         an entry with its records and changes, or a refusal
-//!  sweep(view)     ──► sweep.rs         an entry that removes idle groups and producers
+//!  sweep(view)     ──► sweep.rs         an entry that removes what is idle, and aborts late transactions
 //!  plan(view)      ──► expiry.rs        an entry that trims the streams which exceed their limits
 //!                  ──► cleaner.rs       entries with copies of old records, and trims of the log
 //!                  ──► compactor/       entries with the latest record of each key
@@ -57,6 +57,8 @@ pub struct Lead {
     pub time_of_day_ms: u64,
     /// Whether the version of the cluster allows an [extended](crate::Catalog::is_extended) catalog.
     pub may_extend: bool,
+    /// The generation of the cluster, which a restore or a recovery raises.
+    pub generation: u64,
 }
 
 /// The sizes by which a leader decides on cleaning, in bytes.
@@ -247,8 +249,8 @@ impl<F: DiskFile> Streams<F> {
         self.leader.iter_mut().flat_map(|leader| &mut leader.tip).for_each(|tip| tip.release());
     }
 
-    /// Returns the entry that removes idle groups and producers and unfinished bases, if one is due. Call it after a
-    /// [tick](Self::tick) that was ready.
+    /// Returns the entry that removes what is idle or unfinished, and aborts late transactions, if one is due.
+    /// Call it after a [tick](Self::tick) that was ready.
     pub fn sweep(&mut self, lead: &Lead, node: &NodeView) -> Option<Proposal> {
         let is_due = |it: &&mut Leader<F>| it.sweep_at <= node.now && crate::IS_COMPLETE;
         let Leader { tip, census, compactor, sweep_at, .. } =
@@ -459,6 +461,9 @@ pub(crate) fn draft<'a>(
     if let Some(change) = write.group.filter(|_| crate::IS_COMPLETE) {
         let refuse = |why| Refusal::Stream(StreamError::without_stream(why));
         draft.change_group(change).map_err(refuse)?;
+    }
+    if let Some(request) = write.transaction.filter(|_| crate::IS_COMPLETE) {
+        draft.transact(request)?;
     }
     match (write.producer.filter(|_| crate::IS_COMPLETE), &write.operations[..]) {
         (Some(Producer::Register(id)), []) => draft.register(id),

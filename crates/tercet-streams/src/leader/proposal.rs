@@ -7,7 +7,9 @@ use tercet_wal::ENTRY_HEADER_BYTES;
 
 use crate::cuts::Unknown;
 use crate::format::plain;
-use crate::{Action, ClientName, GroupChange, Operation, Sequence, StreamError, TrimTo};
+use crate::{
+    Action, ClientName, GroupChange, Operation, Sequence, StreamError, TransactionRequest, TrimTo,
+};
 
 /// The part of a client's request that the streams decide on.
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +24,8 @@ pub struct Write<'a> {
     pub producer: Option<Producer>,
     /// The change of a group. A request that has one has no operations.
     pub group: Option<&'a GroupChange>,
+    /// The request about a transaction. It has no operations, either.
+    pub transaction: Option<&'a TransactionRequest>,
     /// The steps, of which all happen or none.
     pub operations: &'a Arc<[Operation]>,
 }

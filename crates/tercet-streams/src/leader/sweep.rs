@@ -1,4 +1,5 @@
-//! The sweep: once a second, a leader frees the room of groups and producers that are idle.
+//! The sweep: once a second, a leader frees the room of groups and producers that are idle, and aborts the
+//! transactions whose time is over.
 //!
 //! It looks at the tip, so that it never removes what an uncommitted request has used.
 
@@ -24,6 +25,7 @@ pub(crate) fn sweep(draft: &mut Draft<'_>, node: &NodeView, lost: &BTreeMap<u64,
     if !draft.catalog().is_extended() {
         return;
     }
+    draft.sweep_transactions();
     let catalog = draft.catalog();
     let due = catalog.consumers.rows.iter().filter_map(|(name, row)| {
         if let Some(id) = row.consumer.group.as_ref()?.members {

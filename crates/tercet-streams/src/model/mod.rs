@@ -16,6 +16,7 @@ mod name;
 mod operation;
 mod record;
 mod refusal;
+mod transaction;
 
 pub use self::client::ClientName;
 pub use self::compaction::{Compaction, CompactionInfo};
@@ -28,3 +29,7 @@ pub use self::operation::{
 };
 pub use self::record::{Header, Headers, NewRecord, StreamRecord};
 pub use self::refusal::{StreamError, StreamRefusal};
+pub use self::transaction::{
+    Connection, Isolation, PendingOffset, PendingOffsets, ProducerEpoch, TRANSACTION_TIMEOUT_MAX,
+    TransactionInfo, TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,
+};

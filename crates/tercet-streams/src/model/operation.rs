@@ -174,6 +174,11 @@ pub struct StreamInfo {
     pub first_seq: u64,
     /// The sequence number that the next record gets.
     pub next_seq: u64,
+    /// The first number of the oldest open transaction, or else `next_seq`. Readers of committed records end here.
+    pub stable_seq: u64,
+    /// The number after the marker of the last aborted transaction; at most 1 if there is none. The counts of
+    /// records include what was aborted.
+    pub aborted_seq: u64,
     /// The bytes that the kept records take in the log, with their overhead.
     pub bytes: u64,
     /// The limits. For `default` they are in the configuration, and not here.

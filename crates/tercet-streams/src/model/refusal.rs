@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use super::{ConsumerName, Name};
+use super::{ConsumerName, Name, TransactionRefusal};
 
 /// The reason why a stream refuses a request or a read. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -111,8 +111,8 @@ pub enum StreamRefusal {
     OtherGeneration,
     /// The request needs cluster version 4.
     #[error(
-        "the version of this cluster cannot store such a name, note or setting, nor compact a stream: install this program on \
-         all nodes, and run tercet upgrade"
+        "the version of this cluster cannot store such a name, note or setting, nor compact a stream, \
+         nor run a transaction: install this program on all nodes, and run tercet upgrade"
     )]
     UpgradeNeeded,
     /// A producer's batch is neither its next one nor one of its last five.
@@ -130,6 +130,9 @@ pub enum StreamRefusal {
          client's share of it: try again later, and keep producers open instead of making new ones"
     )]
     TooManyProducers,
+    /// A transactional producer may not do this.
+    #[error(transparent)]
+    Transaction(#[from] TransactionRefusal),
     /// The operation can never succeed.
     #[error("{0}")]
     Invalid(&'static str),

@@ -6,7 +6,8 @@ use std::ops::Range;
 use tercet_wal::Entry;
 
 use super::Replay;
-use crate::catalog::PassStep;
+use crate::TransactionPhase;
+use crate::catalog::{PassStep, TransactionChange};
 use crate::format::{Body, Change, Receipt, has_new_records};
 
 /// The effects of one entry on the streams.
@@ -57,7 +58,15 @@ impl Replay {
             Change::Pass(PassStep::Want(_)) => {
                 Some(format!("asks for a compaction of {}", name(id)))
             }
+            Change::Transaction(key, TransactionChange::State(state)) if !state.is_open() => {
+                let old = self.catalog()?.transactions.by_key.get(&key)?.state;
+                let commits = state.phase == TransactionPhase::Committed;
+                let verb = if commits { "commits" } else { "aborts" };
+                (old.is_open() && (all || !commits))
+                    .then(|| format!("{verb} the transaction of {:?}", key.1))
+            }
             Change::Pass(_)
+            | Change::Transaction(..)
             | Change::Producer(..)
             | Change::Consumer(..)
             | Change::Owner(_)

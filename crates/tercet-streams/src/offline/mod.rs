@@ -4,6 +4,7 @@
 mod effects;
 mod replay;
 mod salvage;
+mod undecided;
 
 pub use self::effects::EntryEffects;
 pub use self::replay::{Replay, batches_of, copied_values};

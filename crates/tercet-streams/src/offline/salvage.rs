@@ -17,7 +17,10 @@ use std::ops::Range;
 
 use tercet_wal::{Disk, Entry, Wal, WalError};
 
-use crate::catalog::{Catalog, Compacted, Cut, Edit, Extent, PassStep, Producers, Stream};
+use super::undecided::{Undecided, reopen};
+use crate::catalog::{
+    Catalog, Compacted, Cut, Edit, Extent, PassStep, Producers, Stream, Transactions,
+};
 use crate::format::{Body, Change, Span};
 use crate::runs::{Run, Runs};
 use crate::{DEFAULT_ID, Name};
@@ -49,7 +52,8 @@ pub fn salvage<D: Disk>(
     if (term, index) == last || is_in_log && wal.header(index)?.term == term {
         return Ok(None);
     }
-    let mut salvage = Salvage { catalog, runs: Runs::default(), confused: BTreeSet::new() };
+    let (runs, confused, undecided) = Default::default();
+    let mut salvage = Salvage { catalog, runs, confused, undecided };
     while last.1 < wal.last_index() {
         for entry in wal.read(last.1 + 1, wal.last_index(), u64::MAX)? {
             (last, next_seq) = ((entry.header.term, entry.header.index), entry.header.next_seq());
@@ -65,6 +69,7 @@ struct Salvage {
     runs: Runs,
     /// The ids that an uncommitted entry of the log has given to another stream.
     confused: BTreeSet<u64>,
+    undecided: Undecided,
 }
 
 impl Salvage {
@@ -75,6 +80,7 @@ impl Salvage {
             self.catalog.get(span.stream).is_some_and(|stream| span.next_seq() > first_seq(stream))
         };
         self.runs.note(entry, self.catalog.plain_bytes, is_kept);
+        self.undecided.note(entry);
         for (id, change) in Body::of(entry).into_iter().flat_map(Body::changes) {
             let created = match change {
                 Change::Create(name, _) => Some((id, name)),
@@ -93,6 +99,7 @@ impl Salvage {
                 | Change::Owner(_)
                 | Change::Settings(_)
                 | Change::Producer(..)
+                | Change::Transaction(..)
                 | Change::Extend(_)
                 | Change::Consumer(_, None) => None,
             };
@@ -120,16 +127,24 @@ impl Salvage {
         }
         let owners = self.catalog.by_id(0).filter(|(_, stream)| !stream.name.is_internal());
         let owners: Vec<_> = owners.map(|(id, stream)| (id, stream.clone())).collect();
-        let losses =
-            owners.into_iter().filter_map(|(id, it)| self.keep(id, it, next_seq)).collect();
+        let later = std::mem::replace(&mut self.catalog.transactions, Transactions::new());
+        let losses = owners
+            .into_iter()
+            .filter_map(|(id, it)| self.keep((id, it), next_seq, &later))
+            .collect();
         let catalog = &mut self.catalog;
         (catalog.term, catalog.index, catalog.cleaned, catalog.changed) = (term, index, 0, index);
         catalog.since = catalog.since.min(Some(index));
         (self.catalog, losses)
     }
 
-    /// Cuts a stream down to what the log has of it, and returns its loss.
-    fn keep(&mut self, id: u64, mut stream: Stream, next_seq: u64) -> Option<StreamLoss> {
+    /// Cuts a stream down to what the log has of it, and returns its loss. `later` are the transactions of the head.
+    fn keep(
+        &mut self,
+        (id, mut stream): (u64, Stream),
+        next_seq: u64,
+        later: &Transactions,
+    ) -> Option<StreamLoss> {
         let (had, tail, compacted) =
             (self.catalog.seqs_of(&stream), stream.extent, stream.compacted());
         let is_confused = self.confused.contains(&id);
@@ -171,9 +186,11 @@ impl Salvage {
         }
         let has_lost = !had.is_empty() && (kept.start > had.start || kept.end < had.end);
         let loss = has_lost.then(|| StreamLoss { stream: stream.name.clone(), had, kept });
+        let undecided = self.undecided.settle(later, id, &mut stream);
         self.catalog.edit(Edit::Remove(id));
         let id = if is_confused { self.catalog.next_id } else { id };
         self.catalog.edit(Edit::Insert(id, Box::new(stream)));
+        undecided.into_iter().for_each(|first_seq| reopen(&mut self.catalog, id, first_seq));
         loss
     }
 }

@@ -11,6 +11,8 @@
 //! Recent entries and rows are in memory, so a reader at the end of its stream needs one call. Each call
 //! looks at the catalog again, so it notices a trim, a compaction or a deletion in between.
 
+mod aborts;
+mod last;
 mod page;
 mod reading;
 mod take;
@@ -23,7 +25,7 @@ use tercet_wal::{Disk, DiskFile, EntryRange, ScatteredEntries, StoredEntries, Wa
 pub use self::page::{RecordPage, Start, StoredBatch, Undecoded};
 pub use self::reading::Reading;
 use crate::index::{Bounds, Lookup};
-use crate::{IS_COMPLETE, RecordsError, StreamError, StreamRefusal, Streams};
+use crate::{IS_COMPLETE, Isolation, RecordsError, StreamError, StreamRefusal, Streams};
 
 /// The size of the entries that are read from the log at a time, in bytes.
 const READ_BYTES: u64 = 1 << 20;
@@ -184,6 +186,7 @@ impl<F: DiskFile> Streams<F> {
             reading.resolve(&held);
             self.skip_zones(&mut reading);
             let next_seq = reading.resolve(&held);
+            reading.follow_aborts();
             if next_seq < held.start && !reading.reads_trimmed {
                 let (first_seq, stream) = (held.start, reading.stream().clone());
                 return Err(match stream.is_default() {
@@ -238,8 +241,8 @@ impl<F: DiskFile> Streams<F> {
         reading.skip_older(|seq, since_ms| zones.skip(id, seq, since_ms));
     }
 
-    /// Returns the records that the stream of a read holds, and ties the read to the stream's id and base. Also
-    /// returns whether its page may go on.
+    /// Returns the numbers that a read may see, and ties the read to its stream's id and base. Also returns
+    /// whether its page may go on.
     fn held_records(&self, reading: &mut Reading) -> Result<(Range<u64>, bool), ReadError> {
         let refuse = |why| StreamError { stream: reading.stream().clone(), why };
         let found = self.bounds_of(reading.stream().as_str())?;
@@ -250,8 +253,10 @@ impl<F: DiskFile> Streams<F> {
         reading.stream_id = Some(id);
         let stream = self.catalog.get(id).expect("the stream was looked up");
         let may_go_on = reading.follow_base(stream.base(), stream.compacted().outcome.purged_seq);
+        (reading.aborted_seq, reading.appended_seq) = (stream.aborted_seq, held.end);
+        let held_back = self.held_back_at(id).filter(|_| reading.isolation == Isolation::Committed);
         // A head may have trimmed more of `default` than this node has applied.
-        Ok((self.catalog.seqs_of(stream).start..held.end, may_go_on))
+        Ok((self.catalog.seqs_of(stream).start..held_back.unwrap_or(held.end), may_go_on))
     }
 
     /// Returns where the batch is that a read needs next, or `None` if the read has taken it.
@@ -272,7 +277,11 @@ impl<F: DiskFile> Streams<F> {
             match reading
                 .rows
                 .front()
-                .filter(|row| row.span.stream == stream && row.span.first_seq <= seq)
+                // The row of a marker may begin later. The marker itself shows whether it is the next one.
+                .filter(|row| {
+                    row.span.stream == stream
+                        && (row.span.first_seq <= seq || reading.wants_markers())
+                })
                 .map(|row| row.place.index)
             {
                 // Only a read by the descriptors shows whether the entry is corrupt.

@@ -40,15 +40,22 @@ pub struct RecordPage {
     pub stream_id: u64,
     /// The first sequence number that the stream keeps.
     pub first_seq: u64,
-    /// The sequence number after the stream's last record on this node.
+    /// The sequence number after the stream's last record on this node. For a reader of committed records, it is
+    /// the first one of an open transaction if there is one.
     pub next_seq: u64,
+    /// The sequence number after all records, whether the reader sees them or not.
+    pub appended_seq: u64,
+    /// Only numbers before this one belong to aborted transactions.
+    pub aborted_seq: u64,
     /// The sequence number at which the next read goes on. It is beyond `next_seq` if the start was.
     pub resume_seq: u64,
-    /// Records in order. Only compaction leaves holes between their numbers.
+    /// Records in order. Compaction and aborts leave holes between their numbers. Among very many aborted
+    /// records, a page may have none although the stream goes on.
     pub records: Vec<StreamRecord>,
     /// The batches that are [not decoded](Undecoded), in order. They lie between the records.
     pub batches: Vec<StoredBatch>,
-    /// The number of records from `resume_seq` on. Among holes, it takes a record of the page to know that.
+    /// The number of records from `resume_seq` on. Among holes, it takes a record of the page to know that. Aborted
+    /// ones count, too.
     pub records_left: Option<u64>,
     /// See [`CompactionInfo::compacted_seq`](crate::CompactionInfo::compacted_seq). A reader that wants the
     /// latest record of every key must go on to this number, even if the stream was shorter when it began.
@@ -60,11 +67,15 @@ pub struct RecordPage {
 
 /// A batch as the log has it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StoredBatch(pub(crate) Bytes);
+pub struct StoredBatch {
+    pub(crate) bytes: Bytes,
+    /// Whether it is a marker, or has records that were aborted. Only compaction gets such batches.
+    pub(crate) is_aborted: bool,
+}
 
 impl StoredBatch {
     pub(crate) fn batch(&self) -> Batch<'_> {
-        Batch::decode(&mut &self.0[..]).expect("it was decoded before")
+        Batch::decode(&mut &self.bytes[..]).expect("it was decoded before")
     }
 
     /// Returns the sequence numbers that it covers.
@@ -79,6 +90,6 @@ impl StoredBatch {
 
     /// Returns the memory that it takes, in bytes.
     pub const fn memory(&self) -> usize {
-        self.0.len() + size_of::<Self>()
+        self.bytes.len() + size_of::<Self>()
     }
 }

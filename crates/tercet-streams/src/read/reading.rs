@@ -10,14 +10,19 @@ use std::ops::Range;
 
 use tercet_wal::EntryPlace;
 
+use super::aborts::Aborts;
+use super::last::Window;
 use super::{ReadError, RecordPage, Start, StoredBatch, Undecoded};
 use crate::catalog::Base;
+use crate::format::Marker;
 use crate::index::Row;
 use crate::model::DEFAULT_NAME;
-use crate::{DEFAULT_ID, Header, IS_COMPLETE, Name, RecordsError, StreamRecord};
+use crate::{DEFAULT_ID, Header, IS_COMPLETE, Isolation, Name, RecordsError, StreamRecord};
 
 /// A page ends at about so many headers. Each takes ten times as much memory as an empty one counts for.
 const HEADERS_MAX: usize = 1 << 16;
+/// A page ends when it has skipped aborted batches of this size. Otherwise its reader could time out again and again.
+const SKIPPED_BYTES_MAX: usize = 32 << 20;
 
 /// The first record of a read that has to search for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +31,10 @@ pub(super) enum Goal {
     Time(u64),
     /// It has at least so many records before it in the base.
     Rank(u64),
+    /// It is among the last ones, which must be counted first.
+    Count(Window),
+    /// It comes after so many more records.
+    Skip(u64),
 }
 
 /// A read of committed records that is in progress: the records found so far, and the limits.
@@ -39,10 +48,17 @@ pub struct Reading {
     pub(super) next_seq: Option<u64>,
     /// The end of the applied records. After a start, the index may name later ones.
     pub(super) end_seq: u64,
-    base: Option<Base>,
+    pub(super) base: Option<Base>,
     /// The number of records in that base before `next_seq`, if a batch has shown it.
     pub(super) rank: Option<u64>,
     purged_seq: u64,
+    pub(super) isolation: Isolation,
+    pub(super) aborts: Aborts,
+    /// The numbers after the stream's last marker, and after its last record.
+    pub(super) aborted_seq: u64,
+    pub(super) appended_seq: u64,
+    /// The size of the aborted batches that were skipped since the start was found.
+    pub(super) skipped_bytes: usize,
     /// The start, until a record has reached it.
     pub(super) goal: Option<Goal>,
     /// While the read bisects: the records among which the first batch that reaches the goal begins.
@@ -118,6 +134,11 @@ impl Reading {
             base: None,
             rank: None,
             purged_seq: 0,
+            isolation: Isolation::Committed,
+            aborts: Aborts::new(),
+            aborted_seq: 0,
+            appended_seq: 0,
+            skipped_bytes: 0,
             goal: None,
             candidates: 0..0,
             passed: Vec::new(),
@@ -150,6 +171,12 @@ impl Reading {
     #[must_use]
     pub fn leaving(self, undecoded: Undecoded) -> Self {
         Self { undecoded, ..self }
+    }
+
+    /// Sets which records of transactions the read finds. The default is the committed ones.
+    #[must_use]
+    pub fn with_isolation(self, isolation: Isolation) -> Self {
+        Self { isolation, ..self }
     }
 
     /// Returns the name of the stream.
@@ -195,8 +222,8 @@ impl Reading {
             (self.rank, self.looked_up, self.queued_bytes) = (None, None, 0);
             self.rows.clear();
             self.queue.clear();
-            if self.goal.take_if(|goal| matches!(goal, Goal::Rank(_))).is_some() {
-                (self.next_seq, self.candidates) = (None, 0..0);
+            if self.goal.take_if(|goal| !matches!(goal, Goal::Time(_))).is_some() {
+                (self.next_seq, self.candidates, self.aborts) = (None, 0..0, Aborts::new());
             }
         }
         if self.found() == 0 {
@@ -205,8 +232,35 @@ impl Reading {
         self.purged_seq == purged_seq
     }
 
-    /// Returns the id under which the log has the record with this number.
+    /// Finds out whether the read needs the markers of aborts before its next record.
+    pub(super) fn follow_aborts(&mut self) {
+        if !IS_COMPLETE || self.isolation == Isolation::Uncommitted || !self.candidates.is_empty() {
+            return;
+        }
+        let (seq, horizon) = (self.next_seq.unwrap_or(1), self.base.map_or(0, |base| base.horizon));
+        self.aborts.follow(seq, [horizon, self.aborted_seq, self.end_seq]);
+    }
+
+    /// Returns the number before which the read knows what to do with each batch.
+    pub(super) fn known_seq(&self) -> u64 {
+        let takes_all = self.isolation == Isolation::Uncommitted || !self.candidates.is_empty();
+        if !IS_COMPLETE || takes_all {
+            self.end_seq
+        } else {
+            self.aborts.known_seq().min(self.end_seq)
+        }
+    }
+
+    /// Returns whether the read needs markers of aborts next, and no records.
+    pub(super) const fn wants_markers(&self) -> bool {
+        IS_COMPLETE && self.aborts.is_searching
+    }
+
+    /// Returns the id under which the index has what the read needs for this number.
     pub(super) fn id_at(&self, seq: u64) -> u64 {
+        if let Some(id) = self.stream_id.filter(|_| self.wants_markers()) {
+            return Marker::id_of(id);
+        }
         let base = self.base.filter(|base| IS_COMPLETE && seq < base.horizon);
         base.map(|base| base.id).or(self.stream_id).unwrap_or(DEFAULT_ID)
     }
@@ -214,22 +268,21 @@ impl Reading {
     /// Resolves the start in a stream that holds these records, and returns the next record to find.
     pub(super) fn resolve(&mut self, held: &Range<u64>) -> u64 {
         self.end_seq = held.end;
-        let next_seq = *self.next_seq.get_or_insert_with(|| match (self.start, self.base) {
-            (Start::Seq(seq), _) => seq,
-            (Start::First, _) => held.start,
-            (Start::Last(count), Some(Base { horizon, records, .. }))
-                if IS_COMPLETE && count > held.end - horizon =>
-            {
-                let rank = records.saturating_sub(count - (held.end - horizon));
-                (self.goal, self.candidates) = (Some(Goal::Rank(rank)), held.start..horizon);
-                held.start
-            }
-            (Start::Last(count), _) => held.end.saturating_sub(count),
-            (Start::Since(time_ms), _) => {
+        let next_seq = match (self.next_seq, self.start) {
+            (Some(seq), _) | (None, Start::Seq(seq)) => seq,
+            (None, Start::First) => held.start,
+            (None, Start::Last(count)) => self.begin_last((count, held.end), count, held),
+            (None, Start::Since(time_ms)) => {
                 (self.goal, self.candidates) = (Some(Goal::Time(time_ms)), held.clone());
                 held.start
             }
-        });
+        };
+        let next_seq = self.follow_window(next_seq, held);
+        // A trim has removed some of the records that were to be skipped, so they are counted again.
+        if matches!(self.goal, Some(Goal::Skip(_))) && next_seq < held.start {
+            self.next_seq = None;
+            return self.resolve(held);
+        }
         // A reader that named no number does not mind a trim before its first record.
         let is_free = self.found() == 0 && !matches!(self.start, Start::Seq(_));
         self.candidates.start = self.candidates.start.max(held.start);
@@ -257,6 +310,8 @@ impl Reading {
             stream_id: self.stream_id.unwrap_or(DEFAULT_ID),
             first_seq: held.start.min(held.end),
             next_seq: held.end,
+            appended_seq: self.appended_seq.max(held.end),
+            aborted_seq: self.aborted_seq,
             resume_seq,
             records: self.records,
             batches: self.batches,
@@ -269,9 +324,13 @@ impl Reading {
     /// Returns the record whose batch is needed next, and the number of records that are wanted from there.
     pub(super) fn wanted(&self) -> (u64, u64) {
         match &self.candidates {
+            _ if self.wants_markers() => self.aborts.wanted(),
             candidates if candidates.is_empty() => {
+                let seq = self.next_seq.unwrap_or(1);
                 let left = if self.goal.is_some() { 1024 } else { self.limit - self.found() };
-                (self.next_seq.unwrap_or(1), left as u64)
+                // Aborted batches do not count for the limit, so the search must go further after some.
+                let left = left.max(self.skipped_bytes / 64) as u64;
+                (seq, left.min(self.known_seq().saturating_sub(seq).max(1)))
             }
             Range { start, end } => (start + (end - start) / 2, 1),
         }
@@ -299,6 +358,7 @@ impl Reading {
         self.goal.is_none()
             && (self.found() >= self.limit
                 || self.headers >= HEADERS_MAX
+                || self.skipped_bytes >= SKIPPED_BYTES_MAX
                 || self.bytes >= self.bytes_max && self.found() > 0)
     }
 

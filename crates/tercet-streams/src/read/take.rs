@@ -61,7 +61,9 @@ impl Reading {
         let result = take(self);
         if shared > 3 * (self.memory() - held) {
             self.records[records..].iter_mut().for_each(detach);
-            self.batches[batches..].iter_mut().for_each(|it| it.0 = Bytes::copy_from_slice(&it.0));
+            self.batches[batches..]
+                .iter_mut()
+                .for_each(|it| it.bytes = Bytes::copy_from_slice(&it.bytes));
         }
         result
     }
@@ -70,6 +72,9 @@ impl Reading {
         check_kind(entry)?;
         let Some(body) = Body::of(entry) else { return self.take_plain(entry) };
         for batch in body.batches() {
+            if self.wants_markers() && Some(batch.span.stream) == self.stream_id {
+                self.aborts.take(&batch, self.next_seq.unwrap_or(1));
+            }
             if !self.needs(&batch) {
                 continue;
             }
@@ -80,12 +85,21 @@ impl Reading {
                 self.bisect(batch.span.seqs(), batch.greatest_ms, records);
                 continue;
             }
+            let is_aborted = self.aborts.hides(&batch);
+            if is_aborted && self.queue.is_empty() && !self.leaves_all() {
+                self.skip(&batch);
+                continue;
+            }
+            if self.count(&batch.span.seqs()) {
+                continue;
+            }
             // A few records must not keep a large entry in memory.
             let is_dense = batch.bytes.len() * 2 + 1024 >= entry.frame.len();
-            let stored = StoredBatch(match is_dense {
+            let bytes = match is_dense {
                 true => entry.frame.slice_ref(batch.bytes),
                 false => Bytes::copy_from_slice(batch.bytes),
-            });
+            };
+            let stored = StoredBatch { bytes, is_aborted };
             let plain_bytes = batch.decompressed_bytes().filter(|_| !self.leaves(&batch));
             if plain_bytes.is_none() && self.queue.is_empty() {
                 self.take_batch(&stored).ok_or(RecordsError::of(entry))?;
@@ -123,6 +137,7 @@ impl Reading {
                 && (self.queued_bytes as u64) < self.bytes_left().min(QUEUED_BYTES_MAX);
         batch.span.stream == self.id_at(next)
             && batch.span.seqs().contains(&next)
+            && next < self.known_seq()
             && has_room
             && !self.is_full()
     }
@@ -132,7 +147,9 @@ impl Reading {
         let is_before = match self.goal {
             Some(Goal::Time(time_ms)) => greatest_ms < time_ms,
             Some(Goal::Rank(rank)) => records.is_some_and(|records| records <= rank),
-            None => unreachable!("only a search has candidates"),
+            Some(Goal::Count(_) | Goal::Skip(_)) | None => {
+                unreachable!("only a bisection has candidates")
+            }
         };
         if is_before {
             (self.candidates.start, self.next_seq) = (seqs.end, Some(seqs.end));
@@ -141,10 +158,20 @@ impl Reading {
         }
     }
 
+    /// Moves past an aborted batch or a marker.
+    fn skip(&mut self, batch: &Batch<'_>) {
+        self.next_seq = Some(batch.span.next_seq());
+        self.skipped_bytes += if self.goal.is_none() { batch.bytes.len() } else { 0 };
+    }
+
+    fn leaves_all(&self) -> bool {
+        IS_COMPLETE && self.undecoded == Undecoded::All
+    }
+
     /// Returns whether a batch goes into the page as it is.
     fn leaves(&self, batch: &Batch<'_>) -> bool {
         if !IS_COMPLETE || matches!(self.undecoded, Undecoded::Nothing | Undecoded::All) {
-            return IS_COMPLETE && self.undecoded == Undecoded::All;
+            return self.leaves_all();
         }
         // The wanted part of a batch is decoded, so that no trimmed record leaves the node.
         let is_whole = self.goal.is_none()
@@ -157,15 +184,19 @@ impl Reading {
     /// Takes the batch that is needed next. Returns `None` if its records are malformed.
     fn take_batch(&mut self, stored: &StoredBatch) -> Option<()> {
         let (batch, wanted) = (stored.batch(), self.wanted().0);
+        if stored.is_aborted && !self.leaves_all() {
+            self.skip(&batch);
+            return Some(());
+        }
         if self.leaves(&batch) {
             // Compaction has to decompress what it gets.
-            let work = batch.decompressed_bytes().filter(|_| self.undecoded == Undecoded::All);
-            self.bytes += work.unwrap_or(stored.0.len());
+            let work = batch.decompressed_bytes().filter(|_| self.leaves_all());
+            self.bytes += work.unwrap_or(stored.bytes.len());
             self.batches.push(stored.clone());
             self.next_seq = Some(batch.span.next_seq());
             return Some(());
         }
-        let unpacked = batch.unpack(&stored.0)?;
+        let unpacked = batch.unpack(&stored.bytes)?;
         let (mut records, mut skipped) = (batch.records(&unpacked), 0);
         let first = records.find(|record| {
             skipped += u64::from(record.seq < wanted);
@@ -196,6 +227,11 @@ impl Reading {
             self.goal.take_if(|goal| match *goal {
                 Goal::Time(time_ms) => record.time_ms >= time_ms,
                 Goal::Rank(rank) => self.rank.is_none_or(|own| own >= rank),
+                Goal::Count(_) => unreachable!("a count decodes no records"),
+                Goal::Skip(count) => {
+                    *goal = Goal::Skip(count.saturating_sub(1));
+                    count == 0
+                }
             });
             if self.is_full() {
                 return false;

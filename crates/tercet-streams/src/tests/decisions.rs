@@ -182,9 +182,17 @@ fn the_same_draft_is_a_plain_entry_or_a_batch() {
         is_remembered: true,
         producer: None,
         group: None,
+        transaction: None,
         operations,
     };
-    let lead = Lead { term: 1, next_seq: 1, log_ms: 1, time_of_day_ms: 5, may_extend: false };
+    let lead = Lead {
+        term: 1,
+        next_seq: 1,
+        log_ms: 1,
+        time_of_day_ms: 5,
+        may_extend: false,
+        generation: 1,
+    };
     for catalog in [Catalog::plain(1, 1), begun()] {
         let (mut tip, mut follower) = (Tip::new(catalog.clone()), catalog);
         let draft =

@@ -62,12 +62,13 @@ struct Pair {
     client: ClientName,
     log_ms: u64,
     may_extend: bool,
+    generation: u64,
 }
 
 impl Pair {
     fn new() -> Self {
         let (tip, client) = (Tip::new(begun()), ClientName::ANONYMOUS);
-        Self { tip, follower: begun(), client, log_ms: 1, may_extend: false }
+        Self { tip, follower: begun(), client, log_ms: 1, may_extend: false, generation: 1 }
     }
 
     /// Returns a pair of cluster version 4.
@@ -78,7 +79,14 @@ impl Pair {
     fn lead(&self) -> Lead {
         let Self { log_ms, may_extend, .. } = *self;
         let next_seq = self.follower.default_seqs().end;
-        Lead { term: 1, next_seq, log_ms, time_of_day_ms: 5, may_extend }
+        Lead {
+            term: 1,
+            next_seq,
+            log_ms,
+            time_of_day_ms: 5,
+            may_extend,
+            generation: self.generation,
+        }
     }
 
     /// Decides on a request, whose trims remove all records. Returns its entry.
@@ -97,8 +105,15 @@ impl Pair {
         operations: &[Operation],
     ) -> Result<Entry, StreamRefusal> {
         let (lead, client, operations) = (self.lead(), &self.client, &Arc::from(operations));
-        let write =
-            Write { client, label: b"\x02\x01k", is_remembered: true, producer, group, operations };
+        let write = Write {
+            client,
+            label: b"\x02\x01k",
+            is_remembered: true,
+            producer,
+            group,
+            transaction: None,
+            operations,
+        };
         let new = match leader::draft(&mut self.tip, &lead, &write, &|catalog, id, _| {
             Ok(catalog.extent(id).end())
         }) {

@@ -9,7 +9,7 @@ use super::{
     BackupArgs, BenchArgs, ClusterPageArgs, ConfigCommand, ConsumerCommand, DevArgs, DoArgs,
     InitArgs, LabCommand, MemberCommand, MembersArgs, NodeArgs, Nodes, PageArgs, ProgramArgs,
     ReadArgs, RestoreArgs, ServeArgs, ShArgs, StatusArgs, StreamCommand, StreamsArgs, SubmitArgs,
-    SwarmArgs, TailArgs, TokenArgs, TransferArgs, TrimArgs, UpgradeArgs,
+    SwarmArgs, TailArgs, TokenArgs, TransactionsArgs, TransferArgs, TrimArgs, UpgradeArgs,
 };
 
 #[derive(Subcommand, Debug)]
@@ -130,6 +130,11 @@ The exit code is 5 if a trim deleted records before they were copied; the rest i
         after_help = "Until then, the nodes write only what the older program reads: docs/operate/upgrading.md."
     )]
     Upgrade(UpgradeArgs),
+    /// List the open transactions of Kafka's producers, or abort one
+    #[command(
+        after_help = "Examples:\n  tercet transactions\n  tercet transactions abort billing-1"
+    )]
+    Transactions(TransactionsArgs),
     /// Restore a backup into the empty data directory of a node
     #[command(
         after_help = "Examples, on each machine:\n  tercet restore /backups/demo --data /var/lib/tercet\n  \

@@ -10,8 +10,16 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Operators: a running cluster",
         &[
-            "status", "explain", "page", "members", "member", "transfer", "trim", "backup",
+            "status",
+            "explain",
+            "page",
+            "members",
+            "member",
+            "transfer",
+            "trim",
+            "backup",
             "upgrade",
+            "transactions",
         ],
     ),
     ("Operators: stopped nodes", &["verify", "inspect", "restore", "recover"]),

@@ -35,7 +35,8 @@ pub(crate) use lab::{
 };
 pub(crate) use operator::{
     CheckArgs, ClusterPageArgs, ConfigCommand, InitArgs, MemberAt, MemberCommand, MembersArgs,
-    StatusArgs, TokenArgs, TokenCommand, TransferArgs, TrimArgs, UpgradeArgs,
+    StatusArgs, TokenArgs, TokenCommand, TransactionsArgs, TransactionsCommand, TransferArgs,
+    TrimArgs, UpgradeArgs,
 };
 pub(crate) use serve::ServeArgs;
 pub(crate) use streams::{

@@ -141,6 +141,32 @@ pub(crate) struct UpgradeArgs {
 }
 
 #[derive(ClapArgs, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct TransactionsArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<TransactionsCommand>,
+    #[command(flatten)]
+    pub(crate) cluster: UpgradeArgs,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum TransactionsCommand {
+    /// Abort an open transaction, and fence its producer
+    Abort(AbortArgs),
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct AbortArgs {
+    /// Transactional id of its producer
+    pub(crate) id: String,
+    /// Name of the client, if several have this id
+    #[arg(long, value_name = "NAME")]
+    pub(crate) client: Option<String>,
+    #[command(flatten)]
+    pub(crate) cluster: UpgradeArgs,
+}
+
+#[derive(ClapArgs, Debug)]
 pub(crate) struct TrimArgs {
     /// Name of the stream [default: default]
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]

@@ -31,6 +31,7 @@ mod streams;
 mod submit_lines;
 mod token;
 mod trace;
+mod transactions;
 mod upgrade;
 
 use clap::CommandFactory as _;
@@ -85,6 +86,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Member(change) => block_on(members::change(change, json)),
         Command::Trim(trim) => block_on(client::trim(trim, json)),
         Command::Backup(args) => block_on(backup::backup(args, json)),
+        Command::Transactions(args) => block_on(transactions::run(args, json)),
         Command::Upgrade(args) => block_on(upgrade::run(args, json)),
         Command::Restore(args) => backup::restore(&args, json),
         Command::Verify { dirs } => inspect::verify(&dirs, json),

@@ -40,6 +40,14 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     if let Some(compaction) = info.compaction {
         output::text(format!("\n{}", compaction::describe(compaction)))?;
     }
+    if let Some(seq) = info.stable_seq {
+        output::text(format!(
+            "\nA transaction is open from record {seq} on, and readers wait there: see tercet transactions"
+        ))?;
+    }
+    if info.aborted_seq.is_some() {
+        output::text("\nThe counts include aborted transactions, which readers skip.".to_owned())?;
+    }
     if !info.consumers.is_empty() {
         output::text(format!("\n{}", consumers_table(&info)))?;
     }
@@ -88,7 +96,10 @@ fn consumers_table(info: &v1::StreamInfo) -> String {
     table(["consumer", "next", "lag", "note"], info.consumers.iter().map(row))
 }
 
-fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+pub(super) fn table<const N: usize>(
+    header: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(header).add_rows(rows);
@@ -221,7 +232,7 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
     let next_seq = place.map(|place| match place {
         Place::First => info.first_seq,
         Place::Seq(seq) => seq,
-        Place::End => info.next_seq,
+        Place::End => info.stable_seq.unwrap_or(info.next_seq),
     });
     let position = next_seq.map_or(Position::deleted(&name), |seq| Position::at(&name, seq));
     let request = client.atomic().position(&stream.with_id(info.id), position);

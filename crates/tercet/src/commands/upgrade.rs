@@ -13,15 +13,8 @@ use crate::output::{self, Failure, change_failure};
 
 pub(crate) async fn run(args: UpgradeArgs, json: bool) -> anyhow::Result<u8> {
     let client = operator_client(args.config.as_deref(), &args.nodes)?;
-    // Only the leader can do it, and the user may have named another node.
     let reports = client.statuses_of_members().await;
-    let leader = leader_of(&reports).map(|leader| leader.node);
-    let mut addresses: Vec<&Report> = reports.iter().collect();
-    addresses.sort_by_key(|(_, report)| {
-        !report.as_ref().is_ok_and(|status| Some(status.node) == leader)
-    });
-    let client =
-        Client::with_access(addresses.iter().map(|(address, _)| address), client.access())?;
+    let client = leader_first(&client, &reports)?;
     let done = client.upgrade().await.map_err(|error| match (error.reason, error.outcome) {
         (Reason::UpgradeBlocked, Outcome::NotAppended) => {
             Failure::new(1, format!("{}. Nothing was changed ({})", error.message, error.reason))
@@ -45,6 +38,16 @@ pub(crate) async fn run(args: UpgradeArgs, json: bool) -> anyhow::Result<u8> {
         (false, false) => format!("the cluster has version {version} already"),
     })?;
     Ok(0)
+}
+
+/// Returns a client for a request that only the leader takes. The user may have named another node.
+pub(super) fn leader_first(client: &Client, reports: &[Report]) -> anyhow::Result<Client> {
+    let leader = leader_of(reports).map(|leader| leader.node);
+    let mut addresses: Vec<&Report> = reports.iter().collect();
+    addresses.sort_by_key(|(_, report)| {
+        !report.as_ref().is_ok_and(|status| Some(status.node) == leader)
+    });
+    Ok(Client::with_access(addresses.iter().map(|(address, _)| address), client.access())?)
 }
 
 /// Names the nodes that know no later version, if others or this program do. An old leader sees nothing to raise.

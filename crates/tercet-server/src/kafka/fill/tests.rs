@@ -27,7 +27,8 @@ fn partition(value_bytes: u64) -> Partition {
     let changes = watch::channel(1..END).1;
     Partition {
         source: Source { id: Some(value_bytes), ..Source::default() },
-        bounds: Bounds { stream_id: value_bytes, seqs: 1..END, changes },
+        bounds: Bounds { stream_id: value_bytes, seqs: 1..END, unstable: None, changes },
+        isolation: Isolation::Committed,
         has_append_time: false,
         undecoded: Undecoded::Nothing,
         subscription: None,

@@ -53,6 +53,7 @@ impl Driver {
             let bounds = known.as_ref().map(|known| Bounds {
                 stream_id: u64::from(!streams[0].is_default()),
                 seqs: known.borrow().clone(),
+                unstable: None,
                 changes: known.subscribe(),
             });
             return drop(reply.send(Ok(vec![bounds])));

@@ -17,6 +17,7 @@ use super::groups::Groups;
 use super::oracle::{Label, Moment, Oracle, Query, Seen};
 use super::producers::Producers;
 use super::requests::Requests;
+use super::transactions::Transactions;
 use crate::swarm::faults::leader;
 use crate::swarm::load::Load;
 use crate::swarm::options::Options;
@@ -66,6 +67,7 @@ pub(in crate::swarm) struct Clients {
     pub(super) requests: Requests,
     writers: Vec<Writer>,
     producers: Producers,
+    transactions: Transactions,
     pub(super) groups: Option<Groups>,
     readers: Vec<(Time, Option<Read>)>,
     /// The attempts without an answer, each with its writer and the index that was committed before it.
@@ -93,6 +95,7 @@ impl Clients {
             oracle: Oracle::new(options, own.first_version),
             writers: (0..options.clients).map(writer).collect(),
             producers: Producers::new(options.seed, now.after(own.plain_for)),
+            transactions: Transactions::new(options.seed, now.after(own.plain_for)),
             groups: Groups::new(options.seed, now.after(own.plain_for)),
             readers: (0..options.clients.min(2)).map(|_| (now, None)).collect(),
             attempts: BTreeMap::new(),
@@ -112,6 +115,7 @@ impl Clients {
     /// Stops the clients from beginning anything new.
     pub(in crate::swarm) fn close(&mut self, now: Time) {
         self.is_closed = true;
+        self.transactions.close();
         self.groups.iter_mut().for_each(|groups| groups.close(now));
     }
 
@@ -132,7 +136,9 @@ impl Clients {
         let writers = self.writers.iter().filter(|it| !self.is_closed || !it.open.is_empty());
         let readers = self.readers.iter().filter(|(_, read)| !self.is_closed || read.is_some());
         let times = writers.map(|writer| writer.next_at).chain(readers.map(|(at, _)| *at));
-        let times = times.chain(self.groups.as_ref().map(Groups::next_at));
+        let times = times
+            .chain(self.groups.as_ref().map(Groups::next_at))
+            .chain(self.transactions.next_at());
         times.chain(self.producers.next_at(self.may_produce())).min()
     }
 
@@ -186,6 +192,8 @@ impl Clients {
         if let Some(groups) = &mut self.groups {
             groups.act(world, &mut self.oracle, watch)?;
         }
+        self.transactions.act(world, &mut self.oracle, watch);
+        self.transactions.listen(world, &mut self.oracle, watch)?;
         self.producers.act(self.may_produce(), world, &mut self.oracle);
         self.producers.listen(world, &mut self.oracle, watch)
     }
@@ -447,6 +455,7 @@ impl Clients {
                 watch.count("a gap in an index");
             }
         }
+        self.transactions.listen(world, &mut self.oracle, watch)?;
         self.producers.listen(world, &mut self.oracle, watch)?;
         self.listen(world, watch)
     }
@@ -477,8 +486,9 @@ pub(in crate::swarm) fn count_merges(world: &mut World, watch: &mut Watch) {
 }
 
 pub(super) fn reading_of(query: &Query) -> Reading {
-    let Query { stream_id, start, limit, bytes_max, .. } = *query;
-    let reading = Reading::of(query.stream.clone(), stream_id, start, limit, bytes_max);
+    let Query { stream_id, start, limit, bytes_max, isolation, .. } = *query;
+    let reading = Reading::of(query.stream.clone(), stream_id, start, limit, bytes_max)
+        .with_isolation(isolation);
     // The oracle expects all records of a read that has no limit of bytes.
     if bytes_max == usize::MAX { reading } else { reading.up_to_damage() }
 }

@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::{Buf as _, Bytes};
 use tercet_replica::{
     Catalog, ConsumerInfo, ConsumerName, GroupInfo, Name, ReadError, Reading, Replica, Start,
+    TransactionInfo,
 };
 use tercet_wal::{Entry, KIND_APPEND, MemDisk};
 
@@ -14,6 +15,9 @@ const TAG_TRIM: u8 = 3;
 const TAG_EXTEND: u8 = 8;
 const TAG_NO_CONSUMER: u8 = 14;
 const TAG_PASS: u8 = 15;
+const TAG_TRANSACTION: u8 = 16;
+/// The length of the state of a transactional id, with its tag.
+const STATE_BYTES: usize = 83;
 
 /// The id of a stream, and the records that it holds.
 type Bounds = (u64, Range<u64>);
@@ -28,6 +32,7 @@ pub(super) struct Extension {
     pub(super) groups: Vec<(ConsumerName, GroupInfo, Option<Bounds>)>,
     /// The topics that have settings.
     pub(super) settings: Vec<(Name, BTreeMap<String, String>)>,
+    pub(super) transactions: Vec<TransactionInfo>,
 }
 
 impl Extension {
@@ -44,6 +49,7 @@ impl Extension {
             settings: (catalog.topics().filter(|topic| !topic.settings.is_empty()))
                 .map(|topic| (topic.name, topic.settings))
                 .collect(),
+            transactions: catalog.transactions().collect(),
         })
     }
 }
@@ -75,6 +81,8 @@ pub(super) struct Initiative {
     pub(super) extends: bool,
     /// The steps of passes that follow.
     pub(super) steps: Vec<Step>,
+    /// Whether changes of transactions follow. In an entry of the leader's own, they abort late ones.
+    pub(super) aborts: bool,
     /// Whether the next change removes a consumer. In an entry of the leader's own, that is a sweep.
     pub(super) removes_consumer: bool,
     /// Whether it is a trim.
@@ -100,6 +108,11 @@ impl Initiative {
                     changes.advance(8);
                 }
                 (TAG_PASS, Some(2..)) => own.steps.push(step_in(&mut changes)),
+                // Here each client is anonymous, and each transactional id is short.
+                (TAG_TRANSACTION, Some(0)) if changes[3 + usize::from(changes[1])] == 1 => {
+                    own.aborts = true;
+                    changes.advance(3 + usize::from(changes[1]) + STATE_BYTES);
+                }
                 _ => {
                     (own.removes_consumer, own.trims) = (tag == TAG_NO_CONSUMER, tag == TAG_TRIM);
                     break;

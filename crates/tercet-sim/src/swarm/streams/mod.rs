@@ -16,12 +16,13 @@ mod passes;
 mod producers;
 mod reads;
 mod requests;
+mod transactions;
 
 use std::time::Duration;
 
 use tercet_raft::{Invariant, NodeId, Profile, Random, Violation};
 use tercet_replica::{
-    Action, Name, Operation, Replica, Request, RequestId, Retention, Start, StreamInfo,
+    Action, Isolation, Name, Operation, Replica, Request, RequestId, Retention, Start, StreamInfo,
     SubmitError, VERSION_GROUPS, VERSION_STREAMS, escape_value, lines_from,
 };
 use tercet_wal::{CrashSurvival, Disk as _};
@@ -232,8 +233,14 @@ impl SimulationRun<'_> {
         let infos: Vec<StreamInfo> = infos.collect();
         for StreamInfo { name, id: stream_id, .. } in &infos {
             let (stream, stream_id, all) = (name.clone(), Some(*stream_id), usize::MAX);
-            let query =
-                Query { stream, stream_id, start: Start::First, limit: all, bytes_max: all };
+            let query = Query {
+                stream,
+                stream_id,
+                start: Start::First,
+                limit: all,
+                bytes_max: all,
+                isolation: Isolation::Committed,
+            };
             match replica.read_page(clients::reading_of(&query)) {
                 Ok(page) => {
                     if moment.catalog <= oracle.index() {

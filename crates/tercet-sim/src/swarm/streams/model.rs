@@ -7,18 +7,22 @@
 
 pub(super) mod compaction;
 mod groups;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tercet_replica::{
-    Action, Command, ConsumerName, NOTE_BYTES_MAX, Name, NewRecord, Operation, Position, Request,
-    RequestName, Retention, Sequence, StreamError, StreamRecord, StreamRefusal, TrimTo,
+    Action, Command, ConsumerName, NOTE_BYTES_MAX, Name, NewRecord, Operation, Position,
+    ProducerEpoch, Request, RequestName, Retention, Sequence, StreamError, StreamRecord,
+    StreamRefusal, TrimTo,
 };
 
 use self::compaction::{OpenPass, Passes};
 use self::groups::Group;
+use self::transactions::{Parts, Transactor};
 
 /// The settings of a topic that have an effect, and the value that gives records the leader's time.
 pub(super) const BATCH_BYTES: &str = "max.message.bytes";
@@ -73,6 +77,12 @@ impl List {
         let next = first + records.len() as u64;
         let sequence = if let RequestName::Producer(it) = name { Some(*it) } else { None };
         self.batches.push(Batch { first, next, log_ms: times.0, bytes, sequence });
+    }
+
+    /// Adds the marker of an abort at a log time. It takes a number, and no reader gets its record.
+    pub(super) fn push_marker(&mut self, log_ms: u64) {
+        let marker = Action::Append { records: vec![NewRecord::default()], expect_next: None };
+        self.push((&marker, &RequestName::None), (log_ms, 0), (OVERHEAD, false));
     }
 
     /// Returns the records from `first` to before `next`, as far as there are any.
@@ -139,11 +149,12 @@ pub(super) struct Stream {
     pub(super) open_pass: Option<OpenPass>,
     /// The number up to which a client has asked for passes.
     pub(super) wanted_seq: u64,
+    pub(super) parts: Parts,
 }
 
 impl Stream {
     fn new(list: usize, limits: Retention) -> Self {
-        let (settings, consumers, passes, open_pass, wanted_seq) = Default::default();
+        let (settings, consumers, passes, open_pass, wanted_seq, parts) = Default::default();
         Self {
             list,
             first: (1, 1),
@@ -154,6 +165,7 @@ impl Stream {
             passes,
             open_pass,
             wanted_seq,
+            parts,
         }
     }
 
@@ -222,7 +234,7 @@ impl Stream {
         let by_age = limits
             .age
             .map(TrimTo::OlderThan)
-            .map(|to| self.cut_among_holes(list, to, self.cut(list, to, log_ms)));
+            .map(|to| self.cut_among_holes(to, self.cut(list, to, log_ms)));
         // A limit of records keeps all survivors or none.
         let by_count = limits.records.map(|count| self.cut(list, TrimTo::Keep(count), log_ms));
         let by_count = by_count.filter(|cut| *cut >= self.horizon());
@@ -263,6 +275,10 @@ pub(super) enum Outcome {
     Trimmed(u64, u64),
     /// The id of the stream with this list.
     Id(usize),
+    /// This list gets the marker of an abort. The answer does not say so.
+    Marker(usize),
+    /// This instance holds its transactional id.
+    Holds(ProducerEpoch),
 }
 
 /// All streams after some entry of the log.
@@ -270,6 +286,7 @@ pub(super) enum Outcome {
 pub(super) struct State {
     pub(super) streams: BTreeMap<Name, Stream>,
     pub(super) groups: BTreeMap<ConsumerName, Group>,
+    pub(super) transactors: BTreeMap<Arc<str>, Transactor>,
     /// Whether the log has what cluster version 4 adds.
     pub(super) is_extended: bool,
     /// The number of streams that have ever been created.
@@ -285,6 +302,7 @@ impl State {
         Self {
             streams: [(Name::default_stream(), default)].into(),
             groups: BTreeMap::new(),
+            transactors: BTreeMap::new(),
             is_extended: false,
             list_count: 1,
             producers: BTreeMap::new(),
@@ -309,12 +327,26 @@ impl State {
         if let Command::Group(change) = &request.command {
             self.change_group(change, log_ms).map_err(StreamError::without_stream)?;
         }
+        if let Command::Transaction(request) = &request.command {
+            return self.transact(request, log_ms);
+        }
         if let (RequestName::Producer(sequence), [append]) = (&request.name, operations) {
             let refuse = |why| StreamError { stream: append.stream.clone(), why };
+            let mut is_idempotent_only = true;
+            if let Action::Produce { batch, .. } = &append.action
+                && let Some((id, instance)) = &batch.transaction
+                && self.streams.contains_key(&append.stream)
+            {
+                self.held_by(id, *instance).map_err(|why| refuse(why.into()))?;
+                is_idempotent_only = false;
+            }
             if let Some(first) = self.find_batch(*sequence, append, lists).map_err(refuse)? {
                 return Ok(vec![Outcome::Repeated(first)]);
             }
-            self.producers.entry(sequence.producer).or_insert(false);
+            // In a transaction each batch has a producer of its own, and the map is copied for each entry.
+            if is_idempotent_only {
+                self.producers.entry(sequence.producer).or_insert(false);
+            }
         }
         let execute = |(at, operation): (usize, &Operation)| {
             let refuse = |why| StreamError { stream: operation.stream.clone(), why };
@@ -467,7 +499,11 @@ impl State {
                 ));
             }
             Action::Produce { batch, sent_bytes } => {
-                return stream.produce((&batch.to_records(), size), *sent_bytes);
+                let outcome = stream.produce((&batch.to_records(), size), *sent_bytes)?;
+                if let Some((id, _)) = &batch.transaction {
+                    self.enlist(name, id, batch.count())?;
+                }
+                return Ok(outcome);
             }
             Action::Position { consumer, next_seq: wanted, expect_seq, note } => {
                 let position = stream.consumers.get(consumer).map_or(0, |old| old.next_seq);
@@ -500,7 +536,7 @@ impl State {
             }
             Action::Trim(to) => {
                 let list = lists.get(list).unwrap_or(&empty);
-                let cut = stream.cut_among_holes(list, *to, stream.cut(list, *to, log_ms));
+                let cut = stream.cut_among_holes(*to, stream.cut(list, *to, log_ms));
                 stream.first = (stream.first.0.max(cut.0), stream.first.1.max(cut.1));
                 return Ok(Outcome::Trimmed(stream.first.0, stream.first.1));
             }

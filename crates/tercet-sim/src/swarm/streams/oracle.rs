@@ -10,16 +10,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::{Invariant, Message, NodeId, Violation};
 use tercet_replica::{
-    Action, ClientName, Command, ConsumerName, GroupChange, Name, Operation, ReadError, RecordPage,
-    Replica, Request, RequestId, Retention, Start, StreamError, StreamInfo, StreamRefusal,
-    SubmitError, Submitted, TrimTo, Unlisted, VERSION_GROUPS, VERSION_STREAMS, head_message,
-    records_of,
+    Action, ClientName, Command, ConsumerName, GroupChange, Isolation, Name, Operation, ReadError,
+    RecordPage, Replica, Request, RequestId, Retention, Start, StreamError, StreamInfo,
+    StreamRefusal, SubmitError, Submitted, TransactionRefusal, TrimTo, Unlisted, VERSION_GROUPS,
+    VERSION_STREAMS, head_message, records_of,
 };
 use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 
 use super::delivery::Delivery;
 use super::extended::{Extension, Initiative};
 use super::model::{List, Outcome, State, Stream, size_of_batch};
+use super::transactions::intents::Intents;
 use crate::swarm::faults::Fault;
 use crate::swarm::load::Load;
 use crate::swarm::options::Options;
@@ -79,6 +80,7 @@ pub(super) struct Query {
     pub(super) start: Start,
     pub(super) limit: usize,
     pub(super) bytes_max: usize,
+    pub(super) isolation: Isolation,
 }
 
 /// An observation.
@@ -120,6 +122,7 @@ pub(super) struct Oracle {
     /// The results of each committed request, by the indexes of its entries.
     done: BTreeMap<Label, BTreeMap<u64, Vec<Outcome>>>,
     pub(super) delivery: Delivery,
+    pub(super) intents: Intents,
     /// The observations of entries that the oracle does not know yet.
     early: Vec<Seen>,
     default_limits: Retention,
@@ -146,6 +149,7 @@ impl Oracle {
             requests: BTreeMap::new(),
             done: BTreeMap::new(),
             delivery: Delivery::default(),
+            intents: Intents::default(),
             early: Vec::new(),
             default_limits: Retention { bytes, ..config.retention },
             has_true_clocks: [Fault::Jump, Fault::Freeze, Fault::Rate].into_iter().all(lacks),
@@ -322,7 +326,9 @@ impl Oracle {
         if let Command::Group(GroupChange::Delete(_)) = request.command {
             watch.count("a group deleted");
         }
+        self.intents.check_entry(&label, &outcomes, state)?;
         self.lists.resize_with(state.list_count, List::default);
+        self.push_markers(&outcomes, log_ms);
         for (operation, outcome) in request.operations().iter().zip(&outcomes) {
             match outcome {
                 Outcome::Appended(list, _) | Outcome::Stamped(list, _) => {
@@ -342,17 +348,30 @@ impl Oracle {
                     }
                 }
                 Outcome::Repeated(_) => watch.count("a repeated batch recognised"),
-                Outcome::Trimmed(..) | Outcome::Id(_) => {}
+                Outcome::Trimmed(..) | Outcome::Id(_) | Outcome::Marker(_) | Outcome::Holds(_) => {}
             }
         }
         self.done.entry(label).or_default().insert(index, outcomes);
         Ok(())
     }
 
+    fn push_markers(&mut self, outcomes: &[Outcome], log_ms: u64) {
+        for outcome in outcomes {
+            if let Outcome::Marker(list) = outcome {
+                self.lists[*list].push_marker(log_ms);
+            }
+        }
+    }
+
     /// Carries out an entry without a request.
-    fn apply_own(&self, entry: &Entry, state: &mut State, watch: &mut Watch) -> Found {
+    fn apply_own(&mut self, entry: &Entry, state: &mut State, watch: &mut Watch) -> Found {
         let (own, log_ms) = (Initiative::of(entry), entry.header.time_ms);
         super::passes::apply((&entry.header, &own), (state, &self.lists), watch)?;
+        if own.aborts {
+            watch.count("a transaction aborted at its timeout");
+            self.push_markers(&state.time_out(log_ms), log_ms);
+            self.intents.forget_ended(state);
+        }
         if own.removes_consumer {
             watch.count("an idle group swept");
             let idle = state.idle_groups(self.group_retention, log_ms);
@@ -441,6 +460,8 @@ impl Oracle {
         let log_ms = self.entry(self.index()).1 + idle_ms;
         let idle = self.latest().idle_groups(self.group_retention, log_ms);
         ensure(idle.is_empty(), Invariant::Liveness, || format!("a sweep must remove {idle:?}"))?;
+        let late = self.latest().late_transactions(log_ms);
+        ensure(late.is_empty(), Invariant::Liveness, || format!("a sweep must abort {late:?}"))?;
         infos.iter().filter(|_| self.since.is_some()).try_for_each(|info| {
             let stream = &self.latest().streams[&info.name];
             let least = self.kept(stream, log_ms).0;
@@ -499,12 +520,12 @@ impl Oracle {
         for (info, stream) in infos.iter().zip(state.streams.values()) {
             let consumers = info.consumers.iter().map(|(name, position)| (name, position));
             let is_same = (info.next_seq, info.retention) == (stream.next, stream.limits)
+                && info.stable_seq == stream.stable(info.first_seq)
                 && consumers.eq(&stream.consumers);
             ensure(is_same, Invariant::SameContent, || format!("{info:?} must be {stream:?}"))?;
             self.check_id(stream.list, info.id)?;
             self.check_first(stream, moment.catalog, info.first_seq)?;
-            let count =
-                stream.held(self.list(stream), (info.first_seq, info.next_seq)).count() as u64;
+            let count = stream.counted(info.first_seq).count() as u64;
             let is_bound = info.needs_read(info.first_seq) && info.records() > count;
             ensure(info.records() == count || is_bound, Invariant::SameContent, || {
                 format!("{info:?} must have {count} records")
@@ -527,7 +548,9 @@ impl Oracle {
         let topics =
             state.streams.iter().filter(|it| it.0.split().1 == 0 && !it.1.settings.is_empty());
         let settings = topics.map(|(name, stream)| (name, &stream.settings));
+        let transactors = state.transactors.iter().map(|(id, it)| (id, it.holder, it.phase));
         let is_same = found.is_extended == state.is_extended
+            && found.transactions.iter().map(|it| (&it.id, it.holder, it.phase)).eq(transactors)
             && found.settings.iter().map(|(name, settings)| (name, settings)).eq(settings)
             && found.groups.iter().map(|(name, ..)| name).eq(state.groups.keys());
         ensure(is_same, Invariant::SameContent, || format!("{found:?} must be {state:?}"))?;
@@ -558,7 +581,7 @@ impl Oracle {
             let count = self.requests[name].record_count() as u64;
             is_right &= (done.first_seq, done.last_seq + 1) == (first, first + count);
         }
-        for outcome in &outcomes {
+        for outcome in outcomes.iter().filter(|it| !matches!(it, Outcome::Marker(_))) {
             let Some(result) = results.next() else {
                 is_right = false;
                 break;
@@ -573,6 +596,10 @@ impl Oracle {
                 }
                 Outcome::Trimmed(least, most) => is_right &= (least..=most).contains(result),
                 Outcome::Id(list) => self.check_id(list, *result)?,
+                Outcome::Holds(it) => {
+                    is_right &= (*result, results.next()) == (it.producer, Some(&it.epoch.into()))
+                }
+                Outcome::Marker(_) => {}
             }
         }
         ensure(is_right && results.next().is_none(), Invariant::ExactlyOnce, || {
@@ -580,7 +607,7 @@ impl Oracle {
         })
     }
 
-    #[allow(clippy::wildcard_enum_match_arm, reason = "only two refusals have details to drop")]
+    #[allow(clippy::wildcard_enum_match_arm, reason = "only some refusals have details to drop")]
     fn check_refusal(&self, name: &Label, why: SubmitError, from: u64, last: u64) -> Found {
         let refused = match why {
             SubmitError::Stream(error) => error,
@@ -594,6 +621,8 @@ impl Oracle {
         let why = match refused.why {
             StreamRefusal::Invalid(_) => StreamRefusal::Invalid(""),
             StreamRefusal::TooLarge { limit, .. } => StreamRefusal::TooLarge { bytes: 0, limit },
+            // The model has no connections. The client repeats such a request, so it can only cost time.
+            StreamRefusal::Transaction(TransactionRefusal::OldConnection) => return Ok(()),
             why => why,
         };
         let (refused, request) = (StreamError { why, ..refused }, &self.requests[name]);

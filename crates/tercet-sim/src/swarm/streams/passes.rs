@@ -22,7 +22,7 @@ pub(super) fn apply(
             format!("entry {} has {own:?}, but {rule}", header.index),
         )
     };
-    if let Some(id) = own.appends_to {
+    if let Some(id) = own.appends_to.filter(|_| !own.aborts) {
         let mut open = state.streams.values_mut().filter_map(|stream| stream.open_pass.as_mut());
         let pass = open.find(|pass| (pass.id, pass.term) == (id, header.term));
         pass.ok_or_else(|| wrong("no pass of its term writes these survivors"))?.entries += 1;
@@ -41,6 +41,10 @@ pub(super) fn apply(
                     (true, "a pass complete"),
                     (pass.entries > 1, "a pass of several entries"),
                     (horizon < stream.next, "a pass ended before the tail"),
+                    (
+                        (stream.horizon()..horizon).any(|seq| stream.is_aborted(seq)),
+                        "a pass across an abort",
+                    ),
                     (pass.first < stream.first.0, "a trim during a pass"),
                     (purged_seq > stream.passes.purged_seq, "a tombstone removed"),
                 ];

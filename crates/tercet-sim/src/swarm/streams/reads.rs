@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tercet_raft::{Invariant, Violation};
-use tercet_replica::{ReadError, RecordPage, Start, StreamError, StreamRecord, StreamRefusal};
+use tercet_replica::{
+    Isolation, ReadError, RecordPage, Start, StreamError, StreamRecord, StreamRefusal,
+};
 
 use super::model::Stream;
 use super::oracle::{Moment, Oracle, Query};
@@ -21,12 +23,13 @@ impl Oracle {
         let wrong = |facts: String| Err(Violation::new(Invariant::Linearizability, facts));
         let is_default = query.stream.is_default();
         // The records of `default` follow the applied entries, and its beginning follows the catalog.
+        let first = result.as_ref().map_or(0, |page| page.first_seq);
         let view = |moment: Moment| {
             let mut stream = self.state_at(moment.catalog).streams.get(&query.stream)?.clone();
             if is_default {
                 stream.next = self.state_at(moment.applied).default_stream().next;
             }
-            Some(stream)
+            Some(stream.seen_with(query.isolation, first))
         };
         let (before, stream) = (view(begun), view(ended));
         let is_exact =
@@ -160,7 +163,7 @@ impl Oracle {
 
     /// Returns whether a page is right about the holes, and about the records that follow.
     fn has_numbers(&self, stream: &Stream, page: &RecordPage) -> bool {
-        let left = stream.held(self.list(stream), (page.resume_seq, stream.next)).count() as u64;
+        let left = stream.counted(page.resume_seq).count() as u64;
         let horizon = Some(stream.horizon()).filter(|horizon| *horizon > page.first_seq);
         page.records_left.map_or(page.records.is_empty(), |count| count == left)
             && (page.compacted_seq, page.purged_seq)
@@ -169,7 +172,8 @@ impl Oracle {
 
     /// Returns whether a whole stream makes the same map as all that was ever appended to it, and not trimmed.
     fn has_table(&self, stream: &Stream, page: &RecordPage) -> bool {
-        table_of(&page.records) == table_of(self.list(stream).between(page.first_seq, stream.next))
+        let all = self.list(stream).between(page.first_seq, stream.next).iter();
+        table_of(&page.records) == table_of(all.filter(|record| !stream.is_aborted(record.seq)))
     }
 
     /// Returns the states of `sometimes.rs` that a read shows.
@@ -190,6 +194,13 @@ impl Oracle {
                 before.map(Stream::pass_count) != after.map(Stream::pass_count),
                 "a read across a switch",
             ),
+            (page.next_seq < page.appended_seq, "a read held back by a transaction"),
+            (
+                page.records.first().zip(after).is_some_and(|(first, stream)| {
+                    (first.seq..page.resume_seq).any(|seq| stream.is_aborted(seq))
+                }),
+                "a read across an abort",
+            ),
             (is_whole(query, moments) && page.compacted_seq > 0, "a table read whole"),
         ];
         states.into_iter().filter_map(|(is_met, state)| is_met.then_some(state))
@@ -198,12 +209,15 @@ impl Oracle {
 
 fn is_whole(query: &Query, [begun, ended]: [Moment; 2]) -> bool {
     query.start == Start::First
+        && query.isolation == Isolation::Committed
         && query.limit == usize::MAX
         && begun == ended
         && !query.stream.is_default()
 }
 
-fn table_of(records: &[StreamRecord]) -> BTreeMap<&Bytes, &Bytes> {
+fn table_of<'a>(
+    records: impl IntoIterator<Item = &'a StreamRecord>,
+) -> BTreeMap<&'a Bytes, &'a Bytes> {
     let mut table = BTreeMap::new();
     for record in records {
         match (&record.key, &record.value) {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::Random;
 use tercet_replica::{
-    Action, Header, NOTE_BYTES_MAX, Name, NewRecord, Operation, RecordBatch, Request, RequestId,
-    Retention, Start, TrimTo,
+    Action, Header, Isolation, NOTE_BYTES_MAX, Name, NewRecord, Operation, RecordBatch, Request,
+    RequestId, Retention, Start, TrimTo,
 };
 
 use super::groups::GROUPS;
@@ -17,9 +17,9 @@ use super::oracle::{Oracle, Query};
 /// The longest limit of age.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(4);
 /// The streams that clients trim, limit and delete.
-const BUSY: [&str; 3] = ["a", "b", "c"];
+pub(super) const BUSY: [&str; 3] = ["a", "b", "c"];
 /// The stream that keeps all its records, so that cleaning must copy them.
-const KEPT: &str = "kept";
+pub(super) const KEPT: &str = "kept";
 /// The stream that is mostly compacted.
 pub(super) const TABLE: &str = "table";
 
@@ -67,6 +67,17 @@ impl Requests {
             keys: 1 << random.below(8),
             values: 0,
             random,
+        }
+    }
+
+    /// Draws a record with one of the keys of the table. It may be a tombstone, or have no time.
+    pub(super) fn small_record(&mut self) -> NewRecord {
+        let bytes = self.random.below(200);
+        NewRecord {
+            value: Some(self.value(bytes)).filter(|_| bytes % 8 > 0),
+            key: Some(format!("k{}", self.random.below(self.keys)).into()),
+            time_ms: Some(bytes).filter(|_| bytes > 10),
+            ..NewRecord::default()
         }
     }
 
@@ -293,7 +304,10 @@ impl Requests {
             2 | 3 => Start::Since(self.about(record.map_or(now_ms, |record| record.time_ms))),
             _ => Start::Seq(seq.max(1)),
         };
+        // The last records of such a read are counted by their numbers.
+        let takes_all = !matches!(start, Start::Last(_)) && self.random.chance(15);
         Query {
+            isolation: if takes_all { Isolation::Uncommitted } else { Isolation::Committed },
             stream,
             stream_id: self.id(oracle, found),
             start,

@@ -31,6 +31,10 @@ pub const VERSION: u8 = 2;
 pub const VERSION_AT: usize = 16;
 /// The attribute by which all records have the batch's greatest time.
 pub const APPEND_TIME: i16 = 0x08;
+/// The attributes of a batch that belongs to a transaction, and of one that has a marker in the place of records.
+pub const TRANSACTIONAL: i16 = 0x10;
+/// See [`TRANSACTIONAL`].
+pub const CONTROL: i16 = 0x20;
 /// The attributes that name the compression, and their value for gzip.
 const CODEC: i16 = 0x07;
 const GZIP: i16 = 1;

@@ -1,9 +1,11 @@
 //! The batch of a producer. Consumers get its bytes as they are, so each record is checked first.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use super::{APPEND_TIME, BatchWriter, CODEC, HEAD_BYTES, Head, Record, get_header};
-use crate::{Header, NewRecord};
+use super::{APPEND_TIME, BatchWriter, CODEC, HEAD_BYTES, Head, Record, TRANSACTIONAL, get_header};
+use crate::{Header, NewRecord, ProducerEpoch};
 
 /// Most records take less than so many times their compressed size.
 const RATIO_LIKELY: usize = 12;
@@ -49,6 +51,8 @@ pub struct RecordBatch {
     pub has_keys: bool,
     /// If only some have none: the positions of the first of these, for a refusal.
     pub keyless: Vec<i32>,
+    /// The transactional id and the instance that have sent it in a transaction. The caller sets this.
+    pub transaction: Option<(Arc<str>, ProducerEpoch)>,
 }
 
 impl RecordBatch {
@@ -80,6 +84,7 @@ impl RecordBatch {
             times_ms: (i64::MAX, i64::MIN),
             has_keys: true,
             keyless: Vec::new(),
+            transaction: None,
         };
         let (mut rest, mut has_some_key) = (&plain[..], false);
         for offset_delta in 0..head.count {
@@ -187,7 +192,8 @@ impl RecordBatch {
         out.extend_from_slice(&self.bytes);
         let sent = Head { first_offset: first_seq.cast_signed() - 1, ..self.head };
         let stored = Head {
-            attributes: sent.attributes & CODEC | append_ms.map_or(0, |_| APPEND_TIME),
+            attributes: sent.attributes & (CODEC | TRANSACTIONAL)
+                | append_ms.map_or(0, |_| APPEND_TIME),
             greatest_ms: append_ms.map_or(self.times_ms.1, u64::cast_signed),
             ..sent
         };

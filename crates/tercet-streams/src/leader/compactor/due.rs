@@ -41,6 +41,7 @@ impl<'a> Subject<'a> {
             first_seq: catalog.seqs_of(stream).start,
             base_bytes: catalog.bytes_of(stream) - stream.extent.live_bytes(),
             tail: stream.extent,
+            stable_seq: catalog.stable_seq(id, stream),
             outcome: stream.compacted().outcome,
         }
     }
@@ -49,7 +50,7 @@ impl<'a> Subject<'a> {
     pub(super) fn cause(&self, wanted_seq: u64, log_ms: u64) -> Option<(Cause, u64)> {
         let Compaction { min_lag, max_lag, dirty_ppm, tail_bytes, tail_age, .. } = self.settings;
         let age = Duration::from_millis(log_ms.saturating_sub(self.tail.cut.oldest_ms));
-        let has_tail = !self.tail.seqs().is_empty() && age >= min_lag;
+        let has_tail = self.tail.cut.first_seq < self.stable_seq && age >= min_lag;
         // tail / (base + tail) ≥ ratio
         let by_ratio = u128::from(self.base_bytes) * u128::from(dirty_ppm);
         let by_ratio = by_ratio.div_ceil(u128::from(1_000_000 - dirty_ppm).max(1));

@@ -13,6 +13,7 @@
 //! 4. The switch keeps the trims that were made during the pass.
 //! 5. A pass belongs to a term and to its settings. The next leader deletes an unfinished base.
 //! 6. A pass needs room for a second base. It may borrow a little of the reserve, so that it can free a full disk.
+//! 7. The horizon never passes an open transaction. Aborted records neither stay nor replace others.
 
 mod due;
 mod keys;
@@ -155,12 +156,14 @@ impl<F: DiskFile> Compactor<F> {
             return;
         };
         let phase = match millis(subject.settings.min_lag) {
-            0 => Phase::Mapping,
+            0 if subject.stable_seq == subject.tail.next_seq => Phase::Mapping,
             lag_ms => {
-                let (stream, seq) = (subject.id, subject.tail.cut.first_seq);
-                let log_ms = node.log_ms.saturating_sub(lag_ms);
-                let young = index.lookup(Bounds { stream, seq, log_ms, bytes_before: 0 }, 1);
-                Phase::Bounding(young, *bytes_min)
+                let (seq, log_ms) = match lag_ms {
+                    0 => (subject.stable_seq, 0),
+                    _ => (subject.tail.cut.first_seq, node.log_ms.saturating_sub(lag_ms)),
+                };
+                let bounds = Bounds { stream: subject.id, seq, log_ms, bytes_before: 0 };
+                Phase::Bounding(index.lookup(bounds, 1), *bytes_min)
             }
         };
         let keys_max = node.keys_max.unwrap_or(KEYS_MAX);

@@ -3,7 +3,7 @@
 //! ```text
 //!  Bounding ───────────────► Mapping ────────────────► Copying ──────────────► Done
 //!  finds the first batch     reads the tail up to      reads base and tail up to the horizon,
-//!  that is too young         there, or until the map   and packs the records that stay
+//!  that is too young or open there, or until the map   and packs the records that stay
 //!                            is full: the horizon
 //! ```
 
@@ -58,8 +58,9 @@ pub(crate) struct Pass<F> {
     pub(super) begun_at: Duration,
     pub(super) phase: Phase<F>,
     pub(crate) input: Input<F>,
-    /// The tail as it was at the beginning.
+    /// The tail and its stable end, as they were at the beginning.
     tail: Extent,
+    stable_seq: u64,
     /// The numbers that the phase has still to read.
     left: Range<u64>,
     /// The cut of the tail at the horizon, so far.
@@ -90,6 +91,7 @@ pub(super) struct Subject<'a> {
     pub(super) first_seq: u64,
     pub(super) base_bytes: u64,
     pub(super) tail: Extent,
+    pub(super) stable_seq: u64,
     pub(super) outcome: Outcome,
 }
 
@@ -110,7 +112,8 @@ impl<F: DiskFile> Pass<F> {
         (now, log_ms): (Duration, u64),
         (keys_max, entry_bytes): (usize, usize),
     ) -> Self {
-        let Subject { id, name, settings, first_seq, base_bytes, tail, outcome } = *subject;
+        let Subject { id, name, settings, first_seq, base_bytes, tail, stable_seq, outcome } =
+            *subject;
         let purge_before = subject.ripe_tombstones(log_ms);
         let tombstones = outcome.tombstones.filter(|_| purge_before.is_none());
         Self {
@@ -121,7 +124,8 @@ impl<F: DiskFile> Pass<F> {
             phase,
             input: Input::None,
             tail,
-            left: tail.seqs(),
+            stable_seq,
+            left: tail.cut.first_seq..stable_seq,
             horizon: tail.cut,
             keys: Keys::new(&tail.seqs(), keys_max),
             keyless: 0,
@@ -229,9 +233,10 @@ impl<F: DiskFile> Pass<F> {
 
     fn bound(&mut self, lookup: Lookup<F>, bytes_min: u64) -> Phase<F> {
         let Ok(rows) = lookup.run() else { return Phase::Failed(ReadError::Repairing) };
-        let young = rows.first().map(|row| row.span).filter(|it| it.first_seq < self.left.end);
+        let young = rows.first().map(|row| row.span).filter(|it| it.first_seq < self.tail.next_seq);
         let bytes_before = young.map_or(self.tail.total_bytes, |span| span.bytes_before);
-        self.left.end = young.map_or(self.left.end, |span| span.first_seq.max(self.left.start));
+        self.left.end = young
+            .map_or(self.left.end, |span| span.first_seq.clamp(self.left.start, self.left.end));
         let is_enough = bytes_before.saturating_sub(self.tail.cut.dead_bytes) >= bytes_min;
         if is_enough { Phase::Mapping } else { Phase::Needless }
     }
@@ -245,7 +250,24 @@ impl<F: DiskFile> Pass<F> {
         if self.left.is_empty() || batch.span.next_seq() <= self.left.start {
             return Some(());
         }
-        let (unpacked, left) = (batch.unpack(&stored.0)?, self.left.clone());
+        let left = self.left.clone();
+        if !stored.is_aborted {
+            self.take_records(stored)?;
+        }
+        self.left.start = batch.span.next_seq().min(left.end);
+        if is_mapping {
+            self.horizon = cut_after(&batch);
+        } else {
+            // A batch without a survivor need not be read again.
+            self.left.start =
+                self.left.clone().find(|seq| !self.keys.is_replaced(*seq)).unwrap_or(left.end);
+        }
+        Some(())
+    }
+
+    fn take_records(&mut self, stored: &StoredBatch) -> Option<()> {
+        let (batch, is_mapping) = (stored.batch(), matches!(self.phase, Phase::Mapping));
+        let (unpacked, left) = (batch.unpack(&stored.bytes)?, self.left.clone());
         let (mut records, is_compressed) =
             (batch.records(&unpacked), batch.decompressed_bytes().is_some());
         for record in records.by_ref().filter(|record| left.contains(&record.seq)) {
@@ -258,14 +280,6 @@ impl<F: DiskFile> Pass<F> {
                 Some(_) | None => {}
             }
         }
-        self.left.start = batch.span.next_seq().min(left.end);
-        if is_mapping {
-            self.horizon = cut_after(&batch);
-        } else {
-            // A batch without a survivor need not be read again.
-            self.left.start =
-                self.left.clone().find(|seq| !self.keys.is_replaced(*seq)).unwrap_or(left.end);
-        }
         records.is_complete().then_some(())
     }
 
@@ -277,7 +291,7 @@ impl<F: DiskFile> Pass<F> {
             return false;
         }
         // A reader finds the end of its stream by the last record.
-        if record.value.is_some() || record.seq + 1 == self.tail.next_seq {
+        if record.value.is_some() || record.seq + 1 == self.stable_seq {
             return true;
         }
         if record.seq < self.purge_before {

@@ -48,14 +48,7 @@ impl<'a> Draft<'a> {
         if !self.catalog().is_extended() {
             return self.position(id, name, new, None);
         }
-        let group = self.consumer(name).and_then(|consumer| consumer.group.as_ref());
-        let is_current = match generation {
-            Some(generation) => group.is_some_and(|group| group.generation == generation),
-            None => group.is_none_or(|group| group.members.is_none()),
-        };
-        if !is_current {
-            return Err(StreamRefusal::OtherGeneration);
-        }
+        self.check_generation(name, generation)?;
         self.offset(
             id,
             name,
@@ -64,7 +57,21 @@ impl<'a> Draft<'a> {
         )
     }
 
-    fn offset(
+    /// Checks that a group has this generation, or with `None` no members.
+    pub(super) fn check_generation(
+        &self,
+        name: &ConsumerName,
+        generation: Option<i32>,
+    ) -> Result<(), StreamRefusal> {
+        let group = self.consumer(name).and_then(|consumer| consumer.group.as_ref());
+        let is_current = match generation {
+            Some(generation) => group.is_some_and(|group| group.generation == generation),
+            None => group.is_none_or(|group| group.members.is_none()),
+        };
+        is_current.then_some(()).ok_or(StreamRefusal::OtherGeneration)
+    }
+
+    pub(super) fn offset(
         &mut self,
         id: u64,
         name: &ConsumerName,

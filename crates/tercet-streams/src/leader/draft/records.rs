@@ -24,12 +24,17 @@ impl<'a> Draft<'a> {
         let limit = catalog.extent(id).retention.bytes.filter(|_| !is_kept);
         let is_stamped = catalog.has_append_time(stream);
         // `values.log` is made of slices of the entries, so `default` has only lists.
-        if catalog.is_extended() && id != DEFAULT_ID && batch.has_times() {
-            return self.append(id, Content::Sent(batch, is_stamped), limit);
+        let mut content = if catalog.is_extended() && id != DEFAULT_ID && batch.has_times() {
+            Content::Sent(batch, is_stamped)
+        } else {
+            let mut records = batch.to_records();
+            records.iter_mut().filter(|_| is_stamped).for_each(|record| record.time_ms = None);
+            Content::List(records.into())
+        };
+        if let Some(producer) = &batch.transaction {
+            content = Content::Transactional(self.enlist(id, producer)?, Box::new(content));
         }
-        let mut records = batch.to_records();
-        records.iter_mut().filter(|_| is_stamped).for_each(|record| record.time_ms = None);
-        self.append(id, Content::List(records.into()), limit)
+        self.append(id, content, limit)
     }
 
     pub(super) fn append_if(

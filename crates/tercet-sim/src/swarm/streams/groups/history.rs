@@ -74,7 +74,9 @@ pub(super) fn decode(record: &[u8]) -> Snapshot {
 /// Returns the member that a call is from, with the generation that it claims.
 pub(super) const fn member_of(call: &Call) -> Option<(&MemberId, i32)> {
     match &call.ask {
-        Ask::Heartbeat(of) | Ask::Commit(of, _) => Some((&of.member, of.generation)),
+        Ask::Heartbeat(of) | Ask::Commit(of, _) | Ask::CommitPending(of, _) => {
+            Some((&of.member, of.generation))
+        }
         Ask::Sync(request) => Some((&request.of.member, request.of.generation)),
         Ask::Join(joiner) => Some((&joiner.request.member, -1)),
         Ask::Leave(_) | Ask::Describe | Ask::DeleteOffsets(_) | Ask::Delete => None,

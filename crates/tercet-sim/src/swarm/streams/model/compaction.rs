@@ -72,10 +72,20 @@ impl Stream {
     }
 
     pub(crate) fn holds(&self, seq: u64) -> bool {
+        self.counts(seq) && !self.is_aborted(seq)
+    }
+
+    /// Returns whether a number counts as a record. An aborted one does until a pass removes it.
+    fn counts(&self, seq: u64) -> bool {
         !self.passes.removed.contains(&seq)
     }
 
-    /// Returns the records from `first` to before `next` that no pass has removed.
+    /// Returns the numbers from `first` on that count as records.
+    pub(crate) fn counted(&self, first: u64) -> impl DoubleEndedIterator<Item = u64> {
+        (first..self.next).filter(|seq| self.counts(*seq))
+    }
+
+    /// Returns the records from `first` to before `next` that are neither removed nor aborted.
     pub(crate) fn held<'a>(
         &'a self,
         list: &'a List,
@@ -86,7 +96,7 @@ impl Stream {
 
     /// Returns the number after the hole in which this one is, or itself.
     pub(super) fn after_hole(&self, seq: u64) -> u64 {
-        (seq..).find(|seq| self.holds(*seq)).expect("holes end")
+        (seq..).find(|seq| self.counts(*seq)).expect("holes end")
     }
 
     /// Returns the bounds of the size from the record `first` on.
@@ -98,14 +108,13 @@ impl Stream {
     }
 
     /// Returns the bounds of where a trim cuts among holes. `exact` is its place without them.
-    pub(super) fn cut_among_holes(&self, list: &List, to: TrimTo, exact: u64) -> (u64, u64) {
+    pub(super) fn cut_among_holes(&self, to: TrimTo, exact: u64) -> (u64, u64) {
         let (least, most) = match to {
             _ if exact >= self.horizon() => return (exact, exact),
             TrimTo::Before(_) => return (exact, exact),
             TrimTo::Keep(count) => {
-                let mut latest = self.held(list, (1, self.next)).rev();
-                let gone = latest.nth(usize::try_from(count).expect("few"));
-                (gone.map_or(1, |it| it.seq + 1), gone.map_or(1, |it| it.seq + 1))
+                let gone = self.counted(1).nth_back(usize::try_from(count).expect("few"));
+                (gone.map_or(1, |seq| seq + 1), gone.map_or(1, |seq| seq + 1))
             }
             // Survivors of about the same age go together.
             TrimTo::OlderThan(_) => (1, exact),
@@ -137,6 +146,7 @@ impl Stream {
         let check = |holds: bool, rule| holds.then_some(()).ok_or(rule);
         check(self.is_compacted(), "compaction is off")?;
         check((self.horizon()..=self.next).contains(&horizon), "the horizon is outside the tail")?;
+        check(horizon <= self.stable(self.first.1), "the horizon is within an open transaction")?;
         let newest = list.batches(self.horizon(), horizon).last();
         let is_old =
             |since_ms: u64, setting| log_ms.saturating_sub(since_ms) >= self.millis(setting);
@@ -148,11 +158,14 @@ impl Stream {
             let is_ripe = first_pass.is_some_and(|it| is_old(it.1, TOMBSTONE_RETENTION));
             check(is_ripe, "a tombstone goes before the end of its retention")?;
         }
+        let aborted = Vec::from_iter((1..horizon).filter(|seq| self.is_aborted(*seq)));
         let (passes, mut keys) = (Rc::make_mut(&mut self.passes), BTreeSet::new());
         passes.bytes_max = OVERHEAD.1 + BATCH_OVERHEAD;
         for record in list.between(1, horizon).iter().rev() {
             let is_purged = record.value.is_none() && record.seq < purged_seq;
-            if record.key.as_ref().is_some_and(|key| !keys.insert(key) || is_purged) {
+            if aborted.binary_search(&record.seq).is_ok()
+                || record.key.as_ref().is_some_and(|key| !keys.insert(key) || is_purged)
+            {
                 passes.removed.insert(record.seq);
             } else {
                 passes.bytes_max +=

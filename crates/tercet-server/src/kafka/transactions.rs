@@ -1,0 +1,236 @@
+//! The requests to the coordinator of transactions. It has no state here: each request is one entry, on which the
+//! leader's catalog decides. The offsets of a transaction go through their group's coordinator (`offsets.rs`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tercet_client::{ApiError, Reason, random_u64};
+use tercet_kafka::transactions::{Description, Filter, Init, Listed, STATES, Transactor};
+use tercet_kafka::{Code, Refusal, Response, Topics};
+use tercet_replica::{
+    Catalog, Command, Name, ProducerEpoch, Request, Submitted, TransactionInfo, TransactionPhase,
+    TransactionRefusal, TransactionRequest, TransactionStep,
+};
+use tercet_text::shortened;
+
+use super::errors::{group_code, refusal_of};
+use super::{BARRIER_TIMEOUT, Client, Reply, distinct, map_partitions, partitions};
+use crate::security::{Right, Scope};
+use crate::service::rights;
+use crate::service::submit::{Failure, hand_over};
+
+/// Stands for a request that may be a delayed one. No response has it: the connection ends instead, so that a
+/// client which is still there repeats the request on a new one.
+pub(super) const OLD_CONNECTION: Code = Code::NetworkException;
+
+/// Returns the code for a refusal that only a transactional producer gets.
+pub(super) const fn code_of(why: TransactionRefusal) -> Code {
+    match why {
+        TransactionRefusal::UnknownId => Code::InvalidProducerIdMapping,
+        TransactionRefusal::Fenced(_) => Code::ProducerFenced,
+        TransactionRefusal::NotOpen | TransactionRefusal::Ended => Code::InvalidTxnState,
+        TransactionRefusal::OldConnection => OLD_CONNECTION,
+        TransactionRefusal::Timeout => Code::InvalidTransactionTimeout,
+        TransactionRefusal::TooMany => Code::PolicyViolation,
+    }
+}
+
+/// Returns the reply with a result for each partition.
+pub(super) fn reply_with(codes: Topics<Code>, response: fn(Topics<Code>) -> Response) -> Reply {
+    let is_old = partitions(&codes).any(|code| *code == OLD_CONNECTION);
+    if is_old { Reply::HANG_UP } else { response(codes).into() }
+}
+
+fn reply_to<T>(result: Result<T, (Code, Option<String>)>, response: fn(Code) -> Response) -> Reply {
+    match result.map_or_else(|(code, _)| code, |_| Code::None) {
+        OLD_CONNECTION => Reply::HANG_UP,
+        code => response(code).into(),
+    }
+}
+
+const fn state_of(phase: TransactionPhase) -> &'static str {
+    match phase {
+        TransactionPhase::Empty => "Empty",
+        TransactionPhase::Open => "Ongoing",
+        TransactionPhase::Committed => "CompleteCommit",
+        TransactionPhase::Aborted
+        | TransactionPhase::TimedOut
+        | TransactionPhase::Cancelled
+        | TransactionPhase::Recovered => "CompleteAbort",
+    }
+}
+
+fn description_of(info: &TransactionInfo) -> Description {
+    let mut topics = BTreeMap::<&str, Vec<_>>::new();
+    for (topic, number) in info.streams.iter().map(|(stream, _)| stream.split()) {
+        topics.entry(topic).or_default().push((number.cast_signed(), ()));
+    }
+    Description {
+        state: state_of(info.phase),
+        holder: info.holder,
+        timeout: info.timeout,
+        begun_ms: (info.phase == TransactionPhase::Open).then_some(info.since_ms.1),
+        topics: topics.into_iter().map(|(topic, all)| (topic.to_owned(), all)).collect(),
+    }
+}
+
+impl Client {
+    /// Checks that the client may use transactions. After this code, all clients give up at once.
+    pub(super) fn allow_transactions(&self) -> Result<(), Refusal> {
+        let refuse = |why: String| Code::TransactionalIdAuthorizationFailed.because(why);
+        let what = format_args!("a request for a transaction");
+        rights::allow(self.node(), &self.principal, Right::Append, Scope::Any, what)
+            .map_err(|error| refuse(error.message))?;
+        // A node that starts does not know the version yet.
+        if self.is_upgraded() || self.node().progress.borrow().leader.is_none() {
+            return Ok(());
+        }
+        let why = "transactions need cluster version 4: install this program on all nodes, and run tercet upgrade";
+        Err(self.logged(refuse(why.to_owned())))
+    }
+
+    /// Returns the instance that has sent a request, if the client may use transactions.
+    pub(super) fn instance_of(&self, by: &Transactor) -> Result<ProducerEpoch, Code> {
+        self.allow_transactions().map_err(|refusal| refusal.code)?;
+        by.instance.ok_or(Code::InvalidProducerIdMapping)
+    }
+
+    /// Returns the code for a request that the log has refused, and logs it if a person must act.
+    pub(super) fn transaction_failure(&self, id: &str, failure: Failure) -> Code {
+        let Failure { error, transaction } = failure;
+        let is_lasting =
+            matches!(error.reason, Reason::TooMany | Reason::Invalid | Reason::DiskFull);
+        if transaction.map_or(is_lasting, |why| why != TransactionRefusal::OldConnection) {
+            self.log(&format_args!("the transactional id {:?}: {}", shortened(id), error.message));
+        }
+        transaction.map_or_else(|| group_code(&refusal_of(error)), code_of)
+    }
+
+    /// Carries out a request. A refusal comes with the stream that has caused it, if any.
+    async fn transact(
+        &self,
+        id: &str,
+        step: TransactionStep,
+    ) -> Result<Submitted, (Code, Option<String>)> {
+        // A client that is sent away during an election comes back here after its backoff.
+        if !self.port.settles_as_leader().await {
+            return Err((Code::NotCoordinator, None));
+        }
+        let request =
+            Request::new(Command::Transaction(TransactionRequest { id: id.into(), step }));
+        hand_over(self.node(), request, None).outcome(self.deadline()).await.map_err(|failure| {
+            let stream =
+                failure.error.stream().filter(|_| failure.error.reason == Reason::NotFound);
+            let stream = stream.map(str::to_owned);
+            (self.transaction_failure(id, failure), stream)
+        })
+    }
+
+    pub(super) async fn init_transactions(&self, request: Init) -> Response {
+        let Init { id, timeout, holds } = request;
+        let done = async {
+            self.allow_transactions().map_err(|refusal| refusal.code)?;
+            let step = TransactionStep::Init { timeout, new_producer: random_u64() >> 2, holds };
+            let results = self.transact(&id, step).await.map_err(|(code, _)| code)?.results;
+            let epoch = u16::try_from(results[1]).expect("the second result is an epoch");
+            Ok(ProducerEpoch { producer: results[0], epoch })
+        };
+        Response::InitProducerId(done.await)
+    }
+
+    async fn add(&self, by: &Transactor, streams: Vec<Name>) -> Result<(), (Code, Option<String>)> {
+        let instance = self.instance_of(by).map_err(|code| (code, None))?;
+        let step = TransactionStep::Add(instance, self.connection, streams);
+        self.transact(&by.id, step).await.map(drop)
+    }
+
+    /// All partitions are added, or none.
+    pub(super) async fn add_to_transaction(&self, by: &Transactor, topics: Topics<()>) -> Reply {
+        let streams = self.streams(Right::Append, topics);
+        let names: Result<_, _> =
+            partitions(&streams).cloned().map(|it| it.map(|it| it.0)).collect();
+        let (code, culprit) = match names {
+            Ok(names) => self.add(by, names).await.err().unwrap_or((Code::None, None)),
+            Err(_) => (Code::OperationNotAttempted, None),
+        };
+        let codes = map_partitions(streams, |_, _, stream| match (stream, &culprit) {
+            (Err(refusal), _) => refusal.code,
+            (Ok((name, ())), Some(culprit)) if name.as_str() != culprit => {
+                Code::OperationNotAttempted
+            }
+            (Ok(_), _) => code,
+        });
+        reply_with(codes, Response::AddPartitionsToTxn)
+    }
+
+    /// This only opens the transaction. The group is named again with its offsets.
+    pub(super) async fn add_group_to_transaction(&self, by: &Transactor, group: &str) -> Reply {
+        let done = async {
+            self.group(group).map_err(|code| (code, None))?;
+            self.add(by, Vec::new()).await
+        };
+        reply_to(done.await, Response::AddOffsetsToTxn)
+    }
+
+    pub(super) async fn end_transaction(&self, by: &Transactor, commits: bool) -> Reply {
+        let done = async {
+            let instance = self.instance_of(by).map_err(|code| (code, None))?;
+            self.transact(&by.id, TransactionStep::End(instance, self.connection, commits)).await
+        };
+        reply_to(done.await, Response::EndTxn)
+    }
+
+    /// Returns the transactional ids that the client may see, each with its age. Its own come last.
+    async fn visible_transactions(&self) -> Result<Vec<(TransactionInfo, Duration)>, ApiError> {
+        let sees_all = self.principal.check(Right::Operate, Scope::Cluster).is_ok();
+        let own = self.node().client.clone();
+        let look = move |catalog: &Catalog, log_ms: u64| {
+            let visible = catalog.transactions().filter(|it| sees_all || it.client == own);
+            let with_age = |it: TransactionInfo| {
+                let age = Duration::from_millis(log_ms.saturating_sub(it.since_ms.0));
+                (it, age)
+            };
+            let mut all = Vec::from_iter(visible.map(with_age));
+            all.sort_by_key(|(it, _)| it.client == own);
+            all
+        };
+        self.node().inspect_with_time(true, Instant::now() + BARRIER_TIMEOUT, look).await
+    }
+
+    /// Clients ask every node and join the lists, so only the leader's has something.
+    pub(super) async fn list_transactions(&self, filter: Filter) -> Result<Listed, Code> {
+        let all = self.visible_transactions().await.map_err(|_| Code::CoordinatorNotAvailable)?;
+        let (leads, Filter { states, mut producers, older_than }) = (self.leads(), filter);
+        let (states, unknown_states): (Vec<_>, _) =
+            distinct(states).into_iter().partition(|state| STATES.contains(&state.as_str()));
+        producers.sort_unstable();
+        let is_wanted = |(it, age): &&(TransactionInfo, Duration)| {
+            let has_state = states.iter().any(|state| state == state_of(it.phase));
+            let has_producer = producers.binary_search(&it.holder.producer.cast_signed()).is_ok();
+            (has_state || states.is_empty() && unknown_states.is_empty())
+                && (has_producer || producers.is_empty())
+                && older_than.is_none_or(|least| *age > least)
+        };
+        let entry = |(it, _): &(TransactionInfo, _)| {
+            (it.id.to_string(), it.holder.producer, state_of(it.phase))
+        };
+        let ids = all.iter().filter(|_| leads).filter(is_wanted).map(entry).collect();
+        Ok(Listed { unknown_states, ids })
+    }
+
+    pub(super) async fn describe_transactions(
+        &self,
+        ids: Vec<String>,
+    ) -> Vec<(String, Result<Description, Code>)> {
+        let all = self.visible_transactions().await.map_err(|_| Code::CoordinatorNotAvailable);
+        let by_id = |(it, _): (TransactionInfo, _)| (Arc::clone(&it.id), it);
+        let all = all.map(|all| all.into_iter().map(by_id).collect::<BTreeMap<_, _>>());
+        let describe = |id: String| {
+            let found = all.as_ref().map_err(|code| *code);
+            let found = found.and_then(|all| all.get(&*id).ok_or(Code::TransactionalIdNotFound));
+            (id, found.map(description_of))
+        };
+        distinct(ids).into_iter().map(describe).collect()
+    }
+}

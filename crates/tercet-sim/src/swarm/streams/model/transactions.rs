@@ -1,0 +1,217 @@
+//! The meaning of transactions. An open one is a set of numbers in each stream, and an abort hides them. The
+//! model knows no marker's content, no search, and no connection: `transactions/intents.rs` checks that the rule
+//! for delayed requests is enough.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tercet_replica::{
+    ConsumerName, Isolation, Name, ProducerEpoch, StreamError, StreamRefusal, TransactionPhase,
+    TransactionRefusal, TransactionRequest, TransactionStep,
+};
+
+use super::{Outcome, State, Stream};
+
+/// A transactional id after some entry of the log.
+#[derive(Clone, Debug)]
+pub(crate) struct Transactor {
+    pub(crate) holder: ProducerEpoch,
+    pub(crate) phase: TransactionPhase,
+    previous: Option<ProducerEpoch>,
+    timeout: Duration,
+    begun_ms: u64,
+}
+
+/// The part of the transactions that is in one stream.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Parts {
+    /// The numbers that each open transaction has written, if it has added the stream.
+    open: BTreeMap<Arc<str>, Vec<u64>>,
+    /// The offsets that each would store.
+    pending: BTreeMap<(Arc<str>, ConsumerName), u64>,
+    aborted: Rc<BTreeSet<u64>>,
+    markers: Rc<BTreeSet<u64>>,
+}
+
+impl Stream {
+    /// Returns the first number of the oldest open transaction, if the stream begins at `first`.
+    pub(crate) fn stable(&self, first: u64) -> u64 {
+        let oldest = self.parts.open.values().filter_map(|seqs| seqs.first()).min();
+        oldest.map_or(self.next, |seq| first.max(*seq))
+    }
+
+    /// Returns whether a number is that of a marker, or of an aborted record.
+    pub(crate) fn is_aborted(&self, seq: u64) -> bool {
+        self.parts.aborted.contains(&seq) || self.parts.markers.contains(&seq)
+    }
+
+    /// Returns the stream as a reader sees it, if it begins at `first`.
+    pub(crate) fn seen_with(mut self, isolation: Isolation, first: u64) -> Self {
+        match isolation {
+            Isolation::Committed => self.next = self.stable(first),
+            Isolation::Uncommitted => self.parts.aborted = Rc::default(),
+        }
+        self
+    }
+}
+
+impl State {
+    /// Returns the state of a transactional id, if this instance holds it.
+    pub(super) fn held_by(
+        &mut self,
+        id: &str,
+        instance: ProducerEpoch,
+    ) -> Result<&mut Transactor, TransactionRefusal> {
+        let own = self.transactors.get_mut(id).ok_or(TransactionRefusal::UnknownId)?;
+        if own.holder == instance { Ok(own) } else { Err(TransactionRefusal::Fenced(own.phase)) }
+    }
+
+    /// Makes the last so many records of a stream a part of a transaction.
+    pub(super) fn enlist(
+        &mut self,
+        name: &Name,
+        id: &str,
+        count: usize,
+    ) -> Result<(), StreamRefusal> {
+        if name.is_default() {
+            return Err(StreamRefusal::Invalid(""));
+        }
+        let stream = self.streams.get_mut(name).expect("it has got the records");
+        let seqs = stream.parts.open.get_mut(id).ok_or(TransactionRefusal::NotOpen)?;
+        seqs.extend(stream.next - count as u64..stream.next);
+        Ok(())
+    }
+
+    pub(super) fn transact(
+        &mut self,
+        TransactionRequest { id, step }: &TransactionRequest,
+        log_ms: u64,
+    ) -> Result<Vec<Outcome>, StreamError> {
+        let unnamed = |why: TransactionRefusal| StreamError::without_stream(why.into());
+        let missing =
+            |name: &Name| StreamError { stream: name.clone(), why: StreamRefusal::NotFound };
+        if !self.is_extended {
+            return Err(StreamError::without_stream(StreamRefusal::UpgradeNeeded));
+        }
+        match step {
+            TransactionStep::Init { timeout, new_producer, holds } => {
+                return self.init(id, (*timeout, *new_producer), *holds).map_err(unnamed);
+            }
+            TransactionStep::Add(by, _, names) => {
+                let own = self.held_by(id, *by).map_err(unnamed)?;
+                if std::mem::replace(&mut own.phase, TransactionPhase::Open)
+                    != TransactionPhase::Open
+                {
+                    own.begun_ms = log_ms;
+                }
+                for name in names.iter().filter(|name| !name.is_default()) {
+                    let stream = self.streams.get_mut(name).ok_or_else(|| missing(name))?;
+                    stream.parts.open.entry(Arc::clone(id)).or_default();
+                }
+            }
+            TransactionStep::Offsets(by, _, new) => {
+                if self.held_by(id, *by).map_err(unnamed)?.phase != TransactionPhase::Open {
+                    return Err(unnamed(TransactionRefusal::NotOpen));
+                } else if !self.admits_commit(&new.group, new.generation) {
+                    return Err(StreamError::without_stream(StreamRefusal::OtherGeneration));
+                }
+                for it in &new.offsets {
+                    let stream =
+                        self.streams.get_mut(&it.stream).ok_or_else(|| missing(&it.stream))?;
+                    stream.parts.pending.insert((Arc::clone(id), new.group.clone()), it.next_seq);
+                }
+            }
+            TransactionStep::End(by, _, commits) => {
+                let new =
+                    if *commits { TransactionPhase::Committed } else { TransactionPhase::Aborted };
+                let old =
+                    std::mem::replace(&mut self.held_by(id, *by).map_err(unnamed)?.phase, new);
+                if old != TransactionPhase::Open && old != new {
+                    return Err(unnamed(TransactionRefusal::Ended));
+                }
+                return Ok(self.close(id, commits.then_some(log_ms)));
+            }
+            TransactionStep::Cancel(_, of) => {
+                let next = ProducerEpoch { epoch: of.epoch + 1, ..*of };
+                return match self.transactors.get(id).map(|it| (it.phase, it.holder)) {
+                    Some((TransactionPhase::Open, holder)) if holder == *of => {
+                        Ok(self.fence(id, TransactionPhase::Cancelled))
+                    }
+                    Some((TransactionPhase::Cancelled, holder)) if holder == next => Ok(Vec::new()),
+                    Some(_) | None => Err(unnamed(TransactionRefusal::Ended)),
+                };
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    fn init(
+        &mut self,
+        id: &Arc<str>,
+        (timeout, producer): (Duration, u64),
+        holds: Option<ProducerEpoch>,
+    ) -> Result<Vec<Outcome>, TransactionRefusal> {
+        let holder = match self.transactors.get(id) {
+            None => ProducerEpoch { producer, epoch: 0 },
+            Some(old) if holds.is_some() && holds == old.previous => {
+                return Ok(vec![Outcome::Holds(old.holder)]);
+            }
+            Some(old) if holds.is_some_and(|own| own != old.holder) => {
+                return Err(TransactionRefusal::Fenced(old.phase));
+            }
+            Some(old) => ProducerEpoch { epoch: old.holder.epoch + 1, ..old.holder },
+        };
+        let (phase, previous) = (TransactionPhase::Empty, holds);
+        self.transactors
+            .insert(Arc::clone(id), Transactor { holder, phase, previous, timeout, begun_ms: 0 });
+        Ok([self.close(id, None), vec![Outcome::Holds(holder)]].concat())
+    }
+
+    /// Ends what a transactional id has open: with a commit at this log time, or else with an abort.
+    fn close(&mut self, id: &str, commit_ms: Option<u64>) -> Vec<Outcome> {
+        let (mut markers, mut groups) = (Vec::new(), Vec::new());
+        for stream in self.streams.values_mut() {
+            let pending: Vec<_> =
+                stream.parts.pending.extract_if(.., |of, _| *of.0 == *id).collect();
+            for ((_, group), next_seq) in pending.into_iter().filter(|_| commit_ms.is_some()) {
+                stream.set_offset(&group, Some(next_seq), "");
+                groups.push(group);
+            }
+            let seqs = stream.parts.open.remove(id).unwrap_or_default();
+            if commit_ms.is_none() && !seqs.is_empty() {
+                Rc::make_mut(&mut stream.parts.aborted).extend(seqs);
+                Rc::make_mut(&mut stream.parts.markers).insert(stream.next);
+                stream.next += 1;
+                markers.push(Outcome::Marker(stream.list));
+            }
+        }
+        groups
+            .iter()
+            .zip(commit_ms.iter().cycle())
+            .for_each(|(it, ms)| self.note_offset(it, true, *ms));
+        markers
+    }
+
+    fn fence(&mut self, id: &str, phase: TransactionPhase) -> Vec<Outcome> {
+        let own = self.transactors.get_mut(id).expect("it is open");
+        (own.holder.epoch, own.phase, own.previous) = (own.holder.epoch + 1, phase, None);
+        self.close(id, None)
+    }
+
+    /// Returns the transactional ids whose transactions have reached their timeouts at a log time.
+    pub(crate) fn late_transactions(&self, log_ms: u64) -> Vec<Arc<str>> {
+        let is_late = |it: &Transactor| {
+            let age = Duration::from_millis(log_ms.saturating_sub(it.begun_ms));
+            it.phase == TransactionPhase::Open && age >= it.timeout
+        };
+        self.transactors.iter().filter(|(_, it)| is_late(it)).map(|it| Arc::clone(it.0)).collect()
+    }
+
+    /// Aborts all of these, as a sweep does.
+    pub(crate) fn time_out(&mut self, log_ms: u64) -> Vec<Outcome> {
+        let late = self.late_transactions(log_ms);
+        late.iter().flat_map(|id| self.fence(id, TransactionPhase::TimedOut)).collect()
+    }
+}

@@ -1,0 +1,467 @@
+//! The transactional ids, each with the instance that holds it and its open transaction.
+//!
+//! A transaction's records are appended at once. It is known in each stream by its first number there:
+//!
+//! ```text
+//!  seq      1    2    3    4     5    6    7
+//!           A    B    A    ✗B    -    C    -       A is committed, B is aborted, C is open, - is in none
+//!                                     ▲ the stable end
+//! ```
+//! A commit only removes the transaction from this table. An abort also appends a *marker* (✗) to each stream,
+//! by which readers know what to skip (`read/aborts.rs`). So the table holds nothing of ended transactions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _};
+
+use super::usage::{Table, Usage};
+use super::{Catalog, Checked, Edit, Offset, Stream, require};
+use crate::format::{Marker, Span, get_client, get_long_text, get_number, put_long_text, put_text};
+use crate::{
+    ClientName, ConsumerName, IS_COMPLETE, ProducerEpoch, TransactionInfo, TransactionPhase,
+};
+
+/// Each client has its own transactional ids, so that it cannot fence the producers of another.
+pub(crate) type TransactionKey = (ClientName, Arc<str>);
+
+/// The phases, in the order of their encoding.
+const PHASES: [TransactionPhase; 7] = {
+    use TransactionPhase::{Aborted, Cancelled, Committed, Empty, Open, Recovered, TimedOut};
+    [Empty, Open, Committed, Aborted, TimedOut, Cancelled, Recovered]
+};
+
+/// The last request of one kind that an instance has sent. It is all zeros before the first.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct LastUse {
+    /// The id of its connection.
+    pub(crate) connection: u64,
+    /// An index that was not committed when it arrived.
+    pub(crate) index: u64,
+}
+
+/// The state of a transactional id, apart from the content of its transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct TransactionState {
+    pub(crate) holder: ProducerEpoch,
+    /// The instance that has asked for this epoch by itself. It may repeat that request.
+    pub(crate) previous: Option<ProducerEpoch>,
+    /// The generation of the cluster in which the holder was initialised.
+    pub(crate) generation: u64,
+    pub(crate) timeout_ms: u32,
+    pub(crate) phase: TransactionPhase,
+    /// When it entered that phase: in log time, and in milliseconds since 1970.
+    pub(crate) since_ms: (u64, u64),
+    /// Clients send offsets on another connection than the requests that open and end a transaction.
+    pub(crate) last_control: LastUse,
+    pub(crate) last_offsets: LastUse,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Transaction {
+    pub(crate) state: TransactionState,
+    /// The ids of the streams that were added, each with the first number that it has written there, or 0.
+    pub(crate) streams: BTreeMap<u64, u64>,
+    /// The offsets that wait for the commit, by the id of their stream and their group.
+    pub(crate) offsets: BTreeMap<(u64, ConsumerName), Offset>,
+}
+
+/// A change of one transactional id, as an entry states it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum TransactionChange {
+    Forget,
+    /// Unless the new phase is open, the streams and the offsets are dropped.
+    State(Box<TransactionState>),
+    Add(Vec<u64>),
+    /// Its first batch in the stream with an id begins with this number.
+    Write(u64, u64),
+    Offsets(Vec<((u64, ConsumerName), Offset)>),
+}
+
+/// The smallest step by which the table changes. Each one has an inverse.
+#[derive(Debug)]
+pub(crate) enum TransactionEdit {
+    Whole(Option<Transaction>),
+    First(u64, u64),
+}
+
+impl TransactionState {
+    const BYTES: usize = 10 + 11 + 8 + 4 + 1 + 6 * 8;
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.phase == TransactionPhase::Open
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        for instance in [self.holder, self.previous.unwrap_or(self.holder)] {
+            out.put_u64_le(instance.producer);
+            out.put_u16_le(instance.epoch);
+        }
+        out.put_u8(u8::from(self.previous.is_some()));
+        out.put_u64_le(self.generation);
+        out.put_u32_le(self.timeout_ms);
+        out.extend((0..).zip(PHASES).find(|(_, phase)| *phase == self.phase).map(|it| it.0));
+        out.put_u64_le(self.since_ms.0);
+        out.put_u64_le(self.since_ms.1);
+        for LastUse { connection, index } in [self.last_control, self.last_offsets] {
+            out.put_u64_le(connection);
+            out.put_u64_le(index);
+        }
+    }
+
+    fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let instance = |rest: &mut &[u8]| {
+            let producer = get_number(rest)?;
+            let epoch = rest.try_get_i16_le().ok()?.try_into().ok()?;
+            Some(ProducerEpoch { producer, epoch })
+        };
+        let last_use = |rest: &mut &[u8]| {
+            Some(LastUse { connection: rest.try_get_u64_le().ok()?, index: get_number(rest)? })
+        };
+        let (holder, previous) = (instance(rest)?, instance(rest)?);
+        Some(Self {
+            holder,
+            previous: (rest.try_get_u8().ok()? != 0).then_some(previous),
+            generation: rest.try_get_u64_le().ok()?,
+            timeout_ms: rest.try_get_u32_le().ok()?,
+            phase: *PHASES.get(usize::from(rest.try_get_u8().ok()?))?,
+            since_ms: (get_number(rest)?, rest.try_get_u64_le().ok()?),
+            last_control: last_use(rest)?,
+            last_offsets: last_use(rest)?,
+        })
+    }
+}
+
+fn put_list<T>(
+    out: &mut Vec<u8>,
+    items: impl ExactSizeIterator<Item = T>,
+    put: impl Fn(&mut Vec<u8>, T),
+) {
+    out.put_u32_le(u32::try_from(items.len()).expect("the table is limited"));
+    items.for_each(|item| put(out, item));
+}
+
+fn get_list<T, C: FromIterator<T>>(
+    rest: &mut &[u8],
+    get: impl Fn(&mut &[u8]) -> Option<T>,
+) -> Option<C> {
+    (0..rest.try_get_u32_le().ok()?).map(|_| get(rest)).collect()
+}
+
+fn put_key(out: &mut Vec<u8>, (client, id): &TransactionKey) {
+    put_text(out, client.as_str());
+    put_long_text(out, id);
+}
+
+fn get_key(rest: &mut &[u8]) -> Option<TransactionKey> {
+    Some((get_client(rest)?, get_long_text(rest)?.into()))
+}
+
+fn put_pair(out: &mut Vec<u8>, (id, seq): (u64, u64)) {
+    out.put_u64_le(id);
+    out.put_u64_le(seq);
+}
+
+fn get_pair(rest: &mut &[u8]) -> Option<(u64, u64)> {
+    Some((get_number(rest)?, get_number(rest)?))
+}
+
+fn put_offset(out: &mut Vec<u8>, ((id, group), offset): (&(u64, ConsumerName), &Offset)) {
+    out.put_u64_le(*id);
+    put_long_text(out, group.as_str());
+    offset.encode(out);
+}
+
+fn get_offset(rest: &mut &[u8]) -> Option<((u64, ConsumerName), Offset)> {
+    Some(((get_number(rest)?, get_long_text(rest)?.parse().ok()?), Offset::decode(rest)?))
+}
+
+impl TransactionChange {
+    pub(crate) fn encode(&self, key: &TransactionKey, out: &mut Vec<u8>) {
+        put_key(out, key);
+        match self {
+            Self::Forget => out.put_u8(0),
+            Self::State(state) => {
+                out.put_u8(1);
+                state.encode(out);
+            }
+            Self::Add(ids) => {
+                out.put_u8(2);
+                put_list(out, ids.iter(), |out, id| out.put_u64_le(*id));
+            }
+            Self::Write(id, first_seq) => {
+                out.put_u8(3);
+                put_pair(out, (*id, *first_seq));
+            }
+            Self::Offsets(offsets) => {
+                out.put_u8(4);
+                put_list(out, offsets.iter().map(|(of, offset)| (of, offset)), put_offset);
+            }
+        }
+    }
+
+    pub(crate) fn decode(rest: &mut &[u8]) -> Option<(TransactionKey, Self)> {
+        let key = get_key(rest).filter(|_| IS_COMPLETE)?;
+        let change = match rest.try_get_u8().ok()? {
+            0 => Self::Forget,
+            1 => Self::State(Box::new(TransactionState::decode(rest)?)),
+            2 => Self::Add(get_list(rest, get_number)?),
+            3 => get_pair(rest).map(|(id, first_seq)| Self::Write(id, first_seq))?,
+            4 => Self::Offsets(get_list(rest, get_offset)?),
+            _ => return None,
+        };
+        Some((key, change))
+    }
+}
+
+impl Transaction {
+    pub(crate) const fn new(state: TransactionState) -> Self {
+        Self { state, streams: BTreeMap::new(), offsets: BTreeMap::new() }
+    }
+
+    /// Returns the streams that it has written to, each with its first number there.
+    pub(crate) fn written(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.streams.iter().map(|(id, first_seq)| (*id, *first_seq)).filter(|it| it.1 > 0)
+    }
+
+    /// Returns its size in an encoded catalog.
+    fn bytes(&self, (client, id): &TransactionKey) -> usize {
+        let offsets = self.offsets.iter().map(|(of, it)| 8 + 2 + of.1.as_str().len() + it.bytes());
+        let key = 1 + client.as_str().len() + 2 + id.len();
+        key + TransactionState::BYTES + 4 + 16 * self.streams.len() + 4 + offsets.sum::<usize>()
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Transactions {
+    pub(crate) by_key: BTreeMap<TransactionKey, Transaction>,
+    /// The id of each stream with the first number of each transaction that is open there.
+    firsts: BTreeSet<(u64, u64)>,
+    pub(crate) usage: Usage,
+}
+
+impl Transactions {
+    pub(crate) const fn new() -> Self {
+        let usage = Usage::new(Table::Transactions, true);
+        Self { by_key: BTreeMap::new(), firsts: BTreeSet::new(), usage }
+    }
+
+    /// Returns the first numbers of the transactions that are open in a stream, in order.
+    pub(crate) fn open_in(&self, id: u64) -> impl Iterator<Item = u64> {
+        self.firsts.range((id, 0)..=(id, u64::MAX)).map(|(_, first_seq)| *first_seq)
+    }
+
+    pub(crate) fn is_open_in(&self, id: u64, first_seq: u64) -> bool {
+        self.firsts.contains(&(id, first_seq))
+    }
+
+    /// Returns the shortest timeout of the open transactions.
+    pub(crate) fn shortest_timeout(&self) -> Option<Duration> {
+        let open = self.by_key.values().filter(|it| it.state.is_open());
+        open.map(|it| Duration::from_millis(it.state.timeout_ms.into())).min()
+    }
+
+    /// Returns the edits that take a deleted stream out of the open transactions.
+    pub(super) fn forget_stream(&self, id: u64) -> impl Iterator<Item = Edit> {
+        let uses = move |it: &Transaction| {
+            it.streams.contains_key(&id) || it.offsets.keys().any(|of| of.0 == id)
+        };
+        self.by_key.iter().filter(move |(_, it)| uses(it)).map(move |(key, old)| {
+            let mut new = old.clone();
+            new.streams.remove(&id);
+            new.offsets.retain(|of, _| of.0 != id);
+            Edit::Transaction(key.clone(), Box::new(TransactionEdit::Whole(Some(new))))
+        })
+    }
+
+    /// Makes an edit, and returns its inverse.
+    pub(crate) fn edit(&mut self, key: &TransactionKey, edit: TransactionEdit) -> TransactionEdit {
+        match edit {
+            TransactionEdit::Whole(new) => {
+                let old = self.by_key.remove(key);
+                for first in old.iter().flat_map(Transaction::written) {
+                    self.firsts.remove(&first);
+                }
+                self.firsts.extend(new.iter().flat_map(Transaction::written));
+                let size = |it: &Option<Transaction>| it.as_ref().map_or(0, |it| it.bytes(key));
+                self.usage.note(&key.0, size(&old), size(&new));
+                self.by_key.extend(new.map(|new| (key.clone(), new)));
+                TransactionEdit::Whole(old)
+            }
+            TransactionEdit::First(id, new) => {
+                let own = self.by_key.get_mut(key).and_then(|it| it.streams.get_mut(&id));
+                let old = std::mem::replace(own.expect("the stream was added"), new);
+                self.firsts.remove(&(id, old));
+                self.firsts.extend((new > 0).then_some((id, new)));
+                TransactionEdit::First(id, old)
+            }
+        }
+    }
+}
+
+impl Catalog {
+    /// Returns the *stable end* of a stream: no record before it belongs to an open transaction.
+    pub(crate) fn stable_seq(&self, id: u64, stream: &Stream) -> u64 {
+        let oldest = IS_COMPLETE.then(|| self.transactions.open_in(id).next()).flatten();
+        // A trim may have removed the first records of an open transaction.
+        oldest.map_or(stream.extent.next_seq, |seq| seq.max(stream.extent.cut.first_seq))
+    }
+
+    /// Returns the stream with an id, if a transaction may use it.
+    fn for_transaction(&self, id: u64) -> Checked<&Stream> {
+        let stream = self.get(id).filter(|it| !it.name.is_internal());
+        stream.ok_or("its transaction uses a stream that does not exist")
+    }
+
+    /// Returns the edit that makes a change, if the change fits.
+    pub(super) fn edit_for_transaction(
+        &self,
+        key: TransactionKey,
+        change: TransactionChange,
+    ) -> Checked<Edit> {
+        require(self.is_extended(), super::NOT_EXTENDED)?;
+        let (old, mut edits) = (self.transactions.by_key.get(&key), Vec::new());
+        let open = old.filter(|it| it.state.is_open()).ok_or("its transaction is not open");
+        let edit = match change {
+            TransactionChange::Forget => {
+                require(old.is_some() && open.is_err(), "it forgets no idle transactional id")?;
+                TransactionEdit::Whole(None)
+            }
+            TransactionChange::State(state) => TransactionEdit::Whole(Some(match open {
+                Ok(open) if state.is_open() => Transaction { state: *state, ..open.clone() },
+                Ok(_) | Err(_) => Transaction::new(*state),
+            })),
+            TransactionChange::Add(ids) => {
+                let mut new = open?.clone();
+                for id in ids {
+                    let stream = self.for_transaction(id)?;
+                    require(!stream.name.is_default(), "it adds default to a transaction")?;
+                    edits.extend((stream.aborted_seq == 0).then_some(Edit::Aborted(id, 1)));
+                    require(new.streams.insert(id, 0).is_none(), "it adds a stream again")?;
+                }
+                TransactionEdit::Whole(Some(new))
+            }
+            TransactionChange::Write(id, first_seq) => {
+                let is_first = open?.streams.get(&id) == Some(&0)
+                    && self.extent(id).next_seq == first_seq
+                    && !self.transactions.is_open_in(id, first_seq);
+                require(is_first, "its transaction does not begin there")?;
+                TransactionEdit::First(id, first_seq)
+            }
+            TransactionChange::Offsets(offsets) => {
+                let mut new = open?.clone();
+                for (of, offset) in offsets {
+                    self.for_transaction(of.0)?;
+                    require(offset.next_seq > 0, "it stores a position before the first record")?;
+                    new.offsets.insert(of, offset);
+                }
+                TransactionEdit::Whole(Some(new))
+            }
+        };
+        edits.push(Edit::Transaction(key, Box::new(edit)));
+        Ok(Edit::All(edits))
+    }
+
+    /// Applies a new marker if it fits, and returns the edit that takes it back.
+    pub(crate) fn note_marker(&mut self, span: &Span, marker: Marker) -> Checked<Edit> {
+        let follows = self.for_transaction(span.stream)?.aborted_seq == marker.after_previous;
+        require(follows, "its marker does not follow the last one")?;
+        let has_ended = !self.transactions.is_open_in(span.stream, marker.part.first_seq);
+        require(has_ended, "its marker is for a transaction that stays open")?;
+        Ok(self.edit(Edit::Aborted(span.stream, span.next_seq())))
+    }
+
+    /// Checks the transactions against the streams.
+    pub(super) fn check_transactions(&self) -> Checked {
+        let mut firsts = 0;
+        for transaction @ Transaction { state, streams, offsets } in
+            self.transactions.by_key.values()
+        {
+            let is_empty = streams.is_empty() && offsets.is_empty();
+            require(state.is_open() || is_empty, "a transaction has ended, and has content")?;
+            for (id, first_seq) in streams {
+                let stream = self.for_transaction(*id)?;
+                let fits = stream.aborted_seq > 0 && *first_seq < stream.extent.next_seq;
+                require(fits, "a transaction begins beyond the end of its stream")?;
+            }
+            for ((id, _), offset) in offsets {
+                self.for_transaction(*id)?;
+                require(offset.next_seq > 0, "a pending offset is before the first record")?;
+            }
+            firsts += transaction.written().count();
+        }
+        require(firsts == self.transactions.firsts.len(), "two transactions share a record")?;
+        let is_sound = |(_, it): (u64, &Stream)| {
+            it.aborted_seq == 0 || it.aborted_seq <= it.extent.next_seq && !it.name.is_default()
+        };
+        require(self.by_id(0).all(is_sound), "a marker is beyond the end of its stream")
+    }
+
+    fn aborted_seqs(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.by_id(0).map(|(id, stream)| (id, stream.aborted_seq)).filter(|(_, seq)| *seq > 0)
+    }
+
+    /// Returns whether an encoded catalog needs the part for transactions.
+    pub(super) fn has_transactions(&self) -> bool {
+        IS_COMPLETE
+            && (!self.transactions.by_key.is_empty() || self.aborted_seqs().next().is_some())
+    }
+
+    pub(super) fn encode_transactions(&self, out: &mut Vec<u8>) {
+        put_list(out, Vec::from_iter(self.aborted_seqs()).into_iter(), put_pair);
+        put_list(out, self.transactions.by_key.iter(), |out, (key, it)| {
+            put_key(out, key);
+            it.state.encode(out);
+            put_list(out, it.streams.iter().map(|(id, first_seq)| (*id, *first_seq)), put_pair);
+            put_list(out, it.offsets.iter(), put_offset);
+        });
+    }
+
+    pub(super) fn decode_transactions(&mut self, rest: &mut &[u8]) -> Option<()> {
+        self.is_extended().then_some(())?;
+        for (id, seq) in get_list::<_, Vec<_>>(rest, get_pair)? {
+            self.for_transaction(id).ok()?;
+            self.edit(Edit::Aborted(id, seq));
+        }
+        for _ in 0..rest.try_get_u32_le().ok()? {
+            let (key, state) = (get_key(rest)?, TransactionState::decode(rest)?);
+            let (streams, offsets) = (get_list(rest, get_pair)?, get_list(rest, get_offset)?);
+            let new = Transaction { state, streams, offsets };
+            self.transactions.edit(&key, TransactionEdit::Whole(Some(new)));
+        }
+        Some(())
+    }
+
+    /// Describes the transactional ids, in the order of their clients and their names.
+    pub fn transactions(&self) -> impl Iterator<Item = TransactionInfo> {
+        self.transactions.by_key.iter().map(|it| self.transaction_info(it))
+    }
+
+    /// Describes those whose transaction is open.
+    pub fn open_transactions(&self) -> impl Iterator<Item = TransactionInfo> {
+        let open = self.transactions.by_key.iter().filter(|(_, it)| it.state.is_open());
+        open.map(|it| self.transaction_info(it))
+    }
+
+    fn transaction_info(&self, (key, it): (&TransactionKey, &Transaction)) -> TransactionInfo {
+        let name = |id: &u64| self.streams[id].name.clone();
+        let stream = |(id, first_seq): (_, &u64)| (name(id), Some(*first_seq).filter(|it| *it > 0));
+        TransactionInfo {
+            client: key.0.clone(),
+            id: Arc::clone(&key.1),
+            holder: it.state.holder,
+            timeout: Duration::from_millis(it.state.timeout_ms.into()),
+            phase: it.state.phase,
+            since_ms: it.state.since_ms,
+            streams: it.streams.iter().map(stream).collect(),
+            offsets: it.offsets.keys().map(|(id, group)| (group.clone(), name(id))).collect(),
+        }
+    }
+
+    /// Returns the streams in which an open transaction would move the offset of a group.
+    pub fn pending_offsets(&self, group: &str) -> BTreeSet<&crate::Name> {
+        let all = self.transactions.by_key.values().flat_map(|it| it.offsets.keys());
+        all.filter(|(_, own)| own.as_str() == group).map(|(id, _)| &self.streams[id].name).collect()
+    }
+}

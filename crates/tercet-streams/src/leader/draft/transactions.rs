@@ -1,0 +1,333 @@
+//! The part of a draft that opens and ends transactions. The rules, each with its seeded bug:
+//! 1. Only the instance that holds a transactional id appends, sends offsets, or ends its transaction.
+//! 2. A new instance aborts what the one before has left open.
+//! 3. A batch or an offset needs an open transaction.
+//! 4. A commit moves the offsets in its own entry, and an abort drops them.
+//! 5. A request is refused if its producer has used another connection since its own was opened.
+//! 6. The leader aborts a transaction at its timeout, and fences its producer.
+//! 7. A restore or a recovery fences all producers: records of their transactions may be lost.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Draft, refuse};
+use crate::catalog::{
+    LastUse, Offset, Transaction, TransactionChange, TransactionKey, TransactionState,
+};
+use crate::format::{Change, Content, Marker, TransactionPart, millis};
+use crate::leader::Refusal;
+use crate::{
+    CONSUMER_BYTES_MAX, Connection, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, Name, PendingOffsets,
+    ProducerEpoch, StreamError, StreamRefusal, TRANSACTION_TIMEOUT_MAX, TransactionPhase,
+    TransactionRefusal, TransactionRequest, TransactionStep,
+};
+
+/// The highest epoch that an instance gets. Kafka's protocol has one more, which is needed to fence it.
+const EPOCH_MAX: u16 = i16::MAX.cast_unsigned() - 1;
+/// The log time for which an idle transactional id is kept, and the shorter one when the table fills.
+const IDLE_KEPT: (Duration, Duration) = (Duration::from_hours(7 * 24), Duration::from_mins(10));
+/// The most transactional ids that one sweep changes.
+const SWEPT_MAX: usize = 1024;
+
+fn unnamed(why: impl Into<StreamRefusal>) -> Refusal {
+    Refusal::Stream(StreamError::without_stream(why.into()))
+}
+
+/// Returns the epoch that fences an instance. No producer is told of it.
+fn fenced(instance: ProducerEpoch) -> ProducerEpoch {
+    ProducerEpoch { epoch: instance.epoch.min(EPOCH_MAX) + 1, ..instance }
+}
+
+impl Draft<'_> {
+    fn transaction(&self, key: &TransactionKey) -> Option<&Transaction> {
+        self.catalog().transactions.by_key.get(key)
+    }
+
+    fn change_transaction(&mut self, key: &TransactionKey, change: TransactionChange) {
+        self.change(DEFAULT_ID, Change::Transaction(key.clone(), change));
+    }
+
+    fn set_state(&mut self, key: &TransactionKey, state: TransactionState) {
+        self.change_transaction(key, TransactionChange::State(Box::new(state)));
+    }
+
+    /// Returns a state that enters a phase now.
+    const fn entering(&self, phase: TransactionPhase, old: TransactionState) -> TransactionState {
+        TransactionState { phase, since_ms: (self.log_ms, self.receipt.time_of_day_ms), ..old }
+    }
+
+    /// Returns the state of a transactional id, if this instance holds it.
+    fn held_by(
+        &self,
+        key: &TransactionKey,
+        instance: ProducerEpoch,
+    ) -> Result<TransactionState, TransactionRefusal> {
+        let state = self.transaction(key).ok_or(TransactionRefusal::UnknownId)?.state;
+        if state.generation != self.generation {
+            return Err(TransactionRefusal::Fenced(TransactionPhase::Recovered));
+        }
+        (state.holder == instance).then_some(state).ok_or(TransactionRefusal::Fenced(state.phase))
+    }
+
+    /// Returns the use that follows the last one, unless the request may be a delayed one. Its client would
+    /// have repeated it on another connection, after this one was opened.
+    fn next_use(&self, last: LastUse, over: Connection) -> Result<LastUse, TransactionRefusal> {
+        let is_current = last.connection == over.id || last.index <= over.opened_at;
+        let next = LastUse { connection: over.id, index: self.catalog().index() + 1 };
+        is_current.then_some(next).ok_or(TransactionRefusal::OldConnection)
+    }
+
+    /// Adds a request about a transaction.
+    pub(crate) fn transact(&mut self, request: &TransactionRequest) -> Result<(), Refusal> {
+        if !self.catalog().is_extended() {
+            return Err(unnamed(StreamRefusal::UpgradeNeeded));
+        } else if request.id.len() > CONSUMER_BYTES_MAX {
+            return Err(unnamed(StreamRefusal::Invalid("the transactional id is too long")));
+        }
+        let key = &(self.receipt.client.clone(), Arc::clone(&request.id));
+        let before = self.catalog().transactions.usage.bytes();
+        match &request.step {
+            TransactionStep::Init { timeout, new_producer, holds } => {
+                self.init(key, *timeout, *new_producer, *holds).map_err(unnamed)?;
+            }
+            TransactionStep::Add(by, over, streams) => {
+                self.add_streams(key, (*by, *over), streams)?
+            }
+            TransactionStep::Offsets(by, over, offsets) => {
+                self.add_offsets(key, (*by, *over), offsets)?;
+            }
+            TransactionStep::End(by, over, commits) => {
+                self.end(key, (*by, *over), *commits).map_err(unnamed)?;
+            }
+            TransactionStep::Cancel(client, of) => {
+                self.cancel(&(client.clone(), Arc::clone(&request.id)), *of).map_err(unnamed)?;
+            }
+        }
+        let usage = &self.catalog().transactions.usage;
+        let fits = usage.bytes() <= before || usage.has_room(&key.0, 0);
+        fits.then_some(()).ok_or_else(|| unnamed(TransactionRefusal::TooMany))
+    }
+
+    fn init(
+        &mut self,
+        key: &TransactionKey,
+        timeout: Duration,
+        new_producer: u64,
+        holds: Option<ProducerEpoch>,
+    ) -> Result<(), StreamRefusal> {
+        let is_allowed = |_: &u32| timeout <= TRANSACTION_TIMEOUT_MAX && millis(timeout) > 0;
+        let timeout_ms = u32::try_from(millis(timeout)).ok().filter(is_allowed);
+        let timeout_ms = timeout_ms.ok_or(TransactionRefusal::Timeout)?;
+        // After a restore, an instance may have a higher epoch than the log knows.
+        let known = self.transaction(key).map(|it| it.state);
+        let old = known.filter(|it| it.generation == self.generation);
+        if let Some(old) = old.filter(|old| holds.is_some() && old.previous == holds) {
+            self.results.extend([old.holder.producer, old.holder.epoch.into()]);
+            return Ok(());
+        }
+        // An instance whose id has expired goes on as a new one.
+        if let Some(instance) = holds.filter(|_| known.is_some()) {
+            self.held_by(key, instance)?;
+        }
+        let holder = match old.map(|old| old.holder).filter(|old| old.epoch < EPOCH_MAX) {
+            Some(old) => ProducerEpoch { epoch: old.epoch + 1, ..old },
+            None => ProducerEpoch { producer: new_producer, epoch: 0 },
+        };
+        let state = TransactionState {
+            holder,
+            previous: holds,
+            generation: self.generation,
+            timeout_ms,
+            phase: TransactionPhase::Empty,
+            since_ms: (self.log_ms, self.receipt.time_of_day_ms),
+            last_control: LastUse::default(),
+            last_offsets: LastUse::default(),
+        };
+        self.abort(key, state);
+        self.results.extend([holder.producer, holder.epoch.into()]);
+        self.admit(&(key.0.clone(), holder.producer), None)
+    }
+
+    fn add_streams(
+        &mut self,
+        key: &TransactionKey,
+        (by, over): (ProducerEpoch, Connection),
+        streams: &[Name],
+    ) -> Result<(), Refusal> {
+        let mut state = self.held_by(key, by).map_err(unnamed)?;
+        state.last_control = self.next_use(state.last_control, over).map_err(unnamed)?;
+        let (added, mut ids) =
+            (&self.transaction(key).expect("it is held").streams, BTreeSet::new());
+        // The batch for `default` is refused instead, because only that response has room for the reason.
+        for name in streams.iter().filter(|name| !name.is_default()) {
+            let id = self.catalog().id_of(name.as_str());
+            ids.insert(id.ok_or(StreamRefusal::NotFound).map_err(refuse(name))?);
+        }
+        ids.retain(|id| !added.contains_key(id));
+        let growing =
+            Vec::from_iter(ids.iter().copied().filter(|id| self.stream(*id).aborted_seq == 0));
+        let state =
+            if state.is_open() { state } else { self.entering(TransactionPhase::Open, state) };
+        self.set_state(key, state);
+        if !ids.is_empty() {
+            self.change_transaction(key, TransactionChange::Add(Vec::from_iter(ids)));
+        }
+        // An abort cannot be refused, so a stream needs the room for its markers now.
+        growing.into_iter().try_for_each(|id| self.check_room_of(id).map(drop).map_err(unnamed))
+    }
+
+    fn add_offsets(
+        &mut self,
+        key: &TransactionKey,
+        (by, over): (ProducerEpoch, Connection),
+        PendingOffsets { group, generation, offsets }: &PendingOffsets,
+    ) -> Result<(), Refusal> {
+        let mut state = self.held_by(key, by).map_err(unnamed)?;
+        state.last_offsets = self.next_use(state.last_offsets, over).map_err(unnamed)?;
+        if !state.is_open() {
+            return Err(unnamed(TransactionRefusal::NotOpen));
+        }
+        self.check_generation(group, *generation).map_err(unnamed)?;
+        let (mut new, mut bytes) = (Vec::new(), 0);
+        for it in offsets {
+            let id = match self.catalog().id_of(it.stream.as_str()) {
+                None => Err(StreamRefusal::NotFound),
+                Some(id) if it.stream_id.is_some_and(|named| named != id) => {
+                    Err(StreamRefusal::Recreated)
+                }
+                Some(_) if it.next_seq == 0 || it.note.len() > GROUP_NOTE_BYTES_MAX => {
+                    Err(StreamRefusal::Invalid("the offset is negative, or its metadata too long"))
+                }
+                Some(id) => Ok(id),
+            };
+            let offset = Offset::new(it.next_seq, &it.note, it.leader_epoch, true);
+            bytes += group.as_str().len() + offset.bytes();
+            new.push(((id.map_err(refuse(&it.stream))?, group.clone()), offset));
+        }
+        // The entry repeats the name of the group, so it could be far larger than the request.
+        if bytes > self.catalog().transactions.usage.limit() {
+            return Err(unnamed(TransactionRefusal::TooMany));
+        }
+        self.set_state(key, state);
+        self.change_transaction(key, TransactionChange::Offsets(new));
+        Ok(())
+    }
+
+    fn end(
+        &mut self,
+        key: &TransactionKey,
+        (by, over): (ProducerEpoch, Connection),
+        commits: bool,
+    ) -> Result<(), StreamRefusal> {
+        let mut state = self.held_by(key, by)?;
+        state.last_control = self.next_use(state.last_control, over)?;
+        let phase = if commits { TransactionPhase::Committed } else { TransactionPhase::Aborted };
+        if state.phase == phase {
+            // A repetition is stored, too. Otherwise a delayed one on an older connection could still pass.
+            self.set_state(key, state);
+        } else if !state.is_open() {
+            return Err(TransactionRefusal::Ended.into());
+        } else if commits {
+            let offsets = self.transaction(key).expect("it is held").offsets.clone();
+            self.set_state(key, self.entering(phase, state));
+            for ((id, group), offset) in offsets {
+                self.offset(id, &group, Some(offset), true)?;
+            }
+        } else {
+            self.abort(key, self.entering(phase, state));
+        }
+        Ok(())
+    }
+
+    fn cancel(
+        &mut self,
+        key: &TransactionKey,
+        of: ProducerEpoch,
+    ) -> Result<(), TransactionRefusal> {
+        let state = self.transaction(key).ok_or(TransactionRefusal::Ended)?.state;
+        if state.is_open() && state.holder == of {
+            self.abort_and_fence(key, TransactionPhase::Cancelled);
+        } else if (state.phase, state.holder) != (TransactionPhase::Cancelled, fenced(of)) {
+            return Err(TransactionRefusal::Ended);
+        }
+        Ok(())
+    }
+
+    /// Gives a transactional id a state that is not open, and appends the markers of what was open.
+    fn abort(&mut self, key: &TransactionKey, state: TransactionState) {
+        let written =
+            Vec::from_iter(self.transaction(key).into_iter().flat_map(Transaction::written));
+        self.set_state(key, state);
+        for (id, first_seq) in written {
+            let (stream, open) = (self.stream(id), self.catalog().transactions.open_in(id).next());
+            let part = TransactionPart {
+                first_seq,
+                stable_seq: open.unwrap_or(stream.extent.next_seq + 1),
+            };
+            let marker = Marker { part, after_previous: stream.aborted_seq };
+            self.append(id, Content::Marker(marker), None).expect("it has no limit");
+            let (span, ..) = self.batches.last().expect("it was appended");
+            self.tip.undo.push(self.tip.catalog.note_marker(span, marker).expect("it follows"));
+        }
+    }
+
+    /// Aborts an open transaction against the will of its producer, which must not go on with the rest of it.
+    fn abort_and_fence(&mut self, key: &TransactionKey, phase: TransactionPhase) {
+        let old = self.transaction(key).expect("it is open").state;
+        let state = TransactionState { holder: fenced(old.holder), previous: None, ..old };
+        self.abort(key, self.entering(phase, state));
+    }
+
+    /// Checks that an instance of the request's client holds a transactional id.
+    pub(super) fn check_holder(
+        &self,
+        (id, instance): &(Arc<str>, ProducerEpoch),
+    ) -> Result<TransactionKey, TransactionRefusal> {
+        let key = (self.receipt.client.clone(), Arc::clone(id));
+        self.held_by(&key, *instance).map(|_| key)
+    }
+
+    /// Makes the next batch of the stream with an id a part of a producer's transaction.
+    pub(super) fn enlist(
+        &mut self,
+        id: u64,
+        producer: &(Arc<str>, ProducerEpoch),
+    ) -> Result<TransactionPart, StreamRefusal> {
+        if id == DEFAULT_ID {
+            return Err(StreamRefusal::Invalid("it takes no transactions: use another topic"));
+        }
+        let key = self.check_holder(producer)?;
+        let added = self.transaction(&key).and_then(|it| it.streams.get(&id)).copied();
+        let mut first_seq = added.ok_or(TransactionRefusal::NotOpen)?;
+        if first_seq == 0 {
+            first_seq = self.stream(id).extent.next_seq;
+            self.change_transaction(&key, TransactionChange::Write(id, first_seq));
+        }
+        let stable_seq = self.catalog().transactions.open_in(id).next().expect("this one is open");
+        Ok(TransactionPart { first_seq, stable_seq })
+    }
+
+    /// Aborts the transactions whose time is over, and forgets idle transactional ids.
+    pub(crate) fn sweep_transactions(&mut self) {
+        let table = &self.catalog().transactions;
+        let is_short = table.usage.bytes() > table.usage.limit() / 4 * 3;
+        let kept_ms = millis(if is_short { IDLE_KEPT.1 } else { IDLE_KEPT.0 });
+        let due = table.by_key.iter().filter_map(|(key, Transaction { state, .. })| {
+            let age_ms = self.log_ms.saturating_sub(state.since_ms.0);
+            let phase = match state.is_open() {
+                true if state.generation != self.generation => Some(TransactionPhase::Recovered),
+                true if age_ms >= state.timeout_ms.into() => Some(TransactionPhase::TimedOut),
+                false if age_ms > kept_ms => None,
+                true | false => return None,
+            };
+            Some((key.clone(), phase))
+        });
+        for (key, phase) in Vec::from_iter(due.take(SWEPT_MAX)) {
+            match phase {
+                Some(phase) => self.abort_and_fence(&key, phase),
+                None => self.change_transaction(&key, TransactionChange::Forget),
+            }
+        }
+    }
+}

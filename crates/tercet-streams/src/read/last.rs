@@ -1,0 +1,83 @@
+//! Finds the start of a read of the last so many records, where aborts have left holes.
+//!
+//! Nothing counts the committed records of a tail. So the read counts them itself, in windows that go back from
+//! the end and double in size. In the window that has enough, it skips those that are too many:
+//!
+//! ```text
+//!  seq    1  2  3  4  5  6  7  8  9       the last 3, and x is aborted
+//!         a  b  c  d  x  x  x  e  x       7..10 has 1, and 1..7 has 4: skip 2 from 1 on
+//! ```
+
+use std::ops::Range;
+
+use super::Reading;
+use super::aborts::Aborts;
+use super::reading::Goal;
+use crate::catalog::Base;
+use crate::{IS_COMPLETE, Isolation};
+
+/// The numbers in which a read counts records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Window {
+    first_seq: u64,
+    next_seq: u64,
+    /// The records that are needed from this window and those before it.
+    needed: u64,
+    /// The records that it has so far.
+    counted: u64,
+}
+
+impl Reading {
+    /// Begins to search for the last `count` records before `end`. Returns the first number to read.
+    pub(super) fn begin_last(
+        &mut self,
+        (count, end): (u64, u64),
+        size: u64,
+        held: &Range<u64>,
+    ) -> u64 {
+        let tail_seq = self.base.map_or(held.start, |base| base.horizon);
+        let first_seq = end.saturating_sub(size).max(tail_seq);
+        (self.goal, self.aborts) = (None, Aborts::new());
+        let has_holes = self.isolation == Isolation::Committed && first_seq < self.aborted_seq;
+        if IS_COMPLETE && has_holes && first_seq < end {
+            let window = Window { first_seq, next_seq: end, needed: count, counted: 0 };
+            self.goal = Some(Goal::Count(window));
+            return first_seq;
+        }
+        match (self.base, count.checked_sub(end.saturating_sub(tail_seq))) {
+            (Some(Base { horizon, records, .. }), Some(of_base @ 1..)) if IS_COMPLETE => {
+                self.goal = Some(Goal::Rank(records.saturating_sub(of_base)));
+                self.candidates = held.start..horizon;
+                held.start
+            }
+            _ => end.saturating_sub(count),
+        }
+    }
+
+    /// Goes on with the search, if the read has reached `seq` and that ends its window. Returns the next number.
+    pub(super) fn follow_window(&mut self, mut seq: u64, held: &Range<u64>) -> u64 {
+        while let Some(Goal::Count(window)) = self.goal.filter(|_| IS_COMPLETE)
+            && seq.max(held.start) >= window.next_seq
+        {
+            let Window { first_seq, next_seq, needed, counted } = window;
+            let Some(extra) = counted.checked_sub(needed) else {
+                let size = (next_seq - first_seq).saturating_mul(2).max(needed - counted);
+                seq = self.begin_last((needed - counted, first_seq), size, held);
+                continue;
+            };
+            (self.goal, self.aborts) = ((extra > 0).then_some(Goal::Skip(extra)), Aborts::new());
+            return first_seq;
+        }
+        seq
+    }
+
+    /// Counts the committed records with these numbers, if the read counts. Returns whether it does.
+    pub(super) fn count(&mut self, seqs: &Range<u64>) -> bool {
+        let (Some(Goal::Count(window)), Some(seq)) = (&mut self.goal, self.next_seq) else {
+            return false;
+        };
+        window.counted += seqs.end.min(window.next_seq).saturating_sub(seq);
+        self.next_seq = Some(seqs.end);
+        true
+    }
+}
