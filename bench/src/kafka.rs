@@ -39,7 +39,7 @@ const CONTENDERS: [Contender; 4] = [
 ];
 
 /// Starts a cluster with an empty topic, and returns it with the list of its brokers.
-fn started(program: &Path) -> anyhow::Result<(Cluster, String)> {
+pub(crate) fn started(program: &Path) -> anyhow::Result<(Cluster, String)> {
     start(cluster(program, 3)?)
 }
 

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::json;
 
 use crate::cluster;
-use crate::kafka_room::{TOPIC, create_topic};
+use crate::kafka_bare::{TOPIC, create_topic};
 use crate::output::{quantiles, say};
 
 const MEMBERS: usize = 3;

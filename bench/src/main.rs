@@ -16,9 +16,11 @@ mod failover;
 mod fanout;
 mod grow;
 mod kafka;
+mod kafka_bare;
 mod kafka_compressed;
 mod kafka_groups;
 mod kafka_room;
+mod kafka_transactions;
 mod load;
 mod members;
 mod output;
@@ -137,6 +139,10 @@ enum Figure {
     KafkaGroups,
     /// Memory with 3,000 groups and 1,000 producers on 100 partitions
     KafkaRoom,
+    /// The cost of a commit, and librdkafka's rate with transactions; it needs kcat and Python
+    KafkaTransactions,
+    /// The memory and the reads of a topic after a million aborts, next to those after as many commits
+    KafkaAborts,
     /// Records per second of librdkafka next to those with the program of --against
     KafkaAgainst,
     /// The size in the log of compressed JSON lines, and librdkafka's rates with them next to those with the
@@ -214,6 +220,8 @@ fn main() -> anyhow::Result<()> {
             Figure::KafkaFailover => kafka::failover(&program)?,
             Figure::KafkaGroups => kafka_groups::changes(&program)?,
             Figure::KafkaRoom => kafka_room::room(&program)?,
+            Figure::KafkaTransactions => kafka_transactions::costs(&program, &settings)?,
+            Figure::KafkaAborts => kafka_transactions::aborts(&program, &settings)?,
             Figure::KafkaAgainst => kafka::against(&program, &settings)?,
             Figure::KafkaCompressed => kafka_compressed::against(&program, &settings)?,
             Figure::Compaction => compaction::steady(&program, &settings)?,

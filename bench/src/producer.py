@@ -3,7 +3,7 @@
 usage: producer.py TOPIC BATCHES RECORDS VALUE_BYTES|json [SETTING=VALUE ...]
 
 It hands the library whole batches. With kcat or Python's binding, their own work for each record would be
-measured, too.
+measured, too. With a transactional id, each batch is one transaction.
 """
 
 from __future__ import annotations
@@ -96,10 +96,19 @@ def main() -> None:
     begun = time.monotonic()
     producer = connect(library, ["statistics.interval.ms=500", *sys.argv[5:]], on_statistics)
     topic = library.rd_kafka_topic_new(producer, sys.argv[1].encode(), None)
+    is_transactional = any(it.startswith("transactional.id=") for it in sys.argv[5:])
+
+    def transact(step: str) -> None:
+        if is_transactional and getattr(library, f"rd_kafka_{step}")(producer, FLUSH_TIMEOUT_MS):
+            sys.exit(f"{step} has failed")
+
+    transact("init_transactions")
     for number in range(batches):
         batch = pool[number % POOL]
+        transact("begin_transaction")
         if library.rd_kafka_produce_batch(topic, 0, BLOCK, byref(batch), records) != records:
             sys.exit("the library has refused a record")
+        transact("commit_transaction")
     if library.rd_kafka_flush(producer, FLUSH_TIMEOUT_MS) != 0:
         sys.exit("not all records are acknowledged")
     seconds = time.monotonic() - begun

@@ -42,6 +42,8 @@ enum Part {
     ConfluentKafka,
     /// Quix Streams, through transfers and kills
     Quix,
+    /// The same with its transactions, so that no record comes twice
+    QuixOnce,
     /// rsyslog, through transfers and kills
     Rsyslog,
     /// A program on Sarama, through transfers and kills
@@ -64,7 +66,9 @@ impl Part {
         let tools: &[&str] = match self {
             Self::Clients => &["python3", "kcat", "npm"],
             Self::Librdkafka => &["python3", "ip", "apt-get", "make", "c++"],
-            Self::KafkaPython | Self::Quix | Self::QuixState | Self::Faust => &["python3", "ip"],
+            Self::KafkaPython | Self::Quix | Self::QuixOnce | Self::QuixState | Self::Faust => {
+                &["python3", "ip"]
+            }
             Self::ConfluentKafka | Self::Rsyslog | Self::Sarama | Self::SaramaHoles => {
                 &["python3", "ip", "apt-get"]
             }

@@ -5,6 +5,7 @@ mod compaction;
 mod corrupt;
 mod full;
 mod times;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,6 +4,11 @@ use std::collections::BTreeSet;
 
 use super::{Cluster, names, origin};
 
+/// Returns whether a node's caution is about what all nodes have in common. It may quote any name.
+pub(super) fn is_of_catalog(caution: &str) -> bool {
+    ["the catalog", "the stream ", "the transaction "].iter().any(|it| caution.starts_with(it))
+}
+
 impl Cluster<'_> {
     pub(super) fn cautions(&self) -> Vec<String> {
         let mut cautions = Vec::from_iter(self.stale_files());
@@ -41,11 +46,7 @@ impl Cluster<'_> {
         cautions.extend(self.certificate_cautions());
         cautions.extend(self.kafka_cautions());
         // All nodes have the same catalog, so one of them speaks for it and for the streams.
-        let of_catalog = self
-            .view
-            .cautions
-            .iter()
-            .filter(|it| it.starts_with("the catalog") || it.starts_with("the stream "));
+        let of_catalog = self.view.cautions.iter().filter(|it| is_of_catalog(it));
         cautions.extend(of_catalog.map(|caution| format!("T{}.", &caution[1..])));
         if self.leads() {
             // These links are needed only for the next election.

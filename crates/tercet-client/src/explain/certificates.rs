@@ -40,7 +40,7 @@ impl Cluster<'_> {
             let cautions = status
                 .cautions
                 .iter()
-                .filter(|it| it.contains("certificate") && !it.starts_with("the stream "));
+                .filter(|it| it.contains("certificate") && !super::cautions::is_of_catalog(it));
             cautions.map(|caution| format!("n{}: {caution}.", status.node))
         })
     }

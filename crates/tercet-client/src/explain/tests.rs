@@ -258,6 +258,16 @@ fn cautions_leave_a_cluster_healthy() {
 }
 
 #[test]
+fn a_long_transaction_is_named_once_whatever_its_id() {
+    let mut statuses = led(&["voter"; 3]);
+    statuses[0].cautions = vec!["the transaction of \"certificate\" has been open".to_owned()];
+    assert_eq!(
+        explain_up(statuses).findings,
+        ["The transaction of \"certificate\" has been open."]
+    );
+}
+
+#[test]
 fn a_voter_that_clients_of_kafka_would_not_find_is_named() {
     for (address, version, says) in [
         ("h3:9092", 3, None),

@@ -443,7 +443,9 @@ fn only_codes_that_clients_expect_are_sent() {
                 "{api:?} {code:?}"
             );
             assert!(
-                sent == code || !api.codes().contains(&code) || code == Code::KafkaStorageError
+                sent == code
+                    || !api.codes().contains(&code)
+                    || matches!(code, Code::KafkaStorageError | Code::ProducerFenced)
             );
         }
     }

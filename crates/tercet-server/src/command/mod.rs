@@ -13,6 +13,7 @@ mod read;
 mod state;
 pub(crate) mod steps;
 mod submission;
+pub(crate) mod transactions;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -12,7 +12,7 @@ use tercet_text::show_size;
 
 use super::Driver;
 use crate::command::quoted;
-use crate::service::transactions::open_transactions;
+use crate::command::transactions::open_transactions;
 
 /// The percentage from which a table counts as nearly full. A client's share ends later.
 const WARNING_PERCENT: usize = 80;

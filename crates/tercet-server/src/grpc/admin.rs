@@ -14,8 +14,8 @@ use tercet_wal::StoredEntries;
 
 use super::calls::{Call, Reply, answer, answers, method};
 use super::status;
+use crate::command::transactions::open_transactions;
 use crate::command::{Command, EntriesPage, lost_state, read_error, stopping};
-use crate::service::transactions::open_transactions;
 use crate::service::{Context, NodeHandle};
 
 /// How long a node may take for a barrier or a page, after the first ones.

@@ -9,9 +9,9 @@ use tercet_client::v1::{StreamInfo, Transaction};
 use tercet_replica::{Catalog, Room};
 
 use crate::command::Query;
+use crate::command::transactions::open_transactions;
 use crate::service::NodeHandle;
 use crate::service::counts::Counter;
-use crate::service::transactions::open_transactions;
 
 /// The most streams that have series of their own, and the most consumers.
 const SERIES_MAX: usize = 1000;

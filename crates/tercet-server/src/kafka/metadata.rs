@@ -60,9 +60,19 @@ impl Client {
         let wanted: Option<Arc<[Topic]>> = topics.map(|topics| distinct(topics).into());
         let is_current = self.barrier().await.is_ok();
         let (ids, deadline, asked) = (TopicIds::of(self.node()), self.deadline(), wanted.clone());
-        let found =
-            self.node().inspect(false, deadline, move |it| find(it, asked.as_deref(), ids)).await;
-        let Ok(mut metadata) = self.nodes(is_current).await else { return Reply::HANG_UP };
+        let look = move |it: &Catalog| {
+            (find(it, asked.as_deref(), ids), it.transactions().next().is_some())
+        };
+        let seen = self.node().inspect(false, deadline, look).await;
+        // A transactional producer of librdkafka hangs for good once its last coordinator is not listed
+        // (its issue 5511). It always names its topics, which a tool that asks all nodes does not.
+        let names_topics = wanted.as_ref().is_some_and(|topics| !topics.is_empty());
+        let keeps_down =
+            names_topics && seen.as_ref().is_ok_and(|(_, has_transactions)| *has_transactions);
+        let found = seen.map(|(found, _)| found);
+        let Ok(mut metadata) = self.nodes_with(is_current, keeps_down).await else {
+            return Reply::HANG_UP;
+        };
         let is_current = is_current && found.is_ok();
         let describe = |Found { name, stream_id, partitions, assignments }| TopicMetadata {
             operations: with_topic_operations.then(|| self.topic_operations(&name)),

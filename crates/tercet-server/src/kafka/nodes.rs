@@ -13,13 +13,24 @@ use crate::command::{Command, Topology};
 impl Client {
     /// Describes the nodes. With `is_current`, names the leader and leaves out those that seem to be down.
     pub(super) async fn nodes(&self, is_current: bool) -> Result<Metadata, ApiError> {
+        self.nodes_with(is_current, false).await
+    }
+
+    /// Describes the nodes. With `keeps_down`, it leaves none out.
+    pub(super) async fn nodes_with(
+        &self,
+        is_current: bool,
+        keeps_down: bool,
+    ) -> Result<Metadata, ApiError> {
         let Topology { origin, leader, voters, up, kafka_addresses } =
             self.node().ask(self.deadline(), |reply| Command::Topology { reply }).await?;
         let (leader, id) = (leader.filter(|_| is_current), |node: NodeId| i32::from(node.slot()));
         let listener = self.listener.as_deref();
         // Tools ask all nodes that are listed, and fail if one is down.
         let brokers: Vec<Broker> = (kafka_addresses.into_iter())
-            .filter(|(node, _)| leader.is_none_or(|leader| leader == *node || up.contains(*node)))
+            .filter(|(node, _)| {
+                keeps_down || leader.is_none_or(|leader| leader == *node || up.contains(*node))
+            })
             .filter_map(|(node, addresses)| Broker::at(id(node), addresses.of(listener)?))
             .collect();
         let listed = leader.map(id).filter(|id| brokers.iter().any(|broker| broker.id == *id));

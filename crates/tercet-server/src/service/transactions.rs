@@ -1,38 +1,14 @@
-//! Shows the open transactions of Kafka's producers to operators, and aborts one.
+//! Aborts a transaction of a Kafka producer for an operator.
 
 use std::time::Instant;
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{
-    Catalog, ClientName, Command, ProducerEpoch, Request, TransactionInfo, TransactionRequest,
-    TransactionStep,
+    ClientName, Command, ProducerEpoch, Request, TransactionRequest, TransactionStep,
 };
 
 use super::{NodeHandle, submit};
-use crate::command::steps::millis;
 use crate::command::{invalid, quoted};
-
-/// Describes the open transactions at a log time, the oldest first.
-pub(crate) fn open_transactions(catalog: &Catalog, log_ms: u64) -> Vec<v1::Transaction> {
-    let message = |it: TransactionInfo| v1::Transaction {
-        id: it.id.to_string(),
-        client: it.client.to_string(),
-        producer_id: it.holder.producer,
-        epoch: it.holder.epoch.into(),
-        age_ms: log_ms.saturating_sub(it.since_ms.0),
-        timeout_ms: millis(it.timeout),
-        streams: (it.streams.into_iter())
-            .map(|(name, first_seq)| v1::TransactionStream { name: name.to_string(), first_seq })
-            .collect(),
-        groups: {
-            let groups = it.offsets.iter().map(|(group, _)| group);
-            std::collections::BTreeSet::from_iter(groups).iter().map(ToString::to_string).collect()
-        },
-    };
-    let mut all = Vec::from_iter(catalog.open_transactions().map(message));
-    all.sort_by_key(|it| std::cmp::Reverse(it.age_ms));
-    all
-}
 
 impl NodeHandle {
     /// Aborts a transaction and fences its producer, if this node leads. The call can be repeated.

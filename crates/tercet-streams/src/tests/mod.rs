@@ -8,6 +8,7 @@ mod index;
 mod producers;
 mod retention;
 mod situation;
+mod transactions;
 
 use std::sync::Arc;
 
@@ -104,6 +105,15 @@ impl Pair {
         group: Option<&GroupChange>,
         operations: &[Operation],
     ) -> Result<Entry, StreamRefusal> {
+        self.decide_all(producer, (group, None), operations)
+    }
+
+    fn decide_all(
+        &mut self,
+        producer: Option<Producer>,
+        (group, transaction): (Option<&GroupChange>, Option<&TransactionRequest>),
+        operations: &[Operation],
+    ) -> Result<Entry, StreamRefusal> {
         let (lead, client, operations) = (self.lead(), &self.client, &Arc::from(operations));
         let write = Write {
             client,
@@ -111,7 +121,7 @@ impl Pair {
             is_remembered: true,
             producer,
             group,
-            transaction: None,
+            transaction,
             operations,
         };
         let new = match leader::draft(&mut self.tip, &lead, &write, &|catalog, id, _| {
@@ -143,11 +153,13 @@ impl Pair {
         let (tip, follower) = (&self.tip.catalog, &self.follower);
         assert_eq!(Vec::from_iter(tip.list("")), Vec::from_iter(follower.list("")));
         assert!(tip.producers == follower.producers && tip.consumers == follower.consumers);
+        assert!(tip.transactions == follower.transactions);
         assert!(tip.by_id(0).eq(follower.by_id(0)) && tip.rooms() == follower.rooms());
         let mut bytes = Vec::new();
         follower.encode(&mut bytes);
         let has_producers = follower.producers.usage.bytes() > 0;
         let header = 64 + 8 * usize::from(has_producers) + 16 * usize::from(follower.is_extended());
+        let header = header + 8 * usize::from(follower.transactions().next().is_some());
         // The windows of an extended catalog count for more than they take.
         let is_exact = !(follower.is_extended() && has_producers);
         assert!(bytes.len() == header + follower.bytes() || !is_exact);

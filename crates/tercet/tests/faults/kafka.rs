@@ -20,7 +20,7 @@ use crate::secrets::{init, told};
 use crate::{await_logged, await_logged_anywhere, has, not_run, on_three, on_three_with};
 
 /// How long a client may print nothing. It outlasts faults on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(150);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(150);
 
 fn python() -> Command {
     let mut command =
@@ -66,7 +66,7 @@ impl Target {
     }
 
     /// Runs Python to its end. The error has all that it said.
-    fn run(&self, arguments: &[&str]) -> anyhow::Result<()> {
+    pub(crate) fn run(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let output = python().args(arguments).envs(&self.0).output()?;
         ensure!(
             output.status.success(),
@@ -118,7 +118,15 @@ pub(crate) struct Script {
 impl Script {
     /// Lets a producer write so many records.
     pub(crate) fn produce(&mut self, count: u64) -> anyhow::Result<()> {
-        Ok(writeln!(self.child.stdin.as_mut().context("it is a pipe")?, "{count}")?)
+        self.send(&count.to_string())
+    }
+
+    pub(crate) fn send(&mut self, line: &str) -> anyhow::Result<()> {
+        Ok(writeln!(self.child.stdin.as_mut().context("it is a pipe")?, "{line}")?)
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
     }
 
     /// Waits until all are acknowledged. Returns the sum of all offsets so far, and the records without one,
@@ -379,7 +387,7 @@ fn consumers_come_and_go_and_skip_nothing() {
                 _ => {
                     let signal = if event == "kill" { Signal::KILL } else { Signal::TERM };
                     let (mut gone, _) = group.members.remove(0);
-                    kill_process(Pid::from_child(&gone.child), signal)?;
+                    gone.signal(signal)?;
                     gone.child.wait()?;
                     let pair = |line: String| {
                         let (partition, offset) = line.strip_prefix("read ")?.split_once(' ')?;

@@ -38,6 +38,7 @@ mod kafka_fetch;
 mod kafka_frames;
 mod kafka_groups;
 mod kafka_topics;
+mod kafka_transactions;
 mod kills;
 mod lab;
 mod lab_hosts;

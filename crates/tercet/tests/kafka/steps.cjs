@@ -42,8 +42,8 @@ const steps = {
       const compression = codec ? CompressionTypes.GZIP : CompressionTypes.None
       return producer.send({ topic, compression, messages: records.map(message) })
     }),
-  consume: (topic, groupId, count) =>
-    using(kafka.consumer({ groupId }), async (consumer) => {
+  consume: (topic, groupId, count, isCommitted = true) =>
+    using(kafka.consumer({ groupId, readUncommitted: !isCommitted }), async (consumer) => {
       const records = []
       await consumer.subscribe({ topic, fromBeginning: true })
       await new Promise((resolve, reject) => {
@@ -55,7 +55,14 @@ const steps = {
     }),
   offset_at: async (topic, time) =>
     Number((await ask('fetchTopicOffsetsByTimestamp', topic, time))[0].offset),
-  begin_transaction: () => using(kafka.producer({ transactionalId: 't' }), (it) => it.transaction()),
+  transact: (transactionalId, topic, records, [consumerGroupId, offset], commits) =>
+    using(kafka.producer({ transactionalId, idempotent: true }), async (producer) => {
+      const transaction = await producer.transaction()
+      await transaction.send({ topic, messages: records.map(message) })
+      const partitions = [{ partition: 0, offset: String(offset) }]
+      await transaction.sendOffsets({ consumerGroupId, topics: [{ topic, partitions }] })
+      await (commits ? transaction.commit() : transaction.abort())
+    }),
   create: (topic, numPartitions, configs) => {
     const configEntries = Object.entries(configs).map(([name, value]) => ({ name, value }))
     return ask('createTopics', { topics: [{ topic, numPartitions, configEntries }] })

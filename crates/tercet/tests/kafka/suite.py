@@ -129,10 +129,20 @@ def a_compacted_topic_is_read_to_its_end():
     assert client.consume(topic, f"{NAME}-inside", 3) == last
 
 
-def transactions_are_refused():
-    # kafkajs drops the code and the message of this response.
-    says = "Failed to find group coordinator" if NAME == "kafkajs" else "Transactional.?Id.?Auth"
-    refused(says, client.begin_transaction)
+def transactions_commit_and_abort():
+    topic, group = f"{NAME}.ledger", f"{NAME}-ledger"
+    client.create(topic, 2, {})
+    turns = [[Record(at, None, b"%d" % turn, []) for at in range(2)] for turn in range(4)]
+    # Each transaction sends the offset of a group, too. Every second one is aborted.
+    for turn, records in enumerate(turns):
+        client.transact(NAME, topic, records, (group, 10 + turn), turn % 2 == 0)
+    assert stored(f"{topic}:1", 1) == [turns[0][1], turns[2][1]]
+    if NAME != "kcat":
+        assert http(f"/v1/streams/{topic}/consumers/{group}")["next_seq"] == 13
+    for is_committed, visible in [(True, turns[::2]), (False, turns)]:
+        expected = [record for records in visible for record in records]
+        found = client.consume(topic, f"{group}-{is_committed}", len(expected), is_committed)
+        assert sorted(found) == sorted(expected), found
 
 
 records_are_the_same_on_both_ports()
@@ -142,4 +152,4 @@ an_offset_is_found_by_time()
 a_compacted_topic_is_read_to_its_end()
 if hasattr(client, "delete"):
     topics_are_managed()
-transactions_are_refused()
+transactions_commit_and_abort()

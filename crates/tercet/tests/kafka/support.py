@@ -34,6 +34,10 @@ def librdkafka():
     return {"bootstrap.servers": BROKERS, **(login if CA else {})}
 
 
+def isolation(is_committed):
+    return "read_committed" if is_committed else "read_uncommitted"
+
+
 def http(path, body=None, method=None):
     """Sends a request to the client port, and returns its JSON."""
     headers = {"Content-Type": "application/json"} if body else {}

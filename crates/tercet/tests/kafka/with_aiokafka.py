@@ -7,7 +7,7 @@ import aiokafka
 from aiokafka import admin
 from aiokafka.admin.config_resource import ConfigResource
 from aiokafka.helpers import create_ssl_context
-from support import BROKERS, CA, TIMEOUT, TOKEN, Record
+from support import BROKERS, CA, TIMEOUT, TOKEN, Record, isolation
 
 COMPRESSIONS = ["gzip", "snappy", "lz4", "zstd"]
 LOGIN = {
@@ -39,8 +39,9 @@ async def produce(topic, records, compression=None):
 
 
 @blocking
-async def consume(topic, group, count):
+async def consume(topic, group, count, is_committed=False):
     settings = {"group_id": group, "auto_offset_reset": "earliest"}
+    settings["isolation_level"] = isolation(is_committed)
     async with aiokafka.AIOKafkaConsumer(topic, **CLUSTER, **settings) as consumer:
         records = [await consumer.getone() for _ in range(count)]
     return [Record(it.partition, it.key, it.value, list(it.headers)) for it in records]
@@ -54,12 +55,14 @@ async def offset_at(topic, time_ms):
 
 
 @blocking
-async def begin_transaction():
-    producer = aiokafka.AIOKafkaProducer(**CLUSTER, transactional_id="t")
-    try:
-        await producer.start()
-    finally:
-        await producer.stop()
+async def transact(name, topic, records, position, commits):
+    async with aiokafka.AIOKafkaProducer(**CLUSTER, transactional_id=name) as producer:
+        await producer.begin_transaction()
+        for it in records:
+            await producer.send_and_wait(topic, it.value, it.key, it.partition)
+        offsets = {aiokafka.TopicPartition(topic, 0): position[1]}
+        await producer.send_offsets_to_transaction(offsets, position[0])
+        await (producer.commit_transaction if commits else producer.abort_transaction)()
 
 
 @blocking

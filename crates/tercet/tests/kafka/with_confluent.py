@@ -4,7 +4,7 @@ import time
 
 import confluent_kafka as kafka
 from confluent_kafka import admin
-from support import TIMEOUT, Record, librdkafka
+from support import TIMEOUT, Record, isolation, librdkafka
 
 COMPRESSIONS = ["gzip", "snappy", "lz4", "zstd"]
 
@@ -20,8 +20,9 @@ def produce(topic, records, compression="none"):
     assert [it and it.name() for it in errors] == [None] * len(records), errors
 
 
-def consume(topic, group, count):
-    consumer = kafka.Consumer(librdkafka() | {"group.id": group, "auto.offset.reset": "earliest"})
+def consume(topic, group, count, is_committed=True):
+    settings = {"auto.offset.reset": "earliest", "isolation.level": isolation(is_committed)}
+    consumer = kafka.Consumer(librdkafka() | settings | {"group.id": group})
     consumer.subscribe([topic])
     records, deadline = [], time.monotonic() + TIMEOUT
     while len(records) < count and time.monotonic() < deadline:
@@ -39,8 +40,16 @@ def offset_at(topic, time_ms):
     return found.offset
 
 
-def begin_transaction():
-    kafka.Producer(librdkafka() | {"transactional.id": "t"}).init_transactions(TIMEOUT)
+def transact(name, topic, records, position, commits):
+    producer = kafka.Producer(librdkafka() | {"transactional.id": name})
+    group = kafka.Consumer(librdkafka() | {"group.id": position[0]}).consumer_group_metadata()
+    producer.init_transactions(TIMEOUT)
+    producer.begin_transaction()
+    for partition, key, value, _ in records:
+        producer.produce(topic, value, key, partition)
+    producer.flush(TIMEOUT)
+    producer.send_offsets_to_transaction([kafka.TopicPartition(topic, 0, position[1])], group)
+    (producer.commit_transaction if commits else producer.abort_transaction)(TIMEOUT)
 
 
 def ask(method, request):

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import kafka
 from kafka.admin import ConfigResource
-from support import BROKERS, CA, TIMEOUT, TOKEN, Record
+from support import BROKERS, CA, TIMEOUT, TOKEN, Record, isolation
 
 COMPRESSIONS = ["gzip", "snappy", "lz4", "zstd"]
 LOGIN = {
@@ -28,9 +28,10 @@ def produce(topic, records, compression=None):
             future.get(TIMEOUT)
 
 
-def consume(topic, group, count):
+def consume(topic, group, count, is_committed=False):
     records, deadline = [], time.monotonic() + TIMEOUT
-    with client(kafka.KafkaConsumer, group_id=group, auto_offset_reset="earliest") as consumer:
+    settings = {"auto_offset_reset": "earliest", "isolation_level": isolation(is_committed)}
+    with client(kafka.KafkaConsumer, group_id=group, **settings) as consumer:
         consumer.subscribe([topic])
         while len(records) < count and time.monotonic() < deadline:
             for batch in consumer.poll(1000).values():
@@ -44,9 +45,15 @@ def offset_at(topic, time_ms):
     return found.offset
 
 
-def begin_transaction():
-    with client(kafka.KafkaProducer, transactional_id="t") as producer:
+def transact(name, topic, records, position, commits):
+    with client(kafka.KafkaProducer, transactional_id=name) as producer:
         producer.init_transactions()
+        producer.begin_transaction()
+        for it in records:
+            producer.send(topic, it.value, it.key, partition=it.partition).get(TIMEOUT)
+        offsets = {kafka.TopicPartition(topic, 0): kafka.OffsetAndMetadata(position[1], "", -1)}
+        producer.send_offsets_to_transaction(offsets, position[0])
+        (producer.commit_transaction if commits else producer.abort_transaction)()
 
 
 def ask(method, *arguments):

@@ -4,7 +4,8 @@ import itertools
 import json
 import subprocess
 
-from support import TIMEOUT, Record, librdkafka
+import with_confluent
+from support import TIMEOUT, Record, isolation, librdkafka
 from with_confluent import create  # noqa: F401
 
 COMPRESSIONS = ["gzip", "snappy", "lz4", "zstd"]
@@ -34,14 +35,15 @@ def produce(topic, records, compression="none"):
         )
 
 
-def consume(topic, group, count):
+def consume(topic, group, count, is_committed=True):
     def record(it):
         key, value = (it[name] and it[name].encode() for name in ["key", "payload"])
         flat = it.get("headers", [])
         headers = [(name, text.encode()) for name, text in zip(flat[::2], flat[1::2], strict=True)]
         return Record(it["partition"], key, value, headers)
 
-    lines = kcat("-J", f"-c{count}", "-Xauto.offset.reset=earliest", "-G", group, topic)
+    settings = ["-Xauto.offset.reset=earliest", f"-Xisolation.level={isolation(is_committed)}"]
+    lines = kcat("-J", f"-c{count}", *settings, "-G", group, topic)
     return [record(json.loads(line)) for line in lines.splitlines()]
 
 
@@ -49,5 +51,9 @@ def offset_at(topic, time_ms):
     return int(kcat("-Q", f"-t{topic}:0:{time_ms}").split()[-1])
 
 
-def begin_transaction():
-    kcat("-P", "-tdefault", "-Xtransactional.id=t", lines=b"x\n")
+def transact(name, topic, records, position, commits):
+    """It sends no offsets, and aborts only at a signal."""
+    if not commits:
+        with_confluent.transact(name, topic, records, position, commits)
+    for it in records if commits else []:
+        kcat("-P", f"-t{topic}", f"-p{it.partition}", f"-Xtransactional.id={name}", lines=it.value)

@@ -103,7 +103,9 @@ impl Oracle {
                 };
                 let [early, late] = [&stream, &before].map(|view| latest(view, count) + 1);
                 let has_switched = before.pass_count() != stream.pass_count();
-                let late = if has_switched { next_seq } else { late };
+                // Among aborts, a trim makes the read count again, from the end of that moment.
+                let has_recounted = before.first != stream.first && page.aborted_seq > oldest;
+                let late = if has_switched || has_recounted { next_seq } else { late };
                 start >= early.max(oldest) && held(late.max(first_seq), start).next().is_none()
             }
             Start::Since(time_ms) => {

@@ -42,6 +42,11 @@ def quix(brokers, _directory):
     return [install.quix() / "bin/python", install.HERE / "programs/quix.py", brokers], {}
 
 
+def quix_once(brokers, directory):
+    command, variables = quix(brokers, directory)
+    return [*command, "exactly-once"], variables
+
+
 def rsyslog(brokers, directory):
     root = install.rsyslog()
     (modules,) = root.glob("usr/lib/*/rsyslog")
@@ -56,9 +61,10 @@ def sarama(brokers, _directory):
     return [install.sarama_library() / "copy", brokers], {}
 
 
-PROGRAMS = {"quix": quix, "rsyslog": rsyslog, "sarama": sarama}
+PROGRAMS = {"quix": quix, "quix-once": quix_once, "rsyslog": rsyslog, "sarama": sarama}
 # Sarama ends its session when a heartbeat gets NOT_COORDINATOR, so it joins again on Kafka, too.
 MAY_REBALANCE = {"sarama"}
+EXACTLY_ONCE = {"quix-once"}
 
 
 class Traffic(threading.Thread):
@@ -192,6 +198,7 @@ def run_faults(name, cluster, group, traffic):
         flush=True,
     )
     assert not lost, f"records are lost: {list(itertools.islice(lost, 20))}"
+    assert name not in EXACTLY_ONCE or not twice, "records come twice"
     assert name in MAY_REBALANCE or not rebalances.total(), "a new leader caused a rebalance"
 
 

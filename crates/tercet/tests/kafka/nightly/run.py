@@ -29,6 +29,7 @@ LOGS = install.TOOLS / "logs" / time.strftime("%Y%m%d-%H%M%S")
 # Each program with its installation, and the script that tests it.
 PROGRAMS = {
     "quix": (install.quix, "faults.py"),
+    "quix-once": (install.quix, "faults.py"),
     "rsyslog": (install.rsyslog, "faults.py"),
     "sarama": (install.sarama, "faults.py"),
     "quix-state": (install.quix, "state.py"),

@@ -39,7 +39,7 @@ class Test:
 
 
 # These are run one function at a time: the first obstacle would hide the rest, or they take long.
-SPLIT = {"0011", "0081", "0113"}
+SPLIT = {"0011", "0081", "0103", "0113", "0137"}
 # The first two saturate the nodes, and the others measure time.
 ALONE = {"0038", "0041", "0127", "0137"}
 # Each variation of this function takes minutes, so it is run by itself.

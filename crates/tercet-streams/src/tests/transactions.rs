@@ -1,0 +1,123 @@
+//! Tests of a leader's decisions on transactions that the simulator does not reach: limits, expiry and restores.
+
+use std::time::Duration;
+
+use super::*;
+use crate::TransactionRefusal::{Fenced, Timeout, TooMany, UnknownId};
+
+const OVER: Connection = Connection { id: 1, opened_at: u64::MAX };
+const MINUTE_MS: u64 = 60_000;
+
+impl Pair {
+    fn transact(&mut self, id: &str, step: TransactionStep) -> Result<(), StreamRefusal> {
+        let request = TransactionRequest { id: id.into(), step };
+        self.decide_all(None, (None, Some(&request)), &[]).map(drop)
+    }
+
+    fn init_with(
+        &mut self,
+        id: &str,
+        timeout: Duration,
+        holds: Option<ProducerEpoch>,
+    ) -> Result<ProducerEpoch, StreamRefusal> {
+        let new_producer = self.follower.index;
+        self.transact(id, TransactionStep::Init { timeout, new_producer, holds })?;
+        let key = (self.client.clone(), id.into());
+        Ok(self.follower.transactions.by_key[&key].state.holder)
+    }
+
+    fn init(&mut self, id: &str) -> Result<ProducerEpoch, StreamRefusal> {
+        self.init_with(id, Duration::from_mins(1), None)
+    }
+
+    /// Opens a transaction that has one record in the stream `s`.
+    fn open(&mut self, id: &str, by: ProducerEpoch) -> Result<(), StreamRefusal> {
+        self.decide(None, &[on("s", Action::Create(Retention::default()))])?;
+        self.transact(id, TransactionStep::Add(by, OVER, vec!["s".parse().unwrap()]))?;
+        let mut batch = Box::new(RecordBatch::of(&[NewRecord::default()], false));
+        batch.transaction = Some((id.into(), by));
+        self.decide(None, &[on("s", Action::Produce { batch, sent_bytes: 0 })]).map(drop)
+    }
+
+    fn phases(&self) -> Vec<TransactionPhase> {
+        self.follower.transactions().map(|it| it.phase).collect()
+    }
+}
+
+#[test]
+fn transactions_need_the_upgrade_and_a_timeout_within_the_limit() {
+    assert_eq!(Pair::new().init("a"), Err(StreamRefusal::UpgradeNeeded));
+    let mut pair = Pair::extended();
+    for timeout in [Duration::ZERO, TRANSACTION_TIMEOUT_MAX + Duration::from_millis(1)] {
+        assert_eq!(pair.init_with("a", timeout, None), Err(Timeout.into()));
+    }
+    pair.init_with("a", TRANSACTION_TIMEOUT_MAX, None).unwrap();
+    assert!(matches!(
+        pair.init(&"a".repeat(CONSUMER_BYTES_MAX + 1)),
+        Err(StreamRefusal::Invalid(_))
+    ));
+    pair.check();
+}
+
+#[test]
+fn another_generation_fences_all_producers_and_aborts_what_is_open() {
+    let mut pair = Pair::extended();
+    let (open, idle) = (pair.init("a").unwrap(), pair.init("b").unwrap());
+    pair.open("a", open).unwrap();
+    pair.check();
+    pair.generation += 1;
+    let fenced = Err(Fenced(TransactionPhase::Recovered).into());
+    assert_eq!(pair.transact("a", TransactionStep::End(open, OVER, true)), fenced);
+    assert_eq!(pair.open("b", idle), fenced);
+    assert!(pair.sweep(None));
+    assert_eq!(pair.phases(), [TransactionPhase::Recovered, TransactionPhase::Empty]);
+    // The lost part of the log may have given out any later epoch.
+    assert_ne!(pair.init("b").unwrap().producer, idle.producer);
+    pair.check();
+}
+
+#[test]
+fn an_idle_id_expires_after_a_week_and_its_instance_can_go_on() {
+    let mut pair = Pair::extended();
+    let old = pair.init("a").unwrap();
+    pair.log_ms += 7 * 24 * 60 * MINUTE_MS;
+    pair.sweep(None);
+    assert_eq!(pair.phases(), [TransactionPhase::Empty]);
+    pair.log_ms += 1;
+    pair.sweep(None);
+    assert_eq!(pair.open("a", old), Err(UnknownId.into()));
+    let new = pair.init_with("a", Duration::from_mins(1), Some(old)).unwrap();
+    pair.open("a", new).unwrap();
+    pair.check();
+}
+
+#[test]
+fn a_full_table_refuses_new_ids_and_frees_itself() {
+    let mut pair = Pair::extended();
+    let first = pair.init_with("first", TRANSACTION_TIMEOUT_MAX, None).unwrap();
+    pair.open("first", first).unwrap();
+    let id = |number: usize| format!("{number:036}");
+    let count = (0..).take_while(|number| pair.init(&id(*number)).is_ok()).count();
+    assert!((5_000..7_000).contains(&count), "the manual says about 6,000, not {count}");
+    assert_eq!(pair.init(&id(count)), Err(TooMany.into()));
+    pair.init(&id(0)).unwrap();
+    pair.transact("first", TransactionStep::End(first, OVER, false)).unwrap();
+    pair.log_ms += 11 * MINUTE_MS;
+    while pair.sweep(None) {}
+    pair.init(&id(count)).unwrap();
+    pair.check();
+}
+
+#[test]
+fn the_last_epoch_is_followed_by_another_producer_id() {
+    let mut pair = Pair::extended();
+    let first = pair.init("a").unwrap();
+    let last = (0..32_766).map(|_| pair.init("a").unwrap()).last().unwrap();
+    assert_eq!(last, ProducerEpoch { epoch: 32_766, ..first });
+    pair.open("a", last).unwrap();
+    pair.log_ms += MINUTE_MS;
+    pair.sweep(None);
+    assert_eq!(pair.open("a", last), Err(Fenced(TransactionPhase::TimedOut).into()));
+    pair.check();
+    assert_ne!(pair.init("a").unwrap().producer, first.producer);
+}

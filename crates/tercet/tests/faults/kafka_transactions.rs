@@ -1,0 +1,252 @@
+//! Transactions of Kafka's clients on real processes. Their scripts are in `tests/kafka`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use rustix::process::Signal;
+use tercet_client::Start;
+use tercet_testkit::Cluster;
+
+use crate::backups::restore;
+use crate::kafka::{Script, TIMEOUT, Target, has_clients};
+use crate::operator::{at, says, soon};
+use crate::secrets::init;
+use crate::{await_logged_anywhere, await_metric, on_three, on_three_with};
+
+/// Runs the lines that it is given, in one process of `session.py`.
+struct Session(Script);
+
+impl Session {
+    fn new(target: &Target) -> anyhow::Result<Self> {
+        target.spawn(&["session.py"]).map(Self)
+    }
+
+    /// Runs a line, and checks that its outcome has a text.
+    fn gets(&mut self, line: &str, text: &str) -> anyhow::Result<()> {
+        self.0.send(line)?;
+        let said = self.0.lines.recv_timeout(TIMEOUT).with_context(|| line.to_owned())?;
+        ensure!(if text == "ok" { said == text } else { said.contains(text) }, "{line}: {said}");
+        Ok(())
+    }
+
+    fn run(&mut self, line: &str) -> anyhow::Result<()> {
+        self.gets(line, "ok")
+    }
+
+    /// Checks what Kafka's consumers of committed records and the client port show of a topic.
+    fn reads(&mut self, cluster: &Cluster, topic: &str, expected: &str) -> anyhow::Result<()> {
+        self.run(&format!("same(read('{topic}'), '{expected}')"))?;
+        let found = cluster.run(values(cluster, topic))?.join(" ");
+        ensure!(found == expected, "{topic} has {found:?}, not {expected:?}");
+        Ok(())
+    }
+}
+
+async fn values(cluster: &Cluster, stream: &str) -> anyhow::Result<Vec<String>> {
+    let (mut reader, mut values) =
+        (cluster.client().stream(stream).read(Start::First).await?, Vec::new());
+    while let Some(record) = reader.next().await? {
+        values.push(String::from_utf8(record.value.unwrap_or_default().into())?);
+    }
+    Ok(values)
+}
+
+fn with_session(name: &str, body: impl FnOnce(&mut Cluster, &mut Session) -> anyhow::Result<()>) {
+    if has_clients(name) {
+        on_three(name, 1, |cluster, _| {
+            let mut session = Session::new(&Target::start(cluster)?)?;
+            session.run("[confluent.create(topic, 1, {}) for topic in 'ab']; p = producer('p')")?;
+            body(cluster, &mut session)
+        });
+    }
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_transaction_outlives_its_leader_and_ends_whole() {
+    with_session("a_transaction_outlives_its_leader_and_ends_whole", |cluster, s| {
+        s.run("begin(p, 'one', 'a', 'b'); send_offset(p, 'g', 'a', 7)")?;
+        cluster.run(cluster.client().stream("a").append(["native"]))?;
+        cluster.kill(cluster.await_leader()?)?;
+        s.reads(cluster, "a", "")?;
+        s.run("same(read('a', 'read_uncommitted'), 'one native')")?;
+        s.gets("offset_of('g', 'a', 1)", "TIMED_OUT")?;
+        s.run("commit(p); same(offset_of('g', 'a'), 7)")?;
+        s.reads(cluster, "a", "one native")?;
+
+        // librdkafka still has the dead node as the coordinator of the group.
+        s.run("begin(p, 'zombie', 'a', 'b'); send_offset(p, 'g', 'a', 8); q = producer('p')")?;
+        s.gets("commit(p)", "_FENCED")?;
+        s.run("begin(q, 'two', 'b'); commit(q); same(offset_of('g', 'a'), 7)")?;
+        s.reads(cluster, "a", "one native")?;
+        s.reads(cluster, "b", "one two")?;
+
+        s.gets("begin(q, 'x', 'default'); commit(q)", "INVALID_RECORD")?;
+        await_logged_anywhere(cluster, "it takes no transactions")?;
+        s.gets("producer('long', 900_001)", "INVALID_TRANSACTION_TIMEOUT")?;
+
+        s.run("r = producer('r'); begin(r, 'three', 'a', 'b'); confluent.delete('a'); commit(r)")?;
+        s.reads(cluster, "b", "one two three")
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn an_operator_sees_and_aborts_a_transaction() {
+    with_session("an_operator_sees_and_aborts_a_transaction", |cluster, s| {
+        let (nodes, leader) = (at(cluster, &[1, 2, 3]), cluster.await_leader()?);
+        says(&format!("transactions {nodes}"), 0, "no transaction is open")?;
+        s.run("begin(p, 'stuck', 'a'); q = producer('q', 1000); begin(q, 'late', 'b')")?;
+        await_metric(cluster, leader, "tercet_transactions_open", 1.0)?;
+        s.gets("commit(q)", "_FENCED")?;
+        cluster.run(cluster.client().stream("a").append(["native"]))?;
+        says(&format!("transactions {nodes}"), 0, "a from 1")?;
+        soon(|| says(&format!("explain {nodes}"), 0, "The transaction of \"p\" has been open"))?;
+        says(&format!("transactions abort q {nodes}"), 1, "has no open transaction")?;
+        says(&format!("transactions abort p {nodes}"), 0, "is aborted")?;
+        s.reads(cluster, "a", "native")?;
+        s.reads(cluster, "b", "")?;
+        s.gets("commit(p)", "_FENCED")?;
+        await_logged_anywhere(cluster, "an operator has aborted its transaction")?;
+        let said = says(&format!("explain {nodes}"), 0, "healthy")?;
+        ensure!(!said.contains("transaction"), "{said}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_restore_aborts_what_was_open() {
+    with_session("a_restore_aborts_what_was_open", |cluster, s| {
+        s.run("begin(p, 'kept', 'a', 'b'); commit(p); begin(p, 'no', 'a'); p.abort_transaction()")?;
+        s.run("begin(p, 'open', 'a', 'b'); send_offset(p, 'g', 'a', 7)")?;
+        cluster.run(cluster.client().submit(["a record of default"]))?;
+        let backup = cluster.dir().join("b");
+        says(&format!("backup {} {}", backup.display(), at(cluster, &[1, 2, 3])), 0, "backed up")?;
+        s.run("p.produce('a', 'lost'); p.flush()")?;
+        restore(cluster, &[1, 2, 3], "")?;
+        s.gets("commit(p)", "_FENCED")?;
+        s.run(
+            "assert offset_of('g', 'a') < 0; q = producer('q'); begin(q, 'new', 'a'); commit(q)",
+        )?;
+        s.reads(cluster, "a", "kept new")?;
+        s.reads(cluster, "b", "kept")
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_transaction_keeps_to_the_prefix_of_its_client() {
+    let name = "a_transaction_keeps_to_the_prefix_of_its_client";
+    if !has_clients(name) {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    init(dir.path(), "demo").expect("a file is written");
+    let config = format!("--config={}", dir.path().join("demo.toml").display());
+    on_three_with(name, 1, &[&config], |cluster, _| {
+        let plain = Target::start(cluster)?;
+        let session = |arguments| Session::new(&plain.with_token(dir.path(), arguments)?);
+        let mut shop = session("--name=shop --may=append,read --prefix=shop.")?;
+        let mut bank = session("--name=bank --may=append,read --prefix=bank.")?;
+        session("--name=reader --may=read")?.gets("producer('p')", "TRANSACTIONAL_ID_AUTH")?;
+
+        // Neither client fences the other, though both have the same transactional id.
+        shop.run("p = producer('p'); begin(p, 'one', 'shop.a')")?;
+        bank.run("p = producer('p'); begin(p, 'one', 'bank.a')")?;
+        let abort = format!("transactions abort p {config} {}", at(cluster, &[1, 2, 3]));
+        says(&abort, 2, "--client")?;
+        says(&format!("{abort} --client=bank"), 0, "is aborted")?;
+        shop.run("commit(p); same(read('shop.a'), 'one')")?;
+        shop.gets("begin(p, 'x', 'shop.a', 'bank.a'); commit(p)", "failed delivery")?;
+        shop.run("p.abort_transaction(); p.begin_transaction()")?;
+        shop.gets("send_offset(p, 'g', 'bank.a', 1)", "TOPIC_AUTHORIZATION_FAILED")?;
+        shop.run("p.abort_transaction(); same(read('shop.a'), 'one')")
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_delayed_commit_or_abort_does_not_end_the_next_transaction() {
+    let name = "a_delayed_commit_or_abort_does_not_end_the_next_transaction";
+    if has_clients(name) {
+        on_three(name, 1, |cluster, _| Target::start(cluster)?.run(&["delayed.py"]));
+    }
+}
+
+/// Checks that each transfer has one debit and one credit in all partitions, and returns their number.
+fn audit(cluster: &Cluster) -> anyhow::Result<u64> {
+    let mut halves = BTreeMap::<u64, Vec<i64>>::new();
+    for stream in
+        ["accounts".to_owned()].into_iter().chain((1..6).map(|it| format!("accounts:{it}")))
+    {
+        for value in cluster.run(values(cluster, &stream))? {
+            let words = Vec::from_iter(value.split(' '));
+            halves.entry(words[0].parse()?).or_default().push(words[2].parse()?);
+        }
+    }
+    let wrong = halves.iter().find(|(_, it)| it.len() != 2 || it[0] != -it[1]);
+    ensure!(wrong.is_none(), "a transfer has the amounts {wrong:?}");
+    Ok(halves.len() as u64)
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn each_transfer_of_a_bank_counts_once() {
+    const NAME: &str = "each_transfer_of_a_bank_counts_once";
+    /// The transfers for each fault.
+    const TRANSFERS: u64 = 1_000;
+    /// It outlasts the tellers' session timeout, and in every second case their transaction timeout.
+    const PAUSES: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs(5)];
+    if !has_clients(NAME) {
+        return;
+    }
+    on_three_with(NAME, 100, &["--segment=1MiB"], |cluster, run| {
+        let target = Target::start(cluster)?;
+        target.call("confluent.create('transfers', 6, {}); confluent.create('accounts', 6, {})")?;
+        let teller =
+            |number: usize| target.spawn(&["bank.py", "teller", &format!("teller-{number}")]);
+        let mut tellers = [teller(0)?, teller(1)?, teller(2)?];
+        let (mut feed, auditor) =
+            (target.spawn(&["bank.py", "feed"])?, target.spawn(&["bank.py", "audit"])?);
+        let (mut whole, mut errors) = (0, BTreeSet::new());
+        let mut await_whole = |count: u64| {
+            while whole < count {
+                whole =
+                    auditor.lines.recv_timeout(TIMEOUT).context("the audit has ended")?.parse()?;
+            }
+            anyhow::Ok(())
+        };
+        run.variants(6);
+        while run.again() {
+            feed.produce(TRANSFERS)?;
+            await_whole((run.begun - 1) * TRANSFERS + 1 + run.random.below(TRANSFERS / 4))?;
+            let (leader, one) = (cluster.await_leader()?, run.random.node(3) - 1);
+            match run.begun % 6 {
+                0 => (1..=3).try_for_each(|id| cluster.kill(id))?,
+                1 => cluster.kill(leader)?,
+                2 => cluster.kill(leader).and_then(|()| cluster.wipe(leader))?,
+                3 => {
+                    cluster.signal(leader, Signal::STOP)?;
+                    std::thread::sleep(PAUSES[0]);
+                    cluster.signal(leader, Signal::CONT)?;
+                }
+                4 => tellers[one] = teller(one)?,
+                _ => {
+                    tellers[one].signal(Signal::STOP)?;
+                    std::thread::sleep(PAUSES[usize::from(run.begun % 12 == 11)]);
+                    tellers[one].signal(Signal::CONT)?;
+                }
+            }
+            cluster.start_all()?;
+            await_whole(run.begun * TRANSFERS)?;
+            cluster.await_healed()?;
+            errors.extend(tellers.iter().flat_map(|teller| teller.lines.try_iter()));
+        }
+        let (count, found) = (run.begun * TRANSFERS, audit(cluster)?);
+        ensure!(found == count, "{found} transfers of {count}");
+        run.note(format!("{count} transactions; the tellers began anew after {errors:?}"));
+        Ok(())
+    });
+}
