@@ -29,6 +29,8 @@ impl Oracle {
             if is_default {
                 stream.next = self.state_at(moment.applied).default_stream().next;
             }
+            // A trim during the read may have passed the transaction that held it back at first.
+            let first = first.min(stream.first.1);
             Some(stream.seen_with(query.isolation, first))
         };
         let (before, stream) = (view(begun), view(ended));
