@@ -213,6 +213,8 @@ struct ClientRequests {
 struct Session {
     /// The number below which the client has the answers to all requests.
     answered_below: u64,
+    /// The first number that the table has seen, if it has not seen the entry that opened the session.
+    seen_from: u64,
     /// The other requests with their numbers, in ascending order.
     requests: VecDeque<(u64, RequestRecord)>,
     /// The log time at which the session was last used.
@@ -220,6 +222,11 @@ struct Session {
 }
 
 impl Session {
+    /// Returns the number below which the table may lack requests that the log holds.
+    fn forgotten_below(&self) -> u64 {
+        self.answered_below.max(self.seen_from)
+    }
+
     /// Returns the position of a request in `requests`, or the position at which to insert it.
     fn find(&self, number: u64) -> Result<usize, usize> {
         // Most requests are new and have the highest number, so they need no search.
@@ -245,7 +252,7 @@ impl ClientRequests {
                 let Some(session) = self.sessions.get(session) else {
                     return LookupResult::Forgotten;
                 };
-                if *number < session.answered_below {
+                if *number < session.forgotten_below() {
                     return LookupResult::Forgotten;
                 }
                 match session.find(*number) {
@@ -272,7 +279,11 @@ impl ClientRequests {
             RequestId::OpenSession { nonce } => {
                 let used_ms = record.time_ms;
                 let session = Session { answered_below: 1, used_ms, ..Session::default() };
-                self.sessions.entry(session_id(*nonce, record.index)).or_insert(session);
+                // An entry that was corrupt comes after later ones of its session.
+                self.sessions
+                    .entry(session_id(*nonce, record.index))
+                    .or_insert(session)
+                    .seen_from = 0;
             }
             RequestId::Numbered(request) => self.insert_numbered(*request, record),
             // These requests can be repeated without harm.
@@ -292,12 +303,11 @@ impl ClientRequests {
     fn insert_numbered(&mut self, request: Numbered, record: RequestRecord) {
         let Numbered { session, number, answered_below } = request;
         // After a start, the table is made from the newest entries only. An older session may have
-        // had requests below this one, which the table does not know. They count as answered, so
-        // that their repetition is refused.
+        // had requests below this one, which the table does not know. Their repetition is refused.
         let session = self
             .sessions
             .entry(session)
-            .or_insert_with(|| Session { answered_below: number, ..Session::default() });
+            .or_insert_with(|| Session { seen_from: number, ..Session::default() });
         session.used_ms = session.used_ms.max(record.time_ms);
         if answered_below > session.answered_below {
             session.answered_below = answered_below;
@@ -354,7 +364,7 @@ impl ClientRequests {
             let own = self.sessions.entry(id).or_insert_with(|| Session {
                 answered_below: theirs.answered_below,
                 used_ms: theirs.used_ms,
-                requests: VecDeque::new(),
+                ..Session::default()
             });
             for (number, record) in theirs.requests {
                 if number >= own.answered_below
@@ -530,7 +540,7 @@ impl ClientRequests {
         for (id, session) in sessions() {
             let requests = || session.requests.iter().filter(|(_, record)| is_kept(record));
             out.put_u128_le(*id);
-            out.put_u64_le(session.answered_below);
+            out.put_u64_le(session.forgotten_below());
             out.put_u64_le(session.used_ms);
             out.put_u64_le(requests().count() as u64);
             for (number, record) in requests() {
@@ -552,6 +562,7 @@ impl ClientRequests {
             let id = rest.try_get_u128_le().ok()?;
             let mut session = Session {
                 answered_below: rest.try_get_u64_le().ok()?,
+                seen_from: 0,
                 used_ms: rest.try_get_u64_le().ok()?,
                 requests: VecDeque::new(),
             };
@@ -712,6 +723,17 @@ mod tests {
             }
         }
         assert_eq!(table.bytes() / 1000, 500);
+    }
+
+    #[test]
+    fn a_session_whose_first_entry_is_repaired_takes_its_earlier_numbers() {
+        let (mut table, id) = (DedupTable::default(), session_id(7, 1));
+        table.add(&numbered(id, 3, 1), record(2, 0));
+        table.add(&numbered(id, 2, 1), record(3, 0));
+        assert_eq!(table.look_up(&numbered(id, 1, 1), NO_LIMIT), LookupResult::Forgotten);
+        table.add(&RequestId::OpenSession { nonce: 7 }, record(1, 0));
+        assert_eq!(table.look_up(&numbered(id, 1, 1), NO_LIMIT), LookupResult::New);
+        assert_eq!(table.look_up(&numbered(id, 2, 1), NO_LIMIT), LookupResult::Known(record(3, 0)));
     }
 
     #[test]
