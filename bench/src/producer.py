@@ -67,6 +67,9 @@ def connect(library: ctypes.CDLL, settings: list[str], on_statistics: object) ->
         name, value = setting.encode().split(b"=", 1)
         if library.rd_kafka_conf_set(config, name, value, why, room) != 0:
             sys.exit(why.value.decode())
+    if any(it.startswith("transactional.id=") for it in settings):
+        # Without a callback for deliveries, each commit sleeps for 10 ms. This one does nothing.
+        library.rd_kafka_conf_set_dr_msg_cb(config, ctypes.CDLL(None).abs)
     library.rd_kafka_conf_set_stats_cb(config, on_statistics)
     producer: Handle = library.rd_kafka_new(PRODUCER, config, why, room)
     if not producer:

@@ -10,7 +10,8 @@ import { parseMetrics } from './metrics.js'
 /**
  * @typedef {{
  *   name: string, id: number, first_seq: number, next_seq: number, bytes: number, retention: Retention,
- *   consumers: Consumer[], records?: number, compaction?: {enabled: boolean, compacted_seq: number} | null,
+ *   consumers: Consumer[], records?: number, aborted_seq?: number,
+ *   compaction?: {enabled: boolean, compacted_seq: number} | null,
  * }} Stream
  */
 /**

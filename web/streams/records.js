@@ -147,19 +147,23 @@ function notices(
     !isReading && (excerpt?.isOvertaken || Math.min(wanted, excerpt?.from ?? Infinity) < first)
   const isMissing =
     !isReading && stream && place.record && excerpt && place.record >= Math.max(excerpt.to, stream.next_seq)
+  const holesEnd = Math.max(holesBefore(stream), stream?.aborted_seq ?? 0)
   const isInHole =
     !isReading &&
     excerpt &&
     !place.find &&
     wanted >= Math.max(first, excerpt.from) &&
-    wanted < Math.min(holesBefore(stream), excerpt.to) &&
+    wanted < Math.min(holesEnd, excerpt.to) &&
     wanted === place.record &&
     !excerpt.records.some(({ seq }) => seq === wanted)
   return [
     message,
     remark,
     isTrimmed && `The records before ${grouped(first)} have been trimmed.`,
-    isInHole && `Compaction has removed record ${grouped(wanted)}.`,
+    isInHole &&
+      (wanted < holesBefore(stream)
+        ? `Compaction has removed record ${grouped(wanted)}.`
+        : `The number ${grouped(wanted)} belongs to an aborted transaction.`),
     isMissing && `There is no record ${grouped(wanted)} yet.`,
     isLeaderless && !message && `No leader is known. This is what n${source} has, which may be stale.`,
   ]

@@ -30,6 +30,14 @@ const SENT_AS_JSON: [&str; 22] = [
     "Transaction",
     "TransactionStream",
 ];
+/// Their fields that are left out instead of being null.
+const OPTIONAL_IN_JSON: [&str; 5] = [
+    "SubmitResponse.key_held_s",
+    "AppendResponse.key_held_s",
+    "ConsumerInfo.idle_ms",
+    "StreamInfo.stable_seq",
+    "StreamInfo.aborted_seq",
+];
 const JSON_TRAITS: &str =
     "#[derive(serde::Serialize)]\n#[cfg_attr(feature = \"openapi\", derive(utoipa::ToSchema))]";
 
@@ -44,25 +52,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let as_json = |builder: tonic_prost_build::Builder, name| {
         builder.type_attribute(format!(".tercet.v1.{name}"), JSON_TRAITS)
     };
-    SENT_AS_JSON
+    let optional = |builder: tonic_prost_build::Builder, name| {
+        let attribute = "#[serde(skip_serializing_if = \"Option::is_none\")]";
+        builder.field_attribute(format!(".tercet.v1.{name}"), attribute)
+    };
+    let builder = SENT_AS_JSON.into_iter().fold(tonic_prost_build::configure(), as_json);
+    OPTIONAL_IN_JSON
         .into_iter()
-        .fold(tonic_prost_build::configure(), as_json)
+        .fold(builder, optional)
         .out_dir(&out)
         .codec_path("crate::codec::Codec")
         .bytes(".tercet.v1")
         .extern_path(".tercet.v1.ReadResponse", "crate::v1::ReadResponse")
-        .field_attribute(
-            ".tercet.v1.SubmitResponse.key_held_s",
-            "#[serde(skip_serializing_if = \"Option::is_none\")]",
-        )
-        .field_attribute(
-            ".tercet.v1.AppendResponse.key_held_s",
-            "#[serde(skip_serializing_if = \"Option::is_none\")]",
-        )
-        .field_attribute(
-            ".tercet.v1.ConsumerInfo.idle_ms",
-            "#[serde(skip_serializing_if = \"Option::is_none\")]",
-        )
         .compile_fds(descriptors)?;
     // A test of the client compares this, to find stale code without a compiler of schemas.
     let checksum = crc32c::crc32c(&std::fs::read(proto.join(SCHEMA))?);

@@ -506,10 +506,12 @@ pub struct StreamInfo {
     pub compaction: ::core::option::Option<CompactionInfo>,
     /// If a transaction is open in the stream: the number of its first record, at which readers wait.
     #[prost(uint64, optional, tag = "10")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub stable_seq: ::core::option::Option<u64>,
     /// If aborted transactions have left holes: the number after the last one. `records` and each `lag`
     /// count these holes, too.
     #[prost(uint64, optional, tag = "11")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub aborted_seq: ::core::option::Option<u64>,
 }
 /// The settings by which a stream keeps only the latest record of each key. Those that are absent stay as

@@ -67,8 +67,8 @@ pub struct ReadOptions {
     pub values_only: bool,
 }
 
-/// The records of a stream, in order, and with no holes but those of compaction. If its node fails or is repairing the stream,
-/// it goes on at another one. The memory use does not grow with the number of records.
+/// The records of a stream, in order, and with no holes but those of compaction and aborts. If its node fails or is
+/// repairing the stream, it goes on at another one. The memory use does not grow with the number of records.
 ///
 /// Its calls can be cancelled, as in `select!`, and can be repeated after an error: no record is lost.
 #[derive(Debug)]

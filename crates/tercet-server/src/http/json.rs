@@ -56,6 +56,9 @@ pub(crate) struct StreamPage<'a> {
     /// If tombstones have gone at the end of their retention: the number after the last one.
     #[serde(skip_serializing_if = "Option::is_none")]
     purged_seq: Option<u64>,
+    /// If aborted transactions have left holes: the number before which they are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    aborted_seq: Option<u64>,
 }
 
 /// A record of a stream.
@@ -229,6 +232,7 @@ pub(crate) fn page_to_json(page: &Page, fields: Fields) -> String {
             stream_id: page.stream_id,
             first_seq: page.first_seq,
             end_seq: page.next_seq,
+            aborted_seq: Some(page.aborted_seq).filter(|seq| *seq > 1),
             compacted_seq: Some(page.compacted_seq).filter(|seq| *seq > 0),
             purged_seq: Some(page.purged_seq).filter(|seq| *seq > 0),
         }),

@@ -64,12 +64,22 @@ pub(crate) struct Port {
     gaps: Gaps,
     /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
     is_open: watch::Receiver<bool>,
+    /// The connections from before this index end. See [`transactions::end_old_connections`].
+    old_before: watch::Sender<u64>,
 }
 
 impl Port {
     fn start(context: Context, options: KafkaOptions, is_open: watch::Receiver<bool>) -> Arc<Self> {
         let (groups, gaps) = (Groups::new(options.initial_rebalance_delay), Gaps::default());
-        let port = Arc::new(Self { context, options, groups, gaps, is_open });
+        let port = Arc::new(Self {
+            context,
+            options,
+            groups,
+            gaps,
+            is_open,
+            old_before: watch::Sender::new(0),
+        });
+        tokio::spawn(transactions::end_old_connections(Arc::clone(&port)));
         tokio::spawn(coordination::keep_time(Arc::clone(&port)));
         port
     }

@@ -214,6 +214,9 @@ async fn take_requests(
     queue: mpsc::Sender<Queued>,
 ) -> io::Result<()> {
     let (mut pipeline, mut next) = (Pipeline::new(), io::Result::Ok(first));
+    let (mut old_before, opened_at) =
+        (client.port.old_before.subscribe(), client.connection.opened_at);
+    let mut is_old = std::pin::pin!(old_before.wait_for(|index| opened_at < *index).map(drop));
     while let Ok(place) = queue.reserve().await {
         let (header, request, taken) = match next {
             Ok(arrived) => arrived,
@@ -234,7 +237,14 @@ async fn take_requests(
             })
         };
         place.send(Some((header, reply)));
-        next = next_request(input, client.frame_bytes_max()).await;
+        next = tokio::select! {
+            biased;
+            next = next_request(input, client.frame_bytes_max()) => next,
+            () = &mut is_old => {
+                let _ = queue.send(None).await;
+                break;
+            }
+        };
     }
     input.discard().await
 }

@@ -15,7 +15,7 @@ use tercet_replica::{
 use tercet_text::shortened;
 
 use super::errors::{group_code, refusal_of};
-use super::{BARRIER_TIMEOUT, Client, Reply, distinct, map_partitions, partitions};
+use super::{BARRIER_TIMEOUT, Client, Port, Reply, distinct, map_partitions, partitions};
 use crate::security::{Right, Scope};
 use crate::service::rights;
 use crate::service::submit::{Failure, hand_over};
@@ -23,6 +23,27 @@ use crate::service::submit::{Failure, hand_over};
 /// Stands for a request that may be a delayed one. No response has it: the connection ends instead, so that a
 /// client which is still there repeats the request on a new one.
 pub(super) const OLD_CONNECTION: Code = Code::NetworkException;
+
+/// How often a node looks whether it has become the leader.
+const TICK: Duration = Duration::from_millis(20);
+
+/// Makes a new leader end the connections on which it would refuse the requests of a transaction. Clients keep
+/// idle connections to all nodes. Each opens a closed one again, but kafkajs repeats no commit that fails.
+pub(super) async fn end_old_connections(port: Arc<Port>) {
+    let (node, mut done_term) = (&port.context.node, 0);
+    loop {
+        tokio::time::sleep(TICK).await;
+        let progress = *node.progress.borrow();
+        if progress.leader == Some(node.id())
+            && progress.term != done_term
+            && let deadline = Instant::now() + BARRIER_TIMEOUT
+            && let Ok(index) = node.inspect(true, deadline, Catalog::last_transaction_use).await
+        {
+            done_term = progress.term;
+            port.old_before.send_replace(index);
+        }
+    }
+}
 
 /// Returns the code for a refusal that only a transactional producer gets.
 pub(super) const fn code_of(why: TransactionRefusal) -> Code {
@@ -96,12 +117,12 @@ impl Client {
         by.instance.ok_or(Code::InvalidProducerIdMapping)
     }
 
-    /// Returns the code for a request that the log has refused, and logs it if a person must act.
+    /// Returns the code for a request that the log has refused, and logs it unless a retry helps by itself.
     pub(super) fn transaction_failure(&self, id: &str, failure: Failure) -> Code {
         let Failure { error, transaction } = failure;
         let is_lasting =
             matches!(error.reason, Reason::TooMany | Reason::Invalid | Reason::DiskFull);
-        if transaction.map_or(is_lasting, |why| why != TransactionRefusal::OldConnection) {
+        if is_lasting || transaction.is_some() {
             self.log(&format_args!("the transactional id {:?}: {}", shortened(id), error.message));
         }
         transaction.map_or_else(|| group_code(&refusal_of(error)), code_of)

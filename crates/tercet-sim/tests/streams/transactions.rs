@@ -167,6 +167,12 @@ fn recover_among_transactions(seed: u64) -> bool {
     let has_lost = losses.iter().any(|loss| STREAMS.contains(&loss.stream.as_str()));
     assert!(has_lost || texts(&pages[0]) == texts(&pages[1]), "a transaction is torn");
 
+    let leader = await_leader(&mut cluster.world);
+    for [add, _] in producers.map(|producer| producer.write("a", "")) {
+        let op = cluster.world.submit_all(leader, vec![add])[0];
+        let answer = await_answer(&mut cluster.world, op);
+        assert!(matches!(answer, Answer::Refused { .. }), "a producer goes on: {answer:?}");
+    }
     let producer = cluster.producer("x");
     for commits in [false, true] {
         cluster.run_all(

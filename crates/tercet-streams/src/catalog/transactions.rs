@@ -438,6 +438,13 @@ impl Catalog {
         self.transactions.by_key.iter().map(|it| self.transaction_info(it))
     }
 
+    /// Returns the index of the last request of any transactional producer, or 0. A connection that was opened
+    /// before it may be refused as an old one.
+    pub fn last_transaction_use(&self) -> u64 {
+        let states = self.transactions.by_key.values().map(|it| it.state);
+        states.map(|it| it.last_control.index.max(it.last_offsets.index)).max().unwrap_or(0)
+    }
+
     /// Describes those whose transaction is open.
     pub fn open_transactions(&self) -> impl Iterator<Item = TransactionInfo> {
         let open = self.transactions.by_key.iter().filter(|(_, it)| it.state.is_open());

@@ -227,6 +227,13 @@ impl<'a> Draft<'a> {
                 {
                     Err(StreamRefusal::Future { next_seq })
                 }
+                (Some((id, _)), Action::Trim(TrimTo::Keep(count)))
+                    if self.may_be_aborted(id, *count) =>
+                {
+                    Err(StreamRefusal::Invalid(
+                        "its last numbers may belong to aborted transactions: read its last records and trim before the first, as tercet trim --keep does",
+                    ))
+                }
                 (Some((id, _)), Action::Trim(to)) => {
                     Ok(self.trim(id, find_cut(self.catalog(), id, *to)?))
                 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde_json::json;
 use tercet_client::v1::{self, Trim};
 use tercet_client::{
-    Access, ApiError, Client, Outcome, Pki, StreamHandle, SubmitOptions, Submitted,
+    Access, ApiError, Client, Outcome, Pki, Reason, Start, StreamHandle, SubmitOptions, Submitted,
 };
 use tercet_replica::unescape_value;
 use tercet_server::Security;
@@ -195,6 +195,17 @@ pub(crate) fn submit_sentence(done: &v1::SubmitResponse) -> String {
     format!("ok: {numbers} (on disk on {}{again}{held})", nodes.join(", "))
 }
 
+/// The leader cannot count the last records among aborted ones, so a read does.
+async fn trim_stream(stream: &StreamHandle, what: Trim) -> Result<u64, ApiError> {
+    match (stream.trim(what).await, what) {
+        (Err(error), Trim::Keep(count)) if error.reason == Reason::Invalid => {
+            let reader = stream.read(Start::Last(count)).await?;
+            reader.stream().trim(Trim::Before(reader.position())).await
+        }
+        (result, _) => result,
+    }
+}
+
 pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
     let what = match (args.before, args.keep, args.older_than) {
@@ -206,7 +217,7 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
         }
     };
     let first = match &args.stream {
-        Some(name) => client.stream(name).trim(what).await,
+        Some(name) => trim_stream(&client.stream(name), what).await,
         None => client.trim(what).await,
     };
     let first = first.map_err(|error| change_failure(&error))?;

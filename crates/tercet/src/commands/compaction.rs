@@ -87,6 +87,14 @@ pub(super) async fn run(
                 return Err(read_failure(&error));
             }
             _ if began.elapsed() < timeout => tokio::time::sleep(POLL).await,
+            Ok(Totals { is_held_back: true, .. }) => {
+                let why = format!(
+                    "{name} is not compacted after {}, and has an open transaction. The leader goes on when \
+                     that ends: see tercet transactions",
+                    show_duration(timeout)
+                );
+                return Err(Failure::new(4, why).into());
+            }
             _ => {
                 let why = format!(
                     "{name} is not compacted after {}. The leader goes on with it: `tercet streams \
@@ -116,6 +124,7 @@ struct Totals {
     records: u64,
     bytes: u64,
     is_pending: bool,
+    is_held_back: bool,
     settings: v1::CompactionInfo,
 }
 
@@ -130,6 +139,7 @@ impl Totals {
             settings: all[0].compaction.unwrap_or_default(),
             records: all.iter().map(v1::StreamInfo::record_count).sum(),
             bytes: all.iter().map(|info| info.bytes).sum(),
+            is_held_back: all.iter().any(|info| info.stable_seq.is_some()),
             is_pending: all.iter().any(|info| info.compaction.is_some_and(|it| it.pending)),
         })
     }

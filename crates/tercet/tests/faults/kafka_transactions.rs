@@ -1,6 +1,7 @@
 //! Transactions of Kafka's clients on real processes. Their scripts are in `tests/kafka`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -10,6 +11,7 @@ use tercet_testkit::Cluster;
 
 use crate::backups::restore;
 use crate::kafka::{Script, TIMEOUT, Target, has_clients};
+use crate::kafka_frames::send;
 use crate::operator::{at, says, soon};
 use crate::secrets::init;
 use crate::{await_logged_anywhere, await_metric, on_three, on_three_with};
@@ -87,7 +89,11 @@ fn a_transaction_outlives_its_leader_and_ends_whole() {
         s.gets("producer('long', 900_001)", "INVALID_TRANSACTION_TIMEOUT")?;
 
         s.run("r = producer('r'); begin(r, 'three', 'a', 'b'); confluent.delete('a'); commit(r)")?;
-        s.reads(cluster, "b", "one two three")
+        s.reads(cluster, "b", "one two three")?;
+
+        s.run("begin(r, 'aborted', 'b', 'b'); r.abort_transaction()")?;
+        says(&format!("trim --stream=b --keep=2 {}", at(cluster, &[1, 2, 3])), 0, "b begins with")?;
+        s.reads(cluster, "b", "two three")
     });
 }
 
@@ -173,6 +179,25 @@ fn a_delayed_commit_or_abort_does_not_end_the_next_transaction() {
     if has_clients(name) {
         on_three(name, 1, |cluster, _| Target::start(cluster)?.run(&["delayed.py"]));
     }
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_new_leader_ends_the_connections_on_which_it_would_refuse_a_commit() {
+    let name = "a_new_leader_ends_the_connections_on_which_it_would_refuse_a_commit";
+    with_session(name, |cluster, s| {
+        let next = cluster.await_leader()? % 3 + 1;
+        let address = cluster.status(next).context("it runs")?.kafka_address;
+        // A `Metadata` of version 0, without a client id, for all topics.
+        let metadata = [b"\0\0\0\x0e\0\x03\0\0\0\0\0\x07\xff\xff\0\0\0\0".to_vec()];
+        let mut old = send(&address, &metadata)?;
+        old.read_exact(&mut [0])?;
+        s.run("begin(p, 'one', 'a')")?;
+        says(&format!("transfer {next} {}", at(cluster, &[1, 2, 3])), 0, "leads")?;
+        old.read_to_end(&mut Vec::new()).context("the connection stays open")?;
+        s.run("commit(p)")?;
+        s.reads(cluster, "a", "one")
+    });
 }
 
 /// Checks that each transfer has one debit and one credit in all partitions, and returns their number.

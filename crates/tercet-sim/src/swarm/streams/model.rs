@@ -534,6 +534,9 @@ impl State {
             Action::Trim(TrimTo::Before(seq)) if *seq > next_seq => {
                 return Err(StreamRefusal::Future { next_seq });
             }
+            Action::Trim(TrimTo::Keep(count)) if stream.may_keep_fewer(*count) => {
+                return Err(StreamRefusal::Invalid(""));
+            }
             Action::Trim(to) => {
                 let list = lists.get(list).unwrap_or(&empty);
                 let cut = stream.cut_among_holes(*to, stream.cut(list, *to, log_ms));

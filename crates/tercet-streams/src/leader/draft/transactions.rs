@@ -308,6 +308,18 @@ impl Draft<'_> {
         Ok(TransactionPart { first_seq, stable_seq })
     }
 
+    /// Returns whether a trim that keeps so many numbers could keep fewer records. Only a read could count
+    /// those, which would block the leader.
+    pub(super) fn may_be_aborted(&self, id: u64, count: u64) -> bool {
+        let stream = self.stream(id);
+        let cut_seq = stream.extent.next_seq.saturating_sub(count);
+        let is_open = || self.catalog().transactions.open_in(id).next().is_some();
+        crate::IS_COMPLETE
+            && count > 0
+            && cut_seq > 1
+            && (stream.aborted_seq > cut_seq || is_open())
+    }
+
     /// Aborts the transactions whose time is over, and forgets idle transactional ids.
     pub(crate) fn sweep_transactions(&mut self) {
         let table = &self.catalog().transactions;

@@ -39,7 +39,7 @@ class Test:
 
 
 # These are run one function at a time: the first obstacle would hide the rest, or they take long.
-SPLIT = {"0011", "0081", "0103", "0113", "0137"}
+SPLIT = {"0011", "0081", "0113", "0137"}
 # The first two saturate the nodes, and the others measure time.
 ALONE = {"0038", "0041", "0127", "0137"}
 # Each variation of this function takes minutes, so it is run by itself.
@@ -141,7 +141,9 @@ def pytest(directory, paths, variables, scenario="default"):
         raise RuntimeError(f"pytest cannot list the tests in {directory}:\n{listing.stdout}")
     for test in re.findall(r"^\S+\.py::.+$", listing.stdout, re.MULTILINE):
         name = re.sub(r"^[^:]*/|\.py", "", test)
-        yield Test(name, [*command, test], directory, all_variables, r"(?m)^1 passed", scenario)
+        # These share a transactional id, and would fence each other.
+        runs_alone, passed = "transaction" in name, r"(?m)^1 passed"
+        yield Test(name, [*command, test], directory, all_variables, passed, scenario, runs_alone)
 
 
 def kafka_python():

@@ -47,6 +47,13 @@ impl Stream {
         self.parts.aborted.contains(&seq) || self.parts.markers.contains(&seq)
     }
 
+    /// Returns whether a trim that removes something, and keeps so many numbers, is refused.
+    pub(super) fn may_keep_fewer(&self, count: u64) -> bool {
+        let kept = self.next.saturating_sub(count)..self.next;
+        let is_open = self.parts.open.values().any(|seqs| !seqs.is_empty());
+        count > 0 && kept.start > 1 && (is_open || kept.into_iter().any(|seq| self.is_aborted(seq)))
+    }
+
     /// Returns the stream as a reader sees it, if it begins at `first`.
     pub(crate) fn seen_with(mut self, isolation: Isolation, first: u64) -> Self {
         match isolation {
