@@ -135,7 +135,7 @@ fn commits(program: &Path) -> anyhow::Result<()> {
         }
         let ratio = ratio(commit.median(), submit.median());
         let [syncs, commit, submit] =
-            [syncs, commit, submit].map(|it| (it.median() as usize).into());
+            [syncs, commit, submit].map(|it| format!("{:.0}", it.median()).into());
         table.row([partitions.into(), syncs, commit, submit, ratio]);
     }
     table.print();
@@ -171,10 +171,9 @@ fn filled(program: &Path, commits: bool) -> anyhow::Result<(Subject, [usize; 2])
             let threads = producers.iter_mut().map(|producer| {
                 scope.spawn(move || producer.repeat(ABORTS / 10 / PRODUCERS, commits))
             });
-            let threads = Vec::from_iter(threads).into_iter();
-            threads
-                .map(|it| it.join().map_err(|_| anyhow!("a producer has panicked"))?)
-                .collect::<anyhow::Result<()>>()
+            Vec::from_iter(threads)
+                .into_iter()
+                .try_for_each(|it| it.join().map_err(|_| anyhow!("a producer has panicked"))?)
         })?;
         memories.push(memory(&subject.cluster)?[0]);
         note(&format!("{tenth} of 10 tenths: {memories:?} MiB"));

@@ -15,6 +15,8 @@ use super::partitions::PartitionWaiters;
 use super::reads::BarrierWaiter;
 use crate::command::{Bounds, LIST_BYTES, Query, offset_bytes, read_error};
 
+type Published = watch::Sender<Range<u64>>;
+
 /// How long a linearizable request waits for the catalog after its barrier.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -25,7 +27,7 @@ pub(super) struct CatalogWaiters {
     /// deadline. Both rise from front to back.
     requests: VecDeque<(u64, Instant, BarrierWaiter)>,
     /// The records of each stream that has followers, by its id and by what they see.
-    bounds: BTreeMap<(u64, Isolation), (Name, watch::Sender<Range<u64>>)>,
+    bounds: BTreeMap<(u64, Isolation), (Name, Published)>,
     /// The catalog index as of which `bounds` are published.
     published: u64,
     /// Whether this node led then.

@@ -276,10 +276,11 @@ impl Client {
         let (begun, request) = (Instant::now(), Request::new(Command::Register { producer: id }));
         let submission = Submission::new(request, begun + 2 * BARRIER_TIMEOUT);
         let done = submit::run(self.node(), submission, begun, &mut None).await;
-        let code_of = |error| match self.logged(refusal_of(error)).code {
-            code @ (Code::PolicyViolation | Code::TopicAuthorizationFailed) => code,
+        let code_of = |error| {
+            let code = self.logged(refusal_of(error)).code;
+            let is_final = matches!(code, Code::PolicyViolation | Code::TopicAuthorizationFailed);
             // A producer without transactions has no coordinator to look for.
-            _ => Code::CoordinatorLoadInProgress,
+            if is_final { code } else { Code::CoordinatorLoadInProgress }
         };
         let result = done.map(|_| ProducerEpoch { producer: id, epoch: 0 }).map_err(code_of);
         // This node may be cut off, and the client would ask it again and again.

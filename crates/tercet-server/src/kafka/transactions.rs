@@ -64,10 +64,8 @@ pub(super) fn reply_with(codes: Topics<Code>, response: fn(Topics<Code>) -> Resp
 }
 
 fn reply_to<T>(result: Result<T, (Code, Option<String>)>, response: fn(Code) -> Response) -> Reply {
-    match result.map_or_else(|(code, _)| code, |_| Code::None) {
-        OLD_CONNECTION => Reply::HANG_UP,
-        code => response(code).into(),
-    }
+    let code = result.map_or_else(|(code, _)| code, |_| Code::None);
+    if code == OLD_CONNECTION { Reply::HANG_UP } else { response(code).into() }
 }
 
 const fn state_of(phase: TransactionPhase) -> &'static str {

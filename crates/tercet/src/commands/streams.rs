@@ -46,7 +46,7 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
         ))?;
     }
     if info.aborted_seq.is_some() {
-        output::text("\nThe counts include aborted transactions, which readers skip.".to_owned())?;
+        output::text("\nThe counts include aborted transactions, which readers skip.")?;
     }
     if !info.consumers.is_empty() {
         output::text(format!("\n{}", consumers_table(&info)))?;

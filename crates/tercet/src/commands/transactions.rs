@@ -81,13 +81,15 @@ fn chosen<'a>(
 async fn abort(client: &Client, open: &v1::Transaction, json: bool) -> anyhow::Result<u8> {
     let (leader, id) =
         (leader_first(client, &client.statuses_of_members().await)?, visible(&open.id));
-    leader.abort_transaction(open).await.map_err(|error| match error.reason {
-        Reason::Conflict => Failure::new(
-            1,
-            format!("the transaction of \"{id}\" has ended meanwhile, and nothing was changed"),
-        )
-        .into(),
-        _ => change_failure(&error),
+    leader.abort_transaction(open).await.map_err(|error| {
+        match error.reason == Reason::Conflict {
+            true => Failure::new(
+                1,
+                format!("the transaction of \"{id}\" has ended meanwhile, and nothing was changed"),
+            )
+            .into(),
+            false => change_failure(&error),
+        }
     })?;
     output::line(match json {
         true => serde_json::to_string(open)?,

@@ -597,7 +597,7 @@ impl Oracle {
                 Outcome::Trimmed(least, most) => is_right &= (least..=most).contains(result),
                 Outcome::Id(list) => self.check_id(list, *result)?,
                 Outcome::Holds(it) => {
-                    is_right &= (*result, results.next()) == (it.producer, Some(&it.epoch.into()))
+                    is_right &= (*result, results.next()) == (it.producer, Some(&it.epoch.into()));
                 }
                 Outcome::Marker(_) => {}
             }

@@ -74,7 +74,7 @@ impl Requests {
     pub(super) fn small_record(&mut self) -> NewRecord {
         let bytes = self.random.below(200);
         NewRecord {
-            value: Some(self.value(bytes)).filter(|_| bytes % 8 > 0),
+            value: Some(self.value(bytes)).filter(|_| !bytes.is_multiple_of(8)),
             key: Some(format!("k{}", self.random.below(self.keys)).into()),
             time_ms: Some(bytes).filter(|_| bytes > 10),
             ..NewRecord::default()

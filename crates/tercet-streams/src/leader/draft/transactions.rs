@@ -92,7 +92,7 @@ impl Draft<'_> {
                 self.init(key, *timeout, *new_producer, *holds).map_err(unnamed)?;
             }
             TransactionStep::Add(by, over, streams) => {
-                self.add_streams(key, (*by, *over), streams)?
+                self.add_streams(key, (*by, *over), streams)?;
             }
             TransactionStep::Offsets(by, over, offsets) => {
                 self.add_offsets(key, (*by, *over), offsets)?;
