@@ -470,6 +470,7 @@ impl Catalog {
             Edit::Aborted(id, new) => {
                 Edit::Aborted(id, self.resize(id, |it| std::mem::replace(&mut it.aborted_seq, new)))
             }
+            Edit::Transaction(..) if !crate::IS_COMPLETE => unreachable!("this build has none"),
             Edit::Transaction(key, edit) => {
                 let inverse = self.transactions.edit(&key, *edit);
                 Edit::Transaction(key, Box::new(inverse))
