@@ -58,6 +58,8 @@ def teller(name):
     member = {"group.id": "tellers", "auto.offset.reset": "earliest"}
     member |= {"session.timeout.ms": 2000, "heartbeat.interval.ms": 200}
     own = {"transactional.id": name, "transaction.timeout.ms": 4000, "linger.ms": 0}
+    # Otherwise the library can hang after all nodes were down (its issue 5511).
+    own["metadata.recovery.strategy"] = "none"
     while True:
         producer, consumer = kafka.Producer(SETTINGS | own), kafka.Consumer(READER | member)
         try:
