@@ -116,7 +116,7 @@ pub fn is_readable(entry: &Entry) -> bool {
 }
 
 /// Returns whether an entry has new records of a client. Those of a group or a compaction come without an
-/// operation, and a marker is none.
+/// operation, and the marker of an abort is not a record.
 pub fn has_new_records(entry: &Entry) -> bool {
     entry.header.record_count > 0
         || Receipt::of(entry).is_some_and(|it| it.record_count > 0 && it.results().len() > 0)

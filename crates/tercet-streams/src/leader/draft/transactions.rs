@@ -34,7 +34,7 @@ fn unnamed(why: impl Into<StreamRefusal>) -> Refusal {
     Refusal::Stream(StreamError::without_stream(why.into()))
 }
 
-/// Returns the epoch that fences an instance. No producer is told of it.
+/// Returns the epoch that fences an instance. No producer is given that epoch.
 fn fenced(instance: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch { epoch: instance.epoch.min(EPOCH_MAX) + 1, ..instance }
 }

@@ -12,7 +12,7 @@ use crate::swarm::run::Found;
 use crate::swarm::streams::model::{Outcome, State};
 use crate::swarm::streams::oracle::{Label, ensure};
 
-/// What a producer means by a request. Its repetitions mean the same.
+/// The transaction and the step for which a producer sends a request. Its repetitions have the same.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Intent {
     pub(super) id: Arc<str>,
