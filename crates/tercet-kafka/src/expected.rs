@@ -215,7 +215,8 @@ impl Api {
                 TopicAuthorizationFailed,
                 UnknownTopicOrPartition,
             ],
-            // TransactionManager, for this one and the next three.
+            // TransactionManager, for this one and the next three. It ends the producer at a code that it
+            // does not know, and names that code. So a full table may be a `PolicyViolation`.
             Self::InitProducerId => &[
                 NotCoordinator,
                 CoordinatorNotAvailable,
@@ -225,6 +226,7 @@ impl Api {
                 InvalidTransactionTimeout,
                 ProducerFenced,
                 InvalidProducerEpoch,
+                PolicyViolation,
             ],
             Self::AddPartitionsToTxn => &[
                 NotCoordinator,
@@ -236,6 +238,7 @@ impl Api {
                 InvalidProducerIdMapping,
                 ProducerFenced,
                 InvalidProducerEpoch,
+                PolicyViolation,
             ],
             Self::AddOffsetsToTxn | Self::EndTxn => &[
                 NotCoordinator,
@@ -246,6 +249,7 @@ impl Api {
                 InvalidTxnState,
                 ProducerFenced,
                 InvalidProducerEpoch,
+                PolicyViolation,
             ],
             Self::TxnOffsetCommit => &[
                 NotCoordinator,

@@ -465,6 +465,7 @@ fn only_codes_that_clients_expect_are_sent() {
         (Api::OffsetFetch, 5, Code::CoordinatorNotAvailable, Code::NotCoordinator),
         (Api::JoinGroup, 5, Code::TopicAuthorizationFailed, Code::GroupAuthorizationFailed),
         (Api::InitProducerId, 1, Code::NotLeaderOrFollower, Code::NotCoordinator),
+        (Api::InitProducerId, 4, Code::PolicyViolation, Code::PolicyViolation),
         (Api::EndTxn, 3, Code::RequestTimedOut, Code::CoordinatorNotAvailable),
         (Api::Produce, 9, Code::ProducerFenced, Code::InvalidProducerEpoch),
         (Api::CreateTopics, 4, Code::NotLeaderOrFollower, Code::NotController),

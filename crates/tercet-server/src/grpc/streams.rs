@@ -81,7 +81,7 @@ async fn read_records(mut call: Call) -> Reply {
     let cursor = Cursor::new(call.context.node.clone(), source, start);
     let cursor = cursor
         .with_limits(request.limit, request.max_bytes)
-        .with_holes(request.with_holes, "with_holes");
+        .with_holes(request.with_holes, "read it with a newer client, or send with_holes");
     let (first, rest) = cursor.into_pages(&call.context, mode, request.follow, format).await?;
     pages(Some((format.encode)(first)), rest)
 }

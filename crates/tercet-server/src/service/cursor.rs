@@ -88,7 +88,7 @@ pub(crate) struct Cursor {
     appended: u64,
     /// The number before which the read ends.
     until: u64,
-    /// If the client cannot go on across holes: what it would have to send.
+    /// If the client cannot go on across holes: what it has to do.
     without_holes: Option<&'static str>,
     subscription: Option<Arc<Subscription>>,
     bounds: Option<Bounds>,
@@ -122,10 +122,10 @@ impl Cursor {
         }
     }
 
-    /// Lets the read fail at a hole, unless the client has sent the option with this name. A program from before
+    /// Lets the read fail at a hole, with this remedy, unless the client allows holes. A program from before
     /// compaction may count the records to know their numbers.
-    pub(crate) const fn with_holes(mut self, is_sent: bool, option: &'static str) -> Self {
-        self.without_holes = if is_sent { None } else { Some(option) };
+    pub(crate) const fn with_holes(mut self, is_allowed: bool, remedy: &'static str) -> Self {
+        self.without_holes = if is_allowed { None } else { Some(remedy) };
         self
     }
 
@@ -374,16 +374,14 @@ impl Cursor {
     /// Moves past a page with so many records, of which the first has this number.
     fn advance(&mut self, page: &Page, count: u64, first_seq: Option<u64>) -> Result<(), ApiError> {
         let named = if let Start::Seq(seq) = self.range.start { Some(seq) } else { None };
-        if let Some((option, from)) = self.without_holes.zip(named.or(first_seq))
+        if let Some((remedy, from)) = self.without_holes.zip(named.or(first_seq))
             && from < page.compacted_seq.max(page.aborted_seq)
             && page.resume_seq - from != count
         {
             let cause =
                 if from < page.compacted_seq { "compaction" } else { "an aborted transaction" };
-            let why = format!(
-                "{cause} has left holes between its records from {from} on: read it with a newer \
-                 client, or send {option}"
-            );
+            let why =
+                format!("{cause} has left holes between its records from {from} on: {remedy}");
             return Err(of_stream(&self.range.source.name, invalid(why)));
         }
         self.node.generation = self.node.generation.or_else(|| self.node.present_generation());

@@ -14,7 +14,7 @@ use tercet_client::{ApiError, Reason};
 use tercet_text::{show_size, show_time};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::stored_streams::{count, describe_named, streams_json};
+use super::stored_streams::{count, describe_named, describe_open, streams_json};
 use super::token::{operator_access, operator_client};
 use crate::args::{BackupArgs, RestoreArgs};
 use crate::output::{self, Failure};
@@ -172,8 +172,16 @@ pub(crate) fn restore(args: &RestoreArgs, json: bool) -> anyhow::Result<u8> {
         show(&bar, done, all);
     });
     bar.finish_and_clear();
-    let RestoreReport { history, restored, records, streams, last_time_ms, last_entry, warnings } =
-        report.map_err(failure)?;
+    let RestoreReport {
+        history,
+        restored,
+        records,
+        streams,
+        last_time_ms,
+        last_entry,
+        mut warnings,
+    } = report.map_err(failure)?;
+    warnings.extend(describe_open(&streams));
     warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
     let (origin, digest) = (format!("{:032x}", history.origin), format!("{:08x}", restored.digest));
     if json {
@@ -247,6 +255,9 @@ pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
     let of_streams = stream_gaps.into_iter().map(|gap| describe_gaps(&[gap]));
     for gap in gaps.iter().map(describe).chain(of_streams) {
         output::text(format!("{path}: it lacks {gap}, which a trim deleted first"))?;
+    }
+    if let Some(open) = describe_open(&streams) {
+        output::text(format!("{path}: {open}"))?;
     }
     if let Some((from, to)) = steps_back.longest {
         output::text(format!(

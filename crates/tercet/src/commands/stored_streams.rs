@@ -8,17 +8,37 @@ pub(super) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// Returns whether the count of a stream may include records that no reader gets.
+const fn has_aborts(stream: &StreamInfo) -> bool {
+    stream.aborted_seq > stream.first_seq || stream.stable_seq < stream.next_seq
+}
+
 /// Sums up the streams other than `default`. Returns `None` without such a stream.
 pub(super) fn describe_named(streams: &[StreamInfo]) -> Option<String> {
     let named = || streams.iter().filter(|stream| !stream.name.is_default());
     let records = named().map(StreamInfo::records).sum();
-    let bound = if named().any(|it| it.needs_read(it.first_seq)) { "at most " } else { "" };
+    let is_bound = named().any(|it| it.needs_read(it.first_seq) || has_aborts(it));
+    let bound = if is_bound { "at most " } else { "" };
     named().next().map(|_| {
         format!(
             "{} with {bound}{}",
             count(named().count() as u64, "named stream"),
             count(records, "record")
         )
+    })
+}
+
+/// Says what a restore does with the transactions that are open. Returns `None` without such a transaction.
+pub(super) fn describe_open(streams: &[StreamInfo]) -> Option<String> {
+    const NAMED_MAX: usize = 5;
+    let open = Vec::from_iter(streams.iter().filter(|it| it.stable_seq < it.next_seq));
+    let places = open.iter().map(|it| format!("{} from record {}", it.name, it.stable_seq));
+    let mut places = Vec::from_iter(places.take(NAMED_MAX));
+    if open.len() > NAMED_MAX {
+        places.push(format!("and {} more", open.len() - NAMED_MAX));
+    }
+    (!open.is_empty()).then(|| {
+        format!("a restore aborts the transactions that are open at its end: {}", places.join(", "))
     })
 }
 
@@ -40,6 +60,12 @@ pub(super) fn describe_stream(stream: &StreamInfo) -> String {
         let bound = if stream.needs_read(stream.first_seq) { "at most " } else { "" };
         records = format!("{records}, of which compaction has left {bound}{}", stream.records());
     }
+    if stream.aborted_seq > stream.first_seq {
+        records.push_str(", with aborted ones");
+    }
+    if stream.stable_seq < stream.next_seq {
+        records = format!("{records}, an open transaction from {}", stream.stable_seq);
+    }
     let consumers = stream.consumers.iter().map(|(name, position)| {
         format!(", {} at {}", tercet_text::visible(name.as_str()), position.next_seq)
     });
@@ -56,6 +82,7 @@ pub(super) fn streams_json(streams: &[StreamInfo]) -> Value {
             "name": stream.name.as_str(), "id": stream.id, "first_seq": stream.first_seq,
             "next_seq": stream.next_seq, "bytes": stream.bytes, "consumers": consumers.collect::<Value>(),
             "records": stream.records(), "compacted_seq": stream.compaction.map_or(0, |it| it.compacted_seq),
+            "stable_seq": stream.stable_seq, "aborted_seq": stream.aborted_seq,
         })
     };
     streams.iter().map(one).collect()

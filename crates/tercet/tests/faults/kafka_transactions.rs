@@ -13,6 +13,7 @@ use crate::backups::restore;
 use crate::kafka::{Script, TIMEOUT, Target, has_clients};
 use crate::kafka_frames::send;
 use crate::operator::{at, says, soon};
+use crate::releases::install;
 use crate::secrets::init;
 use crate::{await_logged_anywhere, await_metric, on_three, on_three_with};
 
@@ -52,6 +53,18 @@ async fn values(cluster: &Cluster, stream: &str) -> anyhow::Result<Vec<String>> 
         values.push(String::from_utf8(record.value.unwrap_or_default().into())?);
     }
     Ok(values)
+}
+
+/// Sends version 0 of a request with tagged fields, and returns the response as text.
+fn ask(cluster: &Cluster, node: usize, key: u8, body: &[u8]) -> anyhow::Result<String> {
+    let request = [&[0, key, 0, 0, 0, 0, 0, 7, 0xff, 0xff, 0], body].concat();
+    let frame = [&u32::try_from(request.len())?.to_be_bytes()[..], &request].concat();
+    let mut socket = send(&cluster.status(node).context("it runs")?.kafka_address, &[frame])?;
+    let mut size = [0; 4];
+    socket.read_exact(&mut size)?;
+    let mut response = vec![0; u32::from_be_bytes(size).try_into()?];
+    socket.read_exact(&mut response)?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
 fn with_session(name: &str, body: impl FnOnce(&mut Cluster, &mut Session) -> anyhow::Result<()>) {
@@ -108,6 +121,12 @@ fn an_operator_sees_and_aborts_a_transaction() {
         s.gets("commit(q)", "_FENCED")?;
         cluster.run(cluster.client().stream("a").append(["native"]))?;
         says(&format!("transactions {nodes}"), 0, "a from 1")?;
+        // `ListTransactions` of those that are open, and `DescribeTransactions` of one.
+        let listed = ask(cluster, leader, 66, b"\x02\x08Ongoing\x01\0")?;
+        ensure!(listed.contains("\x02p") && !listed.contains("Abort"), "{listed:?}");
+        let described = ask(cluster, leader, 65, b"\x02\x02p\0")?;
+        ensure!(described.contains("\x02p\x08Ongoing"), "{described:?}");
+        ensure!(described.contains("\x02a\x02\0\0\0\0"), "partition 0 of a: {described:?}");
         soon(|| says(&format!("explain {nodes}"), 0, "The transaction of \"p\" has been open"))?;
         says(&format!("transactions abort q {nodes}"), 1, "has no open transaction")?;
         says(&format!("transactions abort p {nodes}"), 0, "is aborted")?;
@@ -123,6 +142,51 @@ fn an_operator_sees_and_aborts_a_transaction() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn a_full_table_refuses_new_ids_and_serves_the_old_ones() {
+    with_session("a_full_table_refuses_new_ids_and_serves_the_old_ones", |cluster, s| {
+        s.run("begin(p, 'one', 'a')")?;
+        s.gets("[producer(str(it) * 15_000, wait=5) for it in range(10, 40)]", "Policy violation")?;
+        await_logged_anywhere(cluster, "give each instance of a program the same id")?;
+        s.run("commit(p); p = producer('p'); begin(p, 'two', 'a'); commit(p)")?;
+        s.reads(cluster, "a", "one two")
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_compaction_waits_for_a_transaction() {
+    with_session("a_compaction_waits_for_a_transaction", |cluster, s| {
+        s.run("confluent.create('c', 1, {'cleanup.policy': 'compact'})")?;
+        s.run("begin(p, 'old', 'c'); commit(p); begin(p, 'kept', 'c'); commit(p)")?;
+        s.run("begin(p, 'aborted', 'c')")?;
+        let compact = format!("stream compact c {}", at(cluster, &[1, 2, 3]));
+        says(&format!("{compact} --timeout=1s"), 4, "has an open transaction")?;
+        s.run("p.abort_transaction()")?;
+        says(&compact, 0, "compacted")?;
+        s.reads(cluster, "c", "kept")
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn transactions_need_an_upgrade() {
+    let name = "transactions_need_an_upgrade";
+    if !has_clients(name) {
+        return;
+    }
+    on_three(name, 1, |cluster, _| {
+        install(cluster, "75e7340")?;
+        let mut s = Session::new(&Target::start(cluster)?)?;
+        s.gets("producer('p')", "TRANSACTIONAL_ID_AUTH")?;
+        await_logged_anywhere(cluster, "transactions need cluster version 4")?;
+        says(&format!("upgrade {}", at(cluster, &[1, 2, 3])), 0, "the cluster has version")?;
+        s.run("p = producer('p'); begin(p, 'one', 'a'); commit(p)")?;
+        s.reads(cluster, "a", "one")
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn a_restore_aborts_what_was_open() {
     with_session("a_restore_aborts_what_was_open", |cluster, s| {
         s.run("begin(p, 'kept', 'a', 'b'); commit(p); begin(p, 'no', 'a'); p.abort_transaction()")?;
@@ -130,6 +194,8 @@ fn a_restore_aborts_what_was_open() {
         cluster.run(cluster.client().submit(["a record of default"]))?;
         let backup = cluster.dir().join("b");
         says(&format!("backup {} {}", backup.display(), at(cluster, &[1, 2, 3])), 0, "backed up")?;
+        let said = says(&format!("verify {}", backup.display()), 0, "at most 6 records")?;
+        ensure!(said.contains("open at its end: a from record 4, b from record 2"), "{said}");
         s.run("p.produce('a', 'lost'); p.flush()")?;
         restore(cluster, &[1, 2, 3], "")?;
         s.gets("commit(p)", "_FENCED")?;

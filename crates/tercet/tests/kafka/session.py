@@ -10,10 +10,10 @@ import with_confluent as confluent  # noqa: F401 - for the lines
 from support import TIMEOUT, librdkafka
 
 
-def producer(name, timeout_ms=600_000):
+def producer(name, timeout_ms=600_000, wait=TIMEOUT):
     settings = {"transactional.id": name, "transaction.timeout.ms": timeout_ms, "log_level": 0}
     new = kafka.Producer(librdkafka() | settings)
-    new.init_transactions(TIMEOUT)
+    new.init_transactions(wait)
     return new
 
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
 use tercet_kafka::groups::SESSION_TIMEOUTS;
 use tercet_kafka::{Code, Refusal};
-use tercet_replica::{Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX};
+use tercet_replica::{Action, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, TRANSACTION_TIMEOUT_MAX};
 
 use super::known::TUNING;
 use super::{Facts, NEEDS_UPGRADE, NO_LIST, Stored, known, limit_text, refuse};
@@ -134,6 +134,7 @@ impl Facts {
             int("offset.metadata.max.bytes", note_bytes as u64),
             int("offsets.retention.minutes", kept.as_secs().div_ceil(60)),
             int("offsets.topic.replication.factor", self.voters as u64),
+            int("transaction.max.timeout.ms", millis(TRANSACTION_TIMEOUT_MAX)),
         ];
         all.extend(known::ALL.iter().filter(|it| !it.of_broker.is_empty()).map(|it| {
             setting(it.of_broker, it.values.value_type(), self.default_of(it), Source::Default)
