@@ -53,6 +53,7 @@ export const holesBefore = stream => stream?.compaction?.compacted_seq ?? 0
  * @param {Stream} stream
  */
 export const recordCount = stream =>
+  ((stream.aborted_seq ?? 0) > stream.first_seq ? 'up to ' : '') +
   grouped(holesBefore(stream) > 0 ? (stream.records ?? 0) : stream.next_seq - stream.first_seq)
 
 /** @param {Stream} stream */

@@ -10,7 +10,7 @@ import { parseMetrics } from './metrics.js'
 /**
  * @typedef {{
  *   name: string, id: number, first_seq: number, next_seq: number, bytes: number, retention: Retention,
- *   consumers: Consumer[], records?: number, aborted_seq?: number,
+ *   consumers: Consumer[], records?: number, stable_seq?: number, aborted_seq?: number,
  *   compaction?: {enabled: boolean, compacted_seq: number} | null,
  * }} Stream
  */
@@ -22,7 +22,7 @@ import { parseMetrics } from './metrics.js'
 /**
  * @typedef {{
  *   records: StreamRecord[], next_seq: number, stream_id: number, first_seq: number, end_seq: number,
- *   compacted_seq?: number,
+ *   compacted_seq?: number, aborted_seq?: number,
  * }} Page
  */
 /**

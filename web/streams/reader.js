@@ -69,7 +69,8 @@ export class Reader {
       const from = Math.max(first, excerpt.from - span)
       const page = await this.#readFrom(from, Math.min(this.#chunk, excerpt.from - from))
       first = page.first_seq
-      if (page.records.length === 0) break
+      const isAborted = from < Math.min(page.aborted_seq ?? 0, page.next_seq)
+      if (page.records.length === 0 && !isAborted) break
       // Large or many values end an answer early, so that it does not reach those that are known.
       if (page.next_seq < excerpt.from) {
         span = Math.min(Math.ceil(span / 2), page.next_seq - Math.max(from, first))
@@ -83,7 +84,7 @@ export class Reader {
       }
       excerpt.from = Math.min(excerpt.from, Math.max(from, first))
       // A hole may have billions of numbers.
-      if (from < (page.compacted_seq ?? 0) && 2 * records.length < this.#chunk) span *= 2
+      if ((isAborted || from < (page.compacted_seq ?? 0)) && 2 * records.length < this.#chunk) span *= 2
     }
     return excerpt
   }

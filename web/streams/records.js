@@ -31,6 +31,12 @@ const BYTES_IN_DETAIL = 4096
 const CONSUMERS_NAMED = 3
 
 /**
+ * Returns the number before which compaction or aborts may have left holes.
+ * @param {Stream | null | undefined} stream
+ */
+const holesEnd = stream => Math.max(holesBefore(stream), stream?.aborted_seq ?? 0)
+
+/**
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
@@ -147,13 +153,12 @@ function notices(
     !isReading && (excerpt?.isOvertaken || Math.min(wanted, excerpt?.from ?? Infinity) < first)
   const isMissing =
     !isReading && stream && place.record && excerpt && place.record >= Math.max(excerpt.to, stream.next_seq)
-  const holesEnd = Math.max(holesBefore(stream), stream?.aborted_seq ?? 0)
   const isInHole =
     !isReading &&
     excerpt &&
     !place.find &&
     wanted >= Math.max(first, excerpt.from) &&
-    wanted < Math.min(holesEnd, excerpt.to) &&
+    wanted < Math.min(holesEnd(stream), excerpt.to) &&
     wanted === place.record &&
     !excerpt.records.some(({ seq }) => seq === wanted)
   return [
@@ -164,6 +169,8 @@ function notices(
       (wanted < holesBefore(stream)
         ? `Compaction has removed record ${grouped(wanted)}.`
         : `The number ${grouped(wanted)} belongs to an aborted transaction.`),
+    stream?.stable_seq &&
+      `A transaction is open from record ${grouped(stream.stable_seq)} on, and readers wait there.`,
     isMissing && `There is no record ${grouped(wanted)} yet.`,
     isLeaderless && !message && `No leader is known. This is what n${source} has, which may be stale.`,
   ]
@@ -173,10 +180,11 @@ function notices(
  * @param {Excerpt} excerpt
  * @param {ViewState} state
  */
-const nothing = ({ from, to }, { place }) =>
-  from < to
-    ? `No record from ${grouped(from)} to ${grouped(to - 1)} contains “${place.find}”.`
-    : 'This stream has no records.'
+function nothing({ from, to }, { place, stream }) {
+  const range = `from ${grouped(from)} to ${grouped(to - 1)}`
+  if (from >= to) return `This stream has no ${stream?.stable_seq ? 'committed ' : ''}records.`
+  return place.find ? `No record ${range} contains “${place.find}”.` : `The numbers ${range} have no records.`
+}
 
 /**
  * Says which records are shown or were searched, and leads to the others.
@@ -187,10 +195,10 @@ function footer({ place, stream, excerpt, isReading, readFailure, source }, acti
   const { find, follow } = place
   const { from = 0, to = 0, records = [] } = excerpt ?? {}
   const older = stream && excerpt ? Math.max(0, from - stream.first_seq) : 0
-  const newer =
-    stream && excerpt && !follow ? Math.max(0, stream.next_seq - Math.max(to, stream.first_seq)) : 0
+  const end = stream?.stable_seq ?? stream?.next_seq ?? 0
+  const newer = stream && excerpt && !follow ? Math.max(0, end - Math.max(to, stream.first_seq)) : 0
   const range = `${grouped(from)} to ${grouped(to - 1)}`
-  const bound = (/** @type {number} */ seq) => (seq < holesBefore(stream) ? 'up to ' : '')
+  const bound = (/** @type {number} */ seq) => (seq < holesEnd(stream) ? 'up to ' : '')
   const others = [
     older > 0 && `${bound(from - older)}${grouped(older)} older`,
     newer > 0 && `${bound(to)}${grouped(newer)} newer`,

@@ -280,7 +280,8 @@ export class StreamsView {
     /** @type {Page} */
     const page = body
     const { stream: known } = this.#state
-    if (known?.id === page.stream_id)
+    // A page ends at an open transaction, and the stream goes on.
+    if (known?.id === page.stream_id && known.stable_seq === undefined)
       Object.assign(known, { first_seq: page.first_seq, next_seq: page.end_seq })
     // The node sends a JSON value twice.
     const records = page.records.map(({ seq, time_ms, key, headers, value }) => ({
@@ -356,7 +357,7 @@ export class StreamsView {
       if (after && after !== place.after) {
         this.#trail.set(after, place.after)
         this.#actions.go({ ...place, after })
-      } else if (excerpt && stream && excerpt.to < stream.next_seq)
+      } else if (excerpt && stream && excerpt.to < (stream.stable_seq ?? stream.next_seq))
         this.#actions.go({ stream: place.stream, find: place.find, from: excerpt.to })
     },
     select: record => {

@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { test } from 'node:test'
 import { choose, enter, open, says } from './browser.js'
+import { transact } from './kafka.js'
 import { startNodes, startPage, startSecureNodes } from './nodes.js'
 
 const PHONE = { width: 360, height: 740 }
@@ -83,6 +84,29 @@ test('a compacted stream shows its true count, and pages across its holes', asyn
   assert.equal(await page.locator('.rows td.value').count(), 11)
   await jump(page, '150')
   await has(page, '*', 'Compaction has removed record 150.')
+  assert.deepEqual(failed, [])
+})
+
+test('a stream shows what transactions have committed, and says why it shows no more', async context => {
+  const cluster = await startNodes(context)
+  const [node] = cluster.nodes
+  await fill(node, 'orders', 1, 3)
+  await transact(node, 'orders', 5000, 'abort')
+  const { page, failed, close } = await open(`${cluster.page}#stream=orders`)
+  context.after(close)
+  await has(page, 'td', 'value 2;')
+  await has(page, 'dd', /up to 5.003/)
+  await jump(page, '150')
+  await has(page, '.notice', 'The number 150 belongs to an aborted transaction.')
+  await has(page, '.nothing', /The numbers from \d+ to 5.003 have no records/)
+
+  await transact(node, 'orders', 1, 'stay open')
+  await fill(node, 'orders', 5005, 5006)
+  await has(page, '.notice', /A transaction is open from record 5.004 on/)
+  await jump(page, '5005')
+  await has(page, 'td', 'value 2;')
+  await has(page, 'dd', /up to 5.005/)
+  assert.doesNotMatch(await page.innerText('#streams'), /There is no record|newer/)
   assert.deepEqual(failed, [])
 })
 

@@ -205,7 +205,7 @@ pub struct NewRecord {
 /// A committed record of a stream.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StreamRecord {
-    /// The sequence number in the stream, from 1. Only compaction leaves holes between these numbers.
+    /// The sequence number in the stream, from 1. Compaction and aborted transactions leave holes.
     #[prost(uint64, tag = "1")]
     pub seq: u64,
     #[prost(bytes = "bytes", optional, tag = "2")]

@@ -65,7 +65,7 @@ pub(crate) struct StreamPage<'a> {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = StreamRecord))]
 struct StreamRecordJson<'a> {
-    /// The sequence number in the stream, from 1. Only compaction leaves holes.
+    /// The sequence number in the stream, from 1. Compaction and aborted transactions leave holes.
     seq: u64,
     /// It is null if the record has no value.
     #[cfg_attr(test, schema(required))]

@@ -41,7 +41,11 @@ impl Replay {
                 .or(created.get(&id))
                 .map_or_else(|| format!("the stream with id {id}"), ToString::to_string)
         };
+        // The trims of a group's own stream are many, and no user asks for them.
+        let is_internal =
+            |id| self.catalog().is_some_and(|it| it.get(id).is_some() && it.owner_of(id).is_none());
         let changes = body.changes().filter_map(|(id, change)| match change {
+            Change::Delete | Change::Trim(_) if !all && is_internal(id) => None,
             Change::Delete => Some(format!("deletes {}", name(id))),
             Change::Trim(cut) => Some(format!("trims {} before {}", name(id), cut.first_seq)),
             Change::Configure(_) => Some(format!("sets the limits of {}", name(id))),
@@ -62,8 +66,8 @@ impl Replay {
                 let old = self.catalog()?.transactions.by_key.get(&key)?.state;
                 let commits = state.phase == TransactionPhase::Committed;
                 let verb = if commits { "commits" } else { "aborts" };
-                (old.is_open() && (all || !commits))
-                    .then(|| format!("{verb} the transaction of {:?}", key.1))
+                // No restore undoes an abort, because it aborts what is open.
+                (old.is_open() && all).then(|| format!("{verb} the transaction of {:?}", key.1))
             }
             Change::Pass(_)
             | Change::Transaction(..)

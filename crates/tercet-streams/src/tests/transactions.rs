@@ -100,7 +100,10 @@ fn a_full_table_refuses_new_ids_and_frees_itself() {
     let count = (0..).take_while(|number| pair.init(&id(*number)).is_ok()).count();
     assert!((5_000..7_000).contains(&count), "the manual says about 6,000, not {count}");
     assert_eq!(pair.init(&id(count)), Err(TooMany.into()));
-    pair.init(&id(0)).unwrap();
+    for number in 0..1_000 {
+        let old = pair.init(&id(number)).unwrap();
+        pair.open(&id(number), old).unwrap();
+    }
     pair.transact("first", TransactionStep::End(first, OVER, false)).unwrap();
     pair.log_ms += 11 * MINUTE_MS;
     while pair.sweep(None) {}
@@ -120,4 +123,16 @@ fn the_last_epoch_is_followed_by_another_producer_id() {
     assert_eq!(pair.open("a", last), Err(Fenced(TransactionPhase::TimedOut).into()));
     pair.check();
     assert_ne!(pair.init("a").unwrap().producer, first.producer);
+}
+
+#[test]
+fn a_client_that_has_filled_its_share_gets_room_again() {
+    let mut pair = Pair::extended();
+    pair.client = "shop".parse().unwrap();
+    let id = |number: usize| format!("{number:036}");
+    let count = (0..).take_while(|number| pair.init(&id(*number)).is_ok()).count();
+    pair.log_ms += 11 * MINUTE_MS;
+    while pair.sweep(None) {}
+    pair.init(&id(count)).unwrap();
+    pair.check();
 }

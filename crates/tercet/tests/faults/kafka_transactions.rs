@@ -196,6 +196,9 @@ fn a_restore_aborts_what_was_open() {
         says(&format!("backup {} {}", backup.display(), at(cluster, &[1, 2, 3])), 0, "backed up")?;
         let said = says(&format!("verify {}", backup.display()), 0, "at most 6 records")?;
         ensure!(said.contains("open at its end: a from record 4, b from record 2"), "{said}");
+        let said = says(&format!("inspect {}", backup.display()), 0, "can remove records")?;
+        ensure!(!said.contains("aborts"), "{said}");
+        says(&format!("inspect --entries {}", backup.display()), 0, "aborts the transaction")?;
         s.run("p.produce('a', 'lost'); p.flush()")?;
         restore(cluster, &[1, 2, 3], "")?;
         s.gets("commit(p)", "_FENCED")?;

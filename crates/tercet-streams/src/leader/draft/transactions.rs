@@ -27,6 +27,9 @@ use crate::{
 const EPOCH_MAX: u16 = i16::MAX.cast_unsigned() - 1;
 /// The log time for which an idle transactional id is kept, and the shorter one when the table fills.
 const IDLE_KEPT: (Duration, Duration) = (Duration::from_hours(7 * 24), Duration::from_mins(10));
+/// The room that new ids must leave for the transactions of the others. With more, a client could be refused
+/// before the table is full enough to forget idle ids early.
+const RESERVED_BYTES: usize = 48 << 10;
 /// The most transactional ids that one sweep changes.
 const SWEPT_MAX: usize = 1024;
 
@@ -105,7 +108,9 @@ impl Draft<'_> {
             }
         }
         let usage = &self.catalog().transactions.usage;
-        let fits = usage.bytes() <= before || usage.has_room(&key.0, 0);
+        let is_init = matches!(request.step, TransactionStep::Init { .. });
+        let reserved = if is_init { RESERVED_BYTES } else { 0 };
+        let fits = usage.bytes() <= before || usage.has_room(&key.0, reserved);
         fits.then_some(()).ok_or_else(|| unnamed(TransactionRefusal::TooMany))
     }
 
