@@ -119,7 +119,8 @@ fn recover_among_transactions(seed: u64) -> bool {
     const STREAMS: [&str; 2] = ["a", "b"];
     let (mut cluster, mut random) =
         (Cluster::with_streams(config(seed), &STREAMS), Random::new(seed));
-    let producers = ["x", "y", "z"].map(|id| cluster.producer(id));
+    // The last one stays idle, so that no abort fences it.
+    let producers = ["x", "y", "z", "idle"].map(|id| cluster.producer(id));
     let (survivor, leaves_at) = (cluster.follower(), random.below(15));
     let (mut open, mut committed) = ([const { Vec::new() }; 3], Vec::new());
     for round in 0..30 {
