@@ -142,7 +142,8 @@ fn recover_among_transactions(seed: u64) -> bool {
     }
     start(&mut cluster.world, survivor);
     let leader = await_leader(&mut cluster.world);
-    let until = cluster.base(leader) + 1 + random.below(100);
+    // Only a survivor that has caught up keeps the transactional ids.
+    let until = if seed % 3 == 2 { u64::MAX } else { cluster.base(leader) + 1 + random.below(100) };
     let until = until.min(cluster.world.status(leader).unwrap().last.index.0);
     let has_reached = |world: &World| world.status(survivor).unwrap().durable.0 >= until;
     assert!(run_until(&mut cluster.world, 10_000, has_reached));
