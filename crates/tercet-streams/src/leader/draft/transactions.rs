@@ -27,8 +27,8 @@ use crate::{
 const EPOCH_MAX: u16 = i16::MAX.cast_unsigned() - 1;
 /// The log time for which an idle transactional id is kept, and the shorter one when the table fills.
 const IDLE_KEPT: (Duration, Duration) = (Duration::from_hours(7 * 24), Duration::from_mins(10));
-/// The room that new ids must leave for the transactions of the others. With more, a client could be refused
-/// before the table is full enough to forget idle ids early.
+/// The room that new ids must leave for open transactions. It is small, so that a table which refuses a new id is
+/// also full enough to forget idle ones early.
 const RESERVED_BYTES: usize = 48 << 10;
 /// The most transactional ids that one sweep changes.
 const SWEPT_MAX: usize = 1024;
