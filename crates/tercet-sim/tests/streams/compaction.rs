@@ -144,6 +144,24 @@ fn a_read_goes_on_in_the_new_base_when_its_own_is_gone() {
 }
 
 #[test]
+fn a_read_of_the_last_records_counts_again_when_a_trim_removes_the_base() {
+    let mut cluster = Cluster::with_table(WorldConfig { tail_bytes: 0, ..config(49) }, &[]);
+    cluster.set(0..100).unwrap();
+    cluster.compact();
+    let reading = Reading::of(name("t"), None, Start::Last(10), usize::MAX, usize::MAX);
+    let Ok(FoundRecords::OnDisk(pending)) = cluster.world.replica(node(1)).unwrap().find(reading)
+    else {
+        panic!("the node keeps no records in memory");
+    };
+    let begun = pending.read();
+    cluster.set(100..130).unwrap();
+    cluster.ask(vec![on("t", Action::Trim(TrimTo::Before(105)))]).unwrap();
+    cluster.settle();
+    let page = cluster.world.replica(node(1)).unwrap().read_page(begun).unwrap();
+    assert_eq!(Vec::from_iter(page.records.iter().map(|it| it.seq)), Vec::from_iter(121..=130));
+}
+
+#[test]
 fn a_tombstone_stays_for_its_retention_and_then_goes_by_itself() {
     let mut cluster =
         Cluster::with_table(config(42), &[(Compaction::TOMBSTONE_RETENTION, "60000")]);

@@ -171,10 +171,18 @@ impl SimulationRun<'_> {
         if oracle.latest().streams.values().any(model::Stream::is_compacted) {
             most += COMPACTION_RESTS;
         }
-        let (end, idle) = (self.world.now().after(most), AGE_MAX + Duration::from_secs(1));
+        let (mut end, idle) = (self.world.now().after(most), AGE_MAX + Duration::from_secs(1));
+        let horizons = |state: &model::State| -> u64 {
+            state.streams.values().map(model::Stream::horizon).sum()
+        };
         loop {
-            let before = self.clients().oracle.index();
+            let oracle = &self.clients().oracle;
+            let (before, compacted) = (oracle.index(), horizons(oracle.latest()));
             self.pass(self.world.now().after(idle))?;
+            // A small map of keys needs very many passes. Nobody appends, so their horizon cannot advance forever.
+            if horizons(self.clients().oracle.latest()) > compacted {
+                end = self.world.now().after(most);
+            }
             let oracle = &self.clients().oracle;
             // A stream rests after a pass that has met an obstacle.
             if oracle.index() == before && !oracle.latest().awaits_pass() {

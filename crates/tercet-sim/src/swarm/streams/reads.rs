@@ -105,8 +105,10 @@ impl Oracle {
                 };
                 let [early, late] = [&stream, &before].map(|view| latest(view, count) + 1);
                 let has_switched = before.pass_count() != stream.pass_count();
-                // Among aborts, a trim makes the read count again, from the end of that moment.
-                let has_recounted = before.first != stream.first && page.aborted_seq > oldest;
+                // A trim among aborts, or of a whole base, makes the read count again from the end of that moment.
+                let has_lost_base = (oldest + 1..=first_seq).contains(&before.horizon());
+                let has_recounted =
+                    has_lost_base || before.first != stream.first && page.aborted_seq > oldest;
                 let late = if has_switched || has_recounted { next_seq } else { late };
                 start >= early.max(oldest) && held(late.max(first_seq), start).next().is_none()
             }
