@@ -1,0 +1,201 @@
+"""Finds a cluster, and opens verified connections to its nodes.
+
+A URL with a token has only the fingerprint of the cluster's certificate authority. So a first
+connection, which carries no request, fetches the authority's certificate. If that has the
+fingerprint, it is the only one that later connections trust.
+"""
+
+from __future__ import annotations
+
+import codecs
+import hashlib
+import os
+import re
+import socket
+import ssl
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from typing import Iterator
+
+from .errors import Error
+
+_PKI_VARIABLES = ("TERCET_CERT", "TERCET_KEY", "TERCET_CA")
+VARIABLES = ("TERCET_URL", "TERCET_URL_FILE", "TERCET_NODES", *_PKI_VARIABLES)
+"""All that `Access.from_environment` reads."""
+
+_DEV_URL = "tercet://127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"
+_URL = re.compile(r"tercet://(?:([\w.~+=-]+)@([^@/]+)/([0-9a-f]{32})|([^@/]+)/?)", re.ASCII)
+_HOST = r"(?:[\w-]{1,63}\.)*[\w-]{1,63}\.?|\[[0-9A-Fa-f:.]+(?:%\w+)?\]"
+_ADDRESS = re.compile(rf"({_HOST}):(\d{{1,5}})", re.ASCII)
+_URL_FILE_BYTES_MAX = 64 << 10
+_HANDSHAKE_BYTES_MAX = 256 << 10
+# `ssl.VERIFY_X509_PARTIAL_CHAIN`, which has no name before Python 3.10.
+_PARTIAL_CHAIN = 0x80000
+
+
+@dataclass
+class Access:
+    """The addresses of the nodes, and what a client needs to be served by them."""
+
+    addresses: tuple[str, ...]
+    token: str | None = field(default=None, repr=False)
+    fingerprint: str | None = None
+    tls: ssl.SSLContext | None = None
+    """With a fingerprint, it is made by the first connection."""
+
+    @staticmethod
+    def parse(url: str, source: str = "the URL") -> Access:
+        """Parses a URL. No error repeats any of it, because it may have a token."""
+        parts = _URL.fullmatch(url.strip())
+        if not parts:
+            raise ValueError(
+                f"{source} must be tercet://HOST:PORT,HOST:PORT, or all that `tercet token` prints"
+            )
+        return Access(_addresses(parts[2] or parts[4], source), parts[1], parts[3])
+
+    @staticmethod
+    def from_environment() -> Access:
+        """Reads the variables of the command line, with the same precedence."""
+        if url := os.getenv("TERCET_URL"):
+            access = Access.parse(url, "TERCET_URL")
+        elif path := os.getenv("TERCET_URL_FILE"):
+            access = Access.parse(_read_url_file(path), f"the text in {path}")
+        else:
+            access = Access.parse(_DEV_URL)
+        if not access.token:
+            access.tls = _own_pki()
+        if nodes := os.getenv("TERCET_NODES"):
+            access.addresses = _addresses(nodes, "TERCET_NODES")
+        return access
+
+    def connect(self, address: str, timeout: float) -> socket.socket:
+        """Returns a connection. Raises `Error` for a node that is not trusted, or `OSError`."""
+        try:
+            if self.fingerprint and not self.tls:
+                self.tls = self._trust_authority(address, timeout)
+            with ExitStack() as on_failure:
+                sock = on_failure.enter_context(_dial(address, timeout))
+                if self.tls:
+                    sock = self.tls.wrap_socket(sock, server_hostname=self._server_name(address))
+                on_failure.pop_all()
+                return sock
+        except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
+            raise  # The connection broke, which says nothing about trust.
+        except ssl.SSLError as error:
+            if isinstance(error, ssl.SSLCertVerificationError):
+                why = f"is not trusted: {error.verify_message}. Check the address and the authority"
+            else:
+                why = f"fails in TLS: {error.reason}. A cluster without TLS needs no credentials"
+            raise Error("UNAUTHENTICATED", f"{address} {why}") from error
+
+    def _server_name(self, address: str) -> str:
+        # All nodes have the first name, so a client can reach them through a tunnel, too.
+        return f"node.{self.fingerprint}.tercet" if self.fingerprint else _split(address)[0]
+
+    def _trust_authority(self, address: str, timeout: float) -> ssl.SSLContext:
+        with _dial(address, timeout) as sock:
+            handshake = _record_handshake(sock, self._server_name(address))
+        for certificate in _certificates(handshake):
+            if hashlib.sha256(certificate).hexdigest()[:32] == self.fingerprint:
+                context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+                context.load_verify_locations(cadata=certificate)
+                return context
+        raise Error(
+            "UNAUTHENTICATED",
+            f"{address} has another secret than the URL is for, which has the fingerprint "
+            f"{self.fingerprint}: make a new one with `tercet token`",
+        )
+
+
+def _addresses(text: str, source: str) -> tuple[str, ...]:
+    addresses = tuple(address.strip() for address in text.split(","))
+    for number, address in enumerate(addresses, 1):
+        parts = _ADDRESS.fullmatch(address)
+        if not parts or not 0 < int(parts[2]) < 65536:
+            raise ValueError(f"address {number} of {source} must be HOST:PORT, as 127.0.0.1:7101")
+    return addresses
+
+
+def _read_url_file(path: str) -> str:
+    try:
+        with open(path, "rb") as file:
+            data = file.read(_URL_FILE_BYTES_MAX)
+    except OSError as error:
+        raise ValueError(f"TERCET_URL_FILE names no file that can be read: {error}") from error
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
+
+
+def _own_pki() -> ssl.SSLContext | None:
+    cert, key, ca = (os.getenv(name) for name in _PKI_VARIABLES)
+    if not (cert or key or ca):
+        return None
+    if not (cert and key and ca):
+        raise ValueError("a client with a certificate needs TERCET_CERT, TERCET_KEY and TERCET_CA")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # The authority of a cluster may be an intermediate one.
+    context.verify_flags |= _PARTIAL_CHAIN
+    try:
+        context.load_verify_locations(ca)
+        context.load_cert_chain(cert, key)
+    except OSError as error:
+        raise ValueError(
+            f"TERCET_CERT, TERCET_KEY and TERCET_CA must name PEM files, with the key of that "
+            f"certificate; {cert}, {key} and {ca} give: {error}"
+        ) from error
+    return context
+
+
+def _split(address: str) -> tuple[str, int]:
+    host, port = address.rsplit(":", 1)
+    return host.strip("[]"), int(port)
+
+
+def _dial(address: str, timeout: float) -> socket.socket:
+    sock = socket.create_connection(_split(address), timeout)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return sock
+
+
+def _record_handshake(sock: socket.socket, server_name: str) -> bytes:
+    """Returns what a server sends in a handshake of TLS 1.2, where certificates are in the clear.
+
+    Before Python 3.13, `ssl` shows no chain that it has not verified.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_2
+    incoming, outgoing, received = ssl.MemoryBIO(), ssl.MemoryBIO(), b""
+    tls = context.wrap_bio(incoming, outgoing, server_hostname=server_name)
+    while len(received) < _HANDSHAKE_BYTES_MAX:
+        try:
+            tls.do_handshake()
+            break
+        except ssl.SSLWantReadError:
+            sock.sendall(outgoing.read())
+        if not (data := sock.recv(16 << 10)):
+            raise ConnectionError("it closed the connection in the TLS handshake")
+        incoming.write(data)
+        received += data
+    return received
+
+
+def _certificates(handshake: bytes) -> list[bytes]:
+    """Returns the chain in a handshake (RFC 5246, sections 6.2.1, 7.4 and 7.4.2)."""
+    handshake_record, certificate_message = 22, 11
+    records = _frames(handshake, tag_bytes=3, length_bytes=2)
+    messages = b"".join(body for tag, body in records if tag[0] == handshake_record)
+    for tag, body in _frames(messages, tag_bytes=1, length_bytes=3):
+        if tag[0] == certificate_message:
+            return [der for _, der in _frames(body[3:], tag_bytes=0, length_bytes=3)]
+    return []
+
+
+def _frames(data: bytes, tag_bytes: int, length_bytes: int) -> Iterator[tuple[bytes, bytes]]:
+    """Splits a sequence of tag, length and body into its tags and bodies."""
+    start = tag_bytes + length_bytes
+    while data:
+        end = start + int.from_bytes(data[tag_bytes:start], "big")
+        yield data[:tag_bytes], data[start:end]
+        data = data[end:]

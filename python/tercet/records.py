@@ -1,0 +1,143 @@
+"""Records, and their form in the JSON of the HTTP API."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from typing import Any, Iterable, Mapping, NamedTuple, Optional, Tuple, Union
+
+Data = Union[bytes, bytearray, memoryview, str]
+"""Bytes, or text that is stored as UTF-8."""
+Headers = Union[Mapping[str, Optional[Data]], Iterable[Tuple[str, Optional[Data]]]]
+
+_DATA = (bytes, bytearray, memoryview, str)
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+
+class Record(NamedTuple):
+    """A record of a stream."""
+
+    seq: int
+    """Its number in the stream, from 1. Compaction and aborted transactions leave holes."""
+    value: bytes
+    key: bytes | None
+    headers: tuple[tuple[str, bytes | None], ...]
+    """Pairs of a name and a value, in order. A name may repeat."""
+    time_ms: int
+    """The writer's time or else the leader's, in milliseconds since 1970."""
+    is_tombstone: bool
+    """Whether the value is absent, and not merely empty."""
+
+    @property
+    def time(self) -> datetime:
+        """`time_ms` in UTC. Raises `OverflowError` if a writer gave a time after the year 9999."""
+        return _EPOCH + timedelta(milliseconds=self.time_ms)
+
+
+@dataclass(frozen=True)
+class NewRecord:
+    """A record to append, for a batch whose records differ in more than their values."""
+
+    value: Data | None
+    """`None` makes a tombstone, which deletes its key in a compacted stream."""
+    key: Data | None = None
+    headers: Headers | None = None
+    time: datetime | None = None
+
+
+Values = Union[Data, NewRecord, None, Iterable[Union[Data, NewRecord, None]]]
+"""One value or record, or a batch of them."""
+
+
+class Appended(NamedTuple):
+    """The records of an append are on the disks of a majority."""
+
+    stream: str
+    first_seq: int
+    last_seq: int
+    duplicate: bool
+    """Whether an earlier attempt with the same idempotency key had appended them."""
+
+
+def encode(
+    values: Values, key: Data | None, headers: Headers | None, time: datetime | None
+) -> list[dict[str, Any]]:
+    """Returns records as JSON. The other arguments apply to each that lacks its own."""
+    if values is None or isinstance(values, (*_DATA, NewRecord)):
+        values = [values]
+    elif isinstance(values, Mapping) or not isinstance(values, Iterable):
+        raise _no_data("a value", values)
+    shared = _encode_fields(key, headers, time)
+    records = []
+    for item in values:
+        if isinstance(item, NewRecord):
+            own = _encode_fields(item.key, item.headers, item.time)
+            records.append({"value": _encode_data("a value", item.value), **shared, **own})
+        else:
+            records.append({"value": _encode_data("a value", item), **shared})
+    return records
+
+
+def decode(record: dict[str, Any]) -> Record:
+    value, headers = _decode_data(record["value"]), record.get("headers", ())
+    return Record(
+        record["seq"],
+        value or b"",
+        _decode_data(record.get("key")),
+        tuple([(header["name"], _decode_data(header["value"])) for header in headers]),
+        record["time_ms"],
+        value is None,
+    )
+
+
+def milliseconds(time: datetime) -> int:
+    """Returns a time as milliseconds since 1970."""
+    if not isinstance(time, datetime):
+        raise TypeError(f"a time must be a datetime, not {type(time).__name__}")
+    if time.utcoffset() is None:
+        raise ValueError(f"{time} has no time zone: give it tzinfo, or call astimezone()")
+    if time < _EPOCH:
+        raise ValueError(f"{time} is too early: times begin with 1970 in UTC")
+    return (time - _EPOCH) // timedelta(milliseconds=1)
+
+
+def _encode_fields(
+    key: Data | None, headers: Headers | None, time: datetime | None
+) -> dict[str, Any]:
+    fields: dict[str, Any] = {}
+    if key is not None:
+        fields["key"] = _encode_data("a key", key)
+    if headers is not None:
+        pairs = headers.items() if isinstance(headers, Mapping) else headers
+        fields["headers"] = [_encode_header(pair) for pair in pairs]
+    if time is not None:
+        fields["time_ms"] = milliseconds(time)
+    return fields
+
+
+def _encode_header(pair: object) -> dict[str, Any]:
+    if not (isinstance(pair, (tuple, list)) and len(pair) == 2 and isinstance(pair[0], str)):
+        raise TypeError("headers must be a dict, or a list of (name, value), with str as names")
+    return {"name": pair[0], "value": _encode_data("the value of a header", pair[1])}
+
+
+def _encode_data(what: str, data: object) -> dict[str, str] | None:
+    if data is None:
+        return None
+    if not isinstance(data, _DATA):
+        raise _no_data(what, data)
+    # Text is base64 as well, because escapes could make it six times as long.
+    raw = data.encode() if isinstance(data, str) else bytes(data)
+    return {"base64": base64.b64encode(raw).decode()}
+
+
+def _decode_data(data: str | dict[str, str] | None) -> bytes | None:
+    if data is None:
+        return None
+    return data.encode() if isinstance(data, str) else base64.b64decode(data["base64"])
+
+
+def _no_data(what: str, data: object) -> TypeError:
+    kind = type(data).__name__
+    return TypeError(f"{what} must be bytes or str, not {kind}: encode it, as with json.dumps")

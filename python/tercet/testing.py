@@ -1,0 +1,243 @@
+"""Real clusters for tests, without Docker.
+
+    with tercet.testing.Cluster() as cluster:
+        orders = cluster.client().stream("orders")
+        orders.append("before")
+        cluster.kill_leader()
+        orders.append("after")
+
+`tercet dev --temp --json` does the work. It stops its nodes and deletes their data when its
+standard input closes, which the operating system does however this process ends.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import selectors
+import shutil
+import signal
+import subprocess
+import tempfile
+import threading
+import time
+import weakref
+from contextlib import suppress
+from importlib import metadata
+from pathlib import Path
+from typing import IO, Any, Mapping
+
+from .client import Client
+
+__all__ = ["Cluster", "ClusterError"]
+
+# In seconds. It is longer than any timeout of `tercet dev`, whose errors say more.
+_TIMEOUT = 60
+
+
+class ClusterError(Exception):
+    """A test cluster did not start, or could not do what it was asked."""
+
+
+class Cluster:
+    """Nodes on free ports of this machine, which take records when the constructor returns.
+
+    `program` is the path of `tercet`; the default is that of this package, or else the one on the
+    `PATH`. `env` has settings for the nodes, such as `TERCET_KAFKA_PARTITIONS`. They get no other
+    `TERCET_*` variable. Nodes are numbered from 1.
+    """
+
+    def __init__(
+        self,
+        nodes: int = 3,
+        *,
+        program: str | os.PathLike[str] | None = None,
+        env: Mapping[str, str] | None = None,
+    ) -> None:
+        inherited = {name: it for name, it in os.environ.items() if not name.startswith("TERCET_")}
+        command = [os.fspath(program or _find_program()), "dev", "--temp", "--json"]
+        self._dev = _Dev([*command, f"--nodes={nodes}"], {**inherited, **(env or {})})
+        self._stop = weakref.finalize(self, self._dev.stop)
+        try:
+            started = self._dev.read()
+        except BaseException:
+            self._stop()
+            raise
+        self.url: str = started["url"]
+        """For `tercet.Client`, and for `TERCET_URL`."""
+        self.bootstrap_servers: str = started["bootstrap_servers"]
+        """For Kafka clients."""
+        self.nodes: list[str] = started["nodes"]
+        """The addresses for HTTP and gRPC, as `host:port`. Node 1 is `nodes[0]`."""
+        self.page: str = started["page"]
+        """The URL of the web UI."""
+        self.dir = self._dev.dir = Path(started["dir"])
+        """The directory with the data, and with the logs `n1.log`, `n2.log` and so on."""
+
+    def client(self, *, timeout: float = 10) -> Client:
+        """Returns a new client of this cluster."""
+        return Client(self.url, timeout=timeout)
+
+    def leader(self) -> int:
+        """Waits until a node leads with a majority, and returns its number."""
+        return int(self._dev.ask("leader")["leader"])
+
+    def kill_leader(self) -> int:
+        """Kills the leader and returns its number, without waiting for the next one."""
+        leader = self.leader()
+        self.kill(leader)
+        return leader
+
+    def kill(self, node: int) -> None:
+        """Kills a node with SIGKILL."""
+        self._dev.ask(f"crash {self._name(node)}")
+
+    def restart(self, node: int | None = None) -> None:
+        """Starts a node that was killed or wiped; without a number, all of those."""
+        self._dev.ask(f"restart {'all' if node is None else self._name(node)}")
+
+    def pause(self, node: int) -> None:
+        """Freezes a node with SIGSTOP. Its connections stay open, and nothing answers."""
+        self._dev.ask(f"pause {self._name(node)}")
+
+    def resume(self, node: int) -> None:
+        """Lets a paused node continue."""
+        self._dev.ask(f"resume {self._name(node)}")
+
+    def wipe(self, node: int) -> None:
+        """Kills a node and deletes its data. After `restart`, it copies the log from the others."""
+        self._dev.ask(f"wipe {self._name(node)}")
+
+    def transfer(self, to: int | None = None) -> None:
+        """Hands leadership over, as a planned restart does."""
+        self._dev.ask("transfer" if to is None else f"transfer {self._name(to)}")
+
+    def close(self) -> None:
+        """Stops the nodes, and deletes their data."""
+        self._stop()
+
+    def __enter__(self) -> Cluster:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"<tercet.testing.Cluster {self.url} in {self.dir}>"
+
+    def _name(self, node: int) -> str:
+        if type(node) is not int or not 1 <= node <= len(self.nodes):
+            raise ValueError(f"a node is a number from 1 to {len(self.nodes)}, not {node!r}")
+        return f"n{node}"
+
+
+class _Dev:
+    """The process of `tercet dev`, which answers each line with one line of JSON."""
+
+    def __init__(self, command: list[str], env: dict[str, str]) -> None:
+        self.dir: Path | None = None
+        self._errors: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115 (`stop` closes it)
+        try:
+            # In a session of its own, it survives a signal to this process group, and cleans up.
+            self._process = subprocess.Popen(
+                command,
+                bufsize=0,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=self._errors,
+                env=env,
+                start_new_session=True,
+            )
+        except OSError as error:
+            self._errors.close()
+            raise ClusterError(f"the program cannot be started: {error}") from error
+        assert self._process.stdin and self._process.stdout
+        self.stdin, self._stdout = self._process.stdin, self._process.stdout
+        self._lock = threading.Lock()
+        self._received = b""
+        self._unanswered = 0
+        _running.add(self)
+
+    def ask(self, line: str) -> Any:
+        """Runs a command, and returns its data."""
+        if self.stdin.closed:
+            raise ClusterError("the cluster is closed, or belongs to the parent of this process")
+        with self._lock:
+            with suppress(BrokenPipeError):  # `read` says why it has ended.
+                self.stdin.write(f"{line}\n".encode())
+            self._unanswered += 1
+            # An interrupted command has left its answer behind.
+            while self._unanswered:
+                answer = self.read()
+                self._unanswered -= 1
+        if not answer["ok"]:
+            raise ClusterError(f"`{line}` failed: {answer['error']}")
+        return answer["data"]
+
+    def read(self) -> Any:
+        deadline = time.monotonic() + _TIMEOUT
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._stdout, selectors.EVENT_READ)
+            while b"\n" not in self._received:
+                if not selector.select(deadline - time.monotonic()):
+                    raise self._failure(f"gave no answer within {_TIMEOUT} s")
+                if not (data := self._stdout.read(64 << 10)):
+                    raise self._failure(f"has ended with code {self._reap()}")
+                self._received += data
+        line, self._received = self._received.split(b"\n", 1)
+        try:
+            return json.loads(line)
+        except ValueError:
+            raise self._failure(f"printed {line[:200]!r}, which is not JSON") from None
+
+    def stop(self) -> None:
+        if self.stdin.closed:
+            return  # This is the child of a `fork`.
+        self.stdin.close()
+        with self._stdout, self._errors:
+            self._reap()
+
+    def _reap(self) -> int:
+        """Waits for the end of the process, and cleans up for it if it hangs or was killed."""
+        if self._process.returncode is None:
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(_TIMEOUT)
+            if self._process.returncode != 0:
+                # The nodes are in its process group. macOS refuses a group of zombies.
+                with suppress(ProcessLookupError, PermissionError):
+                    os.killpg(self._process.pid, signal.SIGKILL)
+                if self.dir:
+                    shutil.rmtree(self.dir, ignore_errors=True)
+        return self._process.wait()
+
+    def _failure(self, what: str) -> ClusterError:
+        size = os.fstat(self._errors.fileno()).st_size
+        said = os.pread(self._errors.fileno(), 4096, max(0, size - 4096)).decode(errors="replace")
+        return ClusterError(f"`tercet dev` {what}\n{said}".strip())
+
+
+_running: weakref.WeakSet[_Dev] = weakref.WeakSet()
+
+
+def _release_in_child() -> None:
+    """Closes a child's copies of the pipes, which would keep the parent's clusters alive."""
+    for dev in _running:
+        dev.stdin.close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_release_in_child)
+
+
+def _find_program() -> str:
+    # A virtual environment that is not activated has its programs outside of the `PATH`.
+    for wheel in metadata.distributions(name="tercet", path=[str(Path(__file__).parents[1])]):
+        for file in wheel.files or []:
+            if file.name == "tercet" and (program := shutil.which(str(file.locate()))):
+                return program
+    if program := shutil.which("tercet"):
+        return program
+    raise ClusterError(
+        "the program `tercet` is neither in this package nor on the PATH: "
+        "install the wheel, or name it with Cluster(program=...)"
+    )
