@@ -87,6 +87,24 @@ impl FromStr for ClusterUrl {
     }
 }
 
+/// Returns the addresses in a URL, and the access to them. The URL of a cluster without a secret is
+/// `tercet://HOST:PORT,HOST:PORT`; that of one with a secret is a [`ClusterUrl`].
+///
+/// # Errors
+/// Returns a sentence if the text is neither.
+pub fn parse_url(text: &str) -> Result<(Vec<String>, Option<Access>), String> {
+    let has_port =
+        |address: &str| address.rsplit_once(':').is_some_and(|it| it.1.parse::<u16>().is_ok());
+    match text.trim().strip_prefix(SCHEME) {
+        Some(list) if !list.contains(['@', '/']) && list.split(',').all(has_port) => {
+            Ok((list.split(',').map(str::to_owned).collect(), None))
+        }
+        Some(_) | None => {
+            text.parse().map(|url: ClusterUrl| (url.addresses.clone(), Some(url.access())))
+        }
+    }
+}
+
 /// The way in which a client proves who it is, and recognises the nodes of its cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Access {

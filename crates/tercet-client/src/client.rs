@@ -12,7 +12,7 @@ use tokio::sync::OnceCell;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Status};
 
-use crate::access::{Access, Channel, ClusterUrl};
+use crate::access::{Access, Channel, parse_url};
 use crate::connection::{SubmitStream, log_client};
 #[cfg(doc)]
 use crate::error::Outcome;
@@ -145,15 +145,15 @@ impl Client {
         Self::with_access(addresses, None)
     }
 
-    /// Creates a client of a cluster with a secret. `url` is what `tercet token` prints, which most
+    /// Creates a client from a [URL](crate::parse_url) such as `tercet token` prints, which most
     /// programs get in the variable `TERCET_URL`. Otherwise it is as [`Self::new`].
     ///
     /// # Errors
     /// Returns [`Reason::Invalid`] if the text is something else.
     pub fn from_url(url: &str) -> Result<Self, ApiError> {
-        let url: ClusterUrl =
-            url.parse().map_err(|why: String| ApiError::new(Reason::Invalid, why))?;
-        Self::with_access(&url.addresses, Some(&url.access()))
+        let (addresses, access) =
+            parse_url(url).map_err(|why| ApiError::new(Reason::Invalid, why))?;
+        Self::with_access(&addresses, access.as_ref())
     }
 
     /// Creates a client that uses these addresses of a cluster, with the access to it if it has

@@ -29,7 +29,7 @@ mod streams;
 mod submitter;
 mod write;
 
-pub use access::{Access, Channel, ClusterUrl, any_node, fingerprint, tls_provider};
+pub use access::{Access, Channel, ClusterUrl, any_node, fingerprint, parse_url, tls_provider};
 pub use client::{Client, SubmitOptions, Submitted};
 #[allow(deprecated, reason = "they are deprecated for their users")]
 pub use compat::{

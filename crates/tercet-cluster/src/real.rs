@@ -709,6 +709,7 @@ fn entry_of(entry: v1::LoggedEntry) -> ViewEntry {
             ViewContent::Value { request_id, value: values.join("+") }
         }
         "session" => ViewContent::Session,
+        "streams" if !entry.appends.is_empty() => ViewContent::Appends(entry.appends),
         "damaged" => ViewContent::Damaged,
         _ => ViewContent::Noop,
     };

@@ -108,6 +108,13 @@ impl Join {
     }
 }
 
+/// Returns the partitions in the assignment of a consumer, or none if the bytes are something else.
+pub fn assigned(assignment: Bytes) -> Vec<(String, Vec<i32>)> {
+    let topic = |r: &mut Reader| Some((r.string()?, r.array(Reader::i32)?));
+    let r = &mut Reader::new(assignment);
+    r.i16().and_then(|_version| r.array(topic)).unwrap_or_default()
+}
+
 /// A new generation of a group, as one member learns of it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Joined {

@@ -169,6 +169,8 @@ pub enum ViewContent {
     Noop,
     /// The opening of a session by a client of real nodes.
     Session,
+    /// Records of named streams on real nodes, such as `orders×500`.
+    Appends(String),
     /// The readmission of a node that lost its state.
     Readmit(NodeId),
     /// A change of a member, with its [word](tercet_replica::MemberChange::word).
@@ -189,6 +191,7 @@ impl std::fmt::Display for ViewEntry {
         match &self.content {
             ViewContent::Noop => write!(f, "{}:-", self.term),
             ViewContent::Session => write!(f, "{}:(session)", self.term),
+            ViewContent::Appends(text) => write!(f, "{}:({text})", self.term),
             ViewContent::Damaged => write!(f, "{}:?", self.term),
             ViewContent::Readmit(node) => write!(f, "{}:+{node}", self.term),
             ViewContent::Member(node, change) => write!(f, "{}:{node}.{change}", self.term),

@@ -230,6 +230,7 @@ fn request_of(entry: &ViewEntry) -> Option<u128> {
         ViewContent::Value { request_id, .. } => Some(*request_id),
         ViewContent::Noop
         | ViewContent::Session
+        | ViewContent::Appends(_)
         | ViewContent::Readmit(_)
         | ViewContent::Member(..)
         | ViewContent::Damaged => None,

@@ -239,9 +239,11 @@ impl Scene<'_> {
                 Some(number) => self.number(number)? == entry.term,
             };
             let content = match (&item.content, &entry.content) {
-                (Content::Any, _) | (Content::Noop, ViewContent::Noop | ViewContent::Session) => {
-                    true
-                }
+                (Content::Any, _)
+                | (
+                    Content::Noop,
+                    ViewContent::Noop | ViewContent::Session | ViewContent::Appends(_),
+                ) => true,
                 (Content::Value(wanted), ViewContent::Value { value, .. }) => wanted == value,
                 (Content::Value(wanted), ViewContent::Member(node, change)) => {
                     *wanted == format!("{node}.{change}")

@@ -348,7 +348,7 @@ pub(crate) fn view_of(entry: &LoggedEntry) -> ViewEntry {
         LoggedContent::Noop
         | LoggedContent::Session
         | LoggedContent::Revoke
-        | LoggedContent::Streams
+        | LoggedContent::Streams(_)
         | LoggedContent::Trim { .. } => ViewContent::Noop,
         LoggedContent::Member(change) => ViewContent::Member(change.node, change.word().to_owned()),
         LoggedContent::Damaged => ViewContent::Damaged,

@@ -54,8 +54,9 @@ pub enum LoggedContent {
     },
     /// The revocation of a client's name.
     Revoke,
-    /// Changes of streams, or copies of their records, without new records of `default`.
-    Streams,
+    /// Changes of streams, or copies of their records, without new records of `default`. It has the names
+    /// of the streams that get records, each with their number.
+    Streams(Vec<(String, u64)>),
     /// Unknown, because the bytes are corrupt and have not been fetched from a peer yet.
     Damaged,
     /// The opening of a session by a client.
@@ -147,7 +148,11 @@ pub(crate) fn member_body(kind: EntryKind, address: &str) -> Vec<u8> {
     [&head, address.as_bytes()].concat()
 }
 
-pub(crate) fn logged_entry(entry: &Entry) -> Result<LoggedEntry, RecordsError> {
+/// `appends` finds the records of named streams in the entry, which takes the catalog.
+pub(crate) fn logged_entry(
+    entry: &Entry,
+    appends: impl FnOnce() -> Vec<(String, u64)>,
+) -> Result<LoggedEntry, RecordsError> {
     let content = match kind_of(entry) {
         EntryKind::Noop => LoggedContent::Noop,
         EntryKind::Readmit { node, .. } => LoggedContent::Readmit(node),
@@ -162,7 +167,7 @@ pub(crate) fn logged_entry(entry: &Entry) -> Result<LoggedEntry, RecordsError> {
         EntryKind::Payload
             if entry.header.kind >= KIND_CATALOG && entry.header.record_count == 0 =>
         {
-            LoggedContent::Streams
+            LoggedContent::Streams(appends())
         }
         EntryKind::Payload => match records_of(entry)? {
             Records { request: RequestId::OpenSession { .. }, .. } => LoggedContent::Session,

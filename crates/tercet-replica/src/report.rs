@@ -151,6 +151,10 @@ pub struct Entry {
     /// Whether a client opens a session with it. Only running nodes have such entries.
     #[serde(default, skip_serializing_if = "is_false")]
     pub session: bool,
+    /// The first three named streams to which it appends, each with the number of its records. Only running
+    /// nodes have such entries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", skip_deserializing)]
+    pub streams: Vec<(String, u64)>,
     /// The node that this entry readmits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readmit: Option<Slot>,
@@ -186,9 +190,12 @@ impl From<&LoggedEntry> for Entry {
             LoggedContent::Member(change) => {
                 Self { member: Some((change.node.slot(), change.word().to_owned())), ..empty }
             }
+            LoggedContent::Streams(appends) if !appends.is_empty() => {
+                Self { streams: appends.iter().take(3).cloned().collect(), ..empty }
+            }
             LoggedContent::Noop
             | LoggedContent::Revoke
-            | LoggedContent::Streams
+            | LoggedContent::Streams(_)
             | LoggedContent::Trim { .. } => Self { noop: true, ..empty },
             LoggedContent::Session => Self { session: true, ..empty },
             LoggedContent::Damaged => Self { damaged: true, ..empty },

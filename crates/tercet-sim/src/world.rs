@@ -341,7 +341,7 @@ impl World {
             | LoggedContent::Readmit(_)
             | LoggedContent::Member(_)
             | LoggedContent::Revoke
-            | LoggedContent::Streams
+            | LoggedContent::Streams(_)
             | LoggedContent::Trim { .. }
             | LoggedContent::Damaged => None,
         });

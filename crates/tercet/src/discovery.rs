@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use tercet_client::{Access, ClusterUrl, Pki};
+use tercet_client::{Access, Pki, parse_url};
 use tercet_server::Right;
 
 use crate::args::Nodes;
@@ -14,12 +14,15 @@ use crate::output::Failure;
 pub(crate) const NODES: &str = "TERCET_NODES";
 /// The client addresses of `tercet dev`.
 pub(crate) const DEFAULT_NODES: &str = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
-/// The variable with a [`ClusterUrl`]. There is no option for it, because others on the same machine
+/// The variable with a [URL](parse_url). There is no option for it, because others on the same machine
 /// could read its token.
 const URL: &str = "TERCET_URL";
 /// The variable that names a file with the same. Unlike a variable, a file can be renewed.
 const URL_FILE: &str = "TERCET_URL_FILE";
 const URL_FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// The addresses of the nodes, and the access to them.
+type Cluster = (Vec<String>, Option<Access>);
 
 impl Nodes {
     /// Returns the addresses of the nodes, and the access to them if the environment has one.
@@ -28,9 +31,10 @@ impl Nodes {
     /// Says what is wrong with the environment.
     pub(crate) fn resolve(&self) -> Result<(Vec<String>, Option<Access>), Failure> {
         let url = cluster_url().map_err(|why| Failure::new(2, why))?;
-        let (access, known) = match url {
-            Some(url) => (Some(url.access()), Some(url.addresses)),
-            None => (certificate().map_err(|why| Failure::new(2, why))?, None),
+        let (known, access) = url.unzip();
+        let access = match access.flatten() {
+            Some(access) => Some(access),
+            None => certificate().map_err(|why| Failure::new(2, why))?,
         };
         let default = || DEFAULT_NODES.split(',').map(str::to_owned).collect();
         let given = Some(self.nodes.clone()).filter(|nodes| !nodes.is_empty());
@@ -62,7 +66,7 @@ pub(crate) fn resolve_address(text: &str) -> Result<String, String> {
     }
     let known = match (tercet_text::variable(NODES)?, cluster_url()?) {
         (Some(known), _) => known,
-        (None, Some(url)) => url.addresses.join(","),
+        (None, Some((addresses, _))) => addresses.join(","),
         (None, None) => DEFAULT_NODES.to_owned(),
     };
     let address = parse_node(text).ok().and_then(|id| known.split(',').nth(id as usize - 1));
@@ -73,13 +77,13 @@ pub(crate) fn resolve_address(text: &str) -> Result<String, String> {
 }
 
 /// Returns the addresses and the access in `TERCET_URL`, or else in the file that `TERCET_URL_FILE` names.
-fn cluster_url() -> Result<Option<ClusterUrl>, String> {
+fn cluster_url() -> Result<Option<Cluster>, String> {
     let (url, place) = match (tercet_text::variable(URL)?, tercet_text::variable(URL_FILE)?) {
         (Some(url), _) => (url, URL.to_owned()),
         (None, Some(file)) => (tercet_text::read_file(Path::new(&file), URL_FILE_BYTES_MAX)?, file),
         (None, None) => return Ok(None),
     };
-    url.parse().map(Some).map_err(|why: String| format!("{place}: {why}"))
+    parse_url(&url).map(Some).map_err(|why| format!("{place}: {why}"))
 }
 
 /// Returns the access to a cluster with its own PKI, if the environment names the files for it.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = "tercet/v1/tercet.proto";
 /// The messages that the HTTP API sends, too.
-const SENT_AS_JSON: [&str; 22] = [
+const SENT_AS_JSON: [&str; 29] = [
     "StatusResponse",
     "PeerStatus",
     "CertificateStatus",
@@ -29,6 +29,13 @@ const SENT_AS_JSON: [&str; 22] = [
     "ListTransactionsResponse",
     "Transaction",
     "TransactionStream",
+    "ListGroupsResponse",
+    "GroupInfo",
+    "GroupMember",
+    "GroupOffset",
+    "ResetGroupResponse",
+    "MovedOffset",
+    "DeleteGroupResponse",
 ];
 /// Their fields that are left out instead of being null.
 const OPTIONAL_IN_JSON: [&str; 5] = [

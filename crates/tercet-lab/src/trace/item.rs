@@ -153,7 +153,9 @@ impl ViewEntry {
         let term = self.term;
         let empty = Entry { term, ..Entry::default() };
         match &self.content {
-            ViewContent::Noop | ViewContent::Session => Entry { noop: true, ..empty },
+            ViewContent::Noop | ViewContent::Session | ViewContent::Appends(_) => {
+                Entry { noop: true, ..empty }
+            }
             ViewContent::Readmit(node) => Entry { readmit: Some(node.slot()), ..empty },
             ViewContent::Member(node, change) => {
                 Entry { member: Some((node.slot(), change.clone())), ..empty }

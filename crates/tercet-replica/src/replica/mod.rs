@@ -546,7 +546,8 @@ impl<D: Disk> Replica<D> {
             for entry in read {
                 next = entry.header.index + 1;
                 if logged.len() < limit {
-                    logged.push(logged_entry(&entry)?);
+                    let appends = || self.inspect(|it| it.appends_in(&entry)).unwrap_or_default();
+                    logged.push(logged_entry(&entry, appends)?);
                 }
             }
         }

@@ -38,9 +38,10 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
         StreamRefusal::OutOfOrder { .. } => (Reason::Conflict, None, None),
         StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
         StreamRefusal::TooManyProducers => (Reason::Overloaded, None, None),
-        StreamRefusal::OtherGeneration | StreamRefusal::Transaction(TransactionRefusal::Ended) => {
-            (Reason::Conflict, None, None)
-        }
+        StreamRefusal::OtherGeneration
+        | StreamRefusal::HasMembers
+        | StreamRefusal::NotIdle
+        | StreamRefusal::Transaction(TransactionRefusal::Ended) => (Reason::Conflict, None, None),
         StreamRefusal::UpgradeNeeded => (Reason::UpgradeNeeded, None, None),
         StreamRefusal::TooLarge { .. } | StreamRefusal::BatchTooLarge { .. } => {
             (Reason::TooLarge, None, None)
@@ -56,7 +57,11 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
     } else {
         None
     };
-    answer.with_stream(error.stream.as_str(), consumer)
+    if matches!(error.why, StreamRefusal::HasMembers | StreamRefusal::NotIdle) {
+        answer
+    } else {
+        answer.with_stream(error.stream.as_str(), consumer)
+    }
 }
 
 /// Returns the answer to a client whose read failed.

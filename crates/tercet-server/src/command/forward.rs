@@ -44,7 +44,7 @@ pub(crate) struct WireSubmit {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WireOperation {
-    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5, 6, 7")]
     step: Option<Step>,
 }
 
@@ -78,7 +78,13 @@ impl WireSubmit {
 pub(crate) fn beyond_version(request: &Request, version: u32) -> Option<ApiError> {
     let is_new = |it: &&Operation| {
         matches!(&it.action, Action::Position { consumer, .. } if !consumer.is_simple() || consumer.as_str().contains(':'))
-            || matches!(it.action, Action::Settings(_) | Action::CreateWith(..) | Action::Compact)
+            || matches!(
+                it.action,
+                Action::Settings(_)
+                    | Action::CreateWith(..)
+                    | Action::Compact
+                    | Action::Unused { .. }
+            )
     };
     let stream = request
         .operations()

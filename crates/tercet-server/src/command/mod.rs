@@ -32,7 +32,7 @@ pub(crate) use self::limits::{memory_of_operations, memory_of_values};
 pub(crate) use self::read::{
     Bounds, DescribeReply, EntriesPage, Found, Inspection, LIST_BYTES, Page, PartitionsQuery,
     PartitionsReply, Query, Range, ReadReply, Source, TopicBounds, TopicKey, TopicQuery,
-    offset_bytes,
+    listed_bytes,
 };
 pub(crate) use self::state::Condition;
 pub use self::state::Progress;

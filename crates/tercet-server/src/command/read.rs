@@ -194,20 +194,24 @@ pub(crate) enum Query {
         with_partitions: bool,
     },
     /// The first `limit` streams after the name `after` that have one of the prefixes. These are
-    /// sorted, and none begins with another. The list ends early beyond [`LIST_BYTES`].
+    /// sorted, and none begins with another. The list ends early beyond [`LIST_BYTES`]. With `by_topic`, only
+    /// first partitions count, and each is followed by the further ones.
     List {
         prefixes: Vec<String>,
         after: String,
         limit: usize,
+        by_topic: bool,
     },
 }
 
-/// A list of streams ends when their offsets take more than this, so that it fits into a message.
+/// A list of streams ends when they take more than this, so that it fits into a message.
 pub(crate) const LIST_BYTES: usize = 2 << 20;
 
-/// Returns what the offsets of a stream count for in [`LIST_BYTES`].
-pub(crate) fn offset_bytes(stream: &StreamInfo) -> usize {
-    stream.consumers.iter().map(|(name, at)| 10 + name.as_str().len() + at.note.len()).sum()
+/// Returns what a stream with its offsets counts for in [`LIST_BYTES`].
+pub(crate) fn listed_bytes(stream: &StreamInfo) -> usize {
+    let offsets =
+        stream.consumers.iter().map(|(name, at)| 10 + name.as_str().len() + at.note.len());
+    100 + stream.name.as_str().len() + offsets.sum::<usize>()
 }
 
 /// The channel on which a caller waits for the streams that it asked about.

@@ -32,6 +32,8 @@ pub(crate) enum Step {
     Partition(Partitioning),
     #[prost(message, tag = "6")]
     Settings(Setting),
+    #[prost(message, tag = "7")]
+    Unused(Unused),
 }
 
 /// A `StreamAppend` whose records are encoded, so that only one at a time has its headers as a list.
@@ -81,7 +83,7 @@ fn append_of(records: Vec<NewRecord>, expect_next: Option<u64>) -> Result<Action
     Ok(Action::Append { records, expect_next })
 }
 
-/// An [`Action::Partition`]. Only Kafka's clients ask for it, so only peers send this message.
+/// An [`Action::Partition`]. Only peers send this message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Partitioning {
     #[prost(string, tag = "1")]
@@ -107,6 +109,21 @@ pub(crate) struct Setting {
     create: Option<v1::Retention>,
 }
 
+/// An [`Action::Unused`], which only peers send, too.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Unused {
+    #[prost(string, tag = "1")]
+    stream: String,
+    #[prost(uint64, optional, tag = "2")]
+    stream_id: Option<u64>,
+    #[prost(string, tag = "3")]
+    group: String,
+    #[prost(uint64, tag = "4")]
+    idle_ms: u64,
+    #[prost(bool, tag = "5")]
+    deletes: bool,
+}
+
 #[derive(Clone, PartialEq, prost::Message)]
 struct NamedValue {
     #[prost(string, tag = "1")]
@@ -115,30 +132,42 @@ struct NamedValue {
     value: Option<String>,
 }
 
-/// Checks the change of a stream that a client asks for. One with a compaction may take two operations.
+/// Checks the change of a stream that a client asks for. A compaction and partitions take further operations.
 ///
 /// # Errors
 /// As [`Step::into_operation`].
 pub(crate) fn operations_of_change(
     mut request: v1::ChangeStreamRequest,
 ) -> Result<Vec<Operation>, ApiError> {
-    let compaction = request.compaction.take();
+    let (compaction, partitions) = (request.compaction.take(), request.partitions.take());
     let operation = Step::Change(request).into_operation()?;
-    let Some(compaction) = compaction else { return Ok(vec![operation]) };
-    let with = |action| Operation { action, ..operation.clone() };
     let invalid = |why| Err(of_stream(&operation.stream, ApiError::new(Reason::Invalid, why)));
-    if operation.stream.is_default() {
-        return invalid("it cannot be compacted: use a named stream");
-    }
-    if let Action::Create(limits) = operation.action {
-        let enabled = compaction.enabled.or(Some(true));
-        let changes = settings_of(v1::Compaction { enabled, ..compaction });
-        return Ok(vec![with(Action::CreateWith(limits, changes))]);
-    }
-    if !matches!(operation.action, Action::Configure(_)) {
-        return invalid("a compaction goes with create or configure");
-    }
-    Ok(vec![operation.clone(), with(Action::Settings(settings_of(compaction)))])
+    let is_setting = matches!(operation.action, Action::Create(_) | Action::Configure(_));
+    let (first, settings) = match (compaction, &operation.action) {
+        (None, _) if partitions.is_some() && !is_setting => {
+            return invalid("partitions go with create or configure");
+        }
+        (None, action) => (action.clone(), None),
+        (Some(_), _) if operation.stream.is_default() => {
+            return invalid("it cannot be compacted: use a named stream");
+        }
+        (Some(_), _) if !is_setting => {
+            return invalid("a compaction goes with create or configure");
+        }
+        (Some(compaction), Action::Create(limits)) => {
+            let enabled = compaction.enabled.or(Some(true));
+            (
+                Action::CreateWith(*limits, settings_of(v1::Compaction { enabled, ..compaction })),
+                None,
+            )
+        }
+        (Some(compaction), action) => {
+            (action.clone(), Some(Action::Settings(settings_of(compaction))))
+        }
+    };
+    let partitions = partitions.map(|count| Action::Partition { count, create: None });
+    let actions = [Some(first), partitions, settings].into_iter().flatten();
+    Ok(actions.map(|action| Operation { action, ..operation.clone() }).collect())
 }
 
 /// Returns the settings of a topic that stand for a compaction.
@@ -178,6 +207,7 @@ impl Step {
             Self::Change(change) => (&change.stream, change.stream_id),
             Self::Partition(partition) => (&partition.stream, partition.stream_id),
             Self::Settings(setting) => (&setting.stream, setting.stream_id),
+            Self::Unused(unused) => (&unused.stream, unused.stream_id),
         };
         let stream = stream_name(stream)?;
         let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
@@ -199,9 +229,8 @@ impl Step {
                     return Err(ApiError::new(Reason::TooLarge, why));
                 }
                 Action::Position {
-                    // A Kafka client may have committed under the empty name.
                     consumer: match next_seq {
-                        None => consumer.parse().or_else(|_| consumer_name(&consumer))?,
+                        None => group_name(&consumer)?,
                         Some(_) => consumer_name(&consumer)?,
                     },
                     next_seq,
@@ -227,6 +256,11 @@ impl Step {
                     None => Action::Settings(changes),
                 }
             }
+            Self::Unused(Unused { group, idle_ms, deletes, .. }) => Action::Unused {
+                group: group_name(&group)?,
+                idle: Duration::from_millis(idle_ms),
+                deletes,
+            },
             Self::Change(request) if request.compact => match request.change {
                 Some(_) => return Err(invalid("compact stands alone: send the change first")),
                 None => Action::Compact,
@@ -294,6 +328,10 @@ impl From<&Operation> for Step {
                 let (count, create) = (*count, create.map(retention_message));
                 return Self::Partition(Partitioning { stream, stream_id, count, create });
             }
+            Action::Unused { group, idle, deletes } => {
+                let (group, idle_ms, deletes) = (group.to_string(), millis(*idle), *deletes);
+                return Self::Unused(Unused { stream, stream_id, group, idle_ms, deletes });
+            }
             Action::Settings(changes) => return setting(changes, None),
             Action::CreateWith(limits, changes) => {
                 return setting(changes, Some(retention_message(*limits)));
@@ -334,6 +372,7 @@ pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
         | Action::Commit { .. }
         | Action::Settings(_)
         | Action::Compact
+        | Action::Unused { .. }
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Partition { .. }
@@ -358,6 +397,11 @@ pub(crate) fn stream_name(text: &str) -> Result<Name, ApiError> {
 pub(crate) fn consumer_name(text: &str) -> Result<ConsumerName, ApiError> {
     let name = if text.is_empty() { Err("a name is not empty".to_owned()) } else { text.parse() };
     name.map_err(|why| super::invalid(format!("consumer {}: {why}", super::quoted(text))))
+}
+
+/// Checks the name of a consumer that may exist. A Kafka client may have committed under the empty name.
+pub(crate) fn group_name(text: &str) -> Result<ConsumerName, ApiError> {
+    text.parse().or_else(|_| consumer_name(text))
 }
 
 /// Checks the name of a stream or a topic, as `kind` says.
@@ -410,6 +454,7 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
         Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
         Action::Delete,
         Action::Compact,
+        Action::Unused { group: "ä b".parse().expect("it is a name"), idle: age, deletes: true },
         Action::CreateWith(Retention::default(), vec![("a".to_owned(), Some("b".to_owned()))]),
         Action::Settings(vec![("a".to_owned(), Some(String::new())), ("b".to_owned(), None)]),
         Action::Partition {

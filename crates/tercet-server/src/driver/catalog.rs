@@ -13,7 +13,7 @@ use super::Driver;
 use super::errors::upgrade_needed;
 use super::partitions::PartitionWaiters;
 use super::reads::BarrierWaiter;
-use crate::command::{Bounds, LIST_BYTES, Query, offset_bytes, read_error};
+use crate::command::{Bounds, LIST_BYTES, Query, listed_bytes, read_error};
 
 type Published = watch::Sender<Range<u64>>;
 
@@ -129,31 +129,29 @@ impl Driver<'_> {
                 found.push(self.replica.stream(name).map_err(read_error)?);
             }
             Query::Named { names, with_partitions } => {
-                let count = if *with_partitions { PARTITIONS_MAX } else { 1 };
                 for name in names {
-                    let further = (1..count).filter_map(|number| name.partition(number));
-                    for name in std::iter::once(name.clone()).chain(further) {
-                        match self.replica.stream(&name) {
-                            Ok(stream) => found.push(stream),
-                            Err(ReadError::Stream(_)) => break,
-                            Err(error) => return Err(read_error(error)),
-                        }
-                    }
+                    found.extend(self.existing([name.clone()])?);
+                    found.extend(self.further_partitions(name, *with_partitions)?);
                 }
             }
-            Query::List { prefixes, after, limit } => {
-                let mut bytes = 0;
-                let mut has_room = |stream: &StreamInfo| {
-                    let has_room = bytes <= LIST_BYTES;
-                    bytes += offset_bytes(stream);
-                    has_room
-                };
+            Query::List { prefixes, after, limit, by_topic } => {
+                let (mut count, mut bytes) = (0, 0);
                 for prefix in prefixes {
                     let streams = self.replica.streams(prefix.max(after)).map_err(read_error)?;
                     let streams = streams
                         .skip_while(|stream| stream.name.as_str() == after)
-                        .take_while(|stream| stream.name.as_str().starts_with(prefix));
-                    found.extend(streams.take(limit - found.len()).take_while(&mut has_room));
+                        .take_while(|stream| stream.name.as_str().starts_with(prefix))
+                        .filter(|stream| !by_topic || stream.name.split().1 == 0);
+                    for stream in streams.take(limit - count) {
+                        if bytes > LIST_BYTES {
+                            break;
+                        }
+                        let further = self.further_partitions(&stream.name, *by_topic)?;
+                        count += 1;
+                        bytes += further.iter().chain([&stream]).map(listed_bytes).sum::<usize>();
+                        found.push(stream);
+                        found.extend(further);
+                    }
                 }
             }
         }
@@ -161,5 +159,17 @@ impl Driver<'_> {
             default.retention = self.config.retention;
         }
         Ok(found)
+    }
+
+    fn further_partitions(&self, topic: &Name, wanted: bool) -> Result<Vec<StreamInfo>, ApiError> {
+        let count = if wanted { PARTITIONS_MAX } else { 1 };
+        self.existing((1..count).filter_map(|number| topic.partition(number)))
+    }
+
+    /// Describes streams, up to the first one that does not exist.
+    fn existing(&self, names: impl IntoIterator<Item = Name>) -> Result<Vec<StreamInfo>, ApiError> {
+        let found = names.into_iter().map(|name| self.replica.stream(&name));
+        let found = found.take_while(|it| !matches!(it, Err(ReadError::Stream(_))));
+        found.collect::<Result<_, _>>().map_err(read_error)
     }
 }

@@ -3,13 +3,14 @@
 //! ```text
 //!  Log.Submit ─► calls.rs decodes ─► Request ─► service ─► Submitted or ApiError ─► response or Status
 //! ```
-//! `Log`, `Streams` and `Admin` carry records, so they are framed within the memory budget (`calls.rs`).
+//! `Log`, `Streams`, `Groups` and `Admin` carry records or long lists, so they are framed within the memory budget (`calls.rs`).
 //! The others use tonic's generated servers.
 
 mod admin;
 mod calls;
 mod cluster;
 mod compat;
+mod groups;
 #[cfg(feature = "lab")]
 mod lab;
 mod log;
@@ -75,9 +76,10 @@ pub(crate) fn explain_refusal(response: axum::response::Response) -> axum::respo
 }
 
 /// The gRPC services of every node, besides reflection.
-const SERVICES: [&str; 5] = [
+const SERVICES: [&str; 6] = [
     "tercet.v1.Log",
     "tercet.v1.Streams",
+    "tercet.v1.Groups",
     "tercet.v1.Cluster",
     "tercet.v1.Admin",
     "grpc.health.v1.Health",
@@ -114,6 +116,7 @@ pub(crate) fn routers(context: &Context) -> std::io::Result<[axum::Router; 2]> {
         .into_axum_router()
         .merge(log::routes(context))
         .merge(streams::routes(context))
+        .merge(groups::routes(context))
         .merge(admin::routes(context));
     Ok([for_all, for_operators.into_axum_router()])
 }

@@ -20,6 +20,7 @@ use crate::history::is_kind;
 use crate::metrics::Metrics;
 use crate::net::{Problem, headers, watch};
 use crate::service::admin::{explained, member_request};
+use crate::service::rights::Permissions;
 use crate::service::{Context, NodeHandle};
 
 /// Get the state of this node
@@ -44,6 +45,18 @@ pub(crate) async fn explain(
     _: NoParams,
 ) -> Result<Json<v1::ExplainResponse>, Problem> {
     Ok(Json(explained(&context.node).await?))
+}
+
+/// Get the permissions of the client
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/permissions", operation_id = "getPermissions",
+    responses((status = 200, description = "What the client may do.", body = Permissions)),
+))]
+pub(crate) async fn permissions(
+    context: Context,
+    _: NoParams,
+) -> Result<Json<Permissions>, Problem> {
+    Ok(Json(context.permissions()?))
 }
 
 /// List the members

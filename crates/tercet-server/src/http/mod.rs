@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 pub(crate) mod compat;
 pub(crate) mod events;
 mod format;
+pub(crate) mod groups;
 pub(crate) mod json;
 mod params;
 pub(crate) mod path;
@@ -16,6 +17,7 @@ mod stream_metrics;
 pub(crate) mod streams;
 #[cfg(test)]
 mod tests;
+pub(crate) mod topics;
 pub(crate) mod web_ui;
 
 use axum::Router;
@@ -48,6 +50,12 @@ pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router 
         .route("/v1/streams/{name}/records", records)
         .route("/v1/streams/{name}/consumers/{consumer}", position)
         .route("/v1/append", post(append::append))
+        .route("/v1/topics", get(topics::list))
+        .route("/v1/topics/{topic}", get(topics::describe))
+        .route("/v1/groups", get(groups::list))
+        .route("/v1/groups/{group}", get(groups::describe).delete(groups::delete))
+        .route("/v1/groups/{group}/reset", post(groups::reset))
+        .route("/v1/permissions", get(cluster::permissions))
         .route("/v1/tail", get(records::tail))
         .route("/v1/members", get(cluster::members).post(cluster::change_member))
         .route("/v1/transfer", post(cluster::transfer))

@@ -134,6 +134,10 @@ pub(super) fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, 
     with(from, parse_number)
 }
 
+pub(super) fn saturated(number: u64) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
 fn parse_number(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("{} is not a number", quoted(text)))
 }

@@ -13,10 +13,12 @@ use crate::net::Problem;
 
 /// The beginning of the paths that name a stream.
 pub(crate) const STREAMS: &str = "/v1/streams/";
+/// The beginning of those that name a group.
+pub(crate) const GROUPS: &str = "/v1/groups/";
 
 /// Returns whether a path fits a pattern such as `/v1/streams/{name}`.
 pub(crate) fn fits(pattern: &str, path: &str) -> bool {
-    if !pattern.starts_with(STREAMS) {
+    if !pattern.ends_with('}') && !pattern.starts_with(STREAMS) && !pattern.starts_with(GROUPS) {
         return pattern == path;
     }
     let mut parts = path.split('/');
@@ -43,6 +45,19 @@ impl<S: Sync> FromRequestParts<S> for StreamName {
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
         Ok(Self(stream_in(request.uri.path())?.unwrap_or_else(Name::default_stream)))
+    }
+}
+
+/// Extracts `{topic}` or `{group}` as a text.
+pub(crate) struct Named(pub(super) String);
+
+impl<S: Sync> FromRequestParts<S> for Named {
+    type Rejection = Problem;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let part = percent_decode_str(request.uri.path().split('/').nth(3).unwrap_or(""));
+        let why = "the name in the path is not UTF-8: escape its bytes as %XX";
+        Ok(Self(part.decode_utf8().map_err(|_| invalid(why))?.into_owned()))
     }
 }
 

@@ -46,7 +46,8 @@ impl StreamMetrics {
             (Self::default(), String::new(), Instant::now() + TIMEOUT);
         let mut counter = Counter::new(node);
         loop {
-            let query = Query::List { prefixes: vec![String::new()], after, limit: PAGE };
+            let query =
+                Query::List { by_topic: false, prefixes: vec![String::new()], after, limit: PAGE };
             let page = node.describe(query, false, deadline).await?;
             let Some(last) = page.last() else { break };
             after = last.name.to_string();

@@ -28,13 +28,34 @@ pub(crate) struct ListParams {
     /// Only names after this one.
     #[serde(default, deserialize_with = "params::text")]
     after: Option<String>,
-    /// The most streams. The default, also for 0, is 1000, which is the most.
+    /// The most in one answer. The default, also for 0, is 1000, which is the most.
     #[serde(default, deserialize_with = "params::number")]
     limit: Option<u64>,
     /// `local` returns what this node has applied, and needs no leader.
     #[serde(default)]
     #[cfg_attr(test, param(inline, required = false))]
     consistency: Consistency,
+}
+
+impl From<ListParams> for v1::ListStreamsRequest {
+    fn from(params: ListParams) -> Self {
+        Self {
+            with_idle: false,
+            prefix: params.prefix.unwrap_or_default(),
+            after: params.after.unwrap_or_default(),
+            limit: params::saturated(params.limit.unwrap_or(0)),
+            consistency: v1::Consistency::from(params.consistency).into(),
+        }
+    }
+}
+
+impl From<Consistency> for v1::Consistency {
+    fn from(consistency: Consistency) -> Self {
+        match consistency {
+            Consistency::Linearizable => Self::Linearizable,
+            Consistency::Local => Self::Local,
+        }
+    }
 }
 
 /// List the streams
@@ -49,18 +70,7 @@ pub(crate) async fn list(
     Params(params): Params<ListParams>,
     _: NoBody,
 ) -> Result<Json<v1::ListStreamsResponse>, Problem> {
-    let consistency = match params.consistency {
-        Consistency::Linearizable => v1::Consistency::Linearizable,
-        Consistency::Local => v1::Consistency::Local,
-    };
-    let request = v1::ListStreamsRequest {
-        with_idle: false,
-        prefix: params.prefix.unwrap_or_default(),
-        after: params.after.unwrap_or_default(),
-        limit: u32::try_from(params.limit.unwrap_or(0)).unwrap_or(u32::MAX),
-        consistency: consistency.into(),
-    };
-    Ok(Json(context.streams(request, context.deadline(None)).await?))
+    Ok(Json(context.streams(params.into(), context.deadline(None)).await?))
 }
 
 #[derive(Deserialize)]
@@ -71,6 +81,12 @@ pub(crate) struct GetParams {
     #[serde(default)]
     #[cfg_attr(test, param(inline, required = false))]
     consistency: Consistency,
+}
+
+impl GetParams {
+    pub(super) fn is_linearizable(&self) -> bool {
+        self.consistency == Consistency::Linearizable
+    }
 }
 
 /// Describe a stream
@@ -85,7 +101,7 @@ pub(crate) async fn describe(
     _: NoBody,
 ) -> Result<Json<v1::StreamInfo>, Problem> {
     let deadline = context.deadline(None);
-    Ok(Json(context.stream(name, params.consistency == Consistency::Linearizable, deadline).await?))
+    Ok(Json(context.stream(name, params.is_linearizable(), deadline).await?))
 }
 
 #[derive(Deserialize)]
@@ -115,6 +131,9 @@ pub(crate) struct LimitParams {
     #[serde(default, deserialize_with = "params::duration_ms")]
     #[cfg_attr(test, param(value_type = Option<String>, example = "10m"))]
     compaction_lag: Option<u64>,
+    /// The number of partitions, from 1 to 100. None can be removed.
+    #[serde(default, deserialize_with = "params::number")]
+    partitions: Option<u64>,
     /// The request fails unless the stream exists with this id.
     #[serde(default, deserialize_with = "params::number")]
     stream_id: Option<u64>,
@@ -145,6 +164,7 @@ impl LimitParams {
         operations_of_change(v1::ChangeStreamRequest {
             change,
             compaction,
+            partitions: self.partitions.map(params::saturated),
             ..request_for(stream, self.stream_id)
         })
     }
@@ -195,7 +215,7 @@ pub(crate) async fn create(
     carry_out(&context, operations, &headers, params.timeout).await
 }
 
-/// Change the limits or the compaction of a stream
+/// Change the limits, the compaction or the partitions of a stream
 ///
 /// What the request leaves out stays as it is.
 #[cfg_attr(test, utoipa::path(
@@ -209,9 +229,11 @@ pub(crate) async fn configure(
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Json<Changed>, Problem> {
-    if params.limits() == v1::Retention::default() && params.compaction().is_none() {
-        let why =
-            "say what to change, with retention_age, retention_size, retention_records or compact";
+    if params.limits() == v1::Retention::default()
+        && params.compaction().is_none()
+        && params.partitions.is_none()
+    {
+        let why = "say what to change, with retention_age, retention_size, retention_records, compact or partitions";
         return Err(invalid(why).into());
     }
     let operations = params.operations(&name, Change::Configure(params.limits()))?;

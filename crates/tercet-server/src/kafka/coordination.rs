@@ -6,22 +6,21 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tercet_client::{ApiError, Reason};
+use tercet_client::ApiError;
 use tercet_kafka::Code;
 use tercet_kafka::coordinator::{
     Answer, Call, Coordinator, Leadership, Loaded, Output, Permit, Stored, TICK, Ticket,
 };
 use tercet_replica::{
-    Catalog, ClientName, Command, ConsumerName, GroupChange, GroupInfo, Order, Request, Start,
+    Catalog, ClientName, Command, ConsumerName, GroupChange, GroupInfo, Order, Request,
     VERSION_GROUPS,
 };
 use tercet_text::shortened;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{BARRIER_TIMEOUT, Port};
-use crate::command::Source;
+use crate::service::NodeHandle;
 use crate::service::submit::{InFlight, hand_over};
-use crate::service::{Cursor, Mode, NodeHandle};
 
 /// The most groups that are read at once. A new leader may have thousands.
 pub(super) const LOADS_MAX: usize = 64;
@@ -197,11 +196,8 @@ async fn read_group(node: &NodeHandle, name: String) -> Result<Loaded, ApiError>
     };
     let stored = Stored { generation, protocol_type, members: None };
     let Some(name) = members else { return Ok(Loaded::Found(stored)) };
-    let mut cursor = Cursor::new(node.clone(), Source { name, id: None }, Start::Last(1));
-    match cursor.read(Mode::local()).await.map(|mut page| page.records.pop()?.value) {
-        Ok(members @ Some(_)) => Ok(Loaded::Found(Stored { members, ..stored })),
-        // A busy node says nothing about the record.
-        Err(error) if matches!(error.reason, Reason::Overloaded | Reason::Deadline) => Err(error),
-        Ok(None) | Err(_) => Ok(Loaded::Unreadable(stored)),
-    }
+    Ok(match node.read_members(name).await? {
+        Some(members) => Loaded::Found(Stored { members: Some(members), ..stored }),
+        None => Loaded::Unreadable(stored),
+    })
 }

@@ -20,24 +20,11 @@ use tercet_text::shortened;
 use super::coordination::{LOADS_MAX, Outcome};
 use super::{BARRIER_TIMEOUT, Client, distinct};
 use crate::security::{Right, Scope};
+use crate::service::groups::{in_log, rights_of};
 use crate::service::rights;
 
 /// The most bytes of a client's own name that are kept.
 const CLIENT_ID_BYTES: usize = 128;
-
-/// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out,
-/// and let nobody in.
-pub(super) fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
-    let Some(consumer) = consumer else { return InLog::Missing };
-    let readable = || consumer.positions().filter(|it| rights.may_read(it.stream.split().0));
-    if consumer.positions().any(|it| it.is_of_group) && !readable().any(|it| it.is_of_group) {
-        InLog::Foreign
-    } else if readable().next().is_some() {
-        InLog::Visible
-    } else {
-        consumer.group().map_or(InLog::Missing, |_| InLog::Visible)
-    }
-}
 
 /// A consumer that the log does not know as a group may have been one before cluster version 4.
 fn protocol_type(consumer: ConsumerInfo<'_>) -> String {
@@ -66,10 +53,7 @@ impl Client {
     }
 
     pub(super) fn rights(&self) -> Rights {
-        Rights {
-            name: self.principal.name.as_str().to_owned(),
-            prefixes: self.principal.narrow(""),
-        }
+        rights_of(&self.principal)
     }
 
     /// Returns what `look` finds in the catalog for this client.

@@ -22,10 +22,10 @@ use tercet_text::shortened;
 
 use super::coordination::{LOADS_MAX, Outcome, Write};
 use super::errors::{group_code, refusal_of};
-use super::groups::in_log;
 use super::{Client, distinct, map_partitions, partitions};
 use crate::security::Right;
 use crate::service::NodeHandle;
+use crate::service::groups::in_log;
 use crate::service::submit::{Failure, hand_over};
 
 /// The backoff before a change is repeated.

@@ -191,7 +191,7 @@ fn lines_of(node: NodeId, entry: &LoggedEntry) -> impl Iterator<Item = String> {
         | LoggedContent::Readmit(_)
         | LoggedContent::Member(_)
         | LoggedContent::Revoke
-        | LoggedContent::Streams
+        | LoggedContent::Streams(_)
         | LoggedContent::Trim { .. }
         | LoggedContent::Damaged => &[],
     };

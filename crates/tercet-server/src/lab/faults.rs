@@ -182,7 +182,11 @@ pub(crate) fn logged(entry: LoggedEntry) -> v1::LoggedEntry {
         LoggedContent::Noop => "noop".clone_into(&mut logged.kind),
         LoggedContent::Session => "session".clone_into(&mut logged.kind),
         LoggedContent::Trim { .. } => "trim".clone_into(&mut logged.kind),
-        LoggedContent::Streams => "streams".clone_into(&mut logged.kind),
+        LoggedContent::Streams(appends) => {
+            "streams".clone_into(&mut logged.kind);
+            let appends = appends.iter().map(|(name, count)| format!("{name}×{count}"));
+            logged.appends = Vec::from_iter(appends).join("+");
+        }
         LoggedContent::Revoke => "revoke".clone_into(&mut logged.kind),
         LoggedContent::Member(change) => {
             "member".clone_into(&mut logged.kind);

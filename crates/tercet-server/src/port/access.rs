@@ -51,10 +51,11 @@ const READ_STREAM: Need = Need::OfStream(Right::Read);
 const APPEND_STREAM: Need = Need::OfStream(Right::Append);
 const OPERATE_STREAM: Need = Need::OfStream(Right::Operate);
 const READ_ANY: Need = Need::OfAny(Right::Read);
+const OPERATE_ANY: Need = Need::OfAny(Right::Operate);
 
 /// All requests that have a handler, by method and path. `{…}` stands for one part of a path. The files
 /// of the page need the right to read.
-const ROUTES: [(&str, &str, Need); 62] = [
+const ROUTES: [(&str, &str, Need); 74] = [
     ("GET", "/", READ),
     // XML-RPC: each of its methods has its right.
     ("POST", "/", Need::Name),
@@ -80,6 +81,13 @@ const ROUTES: [(&str, &str, Need); 62] = [
     ("PUT", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
     ("DELETE", "/v1/streams/{name}/consumers/{consumer}", READ_STREAM),
     ("POST", "/v1/append", Need::Name),
+    ("GET", "/v1/topics", READ_ANY),
+    ("GET", "/v1/topics/{topic}", READ_ANY),
+    ("GET", "/v1/groups", READ_ANY),
+    ("GET", "/v1/groups/{group}", READ_ANY),
+    ("DELETE", "/v1/groups/{group}", OPERATE_ANY),
+    ("POST", "/v1/groups/{group}/reset", OPERATE_ANY),
+    ("GET", "/v1/permissions", Need::Name),
     ("GET", "/v1/status", READ),
     ("GET", "/v1/explain", READ),
     ("GET", "/v1/members", READ),
@@ -101,7 +109,12 @@ const ROUTES: [(&str, &str, Need); 62] = [
     ("POST", "/tercet.v1.Streams/ReadRecords", READ_ANY),
     ("POST", "/tercet.v1.Streams/ListStreams", READ_ANY),
     ("POST", "/tercet.v1.Streams/GetStream", READ_ANY),
-    ("POST", "/tercet.v1.Streams/ChangeStream", Need::OfAny(Right::Operate)),
+    ("POST", "/tercet.v1.Streams/ChangeStream", OPERATE_ANY),
+    ("POST", "/tercet.v1.Groups/ListGroups", READ_ANY),
+    ("POST", "/tercet.v1.Groups/GetGroup", READ_ANY),
+    ("POST", "/tercet.v1.Groups/ResetGroup", OPERATE_ANY),
+    ("POST", "/tercet.v1.Groups/DeleteGroup", OPERATE_ANY),
+    ("POST", "/tercet.v1.Groups/CountPartitions", Need::AnyRight),
     ("POST", "/tercet.v1.Cluster/Status", READ),
     ("POST", "/tercet.v1.Cluster/Explain", READ),
     ("POST", "/tercet.v1.Cluster/Watch", READ),

@@ -9,7 +9,7 @@ use tercet_client::Reason;
 use utoipa::{IntoParams as _, OpenApi};
 
 use super::access::{Need, need_of};
-use crate::http::{append, cluster, compat, json, records, streams};
+use crate::http::{append, cluster, compat, groups, json, records, streams, topics};
 use crate::net::problem::{ProblemJson, status_of};
 use crate::xmlrpc;
 
@@ -35,6 +35,13 @@ const ABOUT: &str = "A replicated log. Every error is `application/problem+json`
         streams::position,
         streams::store_position,
         streams::delete_position,
+        topics::list,
+        topics::describe,
+        groups::list,
+        groups::describe,
+        groups::reset,
+        groups::delete,
+        cluster::permissions,
         cluster::status,
         cluster::explain,
         cluster::members,
@@ -83,10 +90,17 @@ fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
         }
         "readStreamRecords" => (of_reading(&[R::Recreated, R::Future, R::Trimmed]), &[406]),
         "trimStreamRecords" => (of_operation(&[R::Future]), &[]),
-        "listStreams" => (vec![R::NotLeader, R::Deadline, R::Repairing], &[]),
-        "getStream" | "getPosition" => (of_reading(&[]), &[]),
+        "listStreams" | "listTopics" | "listGroups" => {
+            (vec![R::NotLeader, R::Deadline, R::Repairing], &[])
+        }
+        "getStream" | "getPosition" | "getTopic" | "getGroup" => (of_reading(&[]), &[]),
+        "resetGroup" => {
+            (of_change(&[&of_stream[..], &[R::Conflict, R::Recreated, R::TooMany]].concat()), &[])
+        }
+        "deleteGroup" => (of_change(&[&of_stream[..], &[R::Conflict, R::Recreated]].concat()), &[]),
         "createStream" => (of_operation(&[R::Exists, R::TooMany]), &[]),
-        "configureStream" | "deleteStream" => (of_operation(&[]), &[]),
+        "configureStream" => (of_operation(&[R::TooMany]), &[]),
+        "deleteStream" => (of_operation(&[]), &[]),
         "storePosition" => (of_operation(&[R::Conflict, R::Future, R::TooLarge, R::TooMany]), &[]),
         "deletePosition" => (of_operation(&[R::Conflict]), &[]),
         "appendRecords" => {
@@ -221,6 +235,12 @@ fn document() -> Value {
         for (method, operation) in operations.as_object_mut().unwrap() {
             if path.starts_with("/v1/streams") || path == "/v1/append" {
                 add_names(method, path, operation, &of_append);
+            }
+            for name in ["topic", "group"].iter().filter(|it| path.contains(&format!("{{{it}}}"))) {
+                operation["parameters"].as_array_mut().unwrap().push(json!({
+                    "name": name, "in": "path", "required": true,
+                    "description": format!("The name of the {name}."), "schema": {"type": "string"},
+                }));
             }
             complete(method, path, operation);
         }

@@ -51,7 +51,7 @@ impl<'a> Counter<'a> {
         }
     }
 
-    async fn records_from(&mut self, info: &StreamInfo, seq: u64) -> u64 {
+    pub(super) async fn records_from(&mut self, info: &StreamInfo, seq: u64) -> u64 {
         let bound = info.records_from(seq);
         if !info.needs_read(seq) {
             return bound;

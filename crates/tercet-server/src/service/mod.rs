@@ -11,14 +11,17 @@ pub(crate) mod admin;
 pub(crate) mod counts;
 mod cursor;
 mod fanout;
+pub(crate) mod groups;
 mod handle;
 pub(crate) mod intake;
 pub(crate) mod operations;
 mod readiness;
+mod resets;
 pub(crate) mod rights;
 #[cfg(any(test, feature = "fuzzing"))]
 mod stand_in;
 pub(crate) mod submit;
+pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod warnings;
 

@@ -14,13 +14,13 @@ use super::intake::is_linearizable;
 use crate::budget::Reservation;
 use crate::command::forward::response_of;
 use crate::command::steps::{Append, Step, millis};
-use crate::command::{LIST_BYTES, Query, Submission, invalid, of_stream, offset_bytes, quoted};
+use crate::command::{LIST_BYTES, Query, Submission, invalid, listed_bytes, of_stream, quoted};
 use crate::security::{Prefix, Right};
 
 /// The most appends, positions or trims in a request.
 pub(crate) const ITEMS_MAX: usize = 100;
-/// The most streams in a list.
-const LIST_MAX: usize = 1000;
+/// The most streams, topics or groups in a list.
+pub(super) const LIST_MAX: usize = 1000;
 
 /// Returns the operations of an atomic request, in the order in which they happen.
 pub(crate) fn operations_of(
@@ -57,7 +57,7 @@ impl Context {
     ) -> Result<Submitted, ApiError> {
         let operations = submission.request.operations();
         for Operation { stream, action, .. } in operations {
-            self.allow(right_for(action), stream)?;
+            right_for(action).map_or(Ok(()), |right| self.allow(right, stream))?;
         }
         let audited: Vec<String> = operations.iter().filter_map(audit_text).collect();
         // This trim works at any version of the cluster, and leaves a plain log plain.
@@ -149,6 +149,16 @@ impl Context {
         request: v1::ListStreamsRequest,
         deadline: Instant,
     ) -> Result<v1::ListStreamsResponse, ApiError> {
+        self.list(request, false, deadline).await
+    }
+
+    /// Lists streams. With `by_topic`, each first partition is followed by the further ones, which do not count.
+    pub(super) async fn list(
+        &self,
+        request: v1::ListStreamsRequest,
+        by_topic: bool,
+        deadline: Instant,
+    ) -> Result<v1::ListStreamsResponse, ApiError> {
         let linearizable = is_linearizable(request.consistency)?;
         let v1::ListStreamsRequest { prefix, after, limit, with_idle, .. } = request;
         for (field, text) in [("prefix", &prefix), ("after", &after)] {
@@ -159,12 +169,14 @@ impl Context {
         }
         let limit = if limit == 0 { LIST_MAX } else { LIST_MAX.min(limit as usize) };
         let prefixes = self.principal()?.narrow(&prefix);
-        let query = Query::List { prefixes, after, limit: limit + 1 };
-        let found = self.node.describe(query, linearizable, deadline).await?;
-        let more =
-            found.len() > limit || found.iter().map(offset_bytes).sum::<usize>() > LIST_BYTES;
+        let query = Query::List { prefixes, after, limit: limit + 1, by_topic };
+        let mut found = self.node.describe(query, linearizable, deadline).await?;
+        let counts = |at: &usize| !by_topic || found[*at].name.split().1 == 0;
+        let beyond = (0..found.len()).filter(counts).nth(limit);
+        let more = beyond.is_some() || found.iter().map(listed_bytes).sum::<usize>() > LIST_BYTES;
+        found.truncate(beyond.unwrap_or(usize::MAX));
         let (mut counter, mut streams) = (Counter::new(&self.node), Vec::new());
-        for info in found.into_iter().take(limit) {
+        for info in found {
             streams.push(counter.describe(info).await);
         }
         if with_idle {
@@ -194,8 +206,10 @@ impl Context {
     }
 }
 
-const fn right_for(action: &Action) -> Right {
-    match action {
+const fn right_for(action: &Action) -> Option<Right> {
+    Some(match action {
+        // Its stream says nothing. `groups` checks the topics of the group.
+        Action::Unused { .. } => return None,
         Action::Append { .. } | Action::Produce { .. } => Right::Append,
         Action::Position { .. } | Action::Commit { .. } => Right::Read,
         Action::Trim(_)
@@ -206,7 +220,7 @@ const fn right_for(action: &Action) -> Right {
         | Action::Settings(_)
         | Action::Delete
         | Action::Partition { .. } => Right::Operate,
-    }
+    })
 }
 
 /// Returns the words for the audit event of an operator's action.
@@ -216,6 +230,10 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
         | Action::Position { .. }
         | Action::Produce { .. }
         | Action::Commit { .. } => return None,
+        Action::Unused { group, deletes, .. } => {
+            let verb = if *deletes { "delete" } else { "change the offsets of" };
+            format!("{verb} the group {}", quoted(group.as_str()))
+        }
         Action::Settings(_) if stream.is_default() => {
             "change the settings of a Kafka broker".into()
         }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use serde::Serialize;
 use tercet_client::{ApiError, Reason};
 use tercet_replica::{ClientName, Name};
 
@@ -51,7 +52,30 @@ pub(crate) fn audit_refusal(node: &NodeHandle, client: &ClientName, what: fmt::A
     }
 }
 
+/// What a client may do.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(crate) struct Permissions {
+    /// The name in its token or certificate. It is empty in a cluster without a secret.
+    name: String,
+    /// Some of `append`, `read` and `operate`.
+    may: Vec<&'static str>,
+    /// If there are any, the permissions hold only for streams whose names begin with one of these.
+    prefixes: Vec<String>,
+}
+
 impl Context {
+    pub(crate) fn permissions(&self) -> Result<Permissions, ApiError> {
+        let principal = self.principal()?;
+        let rights = [Right::Append, Right::Read, Right::Operate].into_iter();
+        let may = rights.filter(|right| principal.check(*right, Scope::Any).is_ok());
+        Ok(Permissions {
+            name: principal.name.to_string(),
+            may: may.map(Right::as_str).collect(),
+            prefixes: principal.narrow("").into_iter().filter(|it| !it.is_empty()).collect(),
+        })
+    }
+
     pub(super) fn principal(&self) -> Result<&Principal, ApiError> {
         let unknown = || ApiError::new(Reason::Unauthenticated, "the request has no client");
         self.principal.as_deref().ok_or_else(unknown)

@@ -43,7 +43,7 @@ fn check_changes(world: &World, log: &[LoggedEntry]) -> Found {
     for entry in log {
         let what = match entry.content {
             LoggedContent::Trim { .. } => "a trim".to_owned(),
-            LoggedContent::Streams => "a change of streams".to_owned(),
+            LoggedContent::Streams(_) => "a change of streams".to_owned(),
             LoggedContent::Revoke => "a revocation".to_owned(),
             LoggedContent::Member(MemberChange { node, state: SlotState::Gone, .. }) => {
                 format!("a removal of {node}")

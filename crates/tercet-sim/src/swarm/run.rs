@@ -516,7 +516,7 @@ impl<'a> SimulationRun<'a> {
                 | LoggedContent::Readmit(_)
                 | LoggedContent::Member(_)
                 | LoggedContent::Revoke
-                | LoggedContent::Streams
+                | LoggedContent::Streams(_)
                 | LoggedContent::Trim { .. }
                 | LoggedContent::Damaged => Vec::new(),
             });

@@ -196,7 +196,7 @@ impl<'a> Play<'a> {
                         | LoggedContent::Readmit(_)
                         | LoggedContent::Member(_)
                         | LoggedContent::Revoke
-                        | LoggedContent::Streams
+                        | LoggedContent::Streams(_)
                         | LoggedContent::Trim { .. } => false,
                     };
                     entry.term == acked.term && is_it

@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::time::Duration;
 
+use tercet_wal::Entry;
+
 use super::consumers::{Offset, Row};
 use super::{Catalog, Room, Stream};
+use crate::format::{Body, Change, Span, has_new_records};
 use crate::{ConsumerName, Name, Position, Retention, StreamInfo};
 
 /// A stream with its further partitions.
@@ -121,20 +124,32 @@ impl Catalog {
         let position = |(name, offset): &(ConsumerName, Offset)| -> (_, Position) {
             (name.clone(), offset.position())
         };
-        self.by_name(from).map(move |(id, stream @ Stream { name, extent, offsets, .. })| {
-            StreamInfo {
-                name: name.clone(),
-                id,
-                first_seq: self.seqs_of(stream).start,
-                next_seq: extent.next_seq,
-                stable_seq: self.stable_seq(id, stream),
-                aborted_seq: stream.aborted_seq,
-                bytes: self.bytes_of(stream),
-                retention: extent.retention,
-                consumers: offsets.iter().map(position).collect(),
-                compaction: self.compaction_info(stream),
-            }
+        self.by_name(from).map(move |(id, stream)| StreamInfo {
+            consumers: stream.offsets.iter().map(position).collect(),
+            ..self.without_consumers(id, stream)
         })
+    }
+
+    fn without_consumers(&self, id: u64, stream: &Stream) -> StreamInfo {
+        StreamInfo {
+            name: stream.name.clone(),
+            id,
+            first_seq: self.seqs_of(stream).start,
+            next_seq: stream.extent.next_seq,
+            stable_seq: self.stable_seq(id, stream),
+            aborted_seq: stream.aborted_seq,
+            bytes: self.bytes_of(stream),
+            retention: stream.extent.retention,
+            consumers: Vec::new(),
+            compaction: self.compaction_info(stream),
+        }
+    }
+
+    /// Describes the partitions of a topic in order, without their consumers. An unknown topic has none.
+    pub fn partitions_of(&self, topic: &str) -> Vec<StreamInfo> {
+        let name = self.id_of(topic).and_then(|id| self.topic_name(id));
+        let ids = name.map(|name| self.partitions(name)).unwrap_or_default();
+        ids.into_iter().map(|id| self.without_consumers(id, &self.streams[&id])).collect()
     }
 
     /// Describes a topic.
@@ -191,7 +206,34 @@ impl Catalog {
 
     /// Returns all consumers, in the order of their names.
     pub fn consumers(&self) -> impl Iterator<Item = ConsumerInfo<'_>> {
-        self.consumers.rows.iter().map(|(name, row)| ConsumerInfo { name, row, catalog: self })
+        self.consumers_from(Bound::Unbounded)
+    }
+
+    /// Returns the consumers from a name on.
+    pub fn consumers_from(
+        &self,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = ConsumerInfo<'_>> + use<'_> {
+        let rows = self.consumers.rows.range::<str, _>((from, Bound::Unbounded));
+        rows.map(|(name, row)| ConsumerInfo { name, row, catalog: self })
+    }
+
+    /// Returns the streams to which an entry appends, each with the number of its records. It leaves out those
+    /// that neither this catalog nor the entry names.
+    pub fn appends_in(&self, entry: &Entry) -> Vec<(String, u64)> {
+        let Some(body) = Body::of(entry).filter(|_| crate::IS_COMPLETE && has_new_records(entry))
+        else {
+            return Vec::new();
+        };
+        let created = |(id, change)| {
+            if let Change::Create(name, _) = change { Some((id, name)) } else { None }
+        };
+        let created: BTreeMap<_, _> = body.changes().filter_map(created).collect();
+        let named = |span: Span| {
+            let name = created.get(&span.stream).or_else(|| Some(&self.get(span.stream)?.name))?;
+            (!name.is_internal()).then(|| (name.to_string(), span.count.into()))
+        };
+        body.batches().filter_map(|batch| named(batch.span)).collect()
     }
 
     /// Returns how full each table is.

@@ -140,6 +140,10 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
                 put_changes(&mut small, changes);
                 (12, limits(retention))
             }
+            Action::Unused { group, deletes, .. } => {
+                small.put_slice(group.as_str().as_bytes());
+                (14, [Some(u64::from(*deletes)), None, None])
+            }
             Action::Compact => (13, [None; 3]),
             Action::Trim(TrimTo::Before(seq)) => (2, [Some(*seq), None, None]),
             Action::Trim(TrimTo::Keep(count)) => (3, [Some(*count), None, None]),

@@ -16,6 +16,7 @@ mod consumers;
 mod records;
 mod transactions;
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use tercet_wal::{KIND_APPEND, KIND_RECORDS};
@@ -167,6 +168,7 @@ impl<'a> Draft<'a> {
         operations: &'a [Operation],
         find_cut: &FindCut<'_>,
     ) -> Result<(), Refusal> {
+        let first_new_id = self.catalog().next_id;
         for (at, operation) in operations.iter().enumerate() {
             let Operation { stream, stream_id, action } = operation;
             let refuse = &refuse(stream);
@@ -183,7 +185,7 @@ impl<'a> Draft<'a> {
                 }
                 (None, Action::Create(_) | Action::CreateWith(..)) if stream.split().1 > 0 => {
                     Err(StreamRefusal::Invalid(
-                        "this names a partition, which only Kafka's clients add: choose a name without a colon",
+                        "this names a partition: choose a name without a colon, and give it partitions",
                     ))
                 }
                 (None, _) if stream.split().1 > 0 => Err(StreamRefusal::NotFound),
@@ -218,6 +220,11 @@ impl<'a> Draft<'a> {
                     next_seq.map(|seq| (seq, &**note)),
                     *leader_epoch,
                 ),
+                (Some((id, _)), Action::Unused { group, idle, deletes }) => {
+                    let result = self.require_unused(group, *idle, *deletes);
+                    result.map_err(|why| Refusal::Stream(StreamError::without_stream(why)))?;
+                    Ok(id)
+                }
                 (Some((id, _)), Action::Settings(changes)) => self.settings(id, changes),
                 (Some((id, _)), Action::Position { consumer, next_seq, expect_seq, note }) => {
                     self.position(id, consumer, next_seq.map(|seq| (seq, &**note)), *expect_seq)
@@ -253,15 +260,9 @@ impl<'a> Draft<'a> {
                     Ok(id)
                 }
                 (Some(_), Action::Partition { create: Some(_), .. }) => Err(StreamRefusal::Exists),
-                (Some((_, _)), Action::Partition { count, .. })
-                    if *count as usize <= self.catalog().partitions(stream).len() =>
-                {
-                    Err(StreamRefusal::Invalid(
-                        "it has as many partitions or more, and none can be removed",
-                    ))
-                }
                 (Some((id, _)), Action::Partition { count, .. }) => {
-                    self.partition(stream, id, *count)
+                    let before = operations[..at].last().filter(|it| it.stream == *stream);
+                    self.grow((stream, id), *count, before, id >= first_new_id)
                 }
             };
             self.results.push(result.map_err(refuse)?);
@@ -365,6 +366,26 @@ impl<'a> Draft<'a> {
     fn change_all(&mut self, stream: &Name, change: &Change) {
         for id in self.catalog().partitions(stream) {
             self.change(id, change.clone());
+        }
+    }
+
+    /// Adds partitions to a stream that exists. `before` is the operation before this one, on that stream.
+    fn grow(
+        &mut self,
+        (stream, id): (&Name, u64),
+        count: u32,
+        before: Option<&Operation>,
+        is_new: bool,
+    ) -> Result<u64, StreamRefusal> {
+        let before = before.map(|operation| &operation.action);
+        let creates = matches!(before, Some(Action::Create(_) | Action::CreateWith(..)));
+        match (count as usize).cmp(&self.catalog().partitions(stream).len()) {
+            Ordering::Equal if creates || matches!(before, Some(Action::Configure(_))) => Ok(id),
+            _ if creates && !is_new => Err(StreamRefusal::Exists),
+            Ordering::Greater => self.partition(stream, id, count),
+            Ordering::Equal | Ordering::Less => Err(StreamRefusal::Invalid(
+                "it has as many partitions or more, and none can be removed",
+            )),
         }
     }
 
@@ -489,6 +510,7 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         | Action::Append { .. }
         | Action::Produce { .. }
         | Action::Commit { .. }
+        | Action::Unused { .. }
         | Action::Settings(_)
         | Action::Position { .. }
         | Action::Trim(_)

@@ -71,6 +71,16 @@ pub enum Action {
         /// A text of at most [`NOTE_BYTES_MAX`] bytes.
         note: String,
     },
+    /// Fails if a group or a consumer is in use, so that an operator's request moves nobody's offsets while
+    /// they read. Its stream is `default`, whose id is the result. It needs cluster version 4.
+    Unused {
+        /// The group.
+        group: ConsumerName,
+        /// For how long it must have had no members, and stored no offset.
+        idle: Duration,
+        /// Whether it is deleted, with all its offsets.
+        deletes: bool,
+    },
     /// Removes the oldest records. It must come before an append to its stream. The result is the
     /// number of the first record that is left.
     Trim(TrimTo),
@@ -89,7 +99,8 @@ pub enum Action {
     Settings(SettingChanges),
     /// Deletes the stream with its positions and its partitions. The result is its id.
     Delete,
-    /// Adds partitions with the limits of the stream. The result is its id.
+    /// Adds partitions with the limits of the stream. The result is its id. Right after a `Configure` of the
+    /// stream, it may have them already. Right after a `Create` of a stream that was there, it must.
     Partition {
         /// The number of partitions afterwards.
         count: u32,

@@ -41,7 +41,7 @@ pub enum StreamRefusal {
     Recreated,
     /// The stream to create exists with other limits.
     #[error(
-        "it exists with other limits or another compaction: change them with tercet stream set"
+        "it exists with other limits, partitions or compaction: change them with tercet stream set"
     )]
     Exists,
     /// The first record would not get the number in `expect_next`.
@@ -109,6 +109,12 @@ pub enum StreamRefusal {
     /// The group has another generation than a commit names, or has members where it must have none.
     #[error("the group has other members by now")]
     OtherGeneration,
+    /// A group must be unused, and has members.
+    #[error("the group has members, whose next commit would undo this: stop them first")]
+    HasMembers,
+    /// A group has not been idle for long enough.
+    #[error("the group was used lately")]
+    NotIdle,
     /// The request needs cluster version 4.
     #[error(
         "the version of this cluster cannot store such a name, note or setting, nor compact a stream, \

@@ -69,6 +69,55 @@ impl Pair {
     }
 }
 
+fn unused(group: &str, idle_ms: u64, deletes: bool) -> Action {
+    let (group, idle) = (group.parse().unwrap(), Duration::from_millis(idle_ms));
+    Action::Unused { group, idle, deletes }
+}
+
+#[test]
+fn an_operator_moves_or_deletes_only_a_group_that_is_unused() {
+    let mut pair = Pair::extended();
+    pair.run("a", Action::Create(Retention::default())).unwrap();
+    pair.store("g", 1, b"members").unwrap();
+    pair.run("a", commit("g", Some(1), 7, "")).unwrap();
+    let (consumer, note) = ("g".parse().unwrap(), String::new());
+    let to_first = Action::Position { consumer, next_seq: Some(1), expect_seq: None, note };
+    let reset = [on("default", unused("g", 0, false)), on("a", to_first)];
+    let offset = |pair: &Pair| Some(pair.follower.consumer("g")?.position("a")?.next_seq);
+    assert_eq!(pair.decide(None, &reset).err(), Some(StreamRefusal::HasMembers));
+    assert_eq!(pair.run("default", unused("g", 0, true)).err(), Some(StreamRefusal::HasMembers));
+    assert_eq!(offset(&pair), Some(7));
+
+    pair.store("g", 2, b"").unwrap();
+    pair.decide(None, &reset).unwrap();
+    assert_eq!(offset(&pair), Some(1));
+
+    pair.log_ms += DAY_MS - 1;
+    let delete = unused("g", DAY_MS, true);
+    assert_eq!(pair.run("default", delete.clone()).err(), Some(StreamRefusal::NotIdle));
+    pair.log_ms += 1;
+    pair.run("default", delete).unwrap();
+    assert!(pair.names().is_empty());
+}
+
+#[test]
+fn a_creation_with_partitions_can_be_repeated_and_grows_nothing() {
+    let mut pair = Pair::extended();
+    let mut with = |first: Action, count| {
+        let operations = [on("a", first), on("a", Action::Partition { count, create: None })];
+        let result = pair.decide(None, &operations).map(drop);
+        (result, pair.follower.partitions_of("a").len())
+    };
+    let [create, set] = [Action::Create, Action::Configure].map(|it| it(Retention::default()));
+    assert_eq!(with(create.clone(), 3), (Ok(()), 3));
+    assert_eq!(with(create.clone(), 3), (Ok(()), 3));
+    assert_eq!(with(create.clone(), 2), (Err(StreamRefusal::Exists), 3));
+    assert_eq!(with(create, 4), (Err(StreamRefusal::Exists), 3));
+    assert_eq!(with(set.clone(), 3), (Ok(()), 3));
+    assert!(matches!(with(set.clone(), 2), (Err(StreamRefusal::Invalid(_)), 3)));
+    assert_eq!(with(set, 4), (Ok(()), 4));
+}
+
 fn commit(group: &str, generation: Option<i32>, next_seq: u64, note: &str) -> Action {
     let (group, note) = (group.parse().unwrap(), note.to_owned());
     Action::Commit { group, generation, next_seq: Some(next_seq), note, leader_epoch: None }

@@ -16,7 +16,8 @@ use super::{
 pub(crate) enum Command {
     /// Run a cluster on this machine, with a prompt
     #[command(
-        after_help = "Examples:\n  tercet dev\n  printf 'submit 1\\nstatus\\n' | tercet dev\n\n\
+        after_help = "Examples:\n  tercet dev\n  printf 'submit 1\\nstatus\\n' | tercet dev\n  \
+tercet dev --temp --json   (for a test: it ends when its standard input closes)\n\n\
 With input from a pipe every line is run; the exit code is 1 if any of them failed."
     )]
     Dev(DevArgs),

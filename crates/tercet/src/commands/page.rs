@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use anyhow::Context as _;
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{Query, State};
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::extract::{DefaultBodyLimit, Query, State};
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
+use axum::routing::{any, get, post};
 use serde::Deserialize;
 use serde_json::json;
 use tercet_class::Program;
@@ -30,7 +30,7 @@ use tokio::sync::watch::{Receiver, Sender};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::WatchStream;
 
-use self::relay::{Relay, is_relayed};
+use self::relay::{Relay, is_relayed, only_appends};
 use super::client::{START_A_CLUSTER, check_reachable};
 use super::simulator::Simulator;
 use crate::args::{ClusterPageArgs, PageArgs};
@@ -209,12 +209,12 @@ impl Live {
 }
 
 /// Serves the page over these nodes, for as long as this process lives. Returns its address, and the
-/// link between the page and the prompt.
+/// link between the page and the prompt. The port 0 is any free one.
 pub(crate) fn serve_nodes(
     addresses: &[String],
     access: Option<&Access>,
     has_lab: bool,
-    open: bool,
+    (port, open): (Option<u16>, bool),
 ) -> anyhow::Result<(String, PageLink)> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -238,7 +238,7 @@ pub(crate) fn serve_nodes(
     // The usual port is the one below that of the first node.
     let first: Option<SocketAddr> = addresses.first().and_then(|address| address.parse().ok());
     let usual = first.map_or(PORT, |first| first.port().saturating_sub(1));
-    let listener = runtime.block_on(listen(None, usual))?;
+    let listener = runtime.block_on(listen(port, usual))?;
     let address = format!("http://{}/", listener.local_addr()?);
     let service = tercet_server::page_service(api(live));
     std::thread::spawn(move || runtime.block_on(axum::serve(listener, service).into_future()));
@@ -254,7 +254,7 @@ fn api(live: Live) -> Router {
         .route("/v1/watch", get(watch_nodes))
         .route("/v1/records", get(read).post(submit))
         .route("/v1/tail", get(tail))
-        .route("/v1/nodes/{node}/{*path}", get(ask_node))
+        .route("/v1/nodes/{node}/{*path}", any(ask_node).layer(DefaultBodyLimit::max(16 << 20)))
         .route("/v1/transfer", post(transfer))
         .route("/v1/lab", post(run_line))
         .with_state(live)
@@ -306,16 +306,29 @@ async fn watch_nodes(
 }
 
 /// Answers `/v1/nodes/2/PATH` with what n2 answers to `/PATH`.
-async fn ask_node(State(live): State<Live>, uri: Uri) -> Result<Response, Refused> {
-    let missing = || (StatusCode::NOT_FOUND, format!("there is no {}\n", uri.path()));
+async fn ask_node(
+    State(live): State<Live>,
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, Refused> {
+    let missing = || (StatusCode::NOT_FOUND, format!("there is no {method} {}\n", uri.path()));
     let rest = uri.path().strip_prefix("/v1/nodes/").unwrap_or_default();
     let (node, path) = rest.split_at(rest.find('/').ok_or_else(missing)?);
     let address = node.parse().ok().and_then(|slot: u8| live.addresses().remove(&slot));
-    let address = address.filter(|_| is_relayed(path)).ok_or_else(missing)?;
+    let address = address.filter(|_| is_relayed(&method, path)).ok_or_else(missing)?;
+    if path == "/v1/append" && !only_appends(&body) {
+        let why = "this port passes on only appends: send other requests to a node\n";
+        return Err((StatusCode::BAD_REQUEST, why.to_owned()));
+    }
     let target = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
-    live.relay.get(&address, live.client().access(), &target).await.map_err(|error| {
-        (StatusCode::BAD_GATEWAY, format!("n{node} does not answer: {}\n", error.root_cause()))
-    })
+    let client = live.client();
+    live.relay.send((&address, client.access()), (method, &target), &headers, body).await.map_err(
+        |error| {
+            (StatusCode::BAD_GATEWAY, format!("n{node} does not answer: {}\n", error.root_cause()))
+        },
+    )
 }
 
 /// Appends the value in the body.

@@ -22,7 +22,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tercet_client::explain::lab_faults;
 use tercet_lab::ast::{Step, StepKind};
 use tercet_lab::backend::{NodeView, members_of};
@@ -39,7 +39,7 @@ pub(crate) use input::{Input, PipedInput, Terminal, restore_terminal};
 pub(crate) use menu::cancel_item;
 pub(crate) use plain::Plain;
 pub(crate) use real::Real;
-pub(crate) use run::do_lines;
+pub(crate) use run::{answer_lines, do_lines};
 pub(crate) use sim::{Sim, SimOptions};
 pub(crate) use voice::{Mode, Voice};
 
@@ -75,6 +75,13 @@ pub(crate) trait World {
     fn status(&mut self) -> anyhow::Result<(Value, String)>;
     /// Returns a summary of the cluster's state, as JSON and as text.
     fn explain(&mut self) -> anyhow::Result<(Value, String)>;
+    /// Returns the leader and its term.
+    fn leader(&mut self) -> anyhow::Result<(u32, u64)> {
+        let views = self.lab().context("this world has no lab")?.look()?;
+        let leader = views.iter().filter(|view| view.is_leader()).max_by_key(|view| view.term);
+        let leader = leader.context("nobody leads now: explain says why")?;
+        Ok((leader.node.slot().into(), leader.term))
+    }
     /// Returns whether the shell can start a node that is down.
     fn starts_nodes(&self) -> bool {
         true
@@ -296,6 +303,11 @@ impl<'a> Shell<'a> {
             ["explain"] => {
                 let (value, text) = self.world.explain()?;
                 self.voice.show(value, text)?;
+            }
+            ["leader"] => {
+                let (leader, term) = self.world.leader()?;
+                let text = format!("n{leader} leads (term {term})");
+                self.voice.show(json!({ "leader": leader, "term": term }), text)?;
             }
             ["members"] => self.members()?,
             ["add" | "replace", ..] => self.member_elsewhere(words)?,

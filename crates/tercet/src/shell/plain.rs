@@ -1,5 +1,5 @@
 //! The shell's world for nodes without the lab. It offers the operations of a client. If this
-//! program started the nodes, the shell can also kill, restart and wipe them.
+//! program started the nodes, the shell can also kill, restart, pause and wipe them.
 //!
 //! The lab's runner cannot execute these steps: it reads the log and the events of each node after
 //! every change, and only the lab's service offers those.
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use tercet_client::{DEFAULT_STREAM, ReadOptions, Start, SubmitOptions, v1};
+use tercet_client::{Client, DEFAULT_STREAM, ReadOptions, Start, SubmitOptions, v1};
 use tercet_cluster::{ForeignNodes, Processes, StartOptions, member_request};
 use tercet_lab::ast::{Change, NodeRef, NodeRefs, Outcome, Step, StepKind, Wipe};
 use tercet_lab::interrupt;
@@ -29,7 +29,7 @@ use crate::commands::{
 use crate::dev::give_way_to_signal;
 use crate::output::{self, Failure, api_failure};
 
-/// How long `restart` waits for an answer of the node.
+/// How long `restart` waits for an answer of the node, and `leader` for an election.
 const START: Duration = Duration::from_secs(20);
 /// How long the prompt waits for the nodes' statuses.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(50);
@@ -86,7 +86,7 @@ impl Plain {
         match node {
             NodeRef::Node(node) => Ok(usize::from(node.slot())),
             NodeRef::Leader => {
-                let statuses = self.client.statuses();
+                let statuses = self.client.wait(self.unpaused()?.statuses())?;
                 match leader_of(&statuses) {
                     Some(status) => Ok(usize::try_from(status.node)?),
                     None => bail!("nobody leads now: explain says why"),
@@ -94,6 +94,15 @@ impl Plain {
             }
             NodeRef::Variable(name) => bail!("{}", needs_the_lab(&format!("${name}"))),
         }
+    }
+
+    /// Returns a client that leaves out the paused nodes, because each would cost a timeout.
+    fn unpaused(&self) -> anyhow::Result<Client> {
+        let is_paused = |id| self.processes.as_ref().is_some_and(|all| all.is_paused(id));
+        let others = (1..).zip(self.client.api.addresses()).filter(|(id, _)| !is_paused(*id));
+        let _inside = self.client.runtime.enter();
+        Client::with_access(others.map(|(_, address)| address), self.client.api.access())
+            .map_err(|_| anyhow!("all nodes are paused: resume them"))
     }
 
     /// Returns the leader and its term, if the nodes answer at once.
@@ -163,6 +172,16 @@ impl Plain {
         self.voice.say(format!("n{id} killed (pid {pid})"))
     }
 
+    fn pause(&mut self, id: usize) -> anyhow::Result<()> {
+        self.processes("pause")?.pause(id)?;
+        self.voice.say(format!("n{id} paused; `resume n{id}` lets it go on"))
+    }
+
+    fn resume(&mut self, id: usize) -> anyhow::Result<()> {
+        self.processes("resume")?.resume(id)?;
+        self.voice.say(format!("n{id} runs"))
+    }
+
     fn restart(&mut self, id: usize) -> anyhow::Result<()> {
         let processes = self.processes("restart")?;
         if processes.is_running(id) {
@@ -178,10 +197,10 @@ impl Plain {
     /// Waits until a node that was started answers, so that the next line can use it. Returns
     /// whether it answers.
     fn answers(&mut self, id: usize) -> anyhow::Result<bool> {
-        let begun = Instant::now();
+        let (begun, client) = (Instant::now(), self.unpaused()?);
         while begun.elapsed() < START {
-            let statuses = self.client.statuses();
-            if statuses.get(id - 1).is_some_and(|(_, status)| status.is_ok()) {
+            let statuses = self.client.runtime.block_on(client.statuses());
+            if statuses.iter().flat_map(|(_, status)| status).any(|it| it.node as usize == id) {
                 return Ok(true);
             }
             if !self.processes("restart")?.is_running(id) {
@@ -319,6 +338,15 @@ impl World for Plain {
                 ids.retain(|id| *nodes != NodeRefs::All || !processes.is_running(*id));
                 ids.into_iter().try_for_each(|id| self.restart(id))
             }
+            StepKind::Pause(nodes) => {
+                self.ids(nodes)?.into_iter().try_for_each(|id| self.pause(id))
+            }
+            StepKind::Resume(nodes) => {
+                let mut ids = self.ids(nodes)?;
+                let processes = self.processes("resume")?;
+                ids.retain(|id| *nodes != NodeRefs::All || processes.is_paused(*id));
+                ids.into_iter().try_for_each(|id| self.resume(id))
+            }
             StepKind::Wipe { nodes, what: Wipe::All } => {
                 self.ids(nodes)?.into_iter().try_for_each(|id| self.wipe(id))
             }
@@ -328,6 +356,25 @@ impl World for Plain {
             }
             _ => Err(Failure::new(2, needs_the_lab(&step.text)).into()),
         }
+    }
+
+    fn leader(&mut self) -> anyhow::Result<(u32, u64)> {
+        self.check_reachable()?;
+        let client = self.unpaused()?;
+        let confirmed = async {
+            loop {
+                // A linearizable read needs a majority, so a deposed leader does not count after it.
+                if client.tail(false).await.is_ok()
+                    && let Some(leader) = leader_of(&client.statuses().await)
+                {
+                    return (leader.node, leader.term);
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let leader = self.client.wait(async { tokio::time::timeout(START, confirmed).await })?;
+        let why = format!("nobody leads after {} s: explain says why", START.as_secs());
+        leader.map_err(|_| Failure::new(3, why).into())
     }
 
     fn status(&mut self) -> anyhow::Result<(Value, String)> {

@@ -1,9 +1,9 @@
-//! `tercet do`: runs the lines of a command line in order, until one fails.
+//! Runs the lines of a program: the arguments of `tercet do`, and the input of `tercet dev --temp --json`.
 
 use serde_json::json;
 use tercet_lab::ast::ClientState;
 
-use super::input::NoInput;
+use super::input::{Completions, Entered, Input as _, NoInput, PipedInput};
 use super::voice::Said;
 use super::words::NUMBERS;
 use super::{Line, Next, Shell, Voice, World};
@@ -53,37 +53,54 @@ pub(crate) fn do_lines(
     }
     voice.take();
     for text in lines {
-        let is_checked = match shell.understand(text)? {
-            Line::Step(_) => text.contains("->"),
-            // An item of the menu stages a failure, so that a lost answer can belong to it.
-            Line::Own(words) => words.first().is_some_and(|word| NUMBERS.contains(&word.as_str())),
-            Line::Nothing => false,
-        };
-        let result = shell.line(text);
-        let quits = matches!(result, Ok(Next::Quit));
-        if let Err(error) = &result
-            && output::is_broken_pipe(error)
-        {
-            return Ok(0);
-        }
-        let said = voice.take();
-        let ended = Ended::of(result, &said, is_checked);
-        if voice.is_json() {
-            let answer = said.answer.map(|answer| match answer {
-                ClientState::Ok => "ok",
-                ClientState::Waiting => "waiting",
-                ClientState::Refused => "refused",
-                ClientState::Unknown => "unknown",
-            });
-            let object = json!({"command": text, "ok": ended.code == 0, "code": ended.code, "answer": answer,
-                "said": said.sentences, "data": said.data, "error": ended.error});
-            output::line(object.to_string())?;
-        } else if let Some(error) = &ended.error {
-            output::error(error);
-        }
-        if ended.code > 0 || quits {
-            return Ok(ended.code);
+        match run_line(&mut shell, text)? {
+            (0, Next::Go) => {}
+            (code, _) => return Ok(code),
         }
     }
     Ok(0)
+}
+
+/// Answers each line of standard input with one JSON object, also if it fails.
+pub(crate) fn answer_lines(world: &mut dyn World, voice: &Voice) -> anyhow::Result<()> {
+    let (mut lines, mut input) = (PipedInput::new(), NoInput);
+    let mut shell = Shell::new(world, &mut input, voice.clone());
+    while let Entered::Line(text) = lines.line("", &Completions::default(), &mut Vec::new)? {
+        shell.world.news().into_iter().try_for_each(|news| voice.say(news))?;
+        if run_line(&mut shell, &text)?.1 == Next::Quit {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Runs a line, and prints its object or its error. Returns its exit code.
+fn run_line(shell: &mut Shell<'_>, text: &str) -> anyhow::Result<(u8, Next)> {
+    let is_checked = match shell.understand(text) {
+        Ok(Line::Step(_)) => text.contains("->"),
+        // An item of the menu stages a failure, so that a lost answer can belong to it.
+        Ok(Line::Own(words)) => words.first().is_some_and(|word| NUMBERS.contains(&word.as_str())),
+        Ok(Line::Nothing) | Err(_) => false,
+    };
+    let result = shell.line(text);
+    let next = *result.as_ref().unwrap_or(&Next::Go);
+    if result.as_ref().is_err_and(output::is_broken_pipe) {
+        return Ok((0, Next::Quit));
+    }
+    let said = shell.voice.take();
+    let ended = Ended::of(result, &said, is_checked);
+    if shell.voice.is_json() {
+        let answer = said.answer.map(|answer| match answer {
+            ClientState::Ok => "ok",
+            ClientState::Waiting => "waiting",
+            ClientState::Refused => "refused",
+            ClientState::Unknown => "unknown",
+        });
+        let object = json!({"command": text, "ok": ended.code == 0, "code": ended.code, "answer": answer,
+            "said": said.sentences, "data": said.data, "error": ended.error});
+        output::line(object.to_string())?;
+    } else if let Some(error) = &ended.error {
+        output::error(error);
+    }
+    Ok((ended.code, next))
 }

@@ -121,8 +121,8 @@ pub(crate) const WORDS: &[Word] = &[
     step(NODES, "restart", "NODE", "start a node that is down: restart n2", Nothing),
     step(NODES, "wipe", "NODE", "delete the files of a node: wipe n2", Nothing)
         .in_lab(" [log|meta|all]"),
-    step(NODES, "pause", "NODE", "pause a process (SIGSTOP): pause leader", Lab),
-    step(NODES, "resume", "NODE", "resume a paused process: resume n1", Lab),
+    step(NODES, "pause", "NODE", "pause a process (SIGSTOP): pause leader", Nothing),
+    step(NODES, "resume", "NODE", "resume a paused process: resume n1", Nothing),
     step(
         NODES,
         "tear",
@@ -195,6 +195,7 @@ pub(crate) const WORDS: &[Word] = &[
     step(MESSAGES, "deliver", "#12", "deliver a held message: deliver type=VoteReply to=n1", Lab),
     step(MESSAGES, "discard", "#12", "lose a held message: discard #12", Lab),
     step(MESSAGES, "release", "[n1->n2]", "deliver all held messages, and hold no more", Lab),
+    own(LEADERS, "leader", "", "name the leader; without the lab, wait for one", Nothing),
     step(LEADERS, "transfer", "[NODE]", "transfer leadership: transfer n2", Nothing),
     step(LEADERS, "elect", "NODE [win]", "let a node start an election: elect n2 win", Lab),
     step(LEADERS, "freeze", "n1.timers", "stop election timers: freeze all.timers", Lab),
@@ -378,8 +379,8 @@ mod tests {
         assert!(unknown("sumbit", Kind::Plain).contains("Did you mean \"submit\""));
         assert!(unknown("xyzzy", Kind::Plain).contains("help"));
         // A suggestion is a word that works here.
-        assert!(unknown("pase", Kind::Real).contains("Did you mean \"pause\""));
-        assert!(!unknown("pase", Kind::Plain).contains("pause"));
+        assert!(unknown("isolat", Kind::Real).contains("Did you mean \"isolate\""));
+        assert!(!unknown("isolat", Kind::Plain).contains("isolate"));
     }
 
     #[test]

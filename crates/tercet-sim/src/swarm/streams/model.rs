@@ -486,6 +486,9 @@ impl State {
         {
             return Err(StreamRefusal::OtherGeneration);
         }
+        if let Action::Unused { group, idle, deletes } = action {
+            self.require_unused(group, *idle, *deletes)?;
+        }
         let stream = self.streams.get_mut(name).expect("it was found or created");
         let (list, next_seq) = (stream.list, stream.next);
         match action {
@@ -552,6 +555,7 @@ impl State {
                     return Err(StreamRefusal::Exists);
                 }
             }
+            Action::Unused { .. } => {}
             Action::Settings(changes) => self.change_settings(name, changes)?,
             Action::Compact if !stream.is_compacted() => return Err(StreamRefusal::Invalid("")),
             Action::Compact => stream.want_pass(lists.get(list).unwrap_or(&empty), log_ms),
@@ -591,7 +595,7 @@ fn is_invalid(operation: &Operation, earlier: &[Operation]) -> bool {
         Action::Settings(ref changes) => {
             operation.stream.is_default() && changes.iter().any(|it| it.0 == compaction::POLICY)
         }
-        Action::Partition { .. } => false,
+        Action::Partition { .. } | Action::Unused { .. } => false,
     }
 }
 

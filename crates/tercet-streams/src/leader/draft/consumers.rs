@@ -1,5 +1,7 @@
 //! The part of a draft that stores offsets and groups.
 
+use std::time::Duration;
+
 use super::Draft;
 use crate::catalog::{Consumer, Group, Offset};
 use crate::format::{Change, Content};
@@ -120,6 +122,25 @@ impl<'a> Draft<'a> {
         if self.catalog().is_extended() && self.consumer(name) != Some(new) {
             self.change(DEFAULT_ID, Change::Consumer(name.clone(), Some(new.clone())));
         }
+    }
+
+    /// Checks that a consumer has no members and has been idle, and perhaps deletes it. A member learns its
+    /// assignment only after it is stored, so it then finds what this request has left.
+    pub(super) fn require_unused(
+        &mut self,
+        name: &ConsumerName,
+        idle: Duration,
+        deletes: bool,
+    ) -> Result<(), StreamRefusal> {
+        if !self.catalog().is_extended() {
+            return Err(StreamRefusal::UpgradeNeeded);
+        }
+        self.check_generation(name, None).map_err(|_| StreamRefusal::HasMembers)?;
+        let known = self.catalog().consumer(name.as_str());
+        if known.and_then(|it| it.idle_at(self.log_ms)).is_some_and(|so_far| so_far < idle) {
+            return Err(StreamRefusal::NotIdle);
+        }
+        if deletes { self.change_group(&GroupChange::Delete(name.clone())) } else { Ok(()) }
     }
 
     /// Adds a request of the coordinator.

@@ -1,4 +1,4 @@
-//! Passes the page's reads on to a node, with the access of this program. The page chooses the node, and
+//! Passes the page's requests on to a node, with the access of this program. The page chooses the node, and
 //! asks the next one when it fails.
 
 use std::collections::BTreeMap;
@@ -6,9 +6,10 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::http::{HeaderValue, Request, header};
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderMap, HeaderValue, Method, Request, header};
 use axum::response::Response;
+use serde::de::IgnoredAny;
 use tercet_client::{Access, Channel};
 use tonic::codegen::Service as _;
 
@@ -19,22 +20,43 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relay(Arc<Mutex<BTreeMap<String, Channel>>>);
 
-/// Returns whether the page needs this path of a node.
-pub(super) fn is_relayed(path: &str) -> bool {
-    matches!(path, "/metrics" | "/v1/status" | "/v1/explain" | "/v1/streams")
-        || path.starts_with("/v1/streams/")
+/// Returns whether the page needs this request. None that changes something is allowed by the right to read, so
+/// a page with that right alone stays read-only.
+pub(super) fn is_relayed(method: &Method, path: &str) -> bool {
+    let parts: Vec<&str> = path.split('/').skip(1).collect();
+    matches!(
+        (method.as_str(), &parts[..]),
+        ("GET" | "HEAD", ["metrics"] | ["v1", "status" | "explain" | "permissions"])
+            | ("GET" | "HEAD", ["v1", "streams" | "topics" | "groups", ..])
+            | ("PUT" | "PATCH" | "DELETE", ["v1", "streams", _])
+            | ("POST", ["v1", "streams", _, "records" | "compact"] | ["v1", "groups", _, "reset"])
+            | ("DELETE", ["v1", "groups", _])
+            | ("POST", ["v1", "append"])
+    )
+}
+
+/// Returns whether an atomic request only appends. The right to read would let it move offsets.
+pub(super) fn only_appends(body: &[u8]) -> bool {
+    let parts = serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(body);
+    parts.is_ok_and(|parts| parts.keys().all(|name| name == "appends"))
 }
 
 impl Relay {
-    /// Sends a GET for `target`, a path with its query. No header of the browser goes with it.
-    pub(super) async fn get(
+    /// Sends a request for `target`, a path with its query. The browser's cookies, password and origin stay here.
+    pub(super) async fn send(
         &self,
-        address: &str,
-        access: Option<&Access>,
-        target: &str,
+        (address, access): (&str, Option<&Access>),
+        (method, target): (Method, &str),
+        headers: &HeaderMap,
+        body: Bytes,
     ) -> anyhow::Result<Response> {
         let mut channel = self.channel(address, access).map_err(anyhow::Error::msg)?;
-        let request = Request::get(target).body(tonic::body::Body::empty())?;
+        let mut request = Request::builder().method(method).uri(target);
+        for name in ["content-type", "idempotency-key"] {
+            request =
+                headers.get(name).into_iter().fold(request, |it, value| it.header(name, value));
+        }
+        let request = request.body(tonic::body::Body::new(Body::from(body)))?;
         poll_fn(|task| channel.poll_ready(task)).await?;
         let mut response = channel.call(request).await?.map(Body::new);
         let headers = response.headers_mut();

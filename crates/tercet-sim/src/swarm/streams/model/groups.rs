@@ -66,6 +66,25 @@ impl State {
         Ok(())
     }
 
+    /// `idle` is nothing, or longer than any run.
+    pub(super) fn require_unused(
+        &mut self,
+        name: &ConsumerName,
+        idle: Duration,
+        deletes: bool,
+    ) -> Result<(), StreamRefusal> {
+        if !self.is_extended {
+            return Err(StreamRefusal::UpgradeNeeded);
+        } else if !self.admits_commit(name, None) {
+            return Err(StreamRefusal::HasMembers);
+        } else if !idle.is_zero() && (self.groups.contains_key(name) || self.has_offsets(name)) {
+            return Err(StreamRefusal::NotIdle);
+        } else if deletes {
+            self.remove_consumer(name);
+        }
+        Ok(())
+    }
+
     pub(in crate::swarm::streams) fn remove_consumer(&mut self, name: &ConsumerName) {
         self.groups.remove(name);
         self.streams.values_mut().for_each(|stream| drop(stream.consumers.remove(name)));

@@ -1,6 +1,8 @@
 //! `tercet dev`: a cluster on this machine, with one process per node and a prompt. This module
 //! also starts `tercet sh` and `tercet do`, which use running nodes or the simulator.
 
+mod temp;
+
 use std::fs::{File, TryLockError};
 use std::io::IsTerminal as _;
 use std::net::TcpListener;
@@ -35,6 +37,9 @@ pub(crate) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
         )
         .into());
     }
+    if args.temp {
+        return temp::run(args, json);
+    }
     let (mut plan, _lock) = plan(args)?;
     if args.lab {
         plan.arguments.extend(args.classic.then(|| "--classic".to_owned()));
@@ -45,7 +50,7 @@ pub(crate) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
     let client = BlockingClient::local(processes.addresses())?;
     end_on_signal()?;
     processes.start_all()?;
-    let (page, _) = serve_nodes(processes.addresses(), None, false, args.open)?;
+    let (page, _) = serve_nodes(processes.addresses(), None, false, (None, args.open))?;
     client.runtime.block_on(announce(&mut processes, &client.api, &page, json))?;
     let voice = Voice::new(Mode::Print, json);
     let mut world = shell::Plain::new(client, Some(processes), voice.clone());
@@ -202,7 +207,7 @@ fn lab(plan: Plan, args: &DevArgs, json: bool) -> anyhow::Result<u8> {
         }
         None => output::note("nobody leads yet: explain says why"),
     }
-    let (page, link) = serve_nodes(&addresses, None, true, args.open)?;
+    let (page, link) = serve_nodes(&addresses, None, true, (None, args.open))?;
     voice.say(places(&addresses, &kafka, &page, &dir))?;
     let client = BlockingClient::local(&addresses)?;
     let mut world = shell::Real::new(backend, client, &voice, true)?.with_page(link);
@@ -266,7 +271,7 @@ fn world_of(
     if !has_page {
         return Ok(Box::new(world));
     }
-    let (page, link) = serve_nodes(&addresses, access.as_ref(), true, false)?;
+    let (page, link) = serve_nodes(&addresses, access.as_ref(), true, (None, false))?;
     voice.say(format!("page: {page}"))?;
     Ok(Box::new(world.with_page(link)))
 }
@@ -387,14 +392,14 @@ fn places(addresses: &[String], kafka: &[String], page: &str, dir: &Path) -> Str
     text
 }
 
-/// Waits until all nodes are up and one leads, and prints the leader and the addresses. After
-/// [`START`] it prints what is wrong instead.
+/// Waits until all nodes are up and one leads, prints the leader and the addresses, and returns the leader.
+/// After [`START`] it prints what is wrong instead.
 async fn announce(
     processes: &mut Processes,
     client: &Client,
     page: &str,
     json: bool,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<u32>> {
     let begun = Instant::now();
     let bar = output::progress(0, "waiting for a leader");
     loop {
@@ -420,7 +425,7 @@ async fn announce(
                     processes.dir(),
                 ))?;
             }
-            return Ok(());
+            return Ok(Some(node));
         }
         if begun.elapsed() > START {
             bar.finish_and_clear();
@@ -429,7 +434,7 @@ async fn announce(
             for finding in said.findings {
                 output::note(&format!("- {finding}"));
             }
-            return Ok(());
+            return Ok(None);
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -1,0 +1,45 @@
+//! The gRPC service `tercet.v1.Groups`.
+
+use axum::Router;
+use tercet_client::v1;
+
+use super::calls::{Call, Reply, answer, method};
+use crate::command::steps::{group_name, name_of};
+use crate::service::Context;
+use crate::service::intake::is_linearizable;
+
+pub(super) fn routes(context: &Context) -> Router {
+    Router::new()
+        .route("/tercet.v1.Groups/ListGroups", method(context, list))
+        .route("/tercet.v1.Groups/GetGroup", method(context, describe))
+        .route("/tercet.v1.Groups/ResetGroup", method(context, reset))
+        .route("/tercet.v1.Groups/DeleteGroup", method(context, delete))
+        .route("/tercet.v1.Groups/CountPartitions", method(context, count_partitions))
+}
+
+async fn list(mut call: Call) -> Reply {
+    let request = call.request().await?;
+    answer(call.context.groups(request, call.deadline()).await?)
+}
+
+async fn describe(mut call: Call) -> Reply {
+    let request: v1::GetGroupRequest = call.request().await?;
+    let (name, linearizable) = (group_name(&request.group)?, is_linearizable(request.consistency)?);
+    answer(call.context.group(name, linearizable, call.deadline()).await?)
+}
+
+async fn reset(mut call: Call) -> Reply {
+    let request = call.request().await?;
+    answer(call.context.reset_group(request, call.deadline()).await?)
+}
+
+async fn delete(mut call: Call) -> Reply {
+    let request = call.request().await?;
+    answer(call.context.delete_group(request, call.deadline()).await?)
+}
+
+async fn count_partitions(mut call: Call) -> Reply {
+    let request: v1::CountPartitionsRequest = call.request().await?;
+    let count = call.context.count_partitions(name_of("topic", &request.topic)?, call.deadline());
+    answer(v1::CountPartitionsResponse { partitions: count.await? })
+}

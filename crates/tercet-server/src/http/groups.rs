@@ -1,0 +1,170 @@
+//! The handlers for groups. The comments and types are the source of `openapi.json`.
+
+use std::time::Duration;
+
+use axum::Json;
+use serde::Deserialize;
+use tercet_client::v1;
+use tercet_client::v1::reset_group_request::To;
+
+use super::params::{self, NoBody, Params};
+use super::path::Named;
+use super::records::Consistency;
+use super::streams::GetParams;
+use crate::command::invalid;
+use crate::command::steps::group_name;
+use crate::net::Problem;
+use crate::service::Context;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct ListParams {
+    /// Only names that begin with this.
+    #[serde(default, deserialize_with = "params::text")]
+    prefix: Option<String>,
+    /// Only names after this one.
+    #[serde(default, deserialize_with = "params::text")]
+    after: Option<String>,
+    /// Only groups that have an offset in this topic, or a member that subscribes to it.
+    #[serde(default, deserialize_with = "params::text")]
+    topic: Option<String>,
+    /// The most groups. The default, also for 0, is 1000, which is the most.
+    #[serde(default, deserialize_with = "params::number")]
+    limit: Option<u64>,
+    /// `local` returns what this node has applied, and needs no leader.
+    #[serde(default)]
+    #[cfg_attr(test, param(inline, required = false))]
+    consistency: Consistency,
+}
+
+/// List the groups
+///
+/// The list has Kafka's consumer groups and all other consumers that the client may see, in the order of their
+/// names.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/groups", operation_id = "listGroups", params(ListParams),
+    responses((status = 200, description = "A part of the list.", body = v1::ListGroupsResponse)),
+))]
+pub(crate) async fn list(
+    context: Context,
+    Params(params): Params<ListParams>,
+    _: NoBody,
+) -> Result<Json<v1::ListGroupsResponse>, Problem> {
+    let request = v1::ListGroupsRequest {
+        prefix: params.prefix.unwrap_or_default(),
+        after: params.after,
+        limit: params::saturated(params.limit.unwrap_or(0)),
+        consistency: v1::Consistency::from(params.consistency).into(),
+        topic: params.topic,
+    };
+    Ok(Json(context.groups(request, context.deadline(None)).await?))
+}
+
+/// Describe a group
+#[cfg_attr(test, utoipa::path(
+    get, path = "/v1/groups/{group}", operation_id = "getGroup", params(GetParams),
+    responses((status = 200, description = "The group with its members and offsets.", body = v1::GroupInfo)),
+))]
+pub(crate) async fn describe(
+    context: Context,
+    Named(name): Named,
+    Params(params): Params<GetParams>,
+    _: NoBody,
+) -> Result<Json<v1::GroupInfo>, Problem> {
+    let (name, deadline) = (group_name(&name)?, context.deadline(None));
+    Ok(Json(context.group(name, params.is_linearizable(), deadline).await?))
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+enum End {
+    First,
+    End,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct ResetParams {
+    /// Moves to the first record that is kept, or to the end.
+    #[serde(default, deserialize_with = "some")]
+    #[cfg_attr(test, param(inline))]
+    to: Option<End>,
+    /// Moves to the first record whose time is this or later: RFC 3339, a date, or milliseconds since 1970.
+    #[serde(default, deserialize_with = "params::time")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "2026-12-24T18:00:00Z"))]
+    since: Option<u64>,
+    /// The topic. The default is all in which the group has an offset.
+    #[serde(default, deserialize_with = "params::text")]
+    topic: Option<String>,
+    /// Changes nothing, and only says what would move.
+    #[serde(default, deserialize_with = "params::bare_flag")]
+    #[cfg_attr(test, param(required = false))]
+    dry_run: bool,
+    /// How long the node may try; at most an hour. The default is `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
+}
+
+fn some<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<End>, D::Error> {
+    End::deserialize(from).map(Some)
+}
+
+/// Reset a group
+///
+/// It moves the offsets in all partitions, unless the group has members. It is safe to repeat.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/v1/groups/{group}/reset", operation_id = "resetGroup", params(ResetParams),
+    responses((status = 200, description = "The offsets are committed.", body = v1::ResetGroupResponse)),
+))]
+pub(crate) async fn reset(
+    context: Context,
+    Named(group): Named,
+    Params(ResetParams { to, since, topic, dry_run, timeout }): Params<ResetParams>,
+    _: NoBody,
+) -> Result<Json<v1::ResetGroupResponse>, Problem> {
+    let to = Some(match (to, since) {
+        (Some(End::First), None) => To::First(true),
+        (Some(End::End), None) => To::End(true),
+        (None, Some(time_ms)) => To::SinceMs(time_ms),
+        (None, None) | (Some(_), Some(_)) => {
+            return Err(invalid("give one of to=first, to=end and since=TIME").into());
+        }
+    });
+    let request = v1::ResetGroupRequest { group, topic, to, dry_run };
+    Ok(Json(context.reset_group(request, context.deadline(timeout)).await?))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(crate) struct DeleteParams {
+    /// The request fails unless the group has had no members and has stored no offset for this long.
+    #[serde(default, deserialize_with = "params::duration_ms")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "7d"))]
+    idle: Option<u64>,
+    /// How long the node may try; at most an hour. The default is `limits.deadline`.
+    #[serde(default, deserialize_with = "params::timeout")]
+    #[cfg_attr(test, param(value_type = Option<String>, example = "5s"))]
+    timeout: Option<Duration>,
+}
+
+/// Delete a group
+///
+/// Its offsets go with it. A group with members is not deleted.
+#[cfg_attr(test, utoipa::path(
+    delete, path = "/v1/groups/{group}", operation_id = "deleteGroup", params(DeleteParams),
+    responses((status = 200, description = "The deletion is committed.", body = v1::DeleteGroupResponse)),
+))]
+pub(crate) async fn delete(
+    context: Context,
+    Named(group): Named,
+    Params(DeleteParams { idle, timeout }): Params<DeleteParams>,
+    _: NoBody,
+) -> Result<Json<v1::DeleteGroupResponse>, Problem> {
+    let request = v1::DeleteGroupRequest { group, idle_ms: idle.unwrap_or(0) };
+    Ok(Json(context.delete_group(request, context.deadline(timeout)).await?))
+}

@@ -1,0 +1,292 @@
+//! Groups as people see them: members, assignments and lag. All of it is in the log, so any node can answer.
+//!
+//! ```text
+//!  catalog ─► offsets, generation ─┐
+//!  internal stream ─► members ─────┼─► the group's topics ─► catalog: their partitions ─► lag
+//! ```
+//! A client sees the groups that Kafka's `DescribeGroups` would show it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use prost::Message as _;
+use tercet_client::{ApiError, Reason, v1};
+use tercet_kafka::coordinator::{InLog, Phase, Rights, Snapshot};
+use tercet_kafka::groups::{CONSUMER, assigned};
+use tercet_replica::{
+    Catalog, ConsumerInfo, ConsumerName, GroupInfo, Name, Start, StreamInfo, VERSION_GROUPS,
+};
+
+use super::counts::Counter;
+use super::intake::is_linearizable;
+use super::operations::LIST_MAX;
+use super::{Context, Cursor, Mode, NodeHandle};
+use crate::command::steps::{millis, name_of};
+use crate::command::{LIST_BYTES, Source, quoted};
+use crate::security::{Principal, Right};
+
+/// The most groups that are copied from the catalog at once, while the driver waits.
+const BATCH: usize = 100;
+
+/// The stored state of a group, with the offsets that a client may read.
+pub(super) struct Group {
+    pub(super) name: ConsumerName,
+    stored: Option<GroupInfo>,
+    idle: Option<Duration>,
+    /// The next record and the note, by the id of the stream.
+    pub(super) offsets: BTreeMap<u64, (u64, String)>,
+    /// The topics of these offsets, and after [`Context::add_members`] those of its members, too.
+    pub(super) topics: BTreeSet<String>,
+    /// Whether it has offsets that the client may not read.
+    pub(super) has_foreign_offsets: bool,
+    /// `None` if it has no members, or if they cannot be read.
+    members: Option<Snapshot>,
+}
+
+/// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out,
+/// and let nobody in.
+pub(crate) fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
+    let Some(consumer) = consumer else { return InLog::Missing };
+    let readable = || consumer.positions().filter(|it| rights.may_read(it.stream.split().0));
+    if consumer.positions().any(|it| it.is_of_group) && !readable().any(|it| it.is_of_group) {
+        InLog::Foreign
+    } else if readable().next().is_some() {
+        InLog::Visible
+    } else {
+        consumer.group().map_or(InLog::Missing, |_| InLog::Visible)
+    }
+}
+
+pub(crate) fn rights_of(principal: &Principal) -> Rights {
+    Rights { name: principal.name.as_str().to_owned(), prefixes: principal.narrow("") }
+}
+
+impl Group {
+    /// Returns `None` if the group is hidden from the client.
+    fn of(consumer: ConsumerInfo<'_>, rights: &Rights, log_ms: u64) -> Option<Self> {
+        let readable = || consumer.positions().filter(|it| rights.may_read(it.stream.split().0));
+        (in_log(Some(consumer), rights) == InLog::Visible).then(|| Self {
+            name: consumer.name.clone(),
+            stored: consumer.group(),
+            idle: consumer.idle_at(log_ms),
+            offsets: readable().map(|it| (it.stream_id, (it.next_seq, it.note.into()))).collect(),
+            topics: readable().map(|it| it.stream.split().0.to_owned()).collect(),
+            has_foreign_offsets: readable().count() < consumer.positions().len(),
+            members: None,
+        })
+    }
+
+    pub(super) fn has_members(&self) -> bool {
+        self.stored.as_ref().is_some_and(|stored| stored.members.is_some())
+    }
+
+    fn state(&self, version: u32) -> &'static str {
+        match self.members.as_ref().map(|members| members.phase) {
+            Some(Phase::Preparing) => "PreparingRebalance",
+            Some(Phase::Completing) => "CompletingRebalance",
+            Some(Phase::Stable) => "Stable",
+            None if self.has_members() || version < VERSION_GROUPS => "Unknown",
+            None => "Empty",
+        }
+    }
+
+    fn member_messages(&self) -> Vec<v1::GroupMember> {
+        // Only the assignments of consumers are known to be partitions.
+        let has_partitions = self.stored.as_ref().is_some_and(|it| it.protocol_type == CONSUMER);
+        let members = self.members.iter().flat_map(|it| &it.members);
+        let message = members.map(|(id, profile, assignment)| v1::GroupMember {
+            id: id.clone(),
+            instance: profile.instance.clone(),
+            client_id: profile.client_id.clone(),
+            host: profile.host.trim_start_matches('/').to_owned(),
+            topics: profile.topics.keys().cloned().collect(),
+            streams: if has_partitions { streams_in(assignment.clone()) } else { Vec::new() },
+        });
+        message.collect()
+    }
+}
+
+fn streams_in(assignment: Bytes) -> Vec<String> {
+    let partitions = assigned(assignment).into_iter().flat_map(|(topic, mut numbers)| {
+        numbers.sort_unstable();
+        let topic = topic.parse::<Name>().ok();
+        numbers.into_iter().filter_map(move |it| topic.as_ref()?.partition(it.try_into().ok()?))
+    });
+    partitions.map(|stream| stream.to_string()).collect()
+}
+
+impl NodeHandle {
+    /// Reads the members of a group from its internal stream. `None` means that they are gone or corrupt.
+    pub(crate) async fn read_members(&self, name: Name) -> Result<Option<Bytes>, ApiError> {
+        let mut cursor = Cursor::new(self.clone(), Source { name, id: None }, Start::Last(1));
+        match cursor.read(Mode::local()).await {
+            Ok(mut page) => Ok(page.records.pop().and_then(|record| record.value)),
+            // A busy node says nothing about the record.
+            Err(error) if matches!(error.reason, Reason::Overloaded | Reason::Deadline) => {
+                Err(error)
+            }
+            Err(_) => Ok(None),
+        }
+    }
+}
+
+impl Context {
+    /// Lists the groups that the client may see. The route has checked that it may read some stream.
+    pub(crate) async fn groups(
+        &self,
+        request: v1::ListGroupsRequest,
+        deadline: Instant,
+    ) -> Result<v1::ListGroupsResponse, ApiError> {
+        let v1::ListGroupsRequest { prefix, mut after, limit, consistency, topic } = request;
+        let mut linearizable = is_linearizable(consistency)?;
+        let limit = if limit == 0 { LIST_MAX } else { LIST_MAX.min(limit as usize) };
+        if let Some(topic) = &topic {
+            self.allow(Right::Read, &name_of("topic", topic)?)?;
+        }
+        let (mut counter, mut groups, mut bytes) = (Counter::new(&self.node), Vec::new(), 0);
+        loop {
+            let selection = (prefix.clone(), after.take(), topic.clone());
+            let batch = self.batch(selection, std::mem::take(&mut linearizable), deadline).await?;
+            let is_last = batch.len() < BATCH;
+            for group in batch {
+                after = Some(group.name.to_string());
+                let is_wanted = |it: &Group| topic.as_ref().is_none_or(|t| it.topics.contains(t));
+                let Some(group) = self.add_members(group).await?.filter(is_wanted) else {
+                    continue;
+                };
+                if groups.len() == limit || bytes > LIST_BYTES {
+                    return Ok(v1::ListGroupsResponse { groups, more: true });
+                }
+                let message = self.message_of(group, &mut counter, deadline).await?;
+                bytes += message.encoded_len();
+                groups.push(message);
+            }
+            if is_last {
+                return Ok(v1::ListGroupsResponse { groups, more: false });
+            }
+        }
+    }
+
+    /// Returns the next groups with a prefix. Of those with members, the catalog does not know all topics.
+    async fn batch(
+        &self,
+        (prefix, after, topic): (String, Option<String>, Option<String>),
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<Vec<Group>, ApiError> {
+        let rights = rights_of(self.principal()?);
+        let look = move |catalog: &Catalog, log_ms| {
+            let after = after.as_deref().filter(|after| **after >= *prefix);
+            let may_read = |it: &ConsumerInfo<'_>| {
+                let has_offset = |topic| it.positions().any(|at| at.stream.split().0 == topic);
+                topic.as_deref().is_none_or(has_offset)
+                    || it.group().is_some_and(|group| group.members.is_some())
+            };
+            (catalog.consumers_from(after.map_or(Bound::Included(&prefix), Bound::Excluded)))
+                .take_while(|consumer| consumer.name.as_str().starts_with(&prefix))
+                .filter(may_read)
+                .filter_map(|consumer| Group::of(consumer, &rights, log_ms))
+                .take(BATCH)
+                .collect()
+        };
+        self.node.inspect_with_time(linearizable, deadline, look).await
+    }
+
+    /// Describes a group.
+    pub(crate) async fn group(
+        &self,
+        name: ConsumerName,
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<v1::GroupInfo, ApiError> {
+        let group = self.find_group(name, linearizable, deadline).await?;
+        self.message_of(group, &mut Counter::new(&self.node), deadline).await
+    }
+
+    /// Returns a group with its members. One that is hidden from the client is not found.
+    pub(super) async fn find_group(
+        &self,
+        name: ConsumerName,
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<Group, ApiError> {
+        let why = format!("there is no group {}: see tercet groups", quoted(name.as_str()));
+        let rights = rights_of(self.principal()?);
+        let look = move |catalog: &Catalog, log_ms| {
+            Group::of(catalog.consumer(name.as_str())?, &rights, log_ms)
+        };
+        let found = match self.node.inspect_with_time(linearizable, deadline, look).await? {
+            Some(group) => self.add_members(group).await?,
+            None => None,
+        };
+        found.ok_or_else(|| ApiError::new(Reason::NotFound, why))
+    }
+
+    /// Returns `None` if a member reads a topic that the client may not read.
+    async fn add_members(&self, mut group: Group) -> Result<Option<Group>, ApiError> {
+        if let Some(stream) = group.stored.as_ref().and_then(|stored| stored.members.clone()) {
+            group.members =
+                self.node.read_members(stream).await?.and_then(|it| Snapshot::decode(&it));
+        }
+        let members = group.members.iter().flat_map(|it| &it.members);
+        group.topics.extend(members.flat_map(|(_, profile, _)| profile.topics.keys().cloned()));
+        let rights = rights_of(self.principal()?);
+        Ok(group.topics.iter().all(|topic| rights.may_read(topic)).then_some(group))
+    }
+
+    /// Returns the partitions of these topics, in order.
+    pub(super) async fn partitions(
+        &self,
+        topics: BTreeSet<String>,
+        deadline: Instant,
+    ) -> Result<Vec<StreamInfo>, ApiError> {
+        let look = move |catalog: &Catalog| {
+            topics.iter().flat_map(|topic| catalog.partitions_of(topic)).collect()
+        };
+        self.node.inspect(false, deadline, look).await
+    }
+
+    async fn message_of(
+        &self,
+        mut group: Group,
+        counter: &mut Counter<'_>,
+        deadline: Instant,
+    ) -> Result<v1::GroupInfo, ApiError> {
+        let (members, mut offsets) = (group.member_messages(), Vec::new());
+        let owners = members.iter().flat_map(|it| it.streams.iter().map(|name| (&**name, &it.id)));
+        let owners: BTreeMap<&str, &String> = owners.collect();
+        for stream in self.partitions(std::mem::take(&mut group.topics), deadline).await? {
+            let (topic, partition) = stream.name.split();
+            let (next_seq, note) = group.offsets.remove(&stream.id).unzip();
+            let lag = match next_seq {
+                Some(seq) => Some(counter.records_from(&stream, seq).await),
+                None => None,
+            };
+            offsets.push(v1::GroupOffset {
+                stream: stream.name.to_string(),
+                topic: topic.to_owned(),
+                partition,
+                next_seq,
+                first_seq: stream.first_seq,
+                end_seq: stream.next_seq,
+                lag,
+                member: owners.get(stream.name.as_str()).map(|id| (*id).clone()),
+                note: note.unwrap_or_default(),
+            });
+        }
+        Ok(v1::GroupInfo {
+            name: group.name.to_string(),
+            kafka: group.stored.is_some(),
+            state: group.state(self.node.condition.borrow().version).to_owned(),
+            generation: group.stored.as_ref().map_or(0, |stored| stored.generation),
+            protocol_type: group.stored.map(|stored| stored.protocol_type).unwrap_or_default(),
+            protocol: group.members.map(|members| members.protocol).unwrap_or_default(),
+            lag: offsets.iter().filter_map(|offset| offset.lag).sum(),
+            idle_ms: group.idle.map(millis),
+            members,
+            offsets,
+        })
+    }
+}

@@ -1,0 +1,132 @@
+//! Resets and deletes groups. Each request begins with [`Action::Unused`], so the log itself refuses it if a
+//! member has joined meanwhile.
+
+use std::time::{Duration, Instant};
+
+use tercet_client::v1::reset_group_request::To;
+use tercet_client::{ApiError, Outcome, Reason, v1};
+use tercet_replica::{
+    Action, ConsumerName, Name, OPERATIONS_MAX, Operation, RequestName, Start, StreamError,
+    StreamInfo, StreamRefusal, VERSION_GROUPS,
+};
+
+use super::groups::Group;
+use super::topics::no_such_topic;
+use super::{Context, Cursor, Mode};
+use crate::command::steps::{consumer_name, group_name, name_of};
+use crate::command::{Source, Submission, invalid, stream_error};
+use crate::security::Right;
+
+impl Context {
+    /// Moves the offsets of a group. The route has checked the right to operate, which holds for all streams
+    /// that the client may read.
+    pub(crate) async fn reset_group(
+        &self,
+        request: v1::ResetGroupRequest,
+        deadline: Instant,
+    ) -> Result<v1::ResetGroupResponse, ApiError> {
+        let start = match request.to {
+            Some(To::First(true)) => Start::First,
+            Some(To::End(true)) => Start::Last(0),
+            Some(To::SinceMs(time_ms)) => Start::Since(time_ms),
+            Some(To::First(false) | To::End(false)) | None => {
+                return Err(invalid("say where the group goes: first, end, or since a time"));
+            }
+        };
+        let topic = request.topic.map(|topic| name_of("topic", &topic)).transpose()?;
+        topic.iter().try_for_each(|topic| self.allow(Right::Operate, topic))?;
+        let group = self.unused_group(consumer_name(&request.group)?, deadline).await?;
+        let topics =
+            topic.as_ref().map_or_else(|| group.topics.clone(), |it| [it.to_string()].into());
+        let partitions = self.partitions(topics, deadline).await?;
+        if partitions.is_empty() {
+            let why = "the group has no offsets: name the topic in which it gets some";
+            return Err(topic.map_or_else(|| invalid(why), no_such_topic));
+        }
+        let (mut offsets, mut operations) = (Vec::new(), Vec::new());
+        for stream in &partitions {
+            let source = Source { name: stream.name.clone(), id: Some(stream.id) };
+            let mut cursor = Cursor::new(self.node.clone(), source, start).with_pages(0, 1);
+            let next_seq = cursor.read(Mode { deadline, ..Mode::local() }).await?.resume_seq;
+            let (topic, partition) = stream.name.split();
+            offsets.push(v1::MovedOffset {
+                stream: stream.name.to_string(),
+                topic: topic.to_owned(),
+                partition,
+                old_seq: group.offsets.get(&stream.id).map(|(seq, _)| *seq),
+                next_seq,
+            });
+            operations.push(position(&group, stream, Some(next_seq)));
+        }
+        if !request.dry_run {
+            self.change_offsets(&group, Duration::ZERO, &operations, deadline).await?;
+        }
+        Ok(v1::ResetGroupResponse { offsets })
+    }
+
+    /// Deletes a group. Its offsets in streams that the client may not read stay.
+    pub(crate) async fn delete_group(
+        &self,
+        request: v1::DeleteGroupRequest,
+        deadline: Instant,
+    ) -> Result<v1::DeleteGroupResponse, ApiError> {
+        let idle = Duration::from_millis(request.idle_ms);
+        let group = self.unused_group(group_name(&request.group)?, deadline).await?;
+        if group.has_foreign_offsets {
+            let partitions = self.partitions(group.topics.clone(), deadline).await?;
+            let deletions = Vec::from_iter(partitions.iter().map(|it| position(&group, it, None)));
+            self.change_offsets(&group, idle, &deletions, deadline).await?;
+        } else {
+            self.carry_out(vec![unused(&group, idle, true)], deadline).await?;
+        }
+        Ok(v1::DeleteGroupResponse {})
+    }
+
+    /// Finds a group, and refuses at once what the log would refuse, so that a dry run says it, too.
+    async fn unused_group(&self, name: ConsumerName, deadline: Instant) -> Result<Group, ApiError> {
+        let group = self.find_group(name, true, deadline).await?;
+        if self.node.condition.borrow().version < VERSION_GROUPS {
+            let why = "this cluster does not store the members of groups: install this program on all \
+                       nodes, and run tercet upgrade. Until then, use tercet consumer set or delete";
+            return Err(ApiError::new(Reason::UpgradeNeeded, why));
+        }
+        if group.has_members() {
+            return Err(stream_error(&StreamError::without_stream(StreamRefusal::HasMembers)));
+        }
+        Ok(group)
+    }
+
+    /// Changes offsets in as few requests as possible.
+    async fn change_offsets(
+        &self,
+        group: &Group,
+        idle: Duration,
+        positions: &[Operation],
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        for (done, part) in positions.chunks(OPERATIONS_MAX - 1).enumerate() {
+            let operations = [&[unused(group, idle, false)], part].concat();
+            self.carry_out(operations, deadline).await.map_err(|error| match done {
+                0 => error,
+                _ => error.with_outcome(Outcome::Unknown),
+            })?;
+        }
+        Ok(())
+    }
+
+    async fn carry_out(&self, all: Vec<Operation>, deadline: Instant) -> Result<(), ApiError> {
+        let submission = Submission::of(all, RequestName::None, deadline);
+        self.change(submission, Instant::now()).await.map(drop)
+    }
+}
+
+fn unused(group: &Group, idle: Duration, deletes: bool) -> Operation {
+    let action = Action::Unused { group: group.name.clone(), idle, deletes };
+    Operation::new(Name::default_stream(), action)
+}
+
+fn position(group: &Group, stream: &StreamInfo, next_seq: Option<u64>) -> Operation {
+    let (consumer, note) = (group.name.clone(), String::new());
+    let action = Action::Position { consumer, next_seq, expect_seq: None, note };
+    Operation { stream: stream.name.clone(), stream_id: Some(stream.id), action }
+}

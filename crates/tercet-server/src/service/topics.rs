@@ -1,0 +1,97 @@
+//! Topics. A topic is a stream with its further partitions: `orders`, `orders:1`, `orders:2`.
+
+use std::time::Instant;
+
+use serde::Serialize;
+use tercet_client::{ApiError, v1};
+use tercet_replica::{Catalog, Name, StreamError, StreamRefusal};
+
+use super::Context;
+use super::counts::Counter;
+use crate::command::{Query, stream_error};
+use crate::security::{Right, Scope};
+
+/// A stream with its further partitions.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(crate) struct Topic {
+    /// The name, which is that of partition 0.
+    name: String,
+    /// The number of records in all partitions.
+    records: u64,
+    /// Their size in the log.
+    bytes: u64,
+    /// The streams of the partitions, in order.
+    partitions: Vec<v1::StreamInfo>,
+}
+
+/// A part of the list of topics.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(crate) struct Topics {
+    topics: Vec<Topic>,
+    /// Whether more topics may follow the last one.
+    more: bool,
+}
+
+/// Joins streams, of which each first partition is followed by its further ones.
+fn topics_of(streams: Vec<v1::StreamInfo>) -> Vec<Topic> {
+    let mut topics = Vec::new();
+    for stream in streams {
+        if !stream.name.contains(':') {
+            let name = stream.name.clone();
+            topics.push(Topic { name, records: 0, bytes: 0, partitions: Vec::new() });
+        }
+        let topic = topics.last_mut().expect("partition 0 comes first");
+        topic.records += stream.record_count();
+        topic.bytes += stream.bytes;
+        topic.partitions.push(stream);
+    }
+    topics
+}
+
+pub(super) fn no_such_topic(stream: Name) -> ApiError {
+    stream_error(&StreamError { stream, why: StreamRefusal::NotFound })
+}
+
+impl Context {
+    /// Lists the topics that the client may read. The route has checked that it may read some.
+    pub(crate) async fn topics(
+        &self,
+        request: v1::ListStreamsRequest,
+        deadline: Instant,
+    ) -> Result<Topics, ApiError> {
+        let v1::ListStreamsResponse { streams, more } = self.list(request, true, deadline).await?;
+        Ok(Topics { topics: topics_of(streams), more })
+    }
+
+    /// Describes a topic.
+    pub(crate) async fn topic(
+        &self,
+        name: Name,
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<Topic, ApiError> {
+        self.allow(Right::Read, &name)?;
+        let query = Query::Named { names: vec![name.clone()], with_partitions: true };
+        let (mut counter, mut streams) = (Counter::new(&self.node), Vec::new());
+        for info in self.node.describe(query, linearizable, deadline).await? {
+            streams.push(counter.describe(info).await);
+        }
+        topics_of(streams).pop().ok_or_else(|| no_such_topic(name))
+    }
+
+    /// Returns the number of partitions of a topic, as this node knows it.
+    pub(crate) async fn count_partitions(
+        &self,
+        name: Name,
+        deadline: Instant,
+    ) -> Result<u32, ApiError> {
+        if self.principal()?.check(Right::Append, Scope::Stream(&name)).is_err() {
+            self.allow(Right::Read, &name)?;
+        }
+        let count = move |catalog: &Catalog| catalog.partitions_of(name.as_str()).len();
+        let count = self.node.inspect(false, deadline, count).await?;
+        Ok(count.try_into().expect("a topic has few partitions"))
+    }
+}

@@ -1,0 +1,49 @@
+//! `tercet dev --temp`: a cluster for a test in any language. It takes free ports and a temporary directory,
+//! so many can run at once. It ends when its standard input closes, which happens however its parent ends.
+
+use anyhow::Context as _;
+use serde_json::json;
+use tercet_cluster::{Plan, Processes};
+
+use super::{announce, on_signal, prompt};
+use crate::args::DevArgs;
+use crate::commands::serve_nodes;
+use crate::output::{self, Failure};
+use crate::shell::{self, BlockingClient, Mode, Voice};
+
+pub(super) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
+    let temp = tempfile::Builder::new().prefix("tercet-dev-").tempdir();
+    let temp = temp.context("no temporary directory can be made: set TMPDIR")?;
+    let dir = temp.path().to_owned();
+    on_signal(move |code| {
+        tercet_cluster::end_all();
+        // `exit` runs no destructor, and nobody is left to hear of an error.
+        let _ = std::fs::remove_dir_all(dir);
+        std::process::exit(code);
+    })?;
+    let program = std::env::current_exe().context("this program cannot be found again")?;
+    let plan = Plan::on_free_ports(program, temp.path().to_owned(), args.nodes.into())?;
+    let mut processes = Processes::new(plan.with_kafka(&[])?)?;
+    let client = BlockingClient::local(processes.addresses())?;
+    processes.start_all()?;
+    // The usual port of the page may be reserved for a node of another cluster.
+    let (page, _) = serve_nodes(processes.addresses(), None, false, (Some(0), args.open))?;
+    let leader = client.runtime.block_on(announce(&mut processes, &client.api, &page, json))?;
+    let leader = leader.ok_or_else(|| Failure::new(3, "the cluster has not started"))?;
+    let addresses = json!({
+        "url": format!("tercet://{}", processes.addresses().join(",")),
+        "nodes": processes.addresses(),
+        "bootstrap_servers": processes.kafka_addresses().join(","),
+        "page": page,
+        "dir": temp.path().to_string_lossy(),
+        "leader": leader,
+    });
+    let voice = Voice::new(if json { Mode::Keep } else { Mode::Print }, json);
+    // Dropping the world kills the nodes, before their directory goes.
+    let mut world = shell::Plain::new(client, Some(processes), voice.clone());
+    if !json {
+        return prompt(&mut world, voice, &temp.path().join(".history"));
+    }
+    output::line(addresses.to_string())?;
+    shell::answer_lines(&mut world, &voice).map(|()| 0)
+}
