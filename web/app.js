@@ -79,7 +79,7 @@ const screen = new Screen()
 /** @type {Source | null} */
 let source = null
 
-/** The view of the streams of the live cluster, once it has been opened. @type {StreamsView | null} */
+/** The console of the live cluster, once it has been opened. @type {StreamsView | null} */
 let streams = null
 
 /** @param {Partial<PageState>} changes */
@@ -124,16 +124,14 @@ function show(visit) {
   replace({ visit, player, title, hasLive: true, chosen: LIVE, cite: '', program: '' })
 }
 
-/** Returns whether the address names a place in the view of the streams. */
-const wantsStreams = () => /^#streams?(=|&|$)/.test(location.hash)
+/** Returns whether the address names a place in the console. */
+const wantsStreams = () => /^#(streams?|topics?|groups?|nodes)(=|&|$)/.test(location.hash)
 
-/** Shows the place in the view of the streams that the address names. Its code is loaded only now. */
+/** Shows the place in the console that the address names. Its code is loaded only now. */
 async function openStreams() {
   if (!state.visit) return
   const { StreamsView } = await import('./streams/view.js').catch(() => {
-    throw new Error(
-      `${location.host} does not serve the view of the streams. Load the page from a node that runs.`,
-    )
+    throw new Error(`${location.host} does not serve the console. Load the page from a node that runs.`)
   })
   streams ??= await StreamsView.load(state.visit)
   streams.show()
@@ -357,7 +355,7 @@ const actions = {
     enqueue(() => (fullscreenElement ? document.exitFullscreen() : documentElement.requestFullscreen()))
   },
   toggleView() {
-    location.hash = state.showsStreams ? '' : (streams?.fragment ?? 'streams')
+    location.hash = state.showsStreams ? '' : (streams?.fragment ?? 'topics')
   },
   filter: filter => change({ filter }),
   toggleTheme() {
@@ -427,7 +425,8 @@ function preferredTheme() {
 function onKey(event) {
   const { key, target } = event
   if (event.ctrlKey || event.metaKey || event.altKey || hasDialog()) return
-  if (!(target instanceof Element) || target.closest(key === ' ' ? 'input, button' : 'input')) return
+  if (!(target instanceof Element) || target.closest(key === ' ' ? 'input, select, button' : 'input, select'))
+    return
   const action = keyAction(key, state, actions)
   if (!action) return
   event.preventDefault()
@@ -473,7 +472,8 @@ function dragTime() {
  */
 function releaseFocus({ detail }) {
   const focused = document.activeElement
-  if (detail > 0 && focused instanceof HTMLElement && !focused.matches('input, dialog *')) focused.blur()
+  if (detail > 0 && focused instanceof HTMLElement && !focused.matches('input, select, dialog *'))
+    focused.blur()
 }
 
 let lastFrame = 0
@@ -534,6 +534,8 @@ async function findScenarios() {
 
 async function start() {
   element('now').replaceChildren(`Connecting to ${location.host} …`)
+  // The console loads meanwhile. If that fails, opening it says so.
+  if (wantsStreams() && !module) import('./streams/view.js').catch(() => {})
   const live = await visit()
   change({ hasLive: live !== null })
   // A node has no simulator. A cluster does not wait for one.
@@ -554,6 +556,8 @@ async function start() {
   takeDrops()
   nameTab()
   setInterval(nameTab, TAB_EVERY)
+  // The board is not drawn first if the address names the console.
+  await work
   requestAnimationFrame(frame)
 }
 

@@ -69,7 +69,7 @@ const KEYS = [
   ['← →', 'one event back or on', ALWAYS],
   ['y, n, 2 …', 'at a question: the choice that begins so', ALWAYS],
   ['n', 'a live cluster: now', TERCET],
-  ['v', 'a live cluster: the streams, or consensus', TERCET],
+  ['v', 'a live cluster: the console, or consensus', TERCET],
   ['1 – 7', 'choose a node; then:', LAB],
   ['c r p i w l', 'crash, restart, pause or resume, isolate, wipe, lead', LAB],
   ['a e x', 'add again or promote, replace, remove', BOTH],

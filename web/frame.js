@@ -11,7 +11,7 @@ import { h } from './vendor/preact.js'
 /**
  * What the bar shows. `note` says for a moment what was just done. `visit` is the live cluster that is
  * shown, and `hasLive` says whether there is one. A trace from a file `takesLines` no more.
- * `showsStreams` says that the view of the streams has the place of the board.
+ * `showsStreams` says that the console has the place of the board.
  * @typedef {{
  *   scenarios: Scenario[], chosen: string, title: string, seed: number, note: string, theme: 'light' | 'dark',
  *   hasLive: boolean, visit: Visit | null, takesLines: boolean, isBlank: boolean, showsStreams: boolean,
@@ -84,8 +84,8 @@ const views = (showsStreams, toggle) =>
   h(
     'nav',
     { class: 'views', 'aria-label': 'Views' },
-    ['Consensus', 'Streams'].map(name => {
-      const isShown = showsStreams === (name === 'Streams')
+    ['Consensus', 'Console'].map(name => {
+      const isShown = showsStreams === (name === 'Console')
       return h('button', { 'aria-current': isShown, onClick: () => isShown || toggle() }, name)
     }),
   )

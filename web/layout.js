@@ -302,11 +302,13 @@ function widestValue(cluster, last) {
 }
 
 /**
- * Returns the width of what is written on an entry, in font sizes. A change has two lines of smaller letters.
+ * Returns the width of what is written on an entry, in font sizes. Changes and streams have two lines of smaller letters.
  * @param {Entry | undefined} entry
  */
-const faceWidth = entry =>
-  entry?.member ? 0.8 * textWidth(entry.member[1], 1, true) : textWidth(face(entry), 1, true)
+function faceWidth(entry) {
+  const word = entry?.member?.[1] ?? entry?.streams?.[0][0]
+  return word ? 0.8 * textWidth(word, 1, true) : textWidth(face(entry), 1, true)
+}
 
 /**
  * Returns what is written on an entry.
@@ -315,6 +317,7 @@ const faceWidth = entry =>
 export function face(entry) {
   if (!entry || entry.noop || entry.session) return ''
   if (entry.member) return `n${entry.member[0]} ${entry.member[1]}`
+  if (entry.streams) return entry.streams.map(([name, count]) => `${name} ×${count}`).join(', ')
   if (entry.readmit) return `+n${entry.readmit}`
   return entry.value ?? String(entry.term)
 }

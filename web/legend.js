@@ -44,7 +44,11 @@ const sections = () => [
         'Colour and number are the term in which a leader made the entry. Colours repeat after six terms.',
       ],
       [entry(a, 'committed', { off: true }), 'Its node is down or paused.'],
-      [entry({ noop: true }), 'A new leader’s no-op, a trim, or an entry of a named stream.'],
+      [
+        entry({ streams: [['orders', 500]] }),
+        '500 records of the stream orders. With a +, other streams have some, too.',
+      ],
+      [entry({ noop: true }), 'A new leader’s no-op, a trim, or a change of streams, offsets or groups.'],
       [entry({ session: true }), 'No value: a client begins its session.'],
       [entry({ readmit: 4 }), 'Lets the new or emptied disk of n4 in.'],
       [entry({ member: [4, 'joins'] }), 'Changes a member: it joins, learns, votes, is new, or is out.'],

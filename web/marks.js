@@ -75,21 +75,23 @@ export function entryMark(entry, state, { x, y, width, height }, { off = false, 
     }),
     entry.member
       ? change(entry.member, { x: middle, y, width, height })
-      : entry.session
-        ? person(middle, y, Math.min(width, height))
-        : value === ''
-          ? path(`M${middle - height * 0.14} ${y}h${height * 0.28}`, { class: 'dash' })
-          : text(
-              middle,
-              y + size * 0.35 + lowered,
-              size,
-              fitted(value, size, width - CELL_PADDING + 2, true),
-              {
-                class: 'value',
-              },
-            ),
+      : entry.streams
+        ? records(entry.streams, { x: middle, y, width, height })
+        : entry.session
+          ? person(middle, y, Math.min(width, height))
+          : value === ''
+            ? path(`M${middle - height * 0.14} ${y}h${height * 0.28}`, { class: 'dash' })
+            : text(
+                middle,
+                y + size * 0.35 + lowered,
+                size,
+                fitted(value, size, width - CELL_PADDING + 2, true),
+                {
+                  class: 'value',
+                },
+              ),
     (hasTerm ||
-      (entry.member && Math.min(width, height) > 46 && !plain) ||
+      ((entry.member || entry.streams) && Math.min(width, height) > 46 && !plain) ||
       ((entry.noop || entry.session) && height > 30 && !plain)) &&
       text(x + height * 0.1 + 1, y - height * 0.23, between(9, height * 0.22, 15), entry.term, {
         class: 'number',
@@ -111,6 +113,21 @@ function change([node, word], { x, y, width, height }) {
     text(x, first, large, `n${node}`, { class: 'value' }),
     text(x, first + small, small, word, { class: 'value' }),
   ]
+}
+
+/**
+ * Writes the records of streams in two lines: the first stream, and its count. A `+` stands for the others.
+ * @param {[string, number][]} streams
+ * @param {{x: number, y: number, width: number, height: number}} box `x` is the middle
+ */
+function records([[name, count], ...others], { x, y, width, height }) {
+  const lines = [name, `×${count}${others.length > 0 ? ' +' : ''}`]
+  const widest = Math.max(...lines.map(line => textWidth(line, 1, true)))
+  const size = Math.max(10, Math.min(height * 0.27, (width - 8) / widest))
+  const first = y + (height > 46 ? height * 0.08 : -1)
+  return lines.map((line, i) =>
+    text(x, first + i * size * 1.05, size, fitted(line, size, width - 4, true), { class: 'value' }),
+  )
 }
 
 /**

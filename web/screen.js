@@ -176,7 +176,7 @@ export class Screen {
   }
 
   /**
-   * The view of the streams draws itself.
+   * The console draws itself.
    * @param {PageState} state
    * @param {Actions} actions
    */

@@ -186,7 +186,7 @@ function pending(cluster, leader) {
   while (index < last && (leader.log.at(index)?.noop || isEverywhere(cluster, leader, index))) index++
   const entry = leader.log.at(index)
   if (!entry) return null
-  // Trims and the entries of named streams are reported as no-ops, too.
+  // Trims and changes of streams, offsets and groups are reported as no-ops, too.
   const isLater = leader.log.at(index - 1)?.term === entry.term
   if (entry.noop) return isLater ? 'It writes an entry.' : 'It writes its first entry.'
   if (entry.session) return 'A client begins its session.'
@@ -294,6 +294,10 @@ const CHANGES = {
 /** @param {Entry} entry */
 function entryName(entry) {
   if (entry.member) return `the ${CHANGES[entry.member[1]]} of n${entry.member[0]}`
+  if (entry.streams) {
+    const [[name, count], ...others] = entry.streams
+    return `“${shortened(name)} ×${count}${others.length > 0 ? ' …' : ''}”`
+  }
   if (entry.readmit) return `the readmission of n${entry.readmit}`
   return entry.value === undefined ? 'an entry' : `“${shortened(entry.value)}”`
 }

@@ -8,8 +8,9 @@
 /**
  * An entry of a log. It holds a value, or it is a leader's first entry (`noop`), or it gives a
  * node its vote back (`readmit`), or a client says who it is (`session`), or it changes a `member`.
+ * Or it has records of named `streams`: a name and a count for each of at most three.
  * An entry of a `given` log may have no value.
- * @typedef {{term: number, value?: string, noop?: boolean, readmit?: number, member?: [number, string], session?: boolean, damaged?: boolean}} Entry
+ * @typedef {{term: number, value?: string, streams?: [string, number][], noop?: boolean, readmit?: number, member?: [number, string], session?: boolean, damaged?: boolean}} Entry
  */
 
 /** A live node that is `forming` waits for the others. @typedef {'forming' | 'follower' | 'pre-candidate' | 'candidate' | 'leader' | 'quarantined'} Role */

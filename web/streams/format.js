@@ -1,7 +1,7 @@
 /** Numbers, times and values as text. */
 import { inGroups } from '../sentence.js'
 import { dayOf } from './place.js'
-/** @import { Bytes, Stream } from './nodes.js' */
+/** @import { Bytes, Stream } from './api.js' */
 
 /**
  * Writes a whole number, so that no line breaks in it.
@@ -43,23 +43,39 @@ export function duration(milliseconds) {
 }
 
 /**
- * Returns the number before which compaction may have left holes.
- * @param {Stream | null | undefined} stream
+ * Writes Kafka's offset of the record with a sequence number.
+ * @param {number} seq
  */
-export const holesBefore = stream => stream?.compaction?.compacted_seq ?? 0
+export const offset = seq => grouped(seq - 1)
 
 /**
- * Writes the number of records. Without holes it follows from the bounds, which each page brings up to date.
- * @param {Stream} stream
+ * Writes a sequence number. It always has its `#`, so that nobody takes it for an offset.
+ * @param {number} seq
  */
-export const recordCount = stream =>
-  ((stream.aborted_seq ?? 0) > stream.first_seq ? 'up to ' : '') +
-  grouped(holesBefore(stream) > 0 ? (stream.records ?? 0) : stream.next_seq - stream.first_seq)
+export const sequence = seq => `#${grouped(seq)}`
+
+/** @param {number} seq */
+export const position = seq => `offset ${offset(seq)} (${sequence(seq)})`
+
+/**
+ * @template T
+ * @param {T[]} all
+ * @param {(one: T) => number} valueOf
+ */
+export const sum = (all, valueOf) => all.reduce((total, one) => total + valueOf(one), 0)
+
+/** @param {Stream[]} streams */
+export const recordCount = streams =>
+  (streams.some(stream => (stream.aborted_seq ?? 0) > stream.first_seq) ? 'up to ' : '') +
+  grouped(sum(streams, stream => stream.records ?? stream.next_seq - stream.first_seq))
+
+/** @param {Stream[]} streams */
+export const totalSize = streams => size(sum(streams, stream => stream.bytes))
 
 /** @param {Stream} stream */
 export const retention = ({ retention: { age_ms, bytes, records }, compaction }) =>
   [
-    compaction?.enabled && 'latest of each key',
+    compaction?.enabled && 'compacted',
     age_ms && duration(age_ms),
     bytes && size(bytes),
     records && counted(records, 'record'),
@@ -115,31 +131,4 @@ export function hexDump(bytes) {
     lines.push(`${at.toString(16).padStart(4, '0')}  ${hex(row).padEnd(23)}  ${text}`)
   }
   return lines.join('\n')
-}
-
-/** The deepest level that is indented further. Without a limit, the text would grow with the square of it. */
-const DEPTH_MAX = 20
-
-/**
- * Indents a JSON object or list, or returns null if the text is none. Only the white space between tokens
- * changes: a parser would round numbers, sort keys that are numbers, and drop keys that repeat.
- * @param {string} text
- */
-export function indented(text) {
-  if (!/^\s*[{[]/.test(text)) return null
-  try {
-    JSON.parse(text)
-  } catch {
-    return null
-  }
-  let depth = 0
-  const line = () => `\n${'  '.repeat(Math.min(depth, DEPTH_MAX))}`
-  return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, token => {
-    if (token[0] === '"') return token
-    if (token === ':') return ': '
-    if (token === '{' || token === '[') depth++
-    else if (token === '}' || token === ']') depth--
-    else if (token !== ',') return token.replace(/\s/g, '')
-    return token === '}' || token === ']' ? line() + token : token + line()
-  })
 }

@@ -80,7 +80,7 @@ export function graphs(points, now, isCurrent) {
         'small',
         { class: 'axis', 'aria-hidden': true },
         h('span', null, `${duration(span)} ago`),
-        isYoung && h('span', null, 'measured while this view is open'),
+        isYoung && h('span', null, 'since the console was opened'),
         'now',
       ),
     )

@@ -1,5 +1,5 @@
 /** Rates and latencies, from the differences between two looks at counters. Nodes keep no history of them. */
-/** @import { Stream } from './nodes.js' */
+/** @import { Stream } from './api.js' */
 
 /** How much of the past the graphs keep, in milliseconds. */
 export const HISTORY = 300_000
@@ -22,7 +22,7 @@ const GAP = 20_000
  */
 export function parseMetrics(text) {
   const wanted =
-    /^tercet_((?:records_total|submits_total|submit_seconds_bucket|streams|streams_bytes|consumers|consumer_lag_max)(?:\{.*\})?) (\S+)$/gm
+    /^tercet_((?:records_total|submits_total|submit_seconds_bucket|streams|streams_bytes)(?:\{.*\})?) (\S+)$/gm
   const series = Array.from(
     text.matchAll(wanted),
     ([, name, value]) => /** @type {const} */ ([name, Number(value)]),

@@ -1,59 +1,36 @@
-/** The requests of the view. All are GETs, and go to the next node when one fails. */
+/** The requests of the console. Each goes to the next node when one fails. */
 import { leaders, shownIds } from '../cluster.js'
-import { parseMetrics } from './metrics.js'
 /** @import { Visit } from '../visit.js' */
-/** @import { Scrape } from './metrics.js' */
 
-/** What docs/reference/http.md describes. @typedef {string | {base64: string}} Bytes */
-/** @typedef {{age_ms: number | null, bytes: number | null, records: number | null}} Retention */
-/** @typedef {{name: string, next_seq: number, lag: number, note: string}} Consumer */
-/**
- * @typedef {{
- *   name: string, id: number, first_seq: number, next_seq: number, bytes: number, retention: Retention,
- *   consumers: Consumer[], records?: number, stable_seq?: number, aborted_seq?: number,
- *   compaction?: {enabled: boolean, compacted_seq: number} | null,
- * }} Stream
- */
-/**
- * @typedef {{
- *   seq: number, time_ms: number, value: Bytes | null, key?: Bytes, headers?: {name: string, value: Bytes | null}[],
- * }} StreamRecord
- */
-/**
- * @typedef {{
- *   records: StreamRecord[], next_seq: number, stream_id: number, first_seq: number, end_seq: number,
- *   compacted_seq?: number, aborted_seq?: number,
- * }} Page
- */
-/**
- * @typedef {{
- *   role: string, version: string, free_bytes?: number | null, log_bytes?: number, uptime_ms: number,
- *   members?: {id: number, state: string, client_address: string}[],
- * }} Status
- */
-/** @typedef {{[name: string]: string | number | undefined}} Params */
+/** @typedef {{[name: string]: string | number | boolean | undefined}} Params */
+
+/** A request that changes the cluster. `body` is sent as JSON. */
+/** @typedef {{method: string, path: string, params?: Params, body?: object}} Change */
 
 /** How long a node may take for an answer, in milliseconds. */
 const TIMEOUT = 5000
 
-/** How long a round of the survey waits for a node, in milliseconds. */
-const ROUND_TIMEOUT = 1000
+/** For how long a change begins further rounds over the nodes, and the pause between two, in milliseconds. */
+const RETRY_FOR = 4000
+const RETRY_EVERY = 400
 
 /** A request that has failed. `reason` is that of docs/reference/errors.md, or empty if no node has said one. */
 export class Failure extends Error {
   /**
    * @param {string} message
    * @param {number} status 0 without an answer
+   * @param {boolean} isUnknown whether the request may have taken effect
    */
-  constructor(message, status = 0, reason = '') {
+  constructor(message, status = 0, reason = '', isUnknown = false) {
     super(message)
     this.status = status
     this.reason = reason
+    this.isUnknown = isUnknown
   }
 
   /** Whether every node would say the same. */
   get isFinal() {
-    return [400, 404, 409, 410].includes(this.status) && this.reason !== ''
+    return [400, 404, 409, 410, 412, 413, 422, 507].includes(this.status) && this.reason !== ''
   }
 }
 
@@ -66,7 +43,7 @@ export class Nodes {
   addresses
   /** The nodes whose last request has failed. @type {Set<number>} */
   #failed = new Set()
-  /** By node: ends what `ask` waits for there. @type {Record<number, AbortController>} */
+  /** By node: ends the requests that wait there. @type {Record<number, AbortController>} */
   #turns = {}
   #visit
 
@@ -86,17 +63,22 @@ export class Nodes {
    * @param {string} path
    * @param {AbortSignal} signal
    * @param {AbortSignal} turn ends the request as one without an answer
+   * @param {{method?: string, body?: string, headers?: Record<string, string>}} request
    * @returns {Promise<{text: string, generation: string | undefined}>}
    */
-  async askNode(id, path, signal, turn = signal) {
+  async askNode(id, path, signal, turn = signal, request = {}) {
     const { isOfNode, home } = this.#visit
     const host = !isOfNode || id === home ? location.host : this.addresses[id]
     if (!host) throw new Failure(`The address of n${id} is not known.`)
     const address = `${location.protocol}//${host}/${isOfNode ? '' : `v1/nodes/${id}/`}${path}`
     try {
       const response = await fetch(address, {
+        ...request,
         signal: AbortSignal.any([signal, turn, AbortSignal.timeout(TIMEOUT)]),
-        headers: this.token && id !== home ? { authorization: `Bearer ${this.token}` } : {},
+        headers: {
+          ...request.headers,
+          ...(this.token && id !== home && { authorization: `Bearer ${this.token}` }),
+        },
         cache: 'no-store',
       })
       const text = await response.text()
@@ -105,41 +87,77 @@ export class Nodes {
       return { text, generation: response.headers.get('tercet-generation') ?? undefined }
     } catch (error) {
       signal.throwIfAborted()
-      const failure = error instanceof Failure ? error : new Failure(`n${id} does not answer.`)
+      const failure = error instanceof Failure ? error : new Failure(`n${id} does not answer.`, 0, '', true)
       if (!failure.isFinal) this.#failed.add(id)
       throw failure
     }
   }
 
   /**
-   * Asks the leader, which has the most, and then the others. Nodes that have failed come last.
+   * Returns the answer of the first node that has one. The request must change nothing.
    * @param {string} path
    * @param {Params} params
    * @param {AbortSignal} signal
+   */
+  ask(path, params, signal, method = 'GET') {
+    return this.#round(target(path, params), signal, { method }, [])
+  }
+
+  /**
+   * Makes a change, also across an election. All attempts have one idempotency key, so it is made once at most.
+   * Its failure `isUnknown` if that of any attempt is.
+   * @param {Change} change
+   * @param {string} key
+   * @param {AbortSignal} signal
+   */
+  async send({ method, path, params = {}, body }, key, signal, patience = RETRY_FOR) {
+    const headers = { 'idempotency-key': key, ...(body && { 'content-type': 'application/json' }) }
+    const request = { method, headers, body: JSON.stringify(body) }
+    /** @type {Failure[]} */
+    const failures = []
+    for (const deadline = performance.now() + patience; ; await pause(RETRY_EVERY, signal)) {
+      try {
+        return (await this.#round(target(path, params), signal, request, failures)).body
+      } catch (error) {
+        if (!(error instanceof Failure)) throw error
+        if (!error.isFinal && error.status !== 403 && performance.now() < deadline) continue
+        throw Object.assign(error, { isUnknown: failures.some(failure => failure.isUnknown) })
+      }
+    }
+  }
+
+  /**
+   * Asks the leader, which has the most, and then the others. Nodes that have failed come last.
+   * @param {string} path
+   * @param {AbortSignal} signal
+   * @param {Parameters<Nodes['askNode']>[4]} request
+   * @param {Failure[]} failures gets that of each node
    * @returns {Promise<{body: any, generation: string | undefined}>}
    */
-  async ask(path, params, signal) {
-    const given = Object.entries(params).filter(([, value]) => value !== undefined)
-    const query = new URLSearchParams(given.map(([name, value]) => [name, String(value)]))
+  async #round(path, signal, request, failures) {
     const leader = leaders(this.#visit.cluster)[0]?.id
     const rank = (/** @type {number} */ id) => (this.#failed.has(id) ? 2 : id === leader ? 0 : 1)
+    /** @type {Failure | undefined} */
     let refusal
     for (const id of this.ids.toSorted((a, b) => rank(a) - rank(b))) {
       try {
         const turn = (this.#turns[id] ??= new AbortController()).signal
-        const { text, generation } = await this.askNode(id, `v1/${path}?${query}`, signal, turn)
+        const { text, generation } = await this.askNode(id, path, signal, turn, request)
         this.source = id
         return { body: JSON.parse(text), generation }
       } catch (error) {
-        if (!(error instanceof Failure) || error.isFinal) throw error
-        if (error.reason) refusal ??= error
+        if (!(error instanceof Failure)) throw error
+        failures.push(error)
+        if (error.isFinal) throw error
+        // A node that got no token says the least.
+        if (error.reason && (!refusal || refusal.status === 401)) refusal = error
       }
     }
     throw refusal ?? new Failure('No node answers.')
   }
 
   /**
-   * Lets `ask` go on to the next node, if it waits for this one.
+   * Lets requests go on to the next node, if they wait for this one.
    * @param {number} id
    */
   passOver(id) {
@@ -150,67 +168,12 @@ export class Nodes {
 }
 
 /**
- * What a node has said since the last round; `old` is its scrape before. One that is late has only its `id`.
- * @typedef {{id: number, status?: Status, old?: Scrape, scrape?: Scrape, failure?: Failure}} Answer
+ * @param {string} path
+ * @param {Params} params
  */
-
-/** Asks each node for its status and metrics on its own, so that one that hangs holds up no other. */
-export class Survey {
-  /** The last metrics of each node. @type {Map<number, Scrape>} */
-  scrapes = new Map()
-  /** @type {Map<number, Answer>} */
-  #answers = new Map()
-  /** @type {Set<number>} */
-  #asked = new Set()
-  #nodes
-  #signal
-
-  /**
-   * @param {Nodes} nodes
-   * @param {AbortSignal} signal
-   */
-  constructor(nodes, signal) {
-    this.#nodes = nodes
-    this.#signal = signal
-  }
-
-  /**
-   * Asks the nodes that owe no answer. A late answer counts in the next round.
-   * @returns {Promise<Answer[]>}
-   */
-  async round(patience = ROUND_TIMEOUT) {
-    const { ids } = this.#nodes
-    const polls = ids.filter(id => !this.#asked.has(id)).map(id => this.#poll(id))
-    await Promise.race([Promise.all(polls), pause(patience, this.#signal)])
-    const answers = ids.map(id => this.#answers.get(id) ?? { id })
-    const hasLeader = answers.some(({ status }) => status?.role === 'leader')
-    for (const { id, status } of answers)
-      if (status) this.#answers.delete(id)
-      else if (hasLeader) this.#nodes.passOver(id)
-    return answers
-  }
-
-  /** @param {number} id */
-  async #poll(id) {
-    const nodes = this.#nodes
-    this.#asked.add(id)
-    try {
-      /** @type {Status} */
-      const status = JSON.parse((await nodes.askNode(id, 'v1/status', this.#signal)).text)
-      for (const { id, client_address } of status.members ?? [])
-        if (client_address) nodes.addresses[id] = client_address
-      const at = performance.now()
-      const metrics = await nodes.askNode(id, 'metrics', this.#signal).catch(() => undefined)
-      const scrape = metrics && { at, series: parseMetrics(metrics.text) }
-      // An answer that no round has taken must not lose what it counted.
-      const old = this.#answers.get(id)?.old ?? this.scrapes.get(id)
-      this.#answers.set(id, { id, status, old, scrape })
-      if (scrape) this.scrapes.set(id, scrape)
-    } catch (error) {
-      this.#answers.set(id, { id, failure: /** @type {Failure} */ (error) })
-    }
-    this.#asked.delete(id)
-  }
+function target(path, params) {
+  const given = Object.entries(params).filter(([, value]) => value !== undefined)
+  return `v1/${path}?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}`
 }
 
 /**
@@ -218,18 +181,10 @@ export class Survey {
  * @param {string} text
  */
 function failureOf({ status, headers }, text) {
-  if (!headers.get('content-type')?.includes('json')) return new Failure(text.trim().slice(0, 300), status)
-  const { detail, reason } = JSON.parse(text)
-  return new Failure(detail, status, reason)
-}
-
-/**
- * Returns the path of a stream. A name needs no escapes, so the node refuses one that has got some.
- * @param {string} name
- */
-export function pathOf(name) {
-  if (/^\.\.?$/.test(name)) throw new Failure(`No stream can have the name “${name}”.`, 400, 'INVALID')
-  return `streams/${encodeURIComponent(name)}`
+  if (!headers.get('content-type')?.includes('json'))
+    return new Failure(text.trim().slice(0, 300), status, '', status >= 500)
+  const { detail, reason, outcome } = JSON.parse(text)
+  return new Failure(detail, status, reason, outcome !== 'not_appended')
 }
 
 /**

@@ -1,27 +1,43 @@
-/** A place in the view of the streams, and its address. */
+/** A place in the console, and its address. */
 
 /**
- * Without `stream`, it is the list: the names that begin with `prefix` and come `after` a name.
- * In a stream, the page of records begins at `from` or ends at `before`; with neither it is the latest.
+ * `name` is that of the topic or the group. A list has the names that begin with `prefix` and come `after` a name.
+ * A topic shows a `tab`, or else the records of one `partition` or of all. Their page begins at `from` or ends at
+ * `before`, which have a sequence number for each partition that is shown; with neither it is the latest.
  * `find` filters the records, `record` is the one that is open, and `follow` adds new ones.
  * @typedef {{
- *   prefix?: string, after?: string, stream?: string, from?: number, before?: number, record?: number,
- *   find?: string, follow?: boolean,
+ *   screen: 'topics' | 'groups' | 'nodes' | 'topic' | 'group', name?: string, prefix?: string, after?: string,
+ *   tab?: 'partitions' | 'groups', partition?: number, from?: number[], before?: number[],
+ *   record?: [partition: number, seq: number], find?: string, follow?: boolean,
  * }} Place
  */
 
 /**
- * Returns the address of a place, with its `#`.
+ * Returns the address of a place, with its `#`. One partition is named by its stream: `#stream=orders:3`.
  * @param {Place} place
  */
-export function toAddress({ stream, ...rest }) {
-  const given = Object.entries(rest).filter(([, value]) => value)
-  const fields = given.map(([name, value]) => (value === true ? name : `${name}=${encode(value)}`))
-  return `#${[stream ? `stream=${encode(stream)}` : 'streams', ...fields].join('&')}`
+export function toAddress({ screen, name, partition, record, ...rest }) {
+  const isStream = partition !== undefined
+  const head = isStream ? { stream: partition ? `${name}:${partition}` : name } : { [screen]: name ?? true }
+  const given = Object.entries({ ...head, ...rest, record: isStream ? record?.[1] : record })
+  const fields = given.flatMap(([key, value]) =>
+    value === true ? key : value ? `${key}=${encode(value)}` : [],
+  )
+  return `#${fields.join('&')}`
 }
 
 /** @param {unknown} value */
-const encode = value => new URLSearchParams({ v: String(value) }).toString().slice(2)
+const encode = value => new URLSearchParams({ v: [value].flat().join('.') }).toString().slice(2)
+
+/**
+ * Returns the place of a stream: its topic and its partition.
+ * @param {string} stream
+ * @returns {Place & {partition: number}}
+ */
+export function ofStream(stream) {
+  const [, name = stream, partition = 0] = /^(.+):([1-9]\d?)$/.exec(stream) ?? []
+  return { screen: 'topic', name, partition: Number(partition) }
+}
 
 /**
  * Reads an address. What makes no sense in it is left out.
@@ -31,29 +47,41 @@ const encode = value => new URLSearchParams({ v: String(value) }).toString().sli
 export function fromAddress(address) {
   const fields = new URLSearchParams(address.replace(/^#/, ''))
   const text = (/** @type {string} */ name) => fields.get(name) || undefined
-  const number = (/** @type {string} */ name) => sequenceNumber(text(name) ?? '')
-  const stream = text('stream')
-  if (!stream) return { prefix: text('prefix'), after: text('after') }
-  const find = text('find')
-  if (fields.has('follow')) return { stream, find, follow: true }
-  const [before, record] = [number('before'), number('record')]
-  return { stream, from: number('from') ?? (before ? undefined : record), before, record, find }
+  const numbers = (/** @type {string} */ name, pattern = /^[1-9]\d{0,14}(\.[1-9]\d{0,14})*$/) =>
+    pattern
+      .exec(text(name) ?? '')?.[0]
+      .split('.')
+      .map(Number)
+  const [stream, topic, group, tab, after] = ['stream', 'topic', 'group', 'tab', 'after'].map(text)
+  if (group) return { screen: 'group', name: group }
+  if (fields.has('nodes')) return { screen: 'nodes' }
+  if (!stream && !topic)
+    return { screen: fields.has('groups') ? 'groups' : 'topics', prefix: text('prefix'), after }
+  if (topic && (tab === 'partitions' || tab === 'groups')) return { screen: 'topic', name: topic, tab, after }
+  /** @type {Place} */
+  const place = { screen: 'topic', name: topic, ...(stream && ofStream(stream)), find: text('find') }
+  if (fields.has('follow')) return { ...place, follow: true }
+  const [from, before] = [numbers('from'), numbers('before')]
+  const [partition, seq] = stream
+    ? [place.partition, numbers('record')?.[0]]
+    : (numbers('record', /^\d\d?\.[1-9]\d{0,14}$/) ?? [])
+  if (partition === undefined || !seq) return { ...place, from, before }
+  const page = from || before ? { from, before } : { partition, from: [seq] }
+  return { ...place, ...page, record: [partition, seq] }
 }
 
-/** @param {string} text */
-const sequenceNumber = text => (/^\d{1,15}$/.test(text) && Number(text)) || undefined
-
 /**
- * Reads where someone wants to go: a number, a time such as `14:05` or `2026-12-24 18:00`, or an age
- * such as `1h30m`. A time without a zone is local, and one without a day is the last that has passed.
- * Returns null for anything else.
+ * Reads where someone wants to go: an offset such as `12`, a sequence number such as `#13`, a time such as
+ * `14:05` or `2026-12-24 18:00`, or an age such as `1h30m`. A time without a zone is local, and one without a
+ * day is the last that has passed. Returns null for anything else.
  * @param {string} text
  * @param {Date} now
  * @returns {{seq: number} | {time: number} | null}
  */
 export function jumpOf(text, now) {
   text = text.trim()
-  const seq = sequenceNumber(text.replace(/^#|\s(?=\d{3}\b)/g, ''))
+  const [, isSeq, digits] = /^(#?)(\d{1,15})$/.exec(text.replace(/\s(?=\d{3}\b)/g, '')) ?? []
+  const seq = Number(digits) + (isSeq ? 0 : 1)
   if (seq) return { seq }
   if (/^-?(\d{1,6} ?(s|m|min|h|d) ?)+( ago)?$/.test(text)) {
     let time = now.getTime()

@@ -1,16 +1,17 @@
-/** Pages of records: forwards, backwards, filtered, and as they come. Nodes read only forwards, and do not filter. */
-import { bytesOf, unescaped } from './format.js'
+/** Records of one partition: forwards, backwards and filtered. Nodes read only forwards, and do not filter. */
+import { bytesOf, sum, unescaped } from './format.js'
 import { Failure } from './nodes.js'
-/** @import { Bytes, Page, Params, StreamRecord } from './nodes.js' */
+/** @import { Bytes, Page, StreamRecord } from './api.js' */
+/** @import { Params } from './nodes.js' */
 
 /**
  * `records` are all that match among those from `from` up to, but without, `to`.
- * It `isOvertaken` if a trim took the records before it while they were followed.
- * @typedef {{from: number, to: number, records: StreamRecord[], isOvertaken?: boolean}} Excerpt
+ * It `isCut` if it has ended only because it was full.
+ * @typedef {{from: number, to: number, records: StreamRecord[], isCut?: boolean}} Stretch
  */
 /** @typedef {{records: number, characters: number}} Searched */
 
-/** The most records of an excerpt, and the number of their characters at which it takes no more. */
+/** The most records of a page, and the number of their characters at which it takes no more. */
 export const SHOWN_MAX = 50
 const SHOWN_CHARACTERS = 8 << 20
 
@@ -23,89 +24,75 @@ export class Reader {
   #read
   #find
   #chunk
+  #searched
+  #share
 
   /**
    * @param {(params: Params) => Promise<Page>} read asks for a page of the stream
    * @param {string} find what a record must contain, in any case
+   * @param {Searched} searched what the readers of all partitions have read for this page
+   * @param {number} share the part of the page's characters that this one may hold
    */
-  constructor(read, find = '') {
+  constructor(read, find, searched, share) {
     this.#read = read
     this.#find = find.toLowerCase()
     this.#chunk = find ? CHUNK : SHOWN_MAX
+    this.#searched = searched
+    this.#share = share
   }
 
   /**
-   * Returns the records from a number on, or from the first that is kept. Beyond the end, it returns the latest.
+   * Returns the records from a number on, or from the first that is kept.
    * @param {number} from
-   * @returns {Promise<Excerpt>}
+   * @returns {Promise<Stretch>}
    */
   async forwards(from) {
-    if (from >= (await this.#read({ last: 0, limit: 0 })).end_seq) return this.backwards()
-    let excerpt = empty(from)
-    for (const searched = { records: 0, characters: 0 }; ;) {
-      const page = await this.#readFrom(excerpt.to, this.#chunk)
-      if (page.first_seq > excerpt.to) excerpt = empty(page.first_seq)
+    for (let stretch = empty(from); ;) {
+      const page = await this.#readFrom(stretch.to, this.#chunk)
+      if (page.first_seq > stretch.to) stretch = empty(page.first_seq)
       for (const record of page.records) {
-        excerpt.to = record.seq + 1
-        count(searched, record)
-        if (this.#matches(record) && excerpt.records.push(record) && isFull(excerpt)) return excerpt
+        stretch.to = record.seq + 1
+        count(this.#searched, record)
+        if (this.#matches(record) && stretch.records.push(record) && isFull(stretch.records, this.#share))
+          return { ...stretch, isCut: stretch.to < page.end_seq }
       }
-      excerpt.to = Math.max(excerpt.to, page.next_seq)
-      if (excerpt.to >= page.end_seq || page.records.length === 0 || isSpent(searched)) return excerpt
+      stretch.to = Math.max(stretch.to, page.next_seq)
+      if (stretch.to >= page.end_seq || page.records.length === 0 || isSpent(this.#searched)) return stretch
     }
   }
 
   /**
-   * Returns the records before a number, or the latest. If none is kept before it, it returns the first.
-   * @returns {Promise<Excerpt>}
+   * Returns the last records from `first` up to, but without, `before`.
+   * @param {number} first
+   * @param {number} before
+   * @returns {Promise<Stretch>}
    */
-  async backwards(before = Infinity) {
-    const { first_seq, end_seq } = await this.#read({ last: 0, limit: 0 })
-    if (before <= first_seq && first_seq < end_seq) return this.forwards(first_seq)
-    const excerpt = empty(Math.max(first_seq, Math.min(before, end_seq)))
-    const searched = { records: 0, characters: 0 }
-    let [first, span] = [first_seq, this.#chunk]
-    while (excerpt.from > first && !isSpent(searched)) {
-      const from = Math.max(first, excerpt.from - span)
-      const page = await this.#readFrom(from, Math.min(this.#chunk, excerpt.from - from))
-      first = page.first_seq
+  async backwards(first, before) {
+    const stretch = empty(before)
+    for (let span = this.#chunk; stretch.from > first;) {
+      const from = Math.max(first, stretch.from - span)
+      const page = await this.#readFrom(from, Math.min(this.#chunk, stretch.from - from))
+      first = Math.max(first, page.first_seq)
       const isAborted = from < Math.min(page.aborted_seq ?? 0, page.next_seq)
       if (page.records.length === 0 && !isAborted) break
       // Large or many values end an answer early, so that it does not reach those that are known.
-      if (page.next_seq < excerpt.from) {
+      if (page.next_seq < stretch.from) {
         span = Math.min(Math.ceil(span / 2), page.next_seq - Math.max(from, first))
         continue
       }
-      const records = page.records.filter(({ seq }) => seq < excerpt.from)
+      const records = page.records.filter(({ seq }) => seq < stretch.from)
       for (const record of records.reverse()) {
-        excerpt.from = record.seq
-        count(searched, record)
-        if (this.#matches(record) && excerpt.records.unshift(record) && isFull(excerpt)) return excerpt
+        stretch.from = record.seq
+        count(this.#searched, record)
+        if (this.#matches(record) && stretch.records.unshift(record) && isFull(stretch.records, this.#share))
+          return { ...stretch, isCut: stretch.from > first }
       }
-      excerpt.from = Math.min(excerpt.from, Math.max(from, first))
+      stretch.from = Math.min(stretch.from, Math.max(from, first))
+      if (isSpent(this.#searched)) break
       // A hole may have billions of numbers.
       if ((isAborted || from < (page.compacted_seq ?? 0)) && 2 * records.length < this.#chunk) span *= 2
     }
-    return excerpt
-  }
-
-  /**
-   * Returns the excerpt with the new records, and without the oldest. It does not wait for any: that would
-   * hold one of the six connections that all tabs of a browser have to a host.
-   * Without a filter it skips what would be pushed out at once.
-   * @param {Excerpt} excerpt
-   * @returns {Promise<Excerpt & {isBehind: boolean}>}
-   */
-  async extended(excerpt) {
-    const page = await this.#readFrom(excerpt.to, this.#chunk)
-    const isBehind = page.next_seq < page.end_seq
-    if (isBehind && !this.#find) return { ...(await this.backwards()), isBehind: false }
-    const old = page.first_seq > excerpt.to ? { ...empty(page.first_seq), isOvertaken: true } : excerpt
-    const all = [...old.records, ...page.records.filter(record => this.#matches(record))]
-    const kept = empty(page.next_seq)
-    while (all.length > 0 && !isFull(kept)) kept.records.unshift(...all.splice(-1))
-    const from = all.length > 0 ? all[all.length - 1].seq + 1 : old.from
-    return { ...kept, from, isBehind, isOvertaken: old.isOvertaken && from === old.from }
+    return stretch
   }
 
   /**
@@ -136,9 +123,9 @@ export class Reader {
 
 /**
  * @param {number} seq
- * @returns {Excerpt}
+ * @returns {Stretch}
  */
-const empty = seq => ({ from: seq, to: seq, records: [] })
+export const empty = seq => ({ from: seq, to: seq, records: [] })
 
 /** @param {StreamRecord} record */
 const partsOf = ({ key, value, headers = [] }) =>
@@ -148,9 +135,12 @@ const partsOf = ({ key, value, headers = [] }) =>
 const weight = record =>
   partsOf(record).reduce((sum, part) => sum + (typeof part === 'string' ? part : part.base64).length, 0)
 
-/** @param {Excerpt} excerpt */
-const isFull = ({ records }) =>
-  records.length >= SHOWN_MAX || records.reduce((sum, record) => sum + weight(record), 0) >= SHOWN_CHARACTERS
+/**
+ * Returns whether records fill a page, or that part of its characters.
+ * @param {StreamRecord[]} records
+ */
+export const isFull = (records, share = 1) =>
+  records.length >= SHOWN_MAX || sum(records, weight) >= SHOWN_CHARACTERS * share
 
 /**
  * @param {Searched} searched

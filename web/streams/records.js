@@ -1,220 +1,215 @@
-/** One stream: its figures, a page of its records, and one record in full. */
+/** A page of a topic's records, with its tools, and what it says about the records that it does not show. */
 import { h } from '../vendor/preact.js'
-import {
-  bytesOf,
-  counted,
-  grouped,
-  hex,
-  hexDump,
-  holesBefore,
-  indented,
-  localTime,
-  recordCount,
-  retention,
-  size,
-  unescaped,
-  visible,
-} from './format.js'
-import { form, lag, lagging, pager, rate } from './overview.js'
-import { dayOf, toAddress } from './place.js'
-/** @import { ComponentChildren } from 'preact' */
-/** @import { Bytes, Stream, StreamRecord } from './nodes.js' */
-/** @import { Excerpt } from './reader.js' */
+import { endOf } from './api.js'
+import { counted, grouped, localTime, offset, position, sequence, sum } from './format.js'
+import { button, form } from './parts.js'
+import { dayOf } from './place.js'
+import { detail, short } from './record.js'
+/** @import { Stream } from './api.js' */
+/** @import { Excerpt, Range, TopicRecord } from './merge.js' */
+/** @import { FieldEvent } from './parts.js' */
 /** @import { ViewActions, ViewState } from './view.js' */
-
-/** How many characters of a value a row shows, and how many characters or bytes the detail does. */
-const IN_ROW = 300
-const IN_DETAIL = 200_000
-const BYTES_IN_DETAIL = 4096
-
-/** How many consumers are named. The others fold out. */
-const CONSUMERS_NAMED = 3
 
 /**
  * Returns the number before which compaction or aborts may have left holes.
- * @param {Stream | null | undefined} stream
+ * @param {Stream | undefined} stream
  */
-const holesEnd = stream => Math.max(holesBefore(stream), stream?.aborted_seq ?? 0)
+const holesEnd = stream => Math.max(stream?.compaction?.compacted_seq ?? 0, stream?.aborted_seq ?? 0)
+
+/** @param {ViewState} state */
+export const openRecord = ({ place: { record }, excerpt }) =>
+  excerpt?.records.find(({ partition, seq }) => partition === record?.[0] && seq === record[1])
 
 /**
- * @param {ViewState} state
- * @param {ViewActions} actions
+ * Writes how many records some ranges have, or nothing if they have none.
+ * @param {Range[]} ranges
+ * @param {Stream[]} streams
  */
-export function streamScreen(state, actions) {
-  const { place, stream, excerpt } = state
-  const open = excerpt?.records.find(({ seq }) => seq === place.record)
-  return h(
-    'div',
-    { class: open ? 'stream has-detail' : 'stream', key: 'stream' },
-    h(
-      'header',
-      null,
-      h('h1', null, h('a', { href: state.listAddress }, 'Streams'), h('span', null, ' / '), place.stream),
-      stream && figures(stream, state),
-    ),
-    tools(state, actions),
-    h(
-      'div',
-      { class: 'notices', role: 'alert' },
-      notices(state, actions).map(text => text && h('p', { class: 'notice' }, text)),
-    ),
-    h(
-      'div',
-      { class: 'panes' },
-      h(
-        'section',
-        { class: 'rows', tabIndex: 0, 'aria-label': 'Records', 'aria-busy': state.isReading },
-        excerpt &&
-          (excerpt.records.length > 0
-            ? rows(excerpt, state, actions)
-            : h('p', { class: 'nothing' }, nothing(excerpt, state))),
-      ),
-      open && detail(open, state, actions),
-    ),
-    footer(state, actions),
-  )
+function extent(ranges, streams) {
+  const count = sum(ranges, ({ from, to }) => Math.max(0, to - from))
+  const hasHoles = ranges.some(({ partition, from, to }) => from < Math.min(to, holesEnd(streams[partition])))
+  return count > 0 ? `${hasHoles ? 'up to ' : ''}${grouped(count)}` : ''
 }
 
 /**
- * @param {Stream} stream
+ * Writes how many records come before the page, and after it.
  * @param {ViewState} state
  */
-function figures(stream, { rates }) {
-  const figure = (/** @type {string} */ name, /** @type {ComponentChildren} */ value, kind = '') =>
-    h('div', { class: kind }, h('dt', null, name), h('dd', null, value))
-  const more = stream.consumers.length - CONSUMERS_NAMED
-  const consumers = lagging(stream, Infinity).map(consumer => {
-    const href = toAddress({ stream: stream.name, from: consumer.next_seq })
-    const title = `Goes on at record ${grouped(consumer.next_seq)}. ${consumer.note}`
-    return h('span', null, h('a', { href, title }, consumer.name), ' ', lag(consumer, stream))
+export function beyond({ place, topic, excerpt }) {
+  const streams = (excerpt && topic?.partitions) || []
+  const sides = streams.flatMap((stream, partition) => {
+    if (partition !== (place.partition ?? partition)) return []
+    const first = stream.first_seq
+    // A partition may have been added since the page was read.
+    const { from, to } = excerpt?.ranges.find(range => range.partition === partition) ?? {
+      from: first,
+      to: first,
+    }
+    return {
+      older: { partition, from: first, to: from },
+      newer: { partition, from: Math.max(first, to), to: endOf(stream) },
+    }
   })
-  const others = h(
-    'details',
-    null,
-    h('summary', null, `and ${grouped(more)} more`),
-    h('div', null, consumers.slice(CONSUMERS_NAMED)),
-  )
-  return h(
-    'dl',
-    { class: 'figures' },
-    figure('Records', recordCount(stream)),
-    figure('Size', size(stream.bytes)),
-    figure('Rate', rate(rates.of(stream))),
-    figure('Retention', retention(stream)),
-    consumers.length > 0 &&
-      figure('Consumers', [consumers.slice(0, CONSUMERS_NAMED), more > 0 && others], 'consumers'),
-  )
+  const side = (/** @type {'older' | 'newer'} */ name) =>
+    extent(
+      sides.map(one => one[name]),
+      streams,
+    )
+  return { older: side('older'), newer: place.follow ? '' : side('newer') }
 }
 
 /**
  * @param {ViewState} state
  * @param {ViewActions} actions
+ * @param {TopicRecord | undefined} open
  */
-function tools({ place, excerpt, typed }, actions) {
-  const onInput = (/** @type {Event & {currentTarget: HTMLInputElement}} */ event) =>
-    actions.type(event.currentTarget.value)
-  const find = { type: 'search', value: typed, onInput, placeholder: 'Text in key, value or headers' }
+export const recordsTab = (state, actions, open) => [
+  tools(state, actions),
+  h(
+    'div',
+    { class: 'panes' },
+    h(
+      'section',
+      { class: 'rows', tabIndex: 0, 'aria-label': 'Records', 'aria-busy': state.isReading },
+      state.excerpt &&
+        (state.excerpt.records.length > 0
+          ? rows(state.excerpt, open, state, actions)
+          : h('p', { class: 'nothing' }, nothing(state.excerpt, state))),
+    ),
+    open && detail(open, state, actions),
+  ),
+  footer(state, actions),
+]
+
+/**
+ * @param {ViewState} state
+ * @param {ViewActions} actions
+ */
+function tools({ place, topic, excerpt, typed }, actions) {
+  const { screen, name, find, follow } = place
+  const count = topic?.partitions.length ?? 0
+  const onInput = (/** @type {FieldEvent} */ event) => actions.type(event.currentTarget.value)
+  const onChange = (/** @type {FieldEvent} */ { currentTarget: { value } }) =>
+    actions.go({ screen, name, find, follow, partition: value ? Number(value) : undefined })
+  const search = { type: 'search', value: typed, onInput, placeholder: 'Text in key, value or headers' }
+  const target = {
+    placeholder: 'Offset, #seq, 14:05 or 5m',
+    'aria-label': 'An offset, a sequence number, a time or an age',
+  }
   return h(
     'div',
-    { class: 'tools' },
-    form(actions.find, { ...find, 'aria-label': 'The text that records must contain' }, 'Filter'),
-    form(
-      actions.jump,
-      { placeholder: 'Number, 14:05 or 5m', 'aria-label': 'A record’s number, a time or an age' },
-      'Go to',
-    ),
+    { class: 'tools browse' },
+    (count > 1 || !!place.partition) &&
+      h(
+        'select',
+        { value: String(place.partition ?? ''), onChange, 'aria-label': 'Partition' },
+        h('option', { value: '' }, 'All partitions'),
+        topic?.partitions.map((_, i) => h('option', { value: i }, `Partition ${i} of ${count}`)),
+      ),
+    form(actions.find, { ...search, 'aria-label': 'The text that records must contain' }, 'Search'),
+    form(actions.jump, target, 'Go to'),
     h(
       'div',
       { class: 'group' },
-      h('button', { 'aria-pressed': place.follow === true, onClick: actions.toggleFollow }, 'Follow'),
-      pager('Download', !!excerpt?.records.length && actions.download),
+      h('button', { 'aria-pressed': follow === true, onClick: actions.toggleFollow }, 'Follow'),
+      button('Download', !!excerpt?.records.length && actions.download),
     ),
   )
 }
 
 /**
+ * Says why records are missing that the user may expect.
  * @param {ViewState} state
- * @param {ViewActions} actions
  */
-function notices(
-  { place, stream, excerpt, failure, readFailure, remark, isReading, isLeaderless, source },
-  actions,
-) {
-  const { reason = '', message = '' } = failure ?? readFailure ?? {}
-  const kept = excerpt?.records.length ? ' These records were read before.' : ''
-  const again = h('button', { onClick: actions.reload }, 'Read it anew')
-  if (reason === 'NOT_FOUND')
-    return [excerpt ? `This stream has been deleted.${kept}` : 'There is no such stream.']
-  if (reason === 'RECREATED') return [[`This stream has been deleted, and created again.${kept} `, again]]
-  if (reason === 'WRONG_CLUSTER') return [[`The cluster has been recovered or restored.${kept} `, again]]
-  const first = stream?.first_seq ?? 0
-  const wanted = place.record ?? place.from ?? Infinity
-  const isTrimmed =
-    !isReading && (excerpt?.isOvertaken || Math.min(wanted, excerpt?.from ?? Infinity) < first)
-  const isMissing =
-    !isReading && stream && place.record && excerpt && place.record >= Math.max(excerpt.to, stream.next_seq)
-  const isInHole =
-    !isReading &&
-    excerpt &&
-    !place.find &&
-    wanted >= Math.max(first, excerpt.from) &&
-    wanted < Math.min(holesEnd(stream), excerpt.to) &&
-    wanted === place.record &&
-    !excerpt.records.some(({ seq }) => seq === wanted)
+export function recordNotices({ place, topic, excerpt, remark, isReading }) {
+  if (!topic || !excerpt || isReading) return [remark]
+  const trimmed = excerpt.ranges.filter(
+    ({ partition, from, isOvertaken }, i) =>
+      isOvertaken || Math.min(from, place.from?.[i] ?? from) < topic.partitions[partition].first_seq,
+  )
+  const waiting = excerpt.ranges.filter(({ partition }) => topic.partitions[partition].stable_seq)
+  const at = (/** @type {Range[]} */ ranges, /** @type {(stream: Stream) => number} */ seqOf) =>
+    position(seqOf(topic.partitions[ranges[0].partition])) +
+    (excerpt.ranges.length > 1 ? ` of partition ${ranges[0].partition}` : '')
+  const others = (/** @type {Range[]} */ { length }) =>
+    length > 1 ? ` The same holds for ${counted(length - 1, 'other partition')}.` : ''
   return [
-    message,
     remark,
-    isTrimmed && `The records before ${grouped(first)} have been trimmed.`,
-    isInHole &&
-      (wanted < holesBefore(stream)
-        ? `Compaction has removed record ${grouped(wanted)}.`
-        : `The number ${grouped(wanted)} belongs to an aborted transaction.`),
-    stream?.stable_seq &&
-      `A transaction is open from record ${grouped(stream.stable_seq)} on, and readers wait there.`,
-    isMissing && `There is no record ${grouped(wanted)} yet.`,
-    isLeaderless && !message && `No leader is known. This is what n${source} has, which may be stale.`,
+    trimmed.length > 0 &&
+      `The records before ${at(trimmed, stream => stream.first_seq)} have been trimmed.${others(trimmed)}`,
+    waiting.length > 0 &&
+      `A transaction is open from ${at(waiting, endOf)} on, and readers wait there.${others(waiting)}`,
+    place.record && !place.find && whyAbsent(place.record, topic.partitions[place.record[0]], excerpt),
   ]
+}
+
+/**
+ * @param {[partition: number, seq: number]} wanted
+ * @param {Stream | undefined} stream
+ * @param {Excerpt} excerpt
+ */
+function whyAbsent([partition, seq], stream, { ranges, records }) {
+  const range = ranges.find(range => range.partition === partition)
+  if (!stream || !range || records.some(record => record.partition === partition && record.seq === seq))
+    return ''
+  if (seq >= stream.next_seq) return `There is no record at ${position(seq)} yet.`
+  if (seq < Math.max(stream.first_seq, range.from) || seq >= Math.min(holesEnd(stream), range.to)) return ''
+  return seq < (stream.compaction?.compacted_seq ?? 0)
+    ? `Compaction has removed the record at ${position(seq)}.`
+    : `An aborted transaction has taken ${position(seq)}.`
+}
+
+/**
+ * Names what was read: the offsets of one partition, or the number of records in several.
+ * @param {Range[]} ranges
+ * @param {ViewState} state
+ */
+function scope(ranges, { topic }) {
+  const [{ from, to }] = ranges
+  if (ranges.length === 1) return `offsets ${offset(from)} to ${offset(to - 1)}`
+  return `${extent(ranges, topic?.partitions ?? [])} records of ${ranges.length} partitions`
 }
 
 /**
  * @param {Excerpt} excerpt
  * @param {ViewState} state
  */
-function nothing({ from, to }, { place, stream }) {
-  const range = `from ${grouped(from)} to ${grouped(to - 1)}`
-  if (from >= to) return `This stream has no ${stream?.stable_seq ? 'committed ' : ''}records.`
-  return place.find ? `No record ${range} contains “${place.find}”.` : `The numbers ${range} have no records.`
+function nothing({ ranges }, state) {
+  const { place, topic } = state
+  const isWaiting = ranges.some(({ partition }) => topic?.partitions[partition].stable_seq)
+  if (ranges.every(({ from, to }) => from >= to))
+    return `This ${whole(state)} has no ${isWaiting ? 'committed ' : ''}records.`
+  if (place.find) return `“${place.find}” is not in ${scope(ranges, state)}.`
+  return `There are no records at ${ranges.length > 1 ? 'these offsets' : scope(ranges, state)}.`
 }
+
+/** @param {ViewState} state */
+const whole = ({ place, topic }) =>
+  place.partition === undefined || topic?.partitions.length === 1 ? 'topic' : 'partition'
 
 /**
  * Says which records are shown or were searched, and leads to the others.
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-function footer({ place, stream, excerpt, isReading, readFailure, source }, actions) {
-  const { find, follow } = place
-  const { from = 0, to = 0, records = [] } = excerpt ?? {}
-  const older = stream && excerpt ? Math.max(0, from - stream.first_seq) : 0
-  const end = stream?.stable_seq ?? stream?.next_seq ?? 0
-  const newer = stream && excerpt && !follow ? Math.max(0, end - Math.max(to, stream.first_seq)) : 0
-  const range = `${grouped(from)} to ${grouped(to - 1)}`
-  const bound = (/** @type {number} */ seq) => (seq < holesEnd(stream) ? 'up to ' : '')
-  const others = [
-    older > 0 && `${bound(from - older)}${grouped(older)} older`,
-    newer > 0 && `${bound(to)}${grouped(newer)} newer`,
-  ]
-    .filter(Boolean)
-    .join(' and ')
-  const trimmed = records.filter(({ seq }) => seq < (stream?.first_seq ?? 0)).length
-  const gone = trimmed > 0 ? `, ${grouped(trimmed)} of them trimmed` : ''
-  const shown = `${find ? `${grouped(records.length)} found in records` : 'Records'} ${range}${gone}.`
-  const unsearched = others ? ` Not searched: ${others}.` : ' That is the whole stream.'
-  const hasRange = !isReading && from < to
+function footer(state, actions) {
+  const { place, topic, excerpt, isReading, readFailure, source } = state
+  const { screen, name, partition, find, follow } = place
+  const { ranges = [], records = [] } = excerpt ?? {}
+  const { older, newer } = beyond(state)
+  const others = [older && `${older} older`, newer && `${newer} newer`].filter(Boolean).join(' and ')
+  const trimmed = records.filter(record => isTrimmed(record, state)).length
+  const hasRange = !isReading && ranges.some(({ from, to }) => from < to)
+  const shown = () =>
+    find
+      ? `${grouped(records.length)} found in ${scope(ranges, state)}`
+      : `${counted(records.length, 'record')} ${ranges.length > 1 ? `of ${ranges.length} partitions` : `at ${scope(ranges, state)}`}`
+  const status = hasRange && `${shown()}${trimmed > 0 ? `, ${trimmed} of them trimmed` : ''}.`
   const aside = [
     hasRange && !find && others,
     `${follow && !readFailure ? 'following' : 'read from'} n${source}`,
   ]
-  const go = (/** @type {object} */ where) => () => actions.go({ stream: place.stream, find, ...where })
+  const go = (/** @type {object} */ where) => () => actions.go({ screen, name, partition, find, ...where })
   return h(
     'footer',
     { class: 'tools' },
@@ -224,180 +219,77 @@ function footer({ place, stream, excerpt, isReading, readFailure, source }, acti
       h(
         'span',
         { role: 'status', 'aria-live': follow ? 'off' : 'polite' },
-        isReading ? (find ? 'Searching …' : 'Reading …') : from < to && shown,
+        isReading ? (find ? 'Searching …' : 'Reading …') : status,
       ),
-      hasRange && find && unsearched,
+      hasRange && find && (others ? ` Not searched: ${others}.` : ` That is the whole ${whole(state)}.`),
       excerpt && h('small', null, aside.filter(Boolean).join(' · ')),
     ),
     h(
       'div',
       { class: 'group' },
-      pager('Oldest', older > 0 && go({ from: stream?.first_seq })),
-      pager(find ? '← Search older' : '← Older', older > 0 && actions.previous),
-      pager(find ? 'Search newer →' : 'Newer →', newer > 0 && actions.next),
-      pager('Latest', newer > 0 && go({})),
+      button(
+        'Oldest',
+        !!older && go({ from: ranges.map(range => topic?.partitions[range.partition].first_seq) }),
+      ),
+      button(find ? '← Search older' : '← Older', !!older && actions.previous),
+      button(find ? 'Search newer →' : 'Newer →', !!newer && actions.next),
+      button('Latest', !!newer && go({})),
     ),
   )
 }
 
 /**
- * Draws the beginning of a key, a value or a header. What is no text of the user stands in italics.
- * @param {Bytes | null | undefined} value
- * @param {string} [find] what is marked; the excerpt begins shortly before it
+ * @param {TopicRecord} record
+ * @param {ViewState} state
  */
-function short(value, find = '') {
-  if (value === null || value === undefined) return h('i', null, 'none')
-  if (value === '') return h('i', null, 'empty')
-  if (typeof value !== 'string') {
-    const { base64 } = value
-    const length = Math.floor((base64.replace(/=+$/, '').length * 3) / 4)
-    return [
-      h('i', null, `binary, ${size(length)}`),
-      ' ',
-      hex(bytesOf({ base64: base64.slice(0, 64) })),
-      length > 48 && ' …',
-    ]
-  }
-  const pattern = find && new RegExp(find.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'), 'iu')
-  if (pattern && !pattern.test(value) && pattern.test(unescaped(value))) value = unescaped(value)
-  const at = pattern ? value.search(pattern) : -1
-  if (at < 0) return visible(value.slice(0, IN_ROW)) + (value.length > IN_ROW ? '…' : '')
-  const [start, end] = [at > 40 ? at - 24 : 0, at + find.length]
-  return [
-    start > 0 && '…',
-    visible(value.slice(start, at)),
-    h('mark', null, visible(value.slice(at, end))),
-    visible(value.slice(end, end + IN_ROW)),
-  ]
-}
+const isTrimmed = ({ partition, seq }, { topic }) => seq < (topic?.partitions[partition].first_seq ?? 0)
 
 /**
  * @param {Excerpt} excerpt
+ * @param {TopicRecord | undefined} open
  * @param {ViewState} state
  * @param {ViewActions} actions
  */
-function rows({ records }, { place, stream }, actions) {
+function rows({ ranges, records }, open, state, actions) {
+  const { find } = state.place
   const today = dayOf(new Date())
   const hasKeys = records.some(({ key }) => key !== undefined)
   const hasHeaders = records.some(({ headers }) => headers)
-  const heading = (/** @type {string} */ name) => h('th', { scope: 'col', class: name.toLowerCase() }, name)
-  const row = (/** @type {StreamRecord} */ { seq, time_ms, key, value, headers = [] }) => {
+  const row = (/** @type {TopicRecord} */ record) => {
+    const { partition, seq, time_ms, key, value, headers = [] } = record
     const [day, time] = localTime(time_ms)
-    const isOpen = seq === place.record
+    const id = `${partition}.${seq}`
+    const pairs = headers.slice(0, 8).map(one => [short(one.name, find), '=', short(one.value, find), ' '])
     return h(
       'tr',
       {
-        key: seq,
-        class: isOpen ? 'open' : seq < (stream?.first_seq ?? 0) ? 'trimmed' : '',
-        onClick: () => actions.select(seq),
+        key: id,
+        class: record === open ? 'open' : isTrimmed(record, state) ? 'trimmed' : '',
+        onClick: () => actions.select([partition, seq]),
       },
+      ranges.length > 1 && h('td', { class: 'number partition' }, partition),
       h(
         'th',
-        { scope: 'row', class: 'number' },
-        h('button', { value: seq, 'aria-expanded': isOpen }, grouped(seq)),
+        { scope: 'row', class: 'number offset' },
+        h('button', { value: id, 'aria-expanded': record === open }, offset(seq)),
       ),
+      h('td', { class: 'number seq' }, sequence(seq)),
       h('td', { class: 'time' }, day === today ? time : `${day} ${time}`),
-      hasKeys && h('td', { class: 'key' }, key !== undefined && short(key, place.find)),
-      h('td', { class: 'value' }, short(value, place.find)),
-      hasHeaders &&
-        h(
-          'td',
-          { class: 'headers' },
-          headers
-            .slice(0, 8)
-            .map(one => [short(one.name, place.find), '=', short(one.value, place.find), ' ']),
-        ),
+      hasKeys && h('td', { class: 'key' }, key !== undefined && short(key, find)),
+      h('td', { class: 'value' }, short(value, find)),
+      hasHeaders && h('td', { class: 'headers' }, pairs),
     )
   }
-  return h(
-    'table',
-    null,
-    h(
-      'thead',
-      null,
-      h(
-        'tr',
-        null,
-        heading('Number'),
-        heading('Time'),
-        hasKeys && heading('Key'),
-        heading('Value'),
-        hasHeaders && heading('Headers'),
-      ),
-    ),
-    h('tbody', null, records.map(row)),
-  )
-}
-
-/**
- * Returns what a value is, its text, and whether that is only its beginning.
- * @param {Bytes} value
- * @param {boolean} isRaw
- */
-function inFull(value, isRaw) {
-  const bytes = bytesOf(value)
-  const json = typeof value === 'string' ? indented(value) : null
-  const kind = typeof value !== 'string' ? 'binary' : json ? 'JSON' : 'text'
-  const about = { kind, length: bytes.length }
-  if (typeof value !== 'string')
-    return {
-      ...about,
-      text: hexDump(bytes.subarray(0, BYTES_IN_DETAIL)),
-      isCut: bytes.length > BYTES_IN_DETAIL,
-    }
-  const text = isRaw ? value : (json ?? value)
-  return { ...about, text: visible(text.slice(0, IN_DETAIL)), isCut: text.length > IN_DETAIL }
-}
-
-/**
- * @param {StreamRecord} record
- * @param {ViewState} state
- * @param {ViewActions} actions
- */
-function detail({ seq, time_ms, key, value, headers = [] }, { isRaw }, actions) {
-  const whole = (/** @type {Bytes | null | undefined} */ part) =>
-    !part
-      ? short(part)
-      : typeof part === 'string'
-        ? visible(part)
-        : [h('i', null, 'binary'), ' ', hex(bytesOf(part))]
-  const field = (/** @type {ComponentChildren} */ name, /** @type {ComponentChildren} */ content) => [
-    h('dt', null, name),
-    h('dd', null, content),
+  const heading = (/** @type {string} */ name, kind = '', title = '') =>
+    h('th', { scope: 'col', class: `${kind} ${name.toLowerCase()}`, title }, name)
+  const headings = [
+    ranges.length > 1 && heading('Partition', 'number'),
+    heading('Offset', 'number', 'Kafka’s offset, from 0'),
+    heading('Seq', 'number', 'Tercet’s sequence number, from #1'),
+    heading('Time'),
+    hasKeys && heading('Key'),
+    heading('Value'),
+    hasHeaders && heading('Headers'),
   ]
-  const full = value === null ? null : inFull(value, isRaw)
-  return h(
-    'section',
-    { class: 'detail', tabIndex: 0, 'aria-labelledby': 'record' },
-    h(
-      'div',
-      { class: 'tools' },
-      h('h2', { id: 'record' }, `Record ${grouped(seq)}`),
-      h('button', { onClick: () => actions.select(undefined) }, 'Close'),
-    ),
-    h(
-      'dl',
-      null,
-      field('Time', localTime(time_ms).join(' ')),
-      field('UTC', new Date(time_ms).toJSON() ?? '–'),
-      field('Key', whole(key)),
-    ),
-    headers.length > 0 && [
-      h('h3', null, 'Headers'),
-      h(
-        'dl',
-        null,
-        headers.map(one => field(whole(one.name), whole(one.value))),
-      ),
-    ],
-    h(
-      'div',
-      { class: 'tools' },
-      h('h3', null, 'Value', full && h('small', null, `${full.kind}, ${counted(full.length, 'byte')}`)),
-      full?.kind === 'JSON' && h('button', { 'aria-pressed': isRaw, onClick: actions.toggleRaw }, 'Raw'),
-      full && h('button', { onClick: actions.saveValue }, 'Save'),
-    ),
-    h('pre', null, full?.text || short(value)),
-    full?.isCut && h('p', { class: 'notice' }, 'This is only the beginning. “Save” gives the whole value.'),
-  )
+  return h('table', null, h('thead', null, h('tr', null, headings)), h('tbody', null, records.map(row)))
 }

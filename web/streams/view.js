@@ -1,70 +1,65 @@
-/**
- * The view of the streams: what it asks of the nodes and when, and what it does when someone presses
- * something. It changes nothing in the cluster. Reads are local, so that they work without a leader.
- */
-import { leaders, runs } from '../cluster.js'
+/** The console: what it asks of the nodes and when, and what it does when someone presses something. */
+import { leaders } from '../cluster.js'
 import { keyList } from '../dialogs.js'
-import { element, hasDialog, showDialog } from '../screen.js'
+import { closeDialog, element, hasDialog, showDialog } from '../screen.js'
 import { h, render } from '../vendor/preact.js'
-import { bytesOf, localTime } from './format.js'
-import { HISTORY, Rates, pointOf } from './metrics.js'
-import { Failure, Nodes, Survey, pathOf, pause } from './nodes.js'
-import { overview } from './overview.js'
+import { getGroup, getPermissions, listGroups, listTopics } from './api.js'
+import { OpenTopic } from './browse.js'
+import { Form } from './form.js'
+import { bytesOf, localTime, position } from './format.js'
+import { Rates } from './metrics.js'
+import { Failure, Nodes, pause } from './nodes.js'
 import { fromAddress, jumpOf, toAddress } from './place.js'
-import { Reader } from './reader.js'
-import { streamScreen } from './records.js'
+import { beyond, openRecord } from './records.js'
+import { shell } from './shell.js'
+import { Survey } from './survey.js'
+/** @import { ComponentChildren } from 'preact' */
 /** @import { Visit } from '../visit.js' */
-/** @import { Point } from './metrics.js' */
-/** @import { Page, Params, Status, Stream } from './nodes.js' */
+/** @import { Group, Groups, Permissions, Topic, Topics } from './api.js' */
+/** @import { Result, Task } from './form.js' */
+/** @import { Excerpt } from './merge.js' */
 /** @import { Place } from './place.js' */
-/** @import { Excerpt } from './reader.js' */
+/** @import { Surveyed } from './survey.js' */
 
 /**
- * A node `isUnreached` if it runs, but gives this page no status.
- * @typedef {{id: number, role: string, address: string, status?: Status, isUnreached: boolean}} NodeRow
- */
-
-/**
- * - Of the cluster, as of the time `surveyed`: `rows`, `points` and `totals`. `explained` is its diagnosis, or
- *   null if no node answers.
- * - Of the place: `list` or `stream`, and why they could not be read, `failure`.
+ * - `lists` are the pages of the lists that were shown last. `done` is the result of the user's last change.
+ * - Of the cluster: what is surveyed, and its diagnosis `explained`, which is null if no node answers.
+ * - Of the place: `topics`, `groups`, `topic` or `group`, and why they could not be read, `failure`.
  * - Of its records: `excerpt`, and `readFailure`. `remark` answers what was typed, and `typed` is the next filter.
- * @typedef {{
- *   place: Place, listAddress: string, source: number, isLeaderless: boolean,
- *   surveyed: number, rows: NodeRow[], explained: {level: number, summary: string, findings: string[]} | null | undefined,
- *   points: Point[], totals: Map<string, number> | undefined, needsToken: boolean, hasToken: boolean,
- *   list: {streams: Stream[], more: boolean} | null, stream: Stream | null, rates: Rates, failure: Failure | null,
- *   excerpt: Excerpt | null, isReading: boolean, readFailure: Failure | null, remark: string, typed: string, isRaw: boolean,
+ * @typedef {Surveyed & {
+ *   place: Place, lists: {topics: Place, groups: Place}, done?: ComponentChildren, source: number, isLeaderless: boolean,
+ *   explained?: {level: number, summary: string, findings: string[]} | null, permissions?: Permissions,
+ *   topics?: Topics, groups?: Groups, topic?: Topic, group?: Group, rates: Rates, failure?: Failure,
+ *   excerpt?: Excerpt, isReading: boolean, readFailure?: Failure, remark: string, typed: string, isRaw: boolean,
  * }} ViewState
  */
 
 /**
  * @typedef {{
- *   go(place: Place, replaces?: boolean): void, previous(): void, next(): void, select(seq: number | undefined): void,
+ *   go(place: Place, replaces?: boolean): void, previous(): void, next(): void, select(record: Place['record']): void,
  *   type(text: string): void, find(text: string): void, jump(text: string): void, toggleFollow(): void, reload(): void,
- *   download(): void, saveValue(): void, toggleRaw(): void, useToken(token: string): void,
+ *   download(): void, saveValue(): void, toggleRaw(): void, useToken(token: string): void, ask(task: Task): void,
  * }} ViewActions
  */
 
-/** The pauses between two looks at the cluster, and between two reads while following, in milliseconds. */
+/** The pause between two looks at the cluster, in milliseconds. */
 const REFRESH = 2000
-const FOLLOW_EVERY = 500
 
-/** How many streams a page of the list has. */
-const LISTED = 50
+/** How long the survey lets the first screen go ahead, in milliseconds. */
+const HEAD_START = 1000
 
 /** @type {[string, string][]} */
 const KEYS = [
-  ['/', 'filter'],
+  ['/', 'filter or search'],
   ['← →', 'the previous or the next page'],
   ['j k', 'open the next or the previous record'],
   ['f', 'follow'],
-  ['Esc', 'close the record, or the stream'],
+  ['Esc', 'close the record, the topic or the group'],
   ['v', 'consensus'],
   ['d', 'dark or light'],
 ]
 
-const LOCAL = { consistency: 'local' }
+const UNDESCRIBED = { topics: undefined, groups: undefined, topic: undefined, group: undefined }
 
 /** The stylesheet, once it is asked for. @type {Promise<unknown> | undefined} */
 let style
@@ -72,36 +67,29 @@ let style
 export class StreamsView {
   #visit
   #nodes
-  /** Each ends its work: all of the view, that for the list or the stream, and that for the records. */
+  /** Each ends its work: all of the console, that for the place, and that for the records. */
   #shown = new AbortController()
   #described = new AbortController()
   #read = new AbortController()
   #isShown = false
-  /** What makes sure that all pages are of one history. @type {Params} */
-  #pinned = {}
-  /** By the `after` of a page of the list: that of the page before it. @type {Map<string, string | undefined>} */
+  /** @type {OpenTopic | undefined} */
+  #topic
+  /** By the address of a page of a list: the page before it. @type {Map<string, Place>} */
   #trail = new Map()
 
   /** @type {ViewState} */
   #state = {
-    place: {},
-    listAddress: toAddress({}),
+    place: { screen: 'topics' },
+    lists: { topics: { screen: 'topics' }, groups: { screen: 'groups' } },
     source: 0,
     isLeaderless: false,
     surveyed: 0,
     rows: [],
-    explained: undefined,
     points: [],
-    totals: undefined,
     needsToken: false,
     hasToken: false,
-    list: null,
-    stream: null,
     rates: new Rates(),
-    failure: null,
-    excerpt: null,
     isReading: false,
-    readFailure: null,
     remark: '',
     typed: '',
     isRaw: false,
@@ -114,7 +102,7 @@ export class StreamsView {
   }
 
   /**
-   * Returns the view when its stylesheet is there.
+   * Returns the console when its stylesheet is there.
    * @param {Visit} visit
    */
   static async load(visit) {
@@ -132,17 +120,20 @@ export class StreamsView {
 
   /** Shows the place that the address of the page names. */
   show() {
-    const isNew = !this.#isShown
-    if (isNew) {
-      this.#display(true)
-      const { signal } = (this.#shown = new AbortController())
-      addEventListener('keydown', event => this.#onKey(event), { signal })
-      this.#state.explained = undefined
-      repeat(signal, () => this.#explain(signal))
-      const survey = new Survey(this.#nodes, signal)
-      repeat(signal, () => this.#survey(survey, signal), REFRESH)
+    if (this.#isShown) return void this.#enter(fromAddress(location.hash))
+    this.#display(true)
+    const { signal } = (this.#shown = new AbortController())
+    addEventListener('keydown', event => this.#onKey(event), { signal })
+    this.#state.explained = undefined
+    const described = this.#enter(fromAddress(location.hash), true)
+    repeat(signal, () => this.#explain(signal))
+    const survey = new Survey(this.#nodes, signal)
+    const look = async () => {
+      const surveyed = await survey.next(this.#visit, this.#state)
+      if (!signal.aborted) this.#change(surveyed)
     }
-    this.#enter(fromAddress(location.hash), isNew)
+    // For its metrics a node goes through all its streams.
+    Promise.race([described, pause(HEAD_START, signal)]).then(() => repeat(signal, look, REFRESH))
   }
 
   hide() {
@@ -162,180 +153,132 @@ export class StreamsView {
   #change(changes) {
     const isLeaderless = leaders(this.#visit.cluster).length === 0
     const state = Object.assign(this.#state, changes, { source: this.#nodes.source, isLeaderless })
-    if (!this.#isShown) return
-    render(
-      h('div', { class: 'screen' }, (state.place.stream ? streamScreen : overview)(state, this.#actions)),
-      element('streams'),
-    )
+    if (this.#isShown) render(shell(state, this.#actions), element('streams'))
   }
 
   /**
+   * Shows a place, and returns when it is described.
    * @param {Place} place
    * @param {boolean} isAnew whether nothing that was read before counts
    */
   #enter(place, isAnew = false) {
-    const { place: old, excerpt } = this.#state
+    const { place: old, excerpt, lists, isReading } = this.#state
+    const isElsewhere = isAnew || old.screen !== place.screen || old.name !== place.name
     const differs = (/** @type {(keyof Place)[]} */ ...names) =>
-      isAnew || names.some(name => old[name] !== place[name])
-    const isOther = differs('stream')
-    if (isOther) {
-      this.#pinned = {}
-      this.#change({ place, list: null, stream: null, excerpt: null, failure: null, readFailure: null })
+      isElsewhere || names.some(name => JSON.stringify(old[name]) !== JSON.stringify(place[name]))
+    if (isElsewhere) {
+      this.#topic = place.screen === 'topic' ? this.#open(place.name ?? '') : undefined
+      this.#change({ ...UNDESCRIBED, place, excerpt: undefined, failure: undefined, readFailure: undefined })
       element('streams').scrollTop = 0
       element('streams').focus()
     }
-    const listAddress = place.stream ? this.#state.listAddress : toAddress(place)
     this.#change({
       place,
-      listAddress,
+      done: undefined,
       remark: '',
-      ...(differs('stream', 'find') && { typed: place.find ?? '' }),
+      ...(place.screen in lists && { lists: { ...lists, [place.screen]: place } }),
+      ...(differs('find') && { typed: place.find ?? '' }),
+      ...(differs('tab', 'partition') && { excerpt: undefined, readFailure: undefined, groups: undefined }),
     })
-    if (differs('stream', 'prefix', 'after')) {
-      this.#described.abort()
-      const { signal } = (this.#described = new AbortController())
-      repeat(signal, () => this.#describe(signal))
-    }
     // Opening a record, or an end of following, names the page that is shown already.
-    const isPinned = !this.#state.isReading && !old.from && !old.before && place.before === excerpt?.to
+    const isPinned =
+      !isReading &&
+      !old.from &&
+      !old.before &&
+      place.before &&
+      `${place.before}` === `${edges(excerpt, 'to')}`
     const isOpening = differs('record') && !differs('from', 'before', 'follow')
-    if (!differs('stream', 'find') && isOpening) return
-    this.#read.abort()
-    if (!place.stream || (!differs('stream', 'find') && isPinned)) return
-    const { signal } = (this.#read = new AbortController())
-    this.#readRecords(place, signal)
+    const isOther = differs('tab', 'partition', 'find')
+    if (isOther || !isOpening) this.#read.abort()
+    if (!place.tab && (isOther || !(isOpening || isPinned))) this.#readRecords()
+    return differs('tab', 'prefix', 'after') && this.#refresh()
+  }
+
+  /** @param {string} name */
+  #open(name) {
+    return new OpenTopic(this.#nodes, name, topic => {
+      this.#state.rates.note(topic.partitions, performance.now())
+      this.#change({ topic, failure: undefined })
+    })
   }
 
   /**
-   * Asks for the diagnosis, which must not wait for a slow node or its metrics.
+   * Asks for the diagnosis and the permissions, which must not wait for a slow node or its metrics.
    * @param {AbortSignal} signal
    */
   async #explain(signal) {
-    const answer = await this.#nodes.ask('explain', {}, signal).catch(() => null)
-    if (!signal.aborted) this.#change({ explained: answer?.body ?? null })
+    const [answer, permissions] = await Promise.all([
+      this.#nodes.ask('explain', {}, signal).catch(() => null),
+      getPermissions(this.#nodes, signal).catch(() => this.#state.permissions),
+    ])
+    if (!signal.aborted) this.#change({ explained: answer?.body ?? null, permissions })
   }
 
-  /**
-   * Shows how the nodes are.
-   * @param {Survey} survey
-   * @param {AbortSignal} signal
-   */
-  async #survey(survey, signal) {
-    const nodes = this.#nodes
-    const answers = await survey.round()
-    if (signal.aborted) return
-    const surveyed = performance.now()
-    const { members, silentSince } = this.#visit.cluster
-    const rows = answers.map(({ id, status, failure }) => {
-      const seen = members[id - 1]
-      const isUnreached = !!failure && silentSince === null && runs(seen)
-      const role = status?.role ?? (isUnreached ? seen.role : 'no answer')
-      const { state = 'voter' } = status?.members?.find(member => member.id === id) ?? {}
-      return { id, status, isUnreached, address: nodes.addresses[id], role: state === 'voter' ? role : state }
-    })
-    const leading = [...this.#state.rows, ...rows].filter(({ role }) => role === 'leader')
-    const leads = (/** @type {number} */ id) =>
-      [...leading, ...leaders(this.#visit.cluster).slice(0, 1)].some(leader => leader.id === id)
-    const point = pointOf(
-      answers.map(({ id, old, scrape }) => [old, scrape, leads(id)]),
-      surveyed,
-    )
-    const points = this.#state.points.concat(point ?? []).filter(({ at }) => surveyed - at <= HISTORY)
-    const needsToken = this.#visit.isOfNode && answers.some(({ failure }) => failure?.status === 401)
-    const totals = survey.scrapes.get(nodes.source)?.series
-    this.#change({ surveyed, rows, points, totals, needsToken, hasToken: nodes.token !== '' })
+  /** Describes the place now, and from then on. Returns after the first time. */
+  #refresh() {
+    this.#described.abort()
+    const { signal } = (this.#described = new AbortController())
+    return new Promise(resolve => repeat(signal, () => this.#describe(signal).then(resolve)))
   }
 
-  /**
-   * Reads the page of the list, or the figures of the stream.
-   * @param {AbortSignal} signal
-   */
+  /** @param {AbortSignal} signal */
   async #describe(signal) {
     const { place, rates } = this.#state
-    const { stream, prefix, after } = place
+    const { screen, name = '', tab } = place
+    const nodes = this.#nodes
     try {
-      const { body } = await (stream
-        ? this.#nodes.ask(pathOf(stream), LOCAL, signal)
-        : this.#nodes.ask('streams', { ...LOCAL, prefix, after, limit: LISTED }, signal))
-      if (stream && body.id !== (this.#pinned.stream_id ?? body.id)) throw new Failure('', 409, 'RECREATED')
-      rates.note(stream ? [body] : body.streams, performance.now())
-      this.#change({ [stream ? 'stream' : 'list']: body, failure: null })
+      await this.#topic?.describe(signal)
+      const topics = screen === 'topics' ? await listTopics(nodes, place, signal) : undefined
+      const hasGroups = screen === 'groups' || tab === 'groups'
+      const groups = hasGroups ? await listGroups(nodes, { ...place, topic: place.name }, signal) : undefined
+      const group = screen === 'group' ? await getGroup(nodes, name, signal) : undefined
+      if (signal.aborted) return
+      if (topics)
+        rates.note(
+          topics.topics.flatMap(topic => topic.partitions),
+          performance.now(),
+        )
+      this.#change({ topics, groups, group, failure: undefined })
     } catch (error) {
       if (signal.aborted) return
       if (!(error instanceof Failure)) throw error
-      this.#change({ failure: error, ...(error.isFinal && { stream: null, list: null }) })
+      this.#change({ failure: error, ...(error.isFinal && UNDESCRIBED) })
     }
   }
 
-  /**
-   * @param {string} stream
-   * @param {Params} params
-   * @param {AbortSignal} signal
-   * @returns {Promise<Page>}
-   */
-  async #page(stream, params, signal) {
-    const path = `${pathOf(stream)}/records`
-    const { body, generation } = await this.#nodes.ask(path, { ...LOCAL, ...this.#pinned, ...params }, signal)
-    this.#pinned = { stream_id: body.stream_id, generation }
-    /** @type {Page} */
-    const page = body
-    const { stream: known } = this.#state
-    // A page ends at an open transaction, and the stream goes on.
-    if (known?.id === page.stream_id && known.stable_seq === undefined)
-      Object.assign(known, { first_seq: page.first_seq, next_seq: page.end_seq })
-    // The node sends a JSON value twice.
-    const records = page.records.map(({ seq, time_ms, key, headers, value }) => ({
-      seq,
-      time_ms,
-      key,
-      headers,
-      value,
-    }))
-    return { ...page, records }
-  }
-
-  /**
-   * Reads the page of records that a place names, until that succeeds, and then follows if it is to.
-   * @param {Place} place
-   * @param {AbortSignal} signal
-   */
-  async #readRecords({ stream = '', from, before, find, follow }, signal) {
-    const reader = new Reader(params => this.#page(stream, params, signal), find)
-    /** @type {(Excerpt & {isBehind?: boolean}) | null} */
-    let excerpt = null
-    this.#change({ isReading: true, readFailure: null })
-    while (!signal.aborted) {
-      try {
-        /** @type {boolean} */
-        const isFirst = !excerpt
-        excerpt = await (excerpt
-          ? reader.extended(excerpt)
-          : from
-            ? reader.forwards(from)
-            : reader.backwards(before))
-        if (signal.aborted) return
-        const box = document.querySelector('#streams .rows')
-        const isAtEnd = box !== null && box.scrollHeight - box.scrollTop - box.clientHeight < 40
-        this.#change({ excerpt, isReading: false, readFailure: null })
-        if (box && (isFirst || isAtEnd)) box.scrollTop = from ? 0 : box.scrollHeight
-        if (isFirst) document.querySelector('#streams .open')?.scrollIntoView({ block: 'nearest' })
-        if (!follow) return
-        if (!excerpt.isBehind) await pause(FOLLOW_EVERY, signal)
-      } catch (error) {
-        if (signal.aborted) return
-        if (!(error instanceof Failure)) throw error
-        this.#change({ isReading: false, readFailure: error })
-        // A stream may still be created, or reach a node that lags.
-        if (error.isFinal && error.reason !== 'NOT_FOUND') return
-        await pause(REFRESH / 2, signal)
+  async #readRecords() {
+    if (!this.#topic) return
+    const { signal } = (this.#read = new AbortController())
+    const { place } = this.#state
+    let isFirst = true
+    this.#change({ isReading: true, readFailure: undefined })
+    for await (const read of this.#topic.read(place, signal)) {
+      if (read instanceof Failure) {
+        this.#change({ isReading: false, readFailure: read })
+        continue
       }
+      const box = document.querySelector('#streams .rows')
+      const isAtEnd = box !== null && box.scrollHeight - box.scrollTop - box.clientHeight < 40
+      this.#change({ excerpt: read, isReading: false, readFailure: undefined })
+      if (box && (isFirst || isAtEnd)) box.scrollTop = place.from ? 0 : box.scrollHeight
+      if (isFirst) revealOpen()
+      isFirst = false
     }
   }
 
   /** The place with the page of records that is shown, so that its address shows the same later. */
   #fixedPlace() {
     const { place, excerpt } = this.#state
-    return place.from || place.before ? place : { ...place, follow: undefined, before: excerpt?.to }
+    return place.from || place.before ? place : { ...place, follow: undefined, before: edges(excerpt, 'to') }
+  }
+
+  /**
+   * Goes to another page of the same records.
+   * @param {Partial<Place>} page
+   */
+  #turn(page) {
+    const { screen, name, partition, find } = this.#state.place
+    this.#actions.go({ screen, name, partition, find, ...page })
   }
 
   /** @type {ViewActions} */
@@ -346,71 +289,92 @@ export class StreamsView {
       this.#enter(fromAddress(address))
     },
     previous: () => {
-      const { place, excerpt, stream } = this.#state
-      if (!place.stream) this.#actions.go({ ...place, after: this.#trail.get(place.after ?? '') })
-      else if (excerpt && stream && excerpt.from > stream.first_seq)
-        this.#actions.go({ stream: place.stream, find: place.find, before: excerpt.from })
+      const { place, excerpt } = this.#state
+      if (place.after) this.#actions.go(this.#trail.get(toAddress(place)) ?? { ...place, after: undefined })
+      else if (beyond(this.#state).older) this.#turn({ before: edges(excerpt, 'from') })
     },
     next: () => {
-      const { place, excerpt, stream, list } = this.#state
-      const after = list?.more && list.streams.at(-1)?.name
+      const { place, excerpt, topics, groups } = this.#state
+      const after = (topics ?? groups)?.more && (topics?.topics ?? groups?.groups)?.at(-1)?.name
       if (after && after !== place.after) {
-        this.#trail.set(after, place.after)
+        this.#trail.set(toAddress({ ...place, after }), place)
         this.#actions.go({ ...place, after })
-      } else if (excerpt && stream && excerpt.to < (stream.stable_seq ?? stream.next_seq))
-        this.#actions.go({ stream: place.stream, find: place.find, from: excerpt.to })
+      } else if (beyond(this.#state).newer) this.#turn({ from: edges(excerpt, 'to') })
     },
     select: record => {
       const { record: old } = this.#state.place
       this.#actions.go({ ...this.#fixedPlace(), record }, old !== undefined)
-      focus(record ? '.detail' : `button[value="${old}"]`)
-      document.querySelector('#streams .open')?.scrollIntoView({ block: 'nearest' })
+      focus(record ? '.detail' : `button[value="${old?.join('.')}"]`)
+      revealOpen()
     },
     type: typed => {
       this.#change({ typed })
       if (typed === '' && this.#state.place.find) this.#actions.find('')
     },
-    find: find => this.#actions.go({ ...this.#state.place, record: undefined, find }),
+    // A search begins at the latest records, or else it would pass over those beyond the page.
+    find: find => this.#turn({ find, follow: this.#state.place.follow }),
     jump: text => this.#jump(text),
-    toggleFollow: () => {
-      const { stream, find, follow } = this.#state.place
-      this.#actions.go(follow ? this.#fixedPlace() : { stream, find, follow: true })
-    },
+    toggleFollow: () =>
+      this.#state.place.follow ? this.#actions.go(this.#fixedPlace()) : this.#turn({ follow: true }),
     reload: () => {
-      const place = { stream: this.#state.place.stream }
+      const place = { screen: this.#state.place.screen, name: this.#state.place.name }
       history.replaceState(null, '', toAddress(place))
       this.#enter(place, true)
     },
     download: () => {
       const { place, excerpt } = this.#state
-      const lines = excerpt?.records.map(record => `${JSON.stringify(record)}\n`)
-      if (excerpt && lines) save(`${place.stream}-${excerpt.from}-${excerpt.to - 1}.jsonl`, lines)
+      const lines = excerpt?.records.map(
+        ({ partition, ...record }) => `${JSON.stringify({ partition, offset: record.seq - 1, ...record })}\n`,
+      )
+      if (lines) save(`${place.name}.jsonl`, lines)
     },
     saveValue: () => {
-      const { place, excerpt } = this.#state
-      const value = excerpt?.records.find(({ seq }) => seq === place.record)?.value ?? ''
-      save(`${place.stream}-${place.record}.${typeof value === 'string' ? 'txt' : 'bin'}`, [bytesOf(value)])
+      const { partition, seq = 1, value } = openRecord(this.#state) ?? {}
+      const name = `${this.#state.place.name}-${partition}-${seq - 1}.${typeof value === 'string' ? 'txt' : 'bin'}`
+      save(name, [bytesOf(value ?? '')])
     },
     toggleRaw: () => this.#change({ isRaw: !this.#state.isRaw }),
     // It also takes all that `tercet token` prints.
     useToken: token => {
       this.#nodes.token = encodeURI(token.trim().replace(/^tercet:\/\/|@.*/g, ''))
     },
+    ask: task => {
+      const onResult = (/** @type {Result} */ { said, place }) => {
+        if (!this.#isShown) return
+        if (place) this.#actions.go(place)
+        this.#refresh()
+        this.#change({ done: said })
+      }
+      showDialog(task.title, h(Form, { task, nodes: this.#nodes, close: closeDialog, onResult }))
+    },
   }
 
   /** @param {string} text */
   async #jump(text) {
     const target = jumpOf(text, new Date())
-    const { stream = '', find } = this.#state.place
-    const examples = 'Enter a number, a time such as 14:05 or 2026-12-24 18:00, or an age such as 5m.'
+    const { place, topic } = this.#state
+    const examples =
+      'Enter an offset such as 12, a sequence number such as #13, a time such as 14:05 or 2026-12-24 18:00, or an age such as 5m.'
     if (!target) return this.#change({ remark: examples })
-    if ('seq' in target) return this.#actions.go({ stream, from: target.seq, record: target.seq })
+    if ('seq' in target) {
+      const { seq } = target
+      const partition = place.partition ?? (topic?.partitions.length === 1 ? 0 : undefined)
+      if (partition !== undefined)
+        return this.#turn({ find: undefined, from: [seq], record: [partition, seq] })
+      const from = topic?.partitions.map(() => seq)
+      this.#turn({ find: undefined, from })
+      const isLate = topic?.partitions.every(stream => seq >= stream.next_seq)
+      return this.#change({
+        remark: isLate
+          ? `No partition has reached ${position(seq)}.`
+          : `Each partition is shown from ${position(seq)} on.`,
+      })
+    }
     const { signal } = this.#described
     try {
-      const page = await this.#page(stream, { since: target.time, limit: 0 }, signal)
-      const isLate = page.next_seq >= page.end_seq
-      this.#actions.go({ stream, find, from: isLate ? undefined : page.next_seq })
-      if (isLate) this.#change({ remark: `No record is from ${localTime(target.time).join(' ')} or later.` })
+      const from = await this.#topic?.seek(place.partition, target.time, signal)
+      this.#turn({ from })
+      if (!from) this.#change({ remark: `No record is from ${localTime(target.time).join(' ')} or later.` })
     } catch (error) {
       if (!signal.aborted) this.#change({ remark: /** @type {Error} */ (error).message })
     }
@@ -418,15 +382,15 @@ export class StreamsView {
 
   /** @param {KeyboardEvent} event */
   #onKey(event) {
-    const isTyping = event.target instanceof HTMLInputElement
+    const isTyping = event.target instanceof Element && event.target.matches('input, select')
     if (event.ctrlKey || event.metaKey || event.altKey || isTyping || hasDialog()) return
-    const { place, excerpt, listAddress } = this.#state
+    const { place, excerpt, lists } = this.#state
     const actions = this.#actions
+    const open = openRecord(this.#state)
     const step = (/** @type {number} */ by) => {
       const records = excerpt?.records ?? []
-      const at = records.findIndex(({ seq }) => seq === place.record)
-      const record = at < 0 ? records.at(by > 0 ? 0 : -1) : records[at + by]
-      if (record) actions.select(record.seq)
+      const record = open ? records[records.indexOf(open) + by] : records.at(by > 0 ? 0 : -1)
+      if (record) actions.select([record.partition, record.seq])
     }
     /** @type {Record<string, (() => unknown) | undefined>} */
     const keys = {
@@ -434,14 +398,10 @@ export class StreamsView {
       '?': () => showDialog('Keys', keyList(KEYS)),
       ArrowLeft: actions.previous,
       ArrowRight: actions.next,
-      ...(place.stream && {
-        j: () => step(1),
-        k: () => step(-1),
-        f: actions.toggleFollow,
+      ...(this.#topic && { j: () => step(1), k: () => step(-1), f: actions.toggleFollow }),
+      ...(place.name && {
         Escape: () =>
-          document.querySelector('.detail')
-            ? actions.select(undefined)
-            : actions.go(fromAddress(listAddress)),
+          open ? actions.select(undefined) : actions.go(this.#topic ? lists.topics : lists.groups),
       }),
     }
     if (!keys[event.key]) return
@@ -449,6 +409,14 @@ export class StreamsView {
     keys[event.key]?.()
   }
 }
+
+/**
+ * @param {Excerpt | undefined} excerpt
+ * @param {'from' | 'to'} side
+ */
+const edges = (excerpt, side) => excerpt?.ranges.map(range => range[side])
+
+const revealOpen = () => document.querySelector('#streams .open')?.scrollIntoView({ block: 'nearest' })
 
 /**
  * Does a job again and again. Slow answers lengthen the pause, so that a busy cluster is asked less often.

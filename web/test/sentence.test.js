@@ -41,6 +41,18 @@ test('an old leader does not hide an election in a later term', () => {
   )
 })
 
+test('an entry of streams is named by its first stream', () => {
+  const writes = (/** @type {[string, number][]} */ ...streams) =>
+    said(
+      3,
+      state(1, { ...leader, commit: 0, durable: 1, from: 1, log: [{ term: 2, streams }] }),
+      state(2),
+      state(3),
+    )
+  assert.match(writes(['orders', 500]), /“orders ×500” is on 1 of 3 disks/)
+  assert.match(writes(['orders', 2], ['mails', 1]), /“orders ×2 …” is on/)
+})
+
 test('a client says who it is before its first value', () => {
   const writes = state(1, { ...leader, commit: 0, durable: 1, from: 1, log: [{ term: 2, session: true }] })
   assert.equal(said(3, writes, state(2), state(3)), 'n1 leads term 2. A client begins its session.')

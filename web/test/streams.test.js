@@ -1,25 +1,17 @@
-/** The parts of the view of the streams that need no browser. */
+/** The parts of the console that need no browser. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { newCluster, reduce } from '../cluster.js'
-import { hexDump, indented, localTime, retention, size, visible } from '../streams/format.js'
+import { hexDump, localTime, retention, size, visible } from '../streams/format.js'
 import { ceiling, stretches } from '../streams/graph.js'
+import { indented, pieces } from '../streams/json.js'
 import { Rates, parseMetrics, pointOf } from '../streams/metrics.js'
-import { Failure, Nodes, Survey } from '../streams/nodes.js'
+import { Nodes } from '../streams/nodes.js'
 import { fromAddress, jumpOf, toAddress } from '../streams/place.js'
-import { Reader, SEARCHED_MAX, SHOWN_MAX } from '../streams/reader.js'
+import { difference } from '../streams/settings.js'
+import { Survey } from '../streams/survey.js'
 import { state } from './items.js'
-
-/** Returns a seeded source of numbers below a bound. */
-function random(seed) {
-  return bound => {
-    seed = (Math.imul(seed, 1664525) + 1013904223) >>> 0
-    return Math.floor((seed / 2 ** 32) * bound)
-  }
-}
-
-const range = (from, to) => Array.from({ length: to - from }, (_, i) => from + i)
-const numbers = ({ records }) => records.map(({ seq }) => seq)
+import { random, range } from './random.js'
 
 test('JSON keeps its digits, its escapes, and the order and repetitions of its keys', () => {
   const text = '{"b":12345678901234567890, "2":1.10,"1":[ ],"b":{"x":"a, \\"{\\u00e9: "}}'
@@ -56,6 +48,49 @@ test('any document is indented as JSON.stringify does it', () => {
   }
 })
 
+test('any part of a document is split into its tokens, and loses no character', () => {
+  const text = String.raw`{"a" : ["b\":",-1.5e3,null]}`
+  const kinds = pieces(text).filter(([kind]) => kind)
+  assert.deepEqual(kinds, [
+    ['name', '"a"'],
+    ['string', String.raw`"b\":"`],
+    ['numeral', '-1.5e3'],
+    ['literal', 'null'],
+  ])
+  for (const from of range(0, text.length))
+    for (const to of range(from, text.length + 2))
+      assert.equal(
+        pieces(text, from, to)
+          .map(([, piece]) => piece)
+          .join(''),
+        text.slice(from, to),
+      )
+})
+
+test('only changed settings are sent, and only those that cannot be undone ask first', () => {
+  const old = {
+    partitions: '2',
+    compact: '',
+    age_ms: '7',
+    'age_ms unit': '86400000',
+    'bytes unit': '1024',
+    'records unit': '1',
+  }
+  for (const [changes, params, warnings] of [
+    [{ age_ms: '168', 'age_ms unit': '3600000' }, {}, 0],
+    [{ age_ms: '8' }, { retention_age: '691200000ms' }, 0],
+    [{ age_ms: '' }, { retention_age: 'none' }, 0],
+    [{ age_ms: '0.5' }, { retention_age: '43200000ms' }, 1],
+    [{ bytes: '2', records: '9' }, { retention_size: '2048B', retention_records: '9' }, 2],
+    [{ compact: 'on' }, { compact: true }, 1],
+    [{ partitions: '3' }, { partitions: 3 }, 1],
+  ]) {
+    const found = difference(old, { ...old, ...changes })
+    assert.deepEqual([found.params, found.warnings.length], [params, warnings])
+  }
+  assert.deepEqual(difference({ ...old, compact: 'on' }, old), { params: { compact: false }, warnings: [] })
+})
+
 test('sizes, limits, times and bytes are written for people', () => {
   assert.deepEqual([0, 310, 1536, 10 * 2 ** 30].map(size), ['0 B', '310 B', '1.5 KiB', '10 GiB'])
   assert.equal(retention({ retention: { age_ms: 7 * 86_400_000, bytes: null, records: 1 } }), '7 d, 1 record')
@@ -74,21 +109,41 @@ test('a place survives its address, and nonsense in an address is left out', () 
       .map(() => '&=#%+ ?é/a'[below(10)])
       .join('')
     for (const place of [
-      { prefix: text, after: text },
-      { stream: text, find: text, follow: true },
-      { stream: 'a', before: 1 + below(99), record: 1 + below(99) },
+      { screen: 'topics', prefix: text, after: text },
+      { screen: 'groups', prefix: text },
+      { screen: 'group', name: text },
+      { screen: 'nodes' },
+      { screen: 'topic', name: text, find: text, follow: true },
+      { screen: 'topic', name: 'a', tab: 'groups', after: text },
+      { screen: 'topic', name: 'a', from: [1 + below(99), 1], record: [below(2), 1 + below(99)] },
+      {
+        screen: 'topic',
+        name: 'a',
+        partition: i % 3,
+        before: [1 + below(99)],
+        record: [i % 3, 1 + below(99)],
+      },
     ])
       assert.deepEqual(given(fromAddress(toAddress(place))), place)
   }
-  assert.deepEqual(given(fromAddress('#stream=a&record=7')), { stream: 'a', from: 7, record: 7 })
-  assert.deepEqual(given(fromAddress('#stream=a&from=-1&before=1e9&record=0&x=%')), { stream: 'a' })
+  const a = { screen: 'topic', name: 'a' }
+  for (const [address, place] of [
+    ['#streams&prefix=shop.', { screen: 'topics', prefix: 'shop.' }],
+    ['#stream=a&record=7', { ...a, partition: 0, from: [7], record: [0, 7] }],
+    ['#stream=a:3&find=refund&follow', { ...a, partition: 3, find: 'refund', follow: true }],
+    ['#topic=a&record=2.7', { ...a, partition: 2, from: [7], record: [2, 7] }],
+    ['#stream=a&from=-1&before=1e9&record=0&x=%', { ...a, partition: 0 }],
+    ['#topic=a&from=1..2&record=7&tab=x', a],
+  ])
+    assert.deepEqual(given(fromAddress(address)), place, address)
 })
 
-test('a jump goes to a number, a time or an age', () => {
+test('a jump goes to an offset, a sequence number, a time or an age', () => {
   const now = new Date(2026, 11, 24, 18, 30)
   const local = (...parts) => ({ time: new Date(...parts).getTime() })
   for (const [text, target] of [
-    [' 12 345 ', { seq: 12345 }],
+    [' 12 345 ', { seq: 12346 }],
+    ['0', { seq: 1 }],
     ['#7', { seq: 7 }],
     ['5m', local(2026, 11, 24, 18, 25)],
     ['1h30m', local(2026, 11, 24, 17, 0)],
@@ -104,7 +159,7 @@ test('a jump goes to a number, a time or an age', () => {
     assert.deepEqual(jumpOf(text, now), target, text)
   for (const text of [
     '',
-    '0',
+    '#0',
     'Z',
     'soon',
     '25:00',
@@ -116,114 +171,6 @@ test('a jump goes to a number, a time or an age', () => {
     '9'.repeat(20),
   ])
     assert.equal(jumpOf(text, now), null, text)
-})
-
-/** A stream as a node serves it. An answer has `most` records at most, as with large values. */
-function served(first, end, most = 1000) {
-  const stream = { first, end }
-  stream.read = async ({ from, last, limit }) => {
-    from ??= last === 0 ? stream.end : stream.first
-    if (from < stream.first) throw new Failure('', 410, 'TRIMMED')
-    assert.ok(from <= stream.end)
-    const next_seq = Math.min(stream.end, from + Math.min(limit, most))
-    const records = range(from, next_seq).map(seq => ({ seq, value: `Value ${seq};` }))
-    return { records, next_seq, first_seq: stream.first, end_seq: stream.end }
-  }
-  return stream
-}
-
-test('paging either way gives each record that matches exactly once', async () => {
-  const below = random(3)
-  for (let i = 0; i < 40; i++) {
-    const first = 1 + below(200)
-    const stream = served(first, first + below(2200), [7, 70, 1000][below(3)])
-    const find = ['', '7;', 'VALUE 12', 'absent'][below(4)]
-    const reader = new Reader(stream.read, find)
-    const expected = range(first, stream.end).filter(seq => `value ${seq};`.includes(find.toLowerCase()))
-    let [page, all] = [await reader.forwards(1), []]
-    for (; all.push(...numbers(page)), page.to < stream.end;) page = await reader.forwards(page.to)
-    assert.deepEqual(all, expected)
-    ;[page, all] = [await reader.backwards(), []]
-    for (; all.unshift(...numbers(page)), page.from > first;) page = await reader.backwards(page.from)
-    assert.deepEqual(all, expected)
-  }
-})
-
-test('pages cross holes of any length in both directions, with few requests', async () => {
-  const seqs = [...range(1, 80).map(n => n * n * n * 1000), ...range(600_000_000, 600_000_130)]
-  const [end, compacted_seq] = [seqs.at(-1) + 1, 600_000_100]
-  let requests = 0
-  const read = async ({ from = end, limit }) => {
-    requests++
-    const records = seqs
-      .filter(seq => seq >= from)
-      .slice(0, limit)
-      .map(seq => ({ seq, value: `value ${seq};` }))
-    return {
-      records,
-      next_seq: (records.at(-1)?.seq ?? end - 1) + 1,
-      first_seq: 1,
-      end_seq: end,
-      compacted_seq,
-    }
-  }
-  for (const find of ['', '000;']) {
-    const [reader, expected] = [new Reader(read, find), seqs.filter(seq => `${seq};`.includes(find))]
-    let [page, all] = [await reader.forwards(1), []]
-    for (; all.push(...numbers(page)), page.to < end;) page = await reader.forwards(page.to)
-    assert.deepEqual(all, expected)
-    ;[page, all] = [await reader.backwards(), []]
-    for (; all.unshift(...numbers(page)), page.from > 1;) page = await reader.backwards(page.from)
-    assert.deepEqual(all, expected)
-    assert.ok(!(await reader.extended({ from: 1, to: 2, records: [] })).isOvertaken, 'a hole is no trim')
-  }
-  assert.ok(requests < 200, `${requests} requests`)
-})
-
-test('a search sees through the escapes of JSON, and also finds them as they are written', async () => {
-  const values = [
-    String.raw`{"name":"M\u00FCller"}`,
-    String.raw`["a\/b \"\ud83d\ude00\""]`,
-    String.raw`"M\\u00fcller \u12"`,
-  ]
-  const all = values.map((value, i) => ({ seq: i + 1, value }))
-  const read = async ({ limit }) => ({ records: limit ? all : [], next_seq: 4, first_seq: 1, end_seq: 4 })
-  for (const [find, found] of [
-    ['müller', [1]],
-    ['a/b "😀"', [2]],
-    ['u00fc', [1, 3]],
-  ])
-    assert.deepEqual(numbers(await new Reader(read, find).forwards(1)), found, find)
-})
-
-test('a search stops at its limit, and says how far it came', async () => {
-  const reader = new Reader(served(1, 120_001).read, 'value 5;')
-  assert.deepEqual(await reader.backwards(), { from: 120_001 - SEARCHED_MAX, to: 120_001, records: [] })
-  const { from, to, records } = await reader.forwards(1)
-  assert.deepEqual([from, to, records.length], [1, 1 + SEARCHED_MAX, 1])
-})
-
-test('a trim that overtakes a search ends its range', async () => {
-  const stream = served(1, 5001)
-  let reads = 0
-  const read = params => (++reads === 3 && (stream.first = 3500), stream.read(params))
-  assert.deepEqual(await new Reader(read, 'absent').backwards(), { from: 3500, to: 5001, records: [] })
-})
-
-test('following keeps only the latest records, and claims no range that it has not read', async () => {
-  const stream = served(1, 11)
-  const [plain, filter] = [new Reader(stream.read), new Reader(stream.read, '00;')]
-  const [all, found] = [await plain.backwards(), await filter.backwards()]
-  stream.end = 56
-  assert.deepEqual(numbers(await plain.extended(all)), range(56 - SHOWN_MAX, 56))
-  stream.end = 9001
-  assert.deepEqual(numbers(await plain.extended(all)), range(9001 - SHOWN_MAX, 9001))
-  const next = await filter.extended(found)
-  assert.deepEqual([next.from, next.to, next.records.length, next.isBehind], [1, 1011, 10, true])
-  stream.first = 8900
-  const last = await filter.extended(next)
-  assert.deepEqual([last.from, last.to, numbers(last)], [8900, 9001, [8900, 9000]])
-  assert.ok(!next.isOvertaken && last.isOvertaken && (await filter.extended(last)).isOvertaken)
 })
 
 test('rates and latencies are differences, summed over nodes, also across a restart', () => {
@@ -300,4 +247,40 @@ test('a node that hangs holds up neither the survey nor a read', { timeout: 4000
   hung[1]()
   await roles()
   assert.deepEqual(await roles(), ['follower', 'leader', 'follower'])
+})
+
+test('a change goes from node to node with one key, and an outcome that was unknown stays so', async context => {
+  globalThis.location = { protocol: 'http:', host: 'page' }
+  const cluster = [1, 2, 3].reduce((cluster, id) => reduce(cluster, state(id, {})), newCluster(3))
+  const refusal = (status, reason, outcome = 'not_appended') =>
+    Response.json({ detail: reason, reason, outcome }, { status })
+  const fetched = context.mock.method(globalThis, 'fetch')
+  /** Each answer is that of one attempt; null is none. */
+  async function outcome(answers, patience = 0) {
+    fetched.mock.mockImplementation(async (_, { headers }) => {
+      assert.equal(headers['idempotency-key'], 'k')
+      return answers.shift() ?? Promise.reject(new TypeError())
+    })
+    const sent = new Nodes({ cluster, addresses: {} }).send(
+      { method: 'PUT', path: 'x' },
+      'k',
+      new AbortController().signal,
+      patience,
+    )
+    const result = await sent.catch(({ reason, isUnknown }) => `${reason} ${isUnknown}`)
+    assert.deepEqual(answers, [])
+    return result
+  }
+  const leaderless = () => range(0, 3).map(() => refusal(503, 'NO_LEADER'))
+  assert.equal(await outcome([null, Response.json('done')]), 'done')
+  assert.equal(await outcome([...leaderless(), Response.json('done')], 60_000), 'done')
+  assert.equal(await outcome(leaderless()), 'NO_LEADER false')
+  assert.equal(await outcome([refusal(409, 'RECREATED')]), 'RECREATED false')
+  assert.equal(await outcome([null, refusal(404, 'NOT_FOUND')]), 'NOT_FOUND true')
+  assert.equal(
+    await outcome([refusal(504, 'DEADLINE', 'unknown'), ...leaderless().slice(1)]),
+    'DEADLINE true',
+  )
+  const denied = [refusal(401, 'UNAUTHENTICATED'), refusal(403, 'FORBIDDEN'), refusal(401, 'UNAUTHENTICATED')]
+  assert.equal(await outcome(denied, 60_000), 'FORBIDDEN false')
 })

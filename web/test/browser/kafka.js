@@ -1,7 +1,9 @@
-/** Just enough of a Kafka producer to leave a transaction in a stream. */
+/** Kafka clients: kcat, and just enough of a producer to leave a transaction in a stream. */
 import assert from 'node:assert/strict'
+import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { connect } from 'node:net'
+import { promisify } from 'node:util'
 
 const [PRODUCE, INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, END_TXN] = [0, 22, 24, 26]
 
@@ -51,4 +53,46 @@ export async function transact(node, topic, count, outcome) {
   await ask(PRODUCE, 3, 22, id, [255, 255], timeout, partition, sized(batch(producer, count)))
   if (outcome === 'abort') await ask(END_TXN, 0, 2, id, producer, [0])
   socket.destroy()
+}
+
+/** Returns kcat as a client of these nodes. */
+export async function kcatOf(nodes) {
+  const statuses = await Promise.all(nodes.map(async node => (await fetch(`${node}v1/status`)).json()))
+  const brokers = ['-b', statuses.map(status => status.kafka_address).join()]
+  async function run(words, input = '') {
+    const running = promisify(execFile)('kcat', [...brokers, ...words], { timeout: 60_000 })
+    running.child.stdin.end(input)
+    return (await running).stdout
+  }
+  return {
+    /** Each line is `KEY|VALUE`. Keys are hashed as by Java's client. */
+    produce: (topic, lines) =>
+      run(
+        ['-P', '-t', topic, '-K|', '-X', 'partitioner=murmur2', '-X', 'enable.idempotence=true'],
+        lines.join('\n'),
+      ),
+    /** Returns all records of a topic, as kcat's JSON. */
+    consume: async topic =>
+      (await run(['-C', '-t', topic, '-e', '-J']))
+        .split('\n')
+        .filter(Boolean)
+        .map(line => JSON.parse(line)),
+    /** Starts a member of a group, and returns a function that makes it leave. */
+    join(context, group, topic, clientId) {
+      const settings = [
+        `client.id=${clientId}`,
+        'auto.offset.reset=earliest',
+        'auto.commit.interval.ms=100',
+        'heartbeat.interval.ms=200',
+      ]
+      const member = spawn(
+        'kcat',
+        [...brokers, ...settings.flatMap(one => ['-X', one]), '-G', group, topic],
+        { stdio: 'ignore' },
+      )
+      const ended = once(member, 'exit')
+      context.after(() => member.kill('SIGKILL'))
+      return () => member.kill() && ended
+    },
+  }
 }

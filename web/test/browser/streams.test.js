@@ -1,69 +1,32 @@
-/** The view of the streams, on real nodes. */
+/** The console on real nodes: its lists, the records of one partition, and nodes that fail. */
 import assert from 'node:assert/strict'
-import { readFile } from 'node:fs/promises'
-import { createRequire } from 'node:module'
 import { test } from 'node:test'
+import { range } from '../random.js'
 import { choose, enter, open, says } from './browser.js'
+import {
+  PHONE,
+  REFUSALS,
+  append,
+  download,
+  fill,
+  follow,
+  has,
+  isAccessible,
+  jump,
+  press,
+  send,
+} from './console.js'
 import { transact } from './kafka.js'
 import { startNodes, startPage, startSecureNodes } from './nodes.js'
 
-const PHONE = { width: 360, height: 740 }
-
-/** The browser reports each refusal in its console. */
-const REFUSALS = { expected: /Failed to load resource/ }
-
-const range = (from, to) => Array.from({ length: to - from }, (_, i) => from + i)
-
-/** Sends a request until the cluster has a leader that takes it. */
-async function send(node, method, path, body, type = 'text/plain') {
-  const headers = { 'idempotency-key': crypto.randomUUID(), ...(body && { 'content-type': type }) }
-  for (;;) {
-    const response = await fetch(`${node}v1/${path}`, { method, body, headers })
-    const text = await response.text()
-    if (response.ok) return
-    assert.ok([503, 504].includes(response.status), text)
-  }
-}
-
-const append = (node, appends) =>
-  send(node, 'POST', 'append', JSON.stringify({ appends }), 'application/json')
-
-/** Appends the values `value FROM;` up to, but without, `value TO;`. */
-async function fill(node, stream, from, to) {
-  for (; from < to; from += 1000) {
-    const lines = range(from, Math.min(to, from + 1000)).map(seq => `value ${seq};`)
-    await send(node, 'POST', `streams/${stream}/records?lines`, lines.join('\n'))
-  }
-}
-
-/** Waits until a part of the view has a text. */
-const has = (page, selector, hasText) =>
-  page
-    .locator(`#streams ${selector}`, { hasText })
-    .first()
-    .waitFor()
-    .catch(async () => assert.fail(`No ${selector} has ${hasText}:\n${await page.innerText('body')}`))
-
-const press = (page, name) => page.getByRole('button', { name }).click()
-
 /** Waits until the rows are exactly these records of `fill`. */
 async function lists(page, from, to) {
-  await has(page, 'footer', new RegExp(`Records ${from} to ${to - 1}\\.`))
+  await has(page, 'footer', new RegExp(`at offsets ${from - 1} to ${to - 2}\\b`))
   const values = await page.locator('.rows td.value').allTextContents()
   assert.deepEqual(
     values,
     range(from, to).map(seq => `value ${seq};`),
   )
-}
-
-async function jump(page, text) {
-  await page.getByLabel('a time or an age').fill(text)
-  await page.keyboard.press('Enter')
-}
-
-async function download(page, button) {
-  const [file] = await Promise.all([page.waitForEvent('download'), press(page, button)])
-  return readFile(await file.path())
 }
 
 test('a compacted stream shows its true count, and pages across its holes', async context => {
@@ -75,15 +38,15 @@ test('a compacted stream shows its true count, and pages across its holes', asyn
   await send(node, 'POST', 'streams/table/compact')
   const { page, failed, close } = await open(`${cluster.page}#streams`)
   context.after(close)
-  await has(page, 'tr', /table\s*61.*latest of each key/)
+  await has(page, 'tr', /^table161.*compacted/)
   await page.getByRole('link', { name: 'table' }).click()
-  await has(page, 'footer', /Records 1.200 to 6.000\..*up to 1.199 older/)
+  await has(page, 'footer', /offsets 1.199 to 5.999\..*up to 1.199 older/)
   assert.equal(await page.locator('.rows td.value').count(), 50)
   await press(page, '← Older')
-  await has(page, 'footer', /Records 1 to 1.199\./)
+  await has(page, 'footer', /offsets 0 to 1.198\./)
   assert.equal(await page.locator('.rows td.value').count(), 11)
   await jump(page, '150')
-  await has(page, '*', 'Compaction has removed record 150.')
+  await has(page, '*', 'Compaction has removed the record at offset 150 (#151).')
   assert.deepEqual(failed, [])
 })
 
@@ -97,20 +60,20 @@ test('a stream shows what transactions have committed, and says why it shows no 
   await has(page, 'td', 'value 2;')
   await has(page, 'dd', /up to 5.003/)
   await jump(page, '150')
-  await has(page, '.notice', 'The number 150 belongs to an aborted transaction.')
-  await has(page, '.nothing', /The numbers from \d+ to 5.003 have no records/)
+  await has(page, '.notice', 'An aborted transaction has taken offset 150 (#151).')
+  await has(page, '.nothing', /There are no records at offsets \d+ to 5.002/)
 
   await transact(node, 'orders', 1, 'stay open')
   await fill(node, 'orders', 5005, 5006)
-  await has(page, '.notice', /A transaction is open from record 5.004 on/)
-  await jump(page, '5005')
+  await has(page, '.notice', /A transaction is open from offset 5.003 \(#5.004\) on/)
+  await jump(page, '#5005')
   await has(page, 'td', 'value 2;')
   await has(page, 'dd', /up to 5.005/)
   assert.doesNotMatch(await page.innerText('#streams'), /There is no record|newer/)
   assert.deepEqual(failed, [])
 })
 
-test('the view is loaded when it is opened, only reads, and shows a cluster with only default', async context => {
+test('the console is loaded when it is opened, changes nothing by itself, and shows a cluster with only default', async context => {
   const cluster = await startNodes(context)
   const { page, failed, close } = await open(cluster.page)
   await says(page, 'leads term')
@@ -120,11 +83,13 @@ test('the view is loaded when it is opened, only reads, and shows a cluster with
   const methods = new Set()
   page.on('request', request => methods.add(request.method()))
   await page.keyboard.press('v')
+  await has(page, '.topics tr', 'default')
+  await follow(page, 'Nodes')
   await has(page, 'h1', /^Healthy/)
   assert.equal(await loaded(), true)
   for (const node of cluster.nodes) {
     const { version } = await (await fetch(`${node}v1/status`)).json()
-    await has(page, '.nodes tr', new RegExp(`(leader|follower)${new URL(node).host}${version}.*iB$`))
+    await has(page, '.nodes tr', new RegExp(`(leader|follower)${new URL(node).host}${version}.*s0 B.*iB$`))
   }
   await has(page, 'figcaption', 'Writes0/s')
   await send(cluster.nodes[0], 'POST', 'records', 'first')
@@ -132,7 +97,8 @@ test('the view is loaded when it is opened, only reads, and shows a cluster with
   await fetch(`${cluster.nodes[0]}v1/records`, { method: 'POST', body: 'x', headers: { 'expect-next': '9' } })
   await has(page, 'figcaption', 'CONFLICT')
   assert.doesNotMatch(await page.getAttribute('figure svg', 'aria-label'), /at most 0\/s/)
-  await page.getByRole('link', { name: 'default' }).click()
+  await follow(page, 'Topics')
+  await follow(page, 'default')
   await has(page, '.rows td', 'first')
   assert.deepEqual([...methods], ['GET'])
   assert.deepEqual(
@@ -182,21 +148,21 @@ test('streams and records', async context => {
 
   await context.test('the list is filtered and paged', async () => {
     const { page, close } = await open(`${node}#streams`, undefined, REFUSALS)
-    await has(page, '.streams tr', /^orders300.*0\/s7 dmailer lag 200$/)
-    await has(page, 'h2', '123 streams')
+    await has(page, '.topics tr', /^orders1300.*0\/s7 dmailer \(lag 200\)$/)
+    await has(page, 'h1', '123 partitions')
     await page.keyboard.press('/')
     await page.keyboard.type('user.')
-    await has(page, '.streams tbody tr:first-child', 'user.100')
+    await has(page, '.topics tbody tr:first-child', 'user.100')
     for (const [button, name] of [
-      ['Next', 'user.150'],
-      ['Next', 'user.200'],
-      ['Previous', 'user.150'],
+      ['Next →', 'user.150'],
+      ['Next →', 'user.200'],
+      ['← Previous', 'user.150'],
     ]) {
       await press(page, button)
-      await has(page, '.streams tbody tr:first-child', name)
+      await has(page, '.topics tbody tr:first-child', name)
     }
     await page.reload()
-    await has(page, '.streams tbody tr:first-child', 'user.150')
+    await has(page, '.topics tbody tr:first-child', 'user.150')
     await page.fill('#streams [type=search]', 'nobody')
     await has(page, '.nothing', 'No name begins with “nobody”.')
     await page.fill('#streams [type=search]', '<b>*')
@@ -211,24 +177,25 @@ test('streams and records', async context => {
     await lists(page, 201, 251)
     await press(page, 'Oldest')
     await lists(page, 1, 51)
-    await press(page, 'Newer')
+    await press(page, 'Newer →')
     await lists(page, 51, 101)
-    await page.getByRole('link', { name: 'mailer' }).click()
+    await follow(page, 'mailer')
+    await follow(page, '100')
     await lists(page, 101, 151)
     await page.keyboard.press('j')
     await page.keyboard.press('j')
     await page.reload()
     await has(page, '.detail', 'value 102;')
     await page.keyboard.press('Escape')
-    await page.waitForSelector('.rows button[value="102"]:focus')
-    await jump(page, '77')
+    await page.waitForSelector('.rows button[value="0.102"]:focus')
+    await jump(page, '#77')
     await has(page, '.detail', 'value 77;')
     await page.goBack()
     await lists(page, 101, 151)
     await jump(page, '999')
-    await has(page, '.notice', 'There is no record 999 yet.')
+    await has(page, '.notice', 'There is no record at offset 999 (#1\u00a0000) yet.')
     await jump(page, 'soon')
-    await has(page, '.notice', 'Enter a number')
+    await has(page, '.notice', 'Enter an offset')
     await close()
   })
 
@@ -239,30 +206,35 @@ test('streams and records', async context => {
     const values = await page.locator('.rows td.value').allTextContents()
     assert.deepEqual(values.slice(0, 4), [json, 'binary, 3 B ff 00 41', 'none', 'empty'])
     assert.equal(await page.locator('img').count(), 0)
+    const colour = element => getComputedStyle(element).color
+    const colours = ['pre', 'pre >> text=z', 'pre >> text=1.50'].map(part =>
+      page.locator(part).first().evaluate(colour),
+    )
+    assert.equal(new Set(await Promise.all(colours)).size, 3)
     const lines = String(await download(page, 'Download'))
       .trim()
       .split('\n')
     assert.deepEqual(
       lines.map(line => JSON.parse(line)),
-      odd.map((record, i) => ({ seq: i + 1, ...record })),
+      odd.map((record, i) => ({ partition: 0, offset: i, seq: i + 1, ...record })),
     )
     await page.click('.rows >> text=binary')
     assert.deepEqual([...(await download(page, 'Save'))], [255, 0, 65])
     await jump(page, '2021-06-01')
-    await has(page, 'footer', 'Records 3 to 5.')
+    await has(page, 'footer', '3 records at offsets 2 to 4.')
     await jump(page, '5m')
     await has(page, '.notice', /No record is from .* or later/)
     await close()
   })
 
-  await context.test('most consumers are folded away', async () => {
+  await context.test('the groups that lag most are named, and lead to their records', async () => {
     await fill(node, 'busy', 1, 31)
     for (const n of range(1, 25)) await send(node, 'PUT', `streams/busy/consumers/worker-${n}?next_seq=${n}`)
     const { page, close } = await open(`${node}#stream=busy`, PHONE)
-    await has(page, 'summary', 'and 21 more')
-    assert.equal(await page.locator('.consumers a:visible').count(), 3)
-    await page.click('#streams summary')
-    await page.getByRole('link', { name: 'worker-24' }).click()
+    await has(page, '.figures', 'worker-1 (lag 30)worker-2 (lag 29)and 22 more')
+    await follow(page, 'and 22 more')
+    await follow(page, 'worker-24')
+    await follow(page, '23')
     await lists(page, 24, 31)
     await close()
   })
@@ -284,9 +256,9 @@ test('streams and records', async context => {
     const { page, close } = await open(`${cluster.page}#stream=long`)
     await page.fill('#streams [type=search]', 'VALUE 7;')
     await page.keyboard.press('Enter')
-    await has(page, 'footer', /0 found in records 10\s001 to 60\s000\. Not searched: 10\s000 older\./)
-    await press(page, 'Search older')
-    await has(page, 'footer', /1 found in records 1 to 10\s000\./)
+    await has(page, 'footer', /0 found in offsets 10\s000 to 59\s999\. Not searched: 10\s000 older\./)
+    await press(page, '← Search older')
+    await has(page, 'footer', /1 found in offsets 0 to 9\s999\./)
     assert.equal(await page.textContent('.rows mark'), 'value 7;')
     await close()
   })
@@ -295,26 +267,21 @@ test('streams and records', async context => {
     for (const [viewport, colorScheme] of [
       [undefined, 'light'],
       [undefined, 'dark'],
-      [PHONE, 'light'],
+      [{ width: 360, height: 740 }, 'light'],
     ]) {
       const { page, close } = await open(`${cluster.page}#streams`, viewport, {
         colorScheme,
         bypassCSP: true,
       })
-      await page.addScriptTag({ path: createRequire(import.meta.url).resolve('axe-core/axe.min.js') })
       for (const [place, selector] of [
-        ['streams', '.nodes td'],
+        ['streams', '.topics td'],
+        ['nodes', '.nodes td'],
         ['stream=orders', '.rows td'],
         ['stream=odd&record=1', '.detail'],
       ]) {
         await page.evaluate(place => (location.hash = place), place)
         await page.waitForSelector(`#streams ${selector}`)
-        const found =
-          'axe.run().then(({ violations }) => violations.map(({ help, nodes }) => [help, nodes[0].html]))'
-        assert.deepEqual(await page.evaluate(found), [], place)
-        const wide = all =>
-          all.filter(box => box.scrollWidth > box.clientWidth).map(box => box.id || box.className)
-        assert.deepEqual(await page.locator('#bar, #streams, .rows, .detail').evaluateAll(wide), [], place)
+        await isAccessible(page, place)
       }
       await close()
     }
@@ -326,23 +293,23 @@ test('streams and records', async context => {
     await lists(still.page, 1, 51)
     await lists(live.page, 251, 301)
     await send(node, 'DELETE', 'streams/orders/records?before=201')
-    await has(still.page, '.notice', 'The records before 201 have been trimmed.')
-    await press(still.page, 'Newer')
+    await has(still.page, '.notice', 'The records before offset 200 (#201) have been trimmed.')
+    await press(still.page, 'Newer →')
     await lists(still.page, 201, 251)
     await send(node, 'DELETE', 'streams/orders/records?before=261')
-    await has(live.page, '.notice', 'The records before 261 have been trimmed.')
-    await has(live.page, 'footer', 'Records 251 to 300, 10 of them trimmed.')
+    await has(live.page, '.notice', 'The records before offset 260 (#261) have been trimmed.')
+    await has(live.page, 'footer', 'offsets 250 to 299, 10 of them trimmed.')
     await send(node, 'DELETE', 'streams/orders')
-    for (const { page } of [still, live]) await has(page, '.notice', 'This stream has been deleted.')
+    for (const { page } of [still, live]) await has(page, '.notice', 'This topic has been deleted.')
     await fill(node, 'orders', 1, 401)
     for (const { page } of [still, live]) await has(page, '.notice', 'deleted, and created again')
     await lists(live.page, 251, 301)
     await press(live.page, 'Read it anew')
     await lists(live.page, 351, 401)
     for (const [name, notice] of [
-      ['later', 'There is no such stream.'],
+      ['later', 'There is no such topic.'],
       ['a/b', 'name'],
-      ['..', 'No stream can'],
+      ['..', 'A browser cannot ask'],
     ]) {
       await still.page.evaluate(name => (location.hash = `stream=${name}`), name)
       await has(still.page, 'h1', name)
@@ -378,17 +345,19 @@ for (const server of ['a node', 'tercet dev', 'tercet page']) {
     await lists(page, 851, 901)
     cluster.enter(`crash n${second}`)
     await has(page, '.notice', `No leader is known. This is what n${last} has`)
-    await page.getByRole('link', { name: 'Streams' }).click()
+    await follow(page, 'Nodes')
     await has(page, 'h1', /^No quorum/)
     await has(page, '.nodes tr', `n${first}no answer`)
-    await has(page, '.streams tr', 'ticks900')
+    await follow(page, 'Topics')
+    await has(page, '.topics tr', 'ticks1900')
+    await page.goBack()
     await page.goBack()
     await has(page, 'footer', `following n${last}`)
     cluster.enter(`crash n${last}`)
     await has(page, '.notice', 'No node answers.')
     await has(page, 'footer', `read from n${last}`)
-    await page.getByRole('link', { name: 'Streams' }).click()
-    await has(page, '.overview .notice', 'No node answers.')
+    await follow(page, 'Topics')
+    await has(page, '.notice', 'No node answers.')
     await close()
   })
 }
@@ -398,27 +367,37 @@ test('a cluster with a secret is shown by its nodes and by tercet page', async c
   run('submit', '--stream', 'orders', 'paid')
   const options = { ...REFUSALS, ignoreHTTPSErrors: true }
   const httpCredentials = { username: 'any', password: token, origin: new URL(nodes[0]).origin }
-  const own = await open(`${nodes[0]}#streams`, undefined, { ...options, httpCredentials })
+  const own = await open(`${nodes[0]}#nodes`, undefined, { ...options, httpCredentials })
   await has(own.page, '.nodes tr', /^n1.*iB$/)
-  await has(own.page, '.streams tr', 'orders1')
   await own.page.getByLabel('The token').fill('wrong')
   await own.page.keyboard.press('Enter')
   await has(own.page, '.notice', 'refuse this token')
   await own.page.getByLabel('The token').fill(token)
   await own.page.keyboard.press('Enter')
   const address = await startPage(context, 'page', '--config', config)
-  const relayed = await open(`${address}#streams`)
-  for (const { page, close } of [own, relayed]) {
+  const relayed = await open(`${address}#nodes`)
+  for (const { page } of [own, relayed]) {
     for (const id of [1, 2, 3]) await has(page, '.nodes tr', new RegExp(`^n${id}.*iB$`))
-    await page.getByRole('link', { name: 'orders' }).click()
+    await follow(page, 'Topics')
+    await follow(page, 'orders')
     await has(page, '.rows td', 'paid')
-    await close()
   }
+  await has(
+    own.page,
+    '.needs',
+    'Produce needs the permission append. Configure and Delete need the permission operate.',
+  )
+  assert.equal(await own.page.locator('.commands [aria-disabled=true]').count(), 3)
+  await press(relayed.page, 'Produce')
+  await relayed.page.getByLabel('Value', { exact: true }).fill('sent')
+  await relayed.page.click('.task .main')
+  await has(relayed.page, '.rows td', 'sent')
+  for (const { close } of [own, relayed]) await close()
 
   const status = async (path, options) => (await fetch(`${address}v1/nodes/${path}`, options)).status
   assert.equal(await status('1/v1/streams/orders'), 200)
   assert.equal(await status('1/v1/streams/orders', { headers: { origin: 'http://other.example' } }), 403)
-  assert.equal(await status('1/v1/streams/orders', { method: 'DELETE' }), 405)
+  assert.ok([404, 405].includes(await status('1/v1/records?keep=0', { method: 'DELETE' })))
   for (const path of ['1/v1/events', '9/v1/status', 'x/v1/status'])
     assert.equal(await status(path), 404, path)
 })

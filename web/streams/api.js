@@ -1,0 +1,180 @@
+/** Topics and groups as docs/reference/http.md describes them, also from nodes that know only streams. */
+import { Failure } from './nodes.js'
+import { ofStream } from './place.js'
+/** @import { Nodes, Params } from './nodes.js' */
+
+/** @typedef {string | {base64: string}} Bytes */
+/** @typedef {{age_ms: number | null, bytes: number | null, records: number | null}} Retention */
+/**
+ * @typedef {{
+ *   name: string, id: number, first_seq: number, next_seq: number, bytes: number, retention: Retention,
+ *   consumers: {name: string, lag: number}[], records?: number, stable_seq?: number, aborted_seq?: number,
+ *   compaction?: {enabled: boolean, compacted_seq: number} | null,
+ * }} Stream
+ */
+/** A topic has at least one partition. @typedef {{name: string, partitions: Stream[]}} Topic */
+/**
+ * @typedef {{
+ *   seq: number, time_ms: number, value: Bytes | null, key?: Bytes, headers?: {name: string, value: Bytes | null}[],
+ * }} StreamRecord
+ */
+/**
+ * @typedef {{
+ *   records: StreamRecord[], next_seq: number, first_seq: number, end_seq: number,
+ *   compacted_seq?: number, aborted_seq?: number,
+ * }} Page
+ */
+/** @typedef {{id: string, instance?: string | null, client_id: string, host: string, topics: string[], streams: string[]}} Member */
+/**
+ * Where nothing is committed, `next_seq` and `lag` are absent.
+ * @typedef {{
+ *   stream: string, topic: string, partition: number, next_seq?: number | null, first_seq: number, end_seq: number,
+ *   lag?: number | null, member?: string | null, note?: string,
+ * }} Offset
+ */
+/**
+ * A group that is not of `kafka` is a consumer of the other APIs.
+ * @typedef {{
+ *   name: string, kafka: boolean, state: string, protocol?: string | null, generation?: number | null, lag: number,
+ *   idle_ms?: number | null, members: Member[], offsets: Offset[],
+ * }} Group
+ */
+/** An answer `isOld` if it comes from a release without topics and groups. */
+/** @typedef {{topics: Topic[], more: boolean, isOld?: boolean}} Topics */
+/** @typedef {{groups: Group[], more: boolean, isOld?: boolean}} Groups */
+/** @typedef {{name: string, may: string[], isOld?: boolean}} Permissions */
+
+/** Reads are local, so that they work without a leader. */
+export const LOCAL = { consistency: 'local' }
+
+/** How many rows a page of a list has. */
+const LISTED = 50
+
+export const NO_GROUPS =
+  'These nodes run an older release, which does not describe groups. Upgrade them to see groups here.'
+
+/**
+ * Returns the path of a stream, a topic or a group. A browser would take `..` for a step in the path.
+ * @param {'streams' | 'topics' | 'groups'} kind
+ * @param {string} name
+ */
+export function pathOf(kind, name) {
+  if (/^\.\.?$/.test(name)) throw new Failure(`A browser cannot ask for the name “${name}”.`, 400, 'INVALID')
+  return `${kind}/${encodeURIComponent(name)}`
+}
+
+/**
+ * Returns a handler of errors that takes another way if the node does not know the request.
+ * @template T
+ * @param {() => T} instead
+ */
+const ifOld = instead => (/** @type {unknown} */ error) => {
+  if (error instanceof Failure && error.status === 404 && error.reason === 'INVALID') return instead()
+  throw error
+}
+
+/**
+ * @param {Nodes} nodes
+ * @param {string} path
+ * @param {Params} params
+ * @param {AbortSignal} signal
+ */
+const read = async (nodes, path, params, signal) =>
+  (await nodes.ask(path, { ...LOCAL, ...params }, signal)).body
+
+/**
+ * @param {Nodes} nodes
+ * @param {{prefix?: string, after?: string}} which
+ * @param {AbortSignal} signal
+ * @returns {Promise<Topics>}
+ */
+export function listTopics(nodes, { prefix, after }, signal) {
+  const params = { prefix, after, limit: LISTED }
+  return read(nodes, 'topics', params, signal).catch(
+    ifOld(async () => {
+      /** @type {{streams: Stream[], more: boolean}} */
+      const { streams, more } = await read(nodes, 'streams', params, signal)
+      return {
+        topics: streams.map(stream => ({ name: stream.name, partitions: [stream] })),
+        more,
+        isOld: true,
+      }
+    }),
+  )
+}
+
+/**
+ * @param {Nodes} nodes
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<{body: Topic, generation: string | undefined}>}
+ */
+export const getTopic = async (nodes, name, signal) =>
+  nodes.ask(pathOf('topics', name), LOCAL, signal).catch(
+    ifOld(async () => {
+      const { body, generation } = await nodes.ask(pathOf('streams', name), LOCAL, signal)
+      /** @type {{streams: Stream[]}} */
+      const { streams } = await read(nodes, 'streams', { prefix: `${name}:` }, signal)
+      streams.sort((a, b) => ofStream(a.name).partition - ofStream(b.name).partition)
+      return { body: { name, partitions: [body, ...streams] }, generation }
+    }),
+  )
+
+/**
+ * @param {Nodes} nodes
+ * @param {{prefix?: string, after?: string, topic?: string}} which
+ * @param {AbortSignal} signal
+ * @returns {Promise<Groups>}
+ */
+export const listGroups = (nodes, { prefix, after, topic }, signal) =>
+  read(nodes, 'groups', { prefix, after, topic, limit: LISTED }, signal).catch(
+    ifOld(() => ({ groups: [], more: false, isOld: true })),
+  )
+
+/**
+ * @param {Nodes} nodes
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<Group>}
+ */
+export const getGroup = async (nodes, name, signal) =>
+  read(nodes, pathOf('groups', name), {}, signal).catch(
+    ifOld(() => Promise.reject(new Failure(NO_GROUPS, 404, 'INVALID'))),
+  )
+
+/**
+ * @param {Nodes} nodes
+ * @param {AbortSignal} signal
+ * @returns {Promise<Permissions>}
+ */
+export const getPermissions = (nodes, signal) =>
+  nodes.ask('permissions', {}, signal).then(
+    ({ body }) => body,
+    ifOld(() => ({ name: '', may: ['read'], isOld: true })),
+  )
+
+/**
+ * Returns the number at which readers of a stream wait.
+ * @param {Stream} stream
+ */
+export const endOf = stream => stream.stable_seq ?? stream.next_seq
+
+/**
+ * Returns the groups that have offsets in a topic, with their lag in all its partitions, the greatest first.
+ * @param {Topic} topic
+ */
+export function lagsOf({ partitions }) {
+  /** @type {Map<string, number>} */
+  const lags = new Map()
+  for (const { name, lag } of partitions.flatMap(stream => stream.consumers))
+    lags.set(name, (lags.get(name) ?? 0) + lag)
+  return [...lags].sort(([, a], [, b]) => b - a)
+}
+
+/**
+ * Returns the topics that a group has offsets in, or subscribes to.
+ * @param {Group} group
+ */
+export const topicsOf = ({ offsets, members }) => [
+  ...new Set([...offsets.map(({ topic }) => topic), ...members.flatMap(({ topics }) => topics)]),
+]

@@ -1,0 +1,130 @@
+/** A topic that is open: reads its figures and its records, all of one history. */
+import { LOCAL, endOf, getTopic, pathOf } from './api.js'
+import { TopicReader } from './merge.js'
+import { Failure, pause } from './nodes.js'
+/** @import { Page, Stream, Topic } from './api.js' */
+/** @import { Bounds, Excerpt } from './merge.js' */
+/** @import { Nodes, Params } from './nodes.js' */
+/** @import { Place } from './place.js' */
+
+/** The pauses between two reads while following, and after a failure, in milliseconds. */
+const FOLLOW_EVERY = 500
+const RETRY_EVERY = 1000
+
+export class OpenTopic {
+  #nodes
+  #name
+  #onTopic
+  /** @type {Stream[]} */
+  #partitions = []
+  /** @type {string | undefined} */
+  #generation
+
+  /**
+   * @param {Nodes} nodes
+   * @param {string} name
+   * @param {(topic: Topic) => void} onTopic gets each description
+   */
+  constructor(nodes, name, onTopic) {
+    this.#nodes = nodes
+    this.#name = name
+    this.#onTopic = onTopic
+  }
+
+  /**
+   * Fails if the name has come to mean other records since the first call.
+   * @param {AbortSignal} signal
+   */
+  async describe(signal) {
+    const { body, generation } = await getTopic(this.#nodes, this.#name, signal)
+    signal.throwIfAborted()
+    const { id } = body.partitions[0]
+    if (generation && generation !== (this.#generation ??= generation))
+      throw new Failure('', 409, 'WRONG_CLUSTER')
+    if (id !== (this.#partitions[0]?.id ?? id)) throw new Failure('', 409, 'RECREATED')
+    // A node that lags may not know the latest partitions.
+    Object.assign(this.#partitions, body.partitions)
+    this.#onTopic({ ...body, partitions: [...this.#partitions] })
+  }
+
+  /**
+   * Yields the page of records that a place names, and the later ones if it follows.
+   * It yields failures, too, and goes on after those that may pass.
+   * @param {Place} place
+   * @param {AbortSignal} signal
+   * @returns {AsyncGenerator<Excerpt | Failure>}
+   */
+  async *read({ partition, from, before, find, follow }, signal) {
+    const reader = new TopicReader((partition, params) => this.#page(partition, params, signal), find)
+    /** @type {(Excerpt & {isBehind?: boolean}) | null} */
+    let excerpt = null
+    while (!signal.aborted) {
+      try {
+        const bounds = await this.#bounds(partition, signal)
+        if (excerpt) excerpt = await reader.extended(bounds, excerpt)
+        else excerpt = await (from ? reader.forwards(bounds, from) : reader.backwards(bounds, before))
+        signal.throwIfAborted()
+        yield excerpt
+        if (!follow) return
+        if (!excerpt.isBehind) await pause(FOLLOW_EVERY, signal)
+      } catch (error) {
+        if (signal.aborted) return
+        if (!(error instanceof Failure)) throw error
+        yield error
+        // A topic may still be created, or reach a node that lags.
+        if (error.isFinal && error.reason !== 'NOT_FOUND') return
+        await pause(RETRY_EVERY, signal)
+      }
+    }
+  }
+
+  /**
+   * Returns the first number of a time or later in each partition, or undefined if none has such a record.
+   * @param {number | undefined} partition
+   * @param {number} since
+   * @param {AbortSignal} signal
+   */
+  async seek(partition, since, signal) {
+    const pages = []
+    for (const one of await this.#bounds(partition, signal))
+      pages.push(await this.#page(one.partition, { since, limit: 0 }, signal))
+    return pages.some(page => page.next_seq < page.end_seq) ? pages.map(page => page.next_seq) : undefined
+  }
+
+  /**
+   * Asks where one partition begins and ends now, or all.
+   * @param {number | undefined} only
+   * @param {AbortSignal} signal
+   * @returns {Promise<Bounds[]>}
+   */
+  async #bounds(only, signal) {
+    await this.describe(signal)
+    const all = this.#partitions.map((stream, partition) => ({
+      partition,
+      first: stream.first_seq,
+      end: endOf(stream),
+    }))
+    if (only === undefined) return all
+    if (only >= all.length) throw new Failure(`This topic has no partition ${only}.`, 404, 'INVALID')
+    return [all[only]]
+  }
+
+  /**
+   * @param {number} partition
+   * @param {Params} params
+   * @param {AbortSignal} signal
+   * @returns {Promise<Page>}
+   */
+  async #page(partition, params, signal) {
+    const { name, id } = this.#partitions[partition]
+    const pinned = { ...LOCAL, stream_id: id, generation: this.#generation }
+    const { body } = await this.#nodes.ask(
+      `${pathOf('streams', name)}/records`,
+      { ...pinned, ...params },
+      signal,
+    )
+    // The node sends a JSON value twice.
+    for (const record of body.records) delete record.json
+    return body
+  }
+}

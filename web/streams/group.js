@@ -1,0 +1,139 @@
+/** One group: its state, its offsets and lag in each partition, and its members with their assignments. */
+import { h } from '../vendor/preact.js'
+import { counted, duration, grouped, offset, sequence, sum } from './format.js'
+import { deleteGroup, resetGroup } from './offsets.js'
+import { commands, figures, lag, link, notices, shortened, stateOf, table, topicLink } from './parts.js'
+import { ofStream, toAddress } from './place.js'
+/** @import { Group, Member, Offset } from './api.js' */
+/** @import { ViewActions, ViewState } from './view.js' */
+
+/**
+ * @param {ViewState} state
+ * @param {ViewActions} actions
+ */
+export function groupScreen(state, actions) {
+  const { place, group, failure } = state
+  const members = group?.members.length ?? 0
+  const why = `Stop its ${counted(members, 'member')} to reset or delete this group: the next commit would overwrite the offsets.`
+  return h(
+    'div',
+    { class: 'sheet', key: 'group' },
+    h(
+      'header',
+      { class: 'tools' },
+      h(
+        'h1',
+        null,
+        h('a', { href: toAddress(state.lists.groups) }, 'Groups'),
+        h('span', null, ' / '),
+        shortened(place.name ?? ''),
+      ),
+      group &&
+        commands(state, [
+          ['Reset offsets', 'operate', members === 0 && (() => actions.ask(resetGroup(group)))],
+          ['Delete', 'operate', members === 0 && (() => actions.ask(deleteGroup(group)))],
+        ]),
+      members > 0 && h('small', { class: 'needs' }, why),
+    ),
+    group &&
+      figures({
+        State: stateOf(group),
+        'Total lag': group.offsets.some(one => one.next_seq) ? grouped(group.lag) : '–',
+        Members: group.kafka && grouped(members),
+        Assignor: !!group.protocol && shortened(group.protocol),
+        Generation: members > 0 && grouped(group.generation ?? 0),
+        'Idle for': members === 0 && !!group.idle_ms && duration(group.idle_ms),
+      }),
+    notices(state, failure?.reason === 'NOT_FOUND' ? 'There is no such group.' : failure?.message),
+    group && [...new Set(group.offsets.map(one => one.topic))].map(topic => offsets(topic, group)),
+    group && members > 0 && h('section', null, h('h2', null, 'Members'), memberTable(group)),
+  )
+}
+
+/**
+ * @param {string} topic
+ * @param {Group} group
+ */
+function offsets(topic, group) {
+  const rows = group.offsets.filter(one => one.topic === topic)
+
+  const owners = new Map(group.members.map(member => [member.id, member]))
+  const committed = (/** @type {Offset} */ { partition, next_seq, first_seq }) =>
+    next_seq
+      ? [
+          link({ screen: 'topic', name: topic, partition, from: [next_seq] }, offset(next_seq)),
+          next_seq < first_seq && h('b', null, ' trimmed'),
+        ]
+      : h('i', null, 'none')
+  const bar = (/** @type {Offset} */ { lag, first_seq, end_seq }) =>
+    h(
+      'span',
+      { class: 'bar', title: 'The unread part of the partition', 'aria-hidden': true },
+      h('span', { style: { width: `${(100 * (lag ?? 0)) / Math.max(1, end_seq - first_seq)}%` } }),
+    )
+  const owner = (/** @type {Member | undefined} */ member) =>
+    member
+      ? h(
+          'span',
+          { title: member.id },
+          shortened(member.instance ?? member.client_id),
+          h('small', null, ` …${member.id.slice(-6)}`),
+        )
+      : '–'
+  return h(
+    'section',
+    { key: topic },
+    h(
+      'h2',
+      null,
+      topicLink(topic),
+      rows.some(one => one.next_seq) && h('small', null, `lag ${grouped(sum(rows, one => one.lag ?? 0))}`),
+    ),
+    table(
+      'Offsets',
+      [
+        ['Partition'],
+        ['Committed offset', 'number'],
+        ['Next seq', 'number seq'],
+        ['End offset', 'number'],
+        ['Lag', 'number'],
+        ['Member', 'words'],
+      ],
+      rows.map(one => [
+        one.partition,
+        `Partition ${one.partition}`,
+        committed(one),
+        one.next_seq ? sequence(one.next_seq) : '–',
+        offset(one.end_seq),
+        typeof one.lag === 'number' ? [lag(one.lag), bar(one)] : '–',
+        owner(owners.get(one.member ?? '')),
+      ]),
+    ),
+  )
+}
+
+/** @param {Group} group */
+function memberTable({ members, offsets }) {
+  const assignment = (/** @type {Member} */ { streams }) => {
+    const places = streams.map(ofStream)
+    return [...new Set(places.map(({ name }) => name))].map(name => {
+      const partitions = places.filter(place => place.name === name).map(({ partition }) => partition)
+      return h('span', { class: 'item' }, `${name} [${partitions.sort((a, b) => a - b).join(', ')}]`)
+    })
+  }
+  return table(
+    'Members',
+    [['Client id'], ['Member id'], ['Host'], ['Assignment'], ['Lag', 'number']],
+    members.map(member => [
+      member.id,
+      [
+        shortened(member.client_id),
+        member.instance && h('small', null, ' static: ', shortened(member.instance)),
+      ],
+      h('small', null, shortened(member.id)),
+      shortened(member.host),
+      member.streams.length > 0 ? assignment(member) : h('i', null, 'none'),
+      lag(sum(offsets, one => (one.member === member.id && one.lag) || 0)),
+    ]),
+  )
+}

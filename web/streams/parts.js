@@ -1,0 +1,174 @@
+/** What several screens of the console draw. */
+import { h } from '../vendor/preact.js'
+import { lagsOf } from './api.js'
+import { grouped, rounded, visible } from './format.js'
+import { toAddress } from './place.js'
+/** @import { ComponentChildren } from 'preact' */
+/** @import { Group, Topic } from './api.js' */
+/** @import { Place } from './place.js' */
+/** @import { ViewState } from './view.js' */
+
+/** @typedef {Event & {currentTarget: HTMLInputElement}} FieldEvent */
+
+export const PLAIN = { spellcheck: false, autocomplete: 'off', autocapitalize: 'off' }
+
+/**
+ * Draws a table. A column has a heading and a class; on a phone, each cell shows its heading.
+ * @param {string} name
+ * @param {[string, string?][]} columns
+ * @param {[string | number, ...ComponentChildren[]][]} rows each with its key first
+ */
+export function table(name, columns, rows) {
+  const headings = columns.map(([heading, kind]) => h('th', { scope: 'col', class: kind }, heading))
+  const cell = (/** @type {ComponentChildren} */ content, /** @type {number} */ i) => {
+    const [heading, kind] = columns[i + 1]
+    return h('td', { class: kind, 'data-name': content === '–' ? null : heading }, content)
+  }
+  const body = rows.map(([key, head, ...cells]) =>
+    h('tr', { key }, h('th', { scope: 'row' }, head), cells.map(cell)),
+  )
+  return h(
+    'table',
+    { class: `cards ${name.toLowerCase()}`, 'aria-label': name },
+    h('thead', null, h('tr', null, headings)),
+    h('tbody', null, body),
+  )
+}
+
+/**
+ * Draws the figures below a heading.
+ * @param {Record<string, ComponentChildren>} all by their names; one that is false is left out
+ */
+export const figures = all =>
+  h(
+    'dl',
+    { class: 'figures' },
+    Object.entries(all).map(
+      ([name, value]) =>
+        value !== false && h('div', { key: name }, h('dt', null, name), h('dd', null, value)),
+    ),
+  )
+
+/**
+ * Draws a field with its button.
+ * @param {(text: string) => void} submit
+ * @param {Record<string, unknown>} field
+ * @param {string} button
+ */
+export const form = (submit, field, button) =>
+  h(
+    'form',
+    {
+      onSubmit: (/** @type {Event & {currentTarget: HTMLFormElement}} */ event) => {
+        event.preventDefault()
+        submit(event.currentTarget.querySelector('input')?.value ?? '')
+      },
+    },
+    h('input', { ...PLAIN, ...field }),
+    h('button', null, button),
+  )
+
+/**
+ * Draws a button. One that can do nothing keeps the focus.
+ * @param {string} name
+ * @param {false | null | undefined | (() => void)} action
+ * @param {string} [kind]
+ */
+export const button = (name, action, kind) =>
+  h('button', { type: 'button', class: kind, 'aria-disabled': !action, onClick: action || undefined }, name)
+
+/**
+ * Draws the buttons that change the cluster, and says which permission is missing for them.
+ * @param {ViewState} state
+ * @param {[name: string, permission: 'append' | 'operate', action: false | (() => void), kind?: string][]} all
+ */
+export function commands({ permissions }, all) {
+  if (!permissions || permissions.isOld) return null
+  const lacks = (/** @type {string} */ permission) =>
+    !permissions.may.some(one => [permission, 'operate'].includes(one))
+  const needs = ['append', 'operate'].filter(lacks).flatMap(permission => {
+    const names = all.filter(one => one[1] === permission).map(([name]) => name)
+    if (names.length === 0) return []
+    return [
+      `${names.join(' and ')} ${names.length > 1 ? 'need' : 'needs'} the permission `,
+      h('code', null, permission),
+      '. ',
+    ]
+  })
+  const buttons = all.map(([name, permission, action, kind]) =>
+    button(name, !lacks(permission) && action, kind),
+  )
+  return [
+    h('div', { class: 'group commands' }, buttons),
+    needs.length > 0 && h('small', { class: 'needs' }, needs),
+  ]
+}
+
+/**
+ * Draws what the user must know here, after the result of their last change.
+ * @param {ViewState} state
+ * @param {ComponentChildren[]} more
+ */
+export const notices = ({ done, failure, readFailure, isLeaderless, source }, ...more) =>
+  h(
+    'div',
+    { class: 'notices', role: 'alert' },
+    done && h('p', { class: 'notice done' }, done),
+    [
+      ...more,
+      isLeaderless &&
+        !failure &&
+        !readFailure &&
+        `No leader is known. This is what n${source} has, which may be stale.`,
+    ].map(text => text && h('p', { class: 'notice' }, text)),
+  )
+
+/**
+ * @param {Place} place
+ * @param {ComponentChildren} content
+ */
+export const link = (place, content) => h('a', { href: toAddress(place) }, content)
+
+/** @param {string} name */
+export const topicLink = name => link({ screen: 'topic', name }, name)
+
+/** @param {string} name */
+export const groupLink = name => link({ screen: 'group', name }, shortened(name))
+
+/**
+ * Draws a text that a client has chosen, which may have 32,767 characters of any kind.
+ * @param {string} text
+ */
+export const shortened = text => h('bdi', null, visible(text.slice(0, 120)), text.length > 120 && '…')
+
+/** @param {number} count */
+export const lag = count => (count > 0 ? h('b', null, grouped(count)) : '0')
+
+/** @param {(number | null)[]} all records in a second */
+export const rate = all =>
+  all.includes(null)
+    ? '…'
+    : `${rounded(all.reduce((/** @type {number} */ sum, one) => sum + (one ?? 0), 0))}/s`
+
+/**
+ * Names the groups that lag most in a topic.
+ * @param {Topic} topic
+ * @param {number} most
+ */
+export function lagging(topic, most) {
+  const lags = lagsOf(topic)
+  const named = lags
+    .slice(0, most)
+    .map(([name, count]) =>
+      h('span', { class: 'item' }, groupLink(name), ' ', h('small', null, '(lag ', lag(count), ')')),
+    )
+  const others = link(
+    { screen: 'topic', name: topic.name, tab: 'groups' },
+    `and ${grouped(lags.length - most)} more`,
+  )
+  return lags.length === 0 ? '–' : [named, lags.length > most && others]
+}
+
+/** @param {Group} group */
+export const stateOf = ({ kafka, state }) =>
+  h('span', { class: `state ${kafka ? state : ''}` }, kafka ? state : 'Offsets only')

@@ -1,0 +1,116 @@
+/** The dialog that produces a record. */
+import { h } from '../vendor/preact.js'
+import { bytesOf, position } from './format.js'
+import { labelled } from './form.js'
+import { button, link } from './parts.js'
+/** @import { Topic } from './api.js' */
+/** @import { Fields, Task, Values } from './form.js' */
+/** @import { Place } from './place.js' */
+
+/**
+ * @param {Topic} topic
+ * @param {Place} place where the user is
+ * @returns {Task}
+ */
+export const produce = ({ name, partitions }, { partition: shown, follow }) => ({
+  title: `Produce to ${name}`,
+  submit: 'Produce',
+  values: { partition: String(shown ?? ''), headers: '0' },
+  fields: fields => [
+    labelled('Key', fields.input('key', { placeholder: 'none' })),
+    labelled(
+      'Value',
+      fields.input('value', { rows: 6, autofocus: true, disabled: !!fields.values.isNull }, 'textarea'),
+    ),
+    fields.check('isNull', 'No value (a tombstone)'),
+    headerFields(fields),
+    partitions.length > 1 &&
+      labelled(
+        'Partition',
+        fields.select('partition', [
+          ['', fields.values.key ? 'By the key’s murmur2 hash, as Java’s client' : 'Any'],
+          ...partitions.map((_, i) => [i, i]),
+        ]),
+      ),
+  ],
+  plan(values) {
+    const { key, value = '', isNull } = values
+    const hash = key ? murmur2(bytesOf(key)) & 0x7fffffff : Math.floor(Math.random() * partitions.length)
+    const partition = Number(values.partition || hash) % partitions.length
+    const { name: stream, id } = partitions[partition]
+    const headers = headerNumbers(values)
+      .map(i => ({ name: values[`name${i}`] ?? '', value: values[`value${i}`] ?? '' }))
+      .filter(header => header.name || header.value)
+    const record = {
+      value: isNull ? null : value,
+      ...(key && { key }),
+      ...(headers.length > 0 && { headers }),
+    }
+    return {
+      change: {
+        method: 'POST',
+        path: 'append',
+        body: { appends: [{ stream, stream_id: id, records: [record] }] },
+      },
+      question:
+        isNull &&
+        key &&
+        partitions[0].compaction?.enabled &&
+        h(
+          'p',
+          null,
+          'This topic is compacted, so a tombstone deletes the records with its key in that partition.',
+        ),
+      confirm: 'Produce the tombstone',
+      result: ({ appends: [{ first_seq: seq }] }) => ({
+        said: [
+          `Produced to partition ${partition} at `,
+          link({ screen: 'topic', name, partition, from: [seq], record: [partition, seq] }, position(seq)),
+          '.',
+        ],
+        place: { screen: 'topic', name, partition: shown === undefined ? undefined : partition, follow },
+      }),
+    }
+  },
+})
+
+/** @param {Values} values */
+const headerNumbers = ({ headers }) => Array.from({ length: Number(headers) }, (_, i) => i + 1)
+
+/** @param {Fields} fields */
+function headerFields(fields) {
+  const numbers = headerNumbers(fields.values)
+  const pair = (/** @type {number} */ i) =>
+    h(
+      'div',
+      { class: 'group' },
+      fields.input(`name${i}`, { placeholder: 'Name', 'aria-label': `Name of header ${i}` }),
+      fields.input(`value${i}`, { placeholder: 'Value', 'aria-label': `Value of header ${i}` }),
+    )
+  const add = button('Add a header', () => fields.set({ headers: String(numbers.length + 1) }))
+  return h(
+    'div',
+    { class: 'pairs' },
+    numbers.length > 0 && h('span', null, 'Headers'),
+    numbers.map(pair),
+    add,
+  )
+}
+
+/**
+ * The hash by which Kafka's Java client chooses the partition of a key.
+ * @param {Uint8Array} bytes
+ */
+export function murmur2(bytes) {
+  const mixed = (/** @type {number} */ word) => Math.imul(word, 0x5bd1e995)
+  const wordAt = (/** @type {number} */ at) =>
+    bytes.subarray(at, at + 4).reduceRight((word, byte) => (word << 8) | byte, 0)
+  let [hash, at] = [0x9747b28c ^ bytes.length, 0]
+  for (; at + 4 <= bytes.length; at += 4) {
+    const word = mixed(wordAt(at))
+    hash = mixed(hash) ^ mixed(word ^ (word >>> 24))
+  }
+  if (at < bytes.length) hash = mixed(hash ^ wordAt(at))
+  hash = mixed(hash ^ (hash >>> 13))
+  return hash ^ (hash >>> 15)
+}
