@@ -79,7 +79,7 @@ class Transport:
             query = {**query, "wait": _duration(wait)}
         return self._retry(f"{path}?{urlencode(query)}", None, {}, has_seq, wait)
 
-    def append(self, request: Json, idempotency_key: str | None, *, has_seq: bool) -> Json:
+    def append(self, body: bytes, idempotency_key: str | None, *, has_seq: bool) -> Json:
         """Sends an atomic request. All attempts have the same idempotency key."""
         key = os.urandom(16).hex() if idempotency_key is None else idempotency_key
         if not isinstance(key, str):
@@ -87,7 +87,6 @@ class Transport:
         # HTTP would drop the spaces, so two keys could become one.
         if not key.isprintable() or key != key.strip():
             raise ValueError(f"the idempotency key {key!r} must be printable, with no outer spaces")
-        body = json.dumps(request, separators=(",", ":")).encode()
         headers: dict[str, str | bytes] = {
             "Content-Type": "application/json",
             "Content-Length": str(len(body)),
@@ -163,7 +162,7 @@ class Transport:
                 # The socket's timeout is for each chunk, so a slow link is no stalled node.
                 chunks = (body[at : at + _CHUNK_BYTES] for at in range(0, len(body), _CHUNK_BYTES))
                 # A node may refuse a request before it has read it. Its response says why.
-                with suppress(ConnectionError, ssl.SSLEOFError):
+                with suppress(ConnectionError, ssl.SSLError):
                     target = f"{target}?timeout={_duration(limit)}"
                     connection.request("POST", target, chunks, headers)
             with connection.getresponse() as response:

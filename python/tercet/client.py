@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import ssl
 from datetime import datetime, timedelta
 from urllib.parse import quote
@@ -191,7 +192,7 @@ class Atomic:
     ) -> Atomic:
         """Adds an append, as of `Stream.append`. An empty batch adds nothing."""
         part = _append(stream, values, key, headers, time, expect_next)
-        if part["records"] or expect_next is not None:
+        if part["records"] != "[]" or expect_next is not None:
             self._parts["appends"].append(part)
         return self
 
@@ -236,11 +237,20 @@ def _send(
 ) -> list[Appended]:
     numbers = {"expect_next", "next_seq", "before"}
     has_seq = any(numbers & part.keys() for kind in parts.values() for part in kind)
-    answer = transport.append(parts, idempotency_key, has_seq=has_seq)
+    lists = (f'"{kind}":[{",".join(map(_dumps, parts[kind]))}]' for kind in parts)
+    answer = transport.append(f"{{{','.join(lists)}}}".encode(), idempotency_key, has_seq=has_seq)
     return [
         Appended(part["stream"], part["first_seq"], part["last_seq"], answer["duplicate"])
         for part in answer["appends"]
     ]
+
+
+def _dumps(part: Json) -> str:
+    """Returns a part of a request as JSON, which its records are already."""
+    fields = (
+        f'"{name}":{it if name == "records" else json.dumps(it)}' for name, it in part.items()
+    )
+    return f"{{{','.join(fields)}}}"
 
 
 def _append(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from typing import Any, Iterable, Mapping, NamedTuple, Optional, Tuple, Union
@@ -60,23 +61,25 @@ class Appended(NamedTuple):
     """Whether an earlier attempt with the same idempotency key had appended them."""
 
 
-def encode(
-    values: Values, key: Data | None, headers: Headers | None, time: datetime | None
-) -> list[dict[str, Any]]:
-    """Returns records as JSON. The other arguments apply to each that lacks its own."""
+def encode(values: Values, key: Data | None, headers: Headers | None, time: datetime | None) -> str:
+    """Returns records as a JSON list. The other arguments apply to each that lacks its own.
+
+    It writes the text itself, which is twice as fast as `json.dumps` of a dict for each.
+    """
     if values is None or isinstance(values, (*_DATA, NewRecord)):
         values = [values]
     elif isinstance(values, Mapping) or not isinstance(values, Iterable):
         raise _no_data("a value", values)
     shared = _encode_fields(key, headers, time)
+    shared_text = "".join(shared.values())
     records = []
-    for item in values:
-        if isinstance(item, NewRecord):
-            own = _encode_fields(item.key, item.headers, item.time)
-            records.append({"value": _encode_data("a value", item.value), **shared, **own})
-        else:
-            records.append({"value": _encode_data("a value", item), **shared})
-    return records
+    for value in values:
+        fields = shared_text
+        if isinstance(value, NewRecord):
+            own = _encode_fields(value.key, value.headers, value.time)
+            value, fields = value.value, "".join({**shared, **own}.values())
+        records.append(f'{{"value":{_encode_data("a value", value)}{fields}}}')
+    return f"[{','.join(records)}]"
 
 
 def decode(record: dict[str, Any]) -> Record:
@@ -104,32 +107,34 @@ def milliseconds(time: datetime) -> int:
 
 def _encode_fields(
     key: Data | None, headers: Headers | None, time: datetime | None
-) -> dict[str, Any]:
-    fields: dict[str, Any] = {}
+) -> dict[str, str]:
+    """Returns the text of each field that is given, with a comma before it."""
+    fields = {}
     if key is not None:
-        fields["key"] = _encode_data("a key", key)
+        fields["key"] = f',"key":{_encode_data("a key", key)}'
     if headers is not None:
         pairs = headers.items() if isinstance(headers, Mapping) else headers
-        fields["headers"] = [_encode_header(pair) for pair in pairs]
+        fields["headers"] = f',"headers":[{",".join(map(_encode_header, pairs))}]'
     if time is not None:
-        fields["time_ms"] = milliseconds(time)
+        fields["time"] = f',"time_ms":{milliseconds(time)}'
     return fields
 
 
-def _encode_header(pair: object) -> dict[str, Any]:
+def _encode_header(pair: object) -> str:
     if not (isinstance(pair, (tuple, list)) and len(pair) == 2 and isinstance(pair[0], str)):
         raise TypeError("headers must be a dict, or a list of (name, value), with str as names")
-    return {"name": pair[0], "value": _encode_data("the value of a header", pair[1])}
+    value = _encode_data("the value of a header", pair[1])
+    return f'{{"name":{json.dumps(pair[0])},"value":{value}}}'
 
 
-def _encode_data(what: str, data: object) -> dict[str, str] | None:
+def _encode_data(what: str, data: object) -> str:
     if data is None:
-        return None
+        return "null"
     if not isinstance(data, _DATA):
         raise _no_data(what, data)
     # Text is base64 as well, because escapes could make it six times as long.
     raw = data.encode() if isinstance(data, str) else bytes(data)
-    return {"base64": base64.b64encode(raw).decode()}
+    return f'{{"base64":"{base64.b64encode(raw).decode()}"}}'
 
 
 def _decode_data(data: str | dict[str, str] | None) -> bytes | None:

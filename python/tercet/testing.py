@@ -16,7 +16,6 @@ import json
 import os
 import selectors
 import shutil
-import signal
 import subprocess
 import tempfile
 import threading
@@ -71,7 +70,7 @@ class Cluster:
         """The addresses for HTTP and gRPC, as `host:port`. Node 1 is `nodes[0]`."""
         self.page: str = started["page"]
         """The URL of the web UI."""
-        self.dir = self._dev.dir = Path(started["dir"])
+        self.dir = Path(started["dir"])
         """The directory with the data, and with the logs `n1.log`, `n2.log` and so on."""
 
     def client(self, *, timeout: float = 10) -> Client:
@@ -110,7 +109,9 @@ class Cluster:
 
     def transfer(self, to: int | None = None) -> None:
         """Hands leadership over, as a planned restart does."""
-        self._dev.ask("transfer" if to is None else f"transfer {self._name(to)}")
+        line = "transfer" if to is None else f"transfer {self._name(to)}"
+        self.leader()  # An election may be under way.
+        self._dev.ask(line)
 
     def close(self) -> None:
         """Stops the nodes, and deletes their data."""
@@ -135,7 +136,6 @@ class _Dev:
     """The process of `tercet dev`, which answers each line with one line of JSON."""
 
     def __init__(self, command: list[str], env: dict[str, str]) -> None:
-        self.dir: Path | None = None
         self._errors: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115 (`stop` closes it)
         try:
             # In a session of its own, it survives a signal to this process group, and cleans up.
@@ -198,17 +198,12 @@ class _Dev:
             self._reap()
 
     def _reap(self) -> int:
-        """Waits for the end of the process, and cleans up for it if it hangs or was killed."""
-        if self._process.returncode is None:
-            with suppress(subprocess.TimeoutExpired):
-                self._process.wait(_TIMEOUT)
-            if self._process.returncode != 0:
-                # The nodes are in its process group. macOS refuses a group of zombies.
-                with suppress(ProcessLookupError, PermissionError):
-                    os.killpg(self._process.pid, signal.SIGKILL)
-                if self.dir:
-                    shutil.rmtree(self.dir, ignore_errors=True)
-        return self._process.wait()
+        try:
+            return self._process.wait(_TIMEOUT)
+        except subprocess.TimeoutExpired:
+            self._process.kill()  # Its nodes end with it.
+            self._process.wait()
+            raise self._failure(f"did not end within {_TIMEOUT} s, and was killed") from None
 
     def _failure(self, what: str) -> ClusterError:
         size = os.fstat(self._errors.fileno()).st_size
