@@ -82,7 +82,7 @@ export const button = (name, action, kind) =>
  * @param {ViewState} state
  * @param {[name: string, permission: 'append' | 'operate', action: false | (() => void), kind?: string][]} all
  */
-export function commands({ permissions }, all) {
+export function commands({ permissions, isRelayed }, all) {
   if (!permissions || permissions.isOld) return null
   const lacks = (/** @type {string} */ permission) =>
     !permissions.may.some(one => [permission, 'operate'].includes(one))
@@ -100,7 +100,8 @@ export function commands({ permissions }, all) {
   )
   return [
     h('div', { class: 'group commands' }, buttons),
-    needs.length > 0 && h('small', { class: 'needs' }, needs),
+    needs.length > 0 &&
+      h('small', { class: 'needs' }, needs, isRelayed && ['See ', h('code', null, 'tercet page --may'), '.']),
   ]
 }
 

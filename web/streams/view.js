@@ -24,11 +24,12 @@ import { Survey } from './survey.js'
 /**
  * - `lists` are the pages of the lists that were shown last. `done` is the result of the user's last change.
  * - Of the cluster: what is surveyed, and its diagnosis `explained`, which is null if no node answers.
+ *   The console `isRelayed` if a program serves it, whose `permissions` it then has.
  * - Of the place: `topics`, `groups`, `topic` or `group`, and why they could not be read, `failure`.
  * - Of its records: `excerpt`, and `readFailure`. `remark` answers what was typed, and `typed` is the next filter.
  * @typedef {Surveyed & {
  *   place: Place, lists: {topics: Place, groups: Place}, done?: ComponentChildren, source: number, isLeaderless: boolean,
- *   explained?: {level: number, summary: string, findings: string[]} | null, permissions?: Permissions,
+ *   explained?: {level: number, summary: string, findings: string[]} | null, permissions?: Permissions, isRelayed?: boolean,
  *   topics?: Topics, groups?: Groups, topic?: Topic, group?: Group, rates: Rates, failure?: Failure,
  *   excerpt?: Excerpt, isReading: boolean, readFailure?: Failure, remark: string, typed: string, isRaw: boolean,
  * }} ViewState
@@ -99,6 +100,7 @@ export class StreamsView {
   constructor(visit) {
     this.#visit = visit
     this.#nodes = new Nodes(visit)
+    this.#state.isRelayed = !visit.isOfNode
   }
 
   /**

@@ -374,7 +374,7 @@ test('a cluster with a secret is shown by its nodes and by tercet page', async c
   await has(own.page, '.notice', 'refuse this token')
   await own.page.getByLabel('The token').fill(token)
   await own.page.keyboard.press('Enter')
-  const address = await startPage(context, 'page', '--config', config)
+  const address = await startPage(context, 'page', '--config', config, '--may', 'append,read')
   const relayed = await open(`${address}#nodes`)
   for (const { page } of [own, relayed]) {
     for (const id of [1, 2, 3]) await has(page, '.nodes tr', new RegExp(`^n${id}.*iB$`))
@@ -388,11 +388,27 @@ test('a cluster with a secret is shown by its nodes and by tercet page', async c
     'Produce needs the permission append. Configure and Delete need the permission operate.',
   )
   assert.equal(await own.page.locator('.commands [aria-disabled=true]').count(), 3)
-  await press(relayed.page, 'Produce')
-  await relayed.page.getByLabel('Value', { exact: true }).fill('sent')
-  await relayed.page.click('.task .main')
-  await has(relayed.page, '.rows td', 'sent')
-  for (const { close } of [own, relayed]) await close()
+  await has(
+    relayed.page,
+    '.needs',
+    /^Configure and Delete need the permission operate. See tercet page --may/,
+  )
+  await own.close()
+
+  // Only a follower gets the password, so the leader refuses the request before that one forwards it.
+  const follower =
+    nodes[Number((await relayed.page.innerText('.side li:has-text("follower") >> nth=0'))[1]) - 1]
+  const password = run('token', '--config', config, '--name', 'shop', '--may', 'append,read', '--bearer')
+  const writer = await open(`${follower}#topic=orders`, undefined, {
+    ...options,
+    httpCredentials: { username: 'any', password, origin: new URL(follower).origin },
+  })
+  for (const [i, { page, close }] of [relayed, writer].entries()) {
+    await press(page, 'Produce')
+    await page.click('.task .main')
+    await has(page, '.notice', `Produced to partition 0 at offset ${i + 1}`)
+    await close()
+  }
 
   const status = async (path, options) => (await fetch(`${address}v1/nodes/${path}`, options)).status
   assert.equal(await status('1/v1/streams/orders'), 200)
