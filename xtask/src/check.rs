@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::{cargo, deploy, e2e_command, page, program, skipped, step, target, wasm};
+use crate::{cargo, deploy, e2e_command, page, program, python, skipped, step, target, wasm};
 
 /// The end-to-end tests that keep the disk busy. Beside them, the syncs of other tests would stall and
 /// cause elections that no scenario expects.
@@ -26,6 +26,7 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
         let ignored = |test| cargo(&["test", "--test", test, "--locked", "--", "--ignored"]);
         step("long searches", &mut ignored("tests"))?;
         faults(|| ignored("faults"))?;
+        python::check()?;
         deploy::run(&deploy::Args::default())
     })
 }

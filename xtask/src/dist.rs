@@ -1,5 +1,5 @@
 //! `cargo xtask dist`: the program for people without a compiler. It puts into `target/dist`, for each
-//! target, a wheel for `pip` and the program alone, and the checksums of all of them.
+//! target, a wheel with the program and the Python package, the program alone, and their checksums.
 //!
 //! maturin makes the wheels, and Zig links for the other systems. Both come from PyPI. Each program that
 //! this machine can run is tested; for the others the command says that they are not.
@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::step;
+use crate::{python, step};
 
 /// The targets, and what `uname -s` and `uname -m` print on their machines. The programs for Linux are
 /// static: they run with every C library.
@@ -79,6 +79,7 @@ pub(crate) fn test() -> anyhow::Result<Vec<String>> {
         let trial = environment(TRIAL)?;
         step(&format!("pip install {}", arguments.join(" ")), pip(&trial).args(arguments))?;
         try_out(&trial.join("tercet"))?;
+        python::try_installed(&trial)?;
     }
     Ok(untested)
 }

@@ -19,6 +19,7 @@ mod manual;
 mod mutants;
 mod nightly;
 mod page;
+mod python;
 mod release;
 mod s3;
 mod seeded;
@@ -143,6 +144,8 @@ enum Task {
     Site,
     /// Check the page in `web/`: its types, its drawing, and the whole of it in Chromium
     Page,
+    /// Test the package in `python/` with real clusters
+    Python,
     /// Format the code, and apply what clippy can repair (writes into the tree)
     Fix,
 }
@@ -179,6 +182,7 @@ fn main() -> ExitCode {
         Task::Dist => dist::run(),
         Task::Site => site::run(),
         Task::Page => page::check(),
+        Task::Python => python::check(),
         Task::Fix => fix(),
     };
     match result.and(skipped::report()) {
