@@ -1,46 +1,13 @@
 """Handles each order at least once. With --follow, it waits for new ones."""
 
-import itertools
-import os
 import sys
-import time
-from typing import Any
+from contextlib import suppress
 
-import requests
+import tercet
 
-NODES = os.getenv("TERCET_NODES", "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103").split(",")
-FOLLOW = "--follow" in sys.argv
-
-
-def call(method: str, url: str, **options: Any) -> Any:
-    answer = requests.request(method, url, timeout=10, **options)
-    if 400 <= answer.status_code < 500 and answer.status_code not in (412, 429):
-        sys.exit(answer.text)  # A retry would not help.
-    answer.raise_for_status()
-    return answer.json()
-
-
-def consume(node: str) -> None:
-    orders = f"http://{node}/v1/streams/orders"
-    stream = call("GET", orders)
-    offset = next((c["next_seq"] for c in stream["consumers"] if c["name"] == "mailer"), 0)
-    query = {"stream_id": stream["id"], "limit": 100, "wait": 5 if FOLLOW else 0}
-    while True:
-        page = call("GET", f"{orders}/records", params={**query, "from": offset or None})
-        if page["records"]:
-            for record in page["records"]:
-                print("mail for", record["value"], flush=True)  # Your work.
-            move = {"stream_id": stream["id"], "expect_seq": offset, "next_seq": page["next_seq"]}
-            call("PUT", f"{orders}/consumers/mailer", params=move)
-            offset = page["next_seq"]
-        elif not FOLLOW:
-            return
-
-
-for node in itertools.cycle(NODES):
-    try:
-        consume(node)
-        break
-    except requests.RequestException as error:
-        print("retrying:", error, file=sys.stderr)
-        time.sleep(0.2)
+mailer = tercet.Client().stream("orders").consumer("mailer")
+while orders := mailer.next_page(100, wait=None if "--follow" in sys.argv else 0):
+    for order in orders:
+        print("mail for", order.value.decode(), flush=True)  # Your work.
+    with suppress(tercet.Conflict):  # Another instance was faster.
+        mailer.commit()

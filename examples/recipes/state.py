@@ -2,35 +2,17 @@
 
 from __future__ import annotations
 
-import os
-import sys
-import time
+import json
+from contextlib import suppress
 from typing import Any
 
-import requests
-
-NODES = os.getenv("TERCET_NODES", "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103").split(",")
-
-
-def read(query: dict[str, Any]) -> requests.Response:
-    while True:
-        url = f"http://{NODES[0]}/v1/streams/settings/records"
-        try:
-            answer = requests.get(url, query, timeout=10)
-            if 400 <= answer.status_code < 500 and answer.status_code != 429:
-                sys.exit(answer.text)  # A retry would not help.
-            answer.raise_for_status()
-            return answer
-        except requests.RequestException as error:
-            print("retrying:", error, file=sys.stderr)
-            NODES.append(NODES.pop(0))  # Try the next node.
-            time.sleep(0.2)
+import tercet
 
 
 class Settings:
-    def __init__(self) -> None:
+    def __init__(self, client: tercet.Client) -> None:
         self.values: dict[str, Any] = {}
-        self.query: dict[str, Any] = {"from": 1}
+        self.changes = client.stream("settings").read(1)
 
     def apply(self, change: Any) -> None:
         if isinstance(change, dict):
@@ -41,18 +23,10 @@ class Settings:
                     self.values[name] = value
 
     def current(self) -> dict[str, Any]:
-        while True:
-            answer = read(self.query)
-            page = answer.json()
-            for record in page["records"]:
-                self.apply(record.get("json"))
-            self.query = {
-                "from": page["next_seq"],
-                "stream_id": page["stream_id"],
-                "generation": answer.headers["Tercet-Generation"],
-            }
-            if page["next_seq"] >= page["end_seq"]:
-                return self.values
+        for record in self.changes:  # Each loop continues where the last one ended.
+            with suppress(ValueError):  # All processes skip what is not JSON.
+                self.apply(json.loads(record.value))
+        return self.values
 
 
-print(Settings().current())
+print(Settings(tercet.Client()).current())

@@ -1,5 +1,6 @@
 //! The programs of docs/recipes: each page shows its program, and its commands print what it shows.
 
+use std::ffi::OsString;
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -17,13 +18,14 @@ use crate::streams_rust::records;
 use crate::{TERCET, eventually, not_run, on_cluster, on_three};
 
 /// Each page in docs/recipes, and its program in examples/recipes.
-const RECIPES: [(&str, &str); 6] = [
+const RECIPES: [(&str, &str); 7] = [
     ("consumer.md", "consumer.py"),
     ("exactly-once.md", "exactly_once.py"),
     ("grpc-from-python.md", "grpc_client.py"),
     ("moving-a-kafka-program.md", "kafka_client.py"),
     ("safe-retries.md", "safe_retries.py"),
     ("state-from-a-log.md", "state.py"),
+    ("testing.md", "test_shop.py"),
 ];
 
 /// How long a program may take. It outlasts a failover on a busy machine.
@@ -43,6 +45,19 @@ fn program(name: &str) -> PathBuf {
 
 fn python() -> String {
     std::env::var("TERCET_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned())
+}
+
+/// Returns the variables with which Python finds the package of this checkout, as if it were installed.
+fn package() -> [(&'static str, OsString); 4] {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let programs = Path::new(TERCET).parent().map(Path::to_owned);
+    let path = std::env::join_paths(programs.into_iter().chain(std::env::split_paths(&path)));
+    [
+        ("PATH", path.expect("no directory has a colon")),
+        ("PYTHONPATH", root().join("python").into()),
+        ("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1".into()),
+        ("PYTEST_PLUGINS", "tercet.pytest_plugin".into()),
+    ]
 }
 
 /// Returns whether Python has these modules, and reports it if not.
@@ -69,7 +84,7 @@ fn each_page_shows_its_program() {
 #[ignore = "run by cargo xtask test"]
 fn the_commands_of_the_recipes_run() {
     const NAME: &str = "the_commands_of_the_recipes_run";
-    if !has_modules(NAME, "requests, grpc_tools, confluent_kafka") {
+    if !has_modules(NAME, "grpc_tools, confluent_kafka, pytest") {
         return;
     }
     for (name, file) in RECIPES {
@@ -95,34 +110,36 @@ fn the_commands_of_the_recipes_run() {
 
 /// Runs a command in a shell. The page must show its output, and its error if it fails.
 fn run_example(cluster: &Cluster, brokers: &str, example: &Example<'_>) -> anyhow::Result<()> {
-    let programs = r#"python3() { command "$PYTHON" "$@"; }; tercet() { "$PROGRAM" "$@"; }"#;
+    let programs = r#"python3() { command "$PYTHON" "$@"; }"#;
     let output = Command::new("timeout")
         .arg(TIMEOUT.as_secs().to_string())
         .args(["bash", "-c", &format!("{programs}; {}", example.command)])
         .current_dir(cluster.dir())
-        .envs([("PYTHON", python().as_str()), ("PROGRAM", TERCET), ("NO_COLOR", "1")])
+        .envs([("PYTHON", python().as_str()), ("NO_COLOR", "1"), ("COLUMNS", "80")])
+        .envs(package())
         .env("TERCET_NODES", cluster.address(1))
         .env("KAFKA_BROKERS", brokers)
         .stdin(Stdio::null())
         .output()?;
     let (printed, errors) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
     let failure = (!output.status.success()).then(|| errors.lines().last().unwrap_or_default());
-    let said = printed.lines().chain(failure).map(without_nodes);
-    let shown = example.output.iter().copied().map(without_nodes);
+    let said = printed.lines().chain(failure).map(steady);
+    let shown = example.output.iter().copied().map(steady);
     ensure!(said.eq(shown), "{}: {printed}{errors}", output.status);
     Ok(())
 }
 
-/// Returns a line without the nodes that had a record first.
-fn without_nodes(line: &str) -> &str {
-    line.split_once(" (on disk on ").map_or(line, |(rest, _)| rest)
+/// Returns a line without the nodes that had a record first, and without the time that pytest took.
+fn steady(line: &str) -> &str {
+    let ends = [" (on disk on ", " passed in "];
+    ends.iter().find_map(|end| line.split_once(end)).map_or(line, |(rest, _)| rest)
 }
 
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn retries_append_once_through_a_kill_of_the_leader() {
     const NAME: &str = "retries_append_once_through_a_kill_of_the_leader";
-    if !has_modules(NAME, "requests") {
+    if !has_modules(NAME, "ssl") {
         return;
     }
     on_three(NAME, 1, |cluster, _| {
@@ -146,7 +163,7 @@ fn retries_append_once_through_a_kill_of_the_leader() {
 #[ignore = "run by cargo xtask test"]
 fn two_instances_process_once_through_a_kill_of_the_leader() {
     const NAME: &str = "two_instances_process_once_through_a_kill_of_the_leader";
-    if !has_modules(NAME, "requests") {
+    if !has_modules(NAME, "ssl") {
         return;
     }
     on_three(NAME, 1, |cluster, _| {
@@ -202,6 +219,7 @@ impl Instance {
         let child = Command::new(python())
             .arg(program(file))
             .args(arguments)
+            .envs(package())
             .env("TERCET_NODES", nodes.join(","))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
