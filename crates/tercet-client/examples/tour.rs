@@ -2,6 +2,7 @@
 //! is running.
 #![allow(clippy::print_stdout, reason = "it shows something")]
 
+use tercet_client::v1::NewRecord;
 use tercet_client::{ApiError, Client, Outcome, SubmitOptions};
 
 /// Shows the most important functions of the client.
@@ -44,6 +45,15 @@ pub async fn tour(addresses: &[String]) -> Result<(), ApiError> {
     for record in client.read(one.first_seq, 10).await? {
         println!("{:>4}  {}", record.seq, String::from_utf8_lossy(&record.value));
     }
+
+    // A named stream has records with keys and headers. A consumer goes on where it last committed.
+    let orders = client.stream("orders");
+    orders.append([NewRecord::new("paid").with_key("4711").with_header("by", "card")]).await?;
+    let mut billing = orders.consumer("billing").await?;
+    for order in billing.next_page().await? {
+        println!("order {}: {}", order.seq, String::from_utf8_lossy(order.value()));
+    }
+    billing.commit().await?;
     Ok(())
 }
 

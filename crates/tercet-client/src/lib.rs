@@ -1,8 +1,8 @@
 //! The wire schema of Tercet, a replicated log, and its Rust client.
 //!
-//! Most programs need only [`Client`], and a [`StreamHandle`] for each named stream. [`Replicated`]
-//! keeps state that is computed from a stream, such as a key-value store. [`v1`] has the messages and
-//! services of the schema, for programs that call them directly. [`ApiError`] is the error type that all
+//! Most programs need only [`Client`], and a [`StreamHandle`] for each named stream. A [`Consumer`]
+//! follows a stream and stores its offset. [`Replicated`] keeps state that is computed from a stream, such as a
+//! key-value store. [`v1`] has the messages and services of the schema, for programs that call them directly. [`ApiError`] is the error type that all
 //! protocols share.
 //!
 //! # Example
@@ -46,7 +46,8 @@ pub use retry::random_u64;
 pub use session::{NumberedRequest, Sessions};
 pub use status::{code_of, from_detail, from_status, to_detail, to_status};
 pub use streams::{
-    AtomicRequest, DEFAULT_STREAM, ListOptions, Position, ReadOptions, Reader, Start, StreamHandle,
+    AtomicRequest, Consumer, ConsumerOffset, DEFAULT_STREAM, ListOptions, Position, ReadOptions,
+    Reader, Start, StreamHandle, StreamSettings,
 };
 pub use submitter::{Submission, Submitter, SubmitterOptions};
 

@@ -162,7 +162,7 @@ fn fits(expected: &[LoggedEntry], logged: &[LoggedEntry], may_be_damaged: bool) 
         | LoggedContent::Readmit(_)
         | LoggedContent::Member(_)
         | LoggedContent::Revoke
-        | LoggedContent::Streams
+        | LoggedContent::Streams(_)
         | LoggedContent::Trim { .. }
         | LoggedContent::Records { .. } => expected == logged,
     };

@@ -93,6 +93,11 @@ impl<'a> AtomicRequest<'a> {
         self
     }
 
+    pub(super) const fn is_empty(&self) -> bool {
+        let v1::AppendRequest { appends, positions, trims, .. } = &self.request;
+        appends.is_empty() && positions.is_empty() && trims.is_empty()
+    }
+
     /// Stores or deletes the position of a consumer of a stream.
     pub fn position(mut self, stream: &StreamHandle, position: Position) -> Self {
         self.request.positions.push(v1::PositionChange {

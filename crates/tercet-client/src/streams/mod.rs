@@ -1,7 +1,10 @@
 //! Named streams: the calls of the service `Streams`. `atomic` builds the requests that append, trim
-//! and store positions, and `reader` reads across failures of nodes.
+//! and store positions, and `reader` reads across failures of nodes. `consumer` joins the two, and `groups`
+//! has the service `Groups`.
 
 mod atomic;
+mod consumer;
+mod groups;
 mod reader;
 
 use std::sync::Arc;
@@ -10,6 +13,7 @@ use std::time::Duration;
 use tonic::{Request, Response, Status};
 
 pub use atomic::{AtomicRequest, Position};
+pub use consumer::{Consumer, ConsumerOffset};
 pub use reader::{ReadOptions, Reader, Start};
 
 use crate::client::{Client, Node, SubmitOptions, Submitted};
@@ -21,7 +25,7 @@ use crate::v1;
 use crate::v1::change_stream_request::Change;
 use crate::write::Write;
 
-const TOO_OLD: &str = "the node's program is too old for compaction: install a newer one on all nodes, and \
+const TOO_OLD: &str = "the node's program is too old for compaction and partitions: install a newer one on all nodes, and \
                        run `tercet upgrade`";
 
 /// The name of the stream that [`Client::submit`] appends to.
@@ -64,6 +68,24 @@ pub struct ListOptions {
     pub local: bool,
     /// Whether each consumer says how long it has been idle.
     pub with_idle: bool,
+}
+
+/// What [`StreamHandle::create_with`] and [`StreamHandle::configure_with`] set.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct StreamSettings {
+    /// The limits of each partition.
+    pub retention: v1::Retention,
+    /// The compaction.
+    pub compaction: Option<v1::Compaction>,
+    /// The number of partitions, from 1 to 100. None can be removed.
+    pub partitions: Option<u32>,
+}
+
+impl StreamSettings {
+    const fn of(retention: v1::Retention, compaction: Option<v1::Compaction>) -> Self {
+        Self { retention, compaction, partitions: None }
+    }
 }
 
 impl Client {
@@ -190,6 +212,33 @@ impl StreamHandle {
         self.describe(false).await
     }
 
+    /// Returns this stream and its further partitions, in order. They are the streams `NAME:1`, `NAME:2` and so on.
+    ///
+    /// # Errors
+    /// [`Reason::NotFound`] if there is no such stream.
+    pub async fn partitions(&self) -> Result<Vec<v1::StreamInfo>, ApiError> {
+        self.describe_all(false).await
+    }
+
+    /// Returns the partitions as one node knows them, which may be behind. It needs no leader.
+    ///
+    /// # Errors
+    /// [`Reason::NotFound`] if the node knows no such stream.
+    pub async fn local_partitions(&self) -> Result<Vec<v1::StreamInfo>, ApiError> {
+        self.describe_all(true).await
+    }
+
+    async fn describe_all(&self, local: bool) -> Result<Vec<v1::StreamInfo>, ApiError> {
+        let mut all = vec![self.describe(local).await?];
+        if !self.name.contains(':') && &*self.name != DEFAULT_STREAM {
+            let options =
+                ListOptions { prefix: format!("{}:", self.name), local, with_idle: false };
+            all.extend(self.client.streams_with(options).await?);
+            all.sort_by_key(|stream| stream.partition().1);
+        }
+        Ok(all)
+    }
+
     /// Returns what one node knows of the stream, which may be behind. It needs no leader.
     ///
     /// # Errors
@@ -238,7 +287,7 @@ impl StreamHandle {
     /// # Errors
     /// [`Reason::Exists`] if it exists with other limits.
     pub async fn create(&self, retention: v1::Retention) -> Result<u64, ApiError> {
-        self.change(Change::Create(retention), None, None).await
+        self.create_with(StreamSettings::of(retention, None)).await
     }
 
     /// Changes the limits that are set in `retention`. A value of 0 removes a limit.
@@ -246,7 +295,7 @@ impl StreamHandle {
     /// # Errors
     /// [`Reason::NotFound`] if there is no such stream.
     pub async fn configure(&self, retention: v1::Retention) -> Result<(), ApiError> {
-        self.change(Change::Configure(retention), None, self.id).await.map(drop)
+        self.configure_with(StreamSettings::of(retention, None)).await
     }
 
     /// Creates a stream that keeps only the latest record of each key, within these limits, and returns
@@ -260,7 +309,7 @@ impl StreamHandle {
         compaction: v1::Compaction,
         retention: v1::Retention,
     ) -> Result<u64, ApiError> {
-        self.change(Change::Create(retention), Some(compaction), None).await
+        self.create_with(StreamSettings::of(retention, Some(compaction))).await
     }
 
     /// Changes what is set in `compaction` and in `retention`, in one step.
@@ -272,7 +321,7 @@ impl StreamHandle {
         compaction: v1::Compaction,
         retention: v1::Retention,
     ) -> Result<(), ApiError> {
-        self.change(Change::Configure(retention), Some(compaction), self.id).await.map(drop)
+        self.configure_with(StreamSettings::of(retention, Some(compaction))).await
     }
 
     /// Lets the leader compact all partitions of the stream now. [`v1::CompactionInfo::pending`] says
@@ -298,24 +347,42 @@ impl StreamHandle {
     /// # Errors
     /// [`Reason::NotFound`] if there is no such stream.
     pub async fn delete(&self) -> Result<(), ApiError> {
-        self.change(Change::Delete(true), None, self.id).await.map(drop)
+        self.change(|_| Change::Delete(true), StreamSettings::default(), self.id).await.map(drop)
+    }
+
+    /// Creates the stream, and returns its id. It also succeeds if the stream exists with the same settings.
+    ///
+    /// # Errors
+    /// As [`Self::create_compacted`].
+    pub async fn create_with(&self, settings: StreamSettings) -> Result<u64, ApiError> {
+        self.change(Change::Create, settings, None).await
+    }
+
+    /// Changes what is set in `settings`, in one step.
+    ///
+    /// # Errors
+    /// As [`Self::configure_compaction`]. [`Reason::Invalid`] if the stream has more partitions.
+    pub async fn configure_with(&self, settings: StreamSettings) -> Result<(), ApiError> {
+        self.change(Change::Configure, settings, self.id).await.map(drop)
     }
 
     async fn change(
         &self,
-        change: Change,
-        compaction: Option<v1::Compaction>,
+        change: fn(v1::Retention) -> Change,
+        StreamSettings { retention, compaction, partitions }: StreamSettings,
         stream_id: Option<u64>,
     ) -> Result<u64, ApiError> {
         let request = v1::ChangeStreamRequest {
-            change: Some(change),
+            change: Some(change(retention)),
             compaction,
+            partitions,
             ..self.change_request(stream_id)
         };
         let done = self.client.write(request, SubmitOptions::default()).await?;
-        if compaction.is_some() && !done.knows_compaction {
+        if (compaction.is_some() || partitions.is_some()) && !done.knows_compaction {
+            let flag = if compaction.is_some() { "--compact" } else { "--partitions" };
             let why = format!(
-                "{TOO_OLD}. It has stored only the limits, so go on with `tercet stream set {} --compact`",
+                "{TOO_OLD}. It has stored only the limits, so go on with `tercet stream set {} {flag}`",
                 self.name
             );
             return Err(ApiError::new(Reason::UpgradeNeeded, why).with_outcome(Outcome::Unknown));
@@ -329,6 +396,13 @@ impl StreamHandle {
 }
 
 impl v1::StreamInfo {
+    /// Returns the topic to which the stream belongs, and the number of its partition.
+    pub fn partition(&self) -> (&str, u32) {
+        let numbered =
+            self.name.split_once(':').and_then(|(topic, it)| Some((topic, it.parse().ok()?)));
+        numbered.unwrap_or((&self.name, 0))
+    }
+
     /// Returns the number of records that the stream holds.
     pub fn record_count(&self) -> u64 {
         self.records.unwrap_or(self.next_seq - self.first_seq)

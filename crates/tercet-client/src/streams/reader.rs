@@ -301,6 +301,15 @@ impl Reader {
         Ok(Some(Vec::from(std::mem::take(&mut self.arrived))).filter(|page| !page.is_empty()))
     }
 
+    /// Returns up to so many of the records that have arrived together. A follower gets one at least.
+    pub(super) async fn next_at_most(
+        &mut self,
+        count: usize,
+    ) -> Result<Vec<v1::StreamRecord>, ApiError> {
+        self.fill().await?;
+        Ok(self.arrived.drain(..count.min(self.arrived.len())).collect())
+    }
+
     /// Waits until a record has arrived, or the read has ended.
     async fn fill(&mut self) -> Result<(), ApiError> {
         while self.arrived.is_empty() && self.resume_seq < self.end() {

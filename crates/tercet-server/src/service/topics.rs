@@ -81,15 +81,15 @@ impl Context {
         topics_of(streams).pop().ok_or_else(|| no_such_topic(name))
     }
 
-    /// Returns the number of partitions of a topic, as this node knows it.
+    /// Returns the number of partitions of a topic, as this node knows it. Clients ask on their own accord, so a
+    /// refusal is no audit event.
     pub(crate) async fn count_partitions(
         &self,
         name: Name,
         deadline: Instant,
     ) -> Result<u32, ApiError> {
-        if self.principal()?.check(Right::Append, Scope::Stream(&name)).is_err() {
-            self.allow(Right::Read, &name)?;
-        }
+        let check = |right| self.principal()?.check(right, Scope::Stream(&name));
+        check(Right::Append).or_else(|_| check(Right::Read))?;
         let count = move |catalog: &Catalog| catalog.partitions_of(name.as_str()).len();
         let count = self.node.inspect(false, deadline, count).await?;
         Ok(count.try_into().expect("a topic has few partitions"))

@@ -123,6 +123,7 @@ pub const RARE_WITH_GROUPS: &[&str] = &[
     "a batch with the leader's time",
     "a batch refused for its size",
     "a commit of another generation refused",
+    "a reset of a group with members refused",
     "a commit of a member",
     "an assignment given",
     "a store of a group failed",

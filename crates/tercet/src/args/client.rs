@@ -65,11 +65,32 @@ pub(crate) struct SubmitArgs {
     pub(crate) nodes: Nodes,
 }
 
+/// What a command reads: a topic, or one stream.
+#[derive(ClapArgs, Debug)]
+#[group(multiple = false)]
+pub(crate) struct Source {
+    /// Name of a topic, which is a stream with all its partitions. Their records are merged by time
+    #[arg(value_name = "TOPIC", conflicts_with = "from", value_parser = NonEmptyStringValueParser::new())]
+    name: Option<String>,
+    /// The same as TOPIC
+    #[arg(long, value_name = "NAME", conflicts_with = "from", value_parser = NonEmptyStringValueParser::new())]
+    topic: Option<String>,
+    /// Name of one stream, such as orders or its partition orders:3 [default: default]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    stream: Option<String>,
+}
+
+impl Source {
+    /// Returns the topic and the stream, of which the user has named at most one.
+    pub(crate) fn into_parts(self) -> (Option<String>, Option<String>) {
+        (self.name.or(self.topic), self.stream)
+    }
+}
+
 #[derive(ClapArgs, Debug)]
 pub(crate) struct ReadArgs {
-    /// Name of the stream [default: default]
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
-    pub(crate) stream: Option<String>,
+    #[command(flatten)]
+    pub(crate) source: Source,
     /// First sequence number [default: the first that is left]
     #[arg(long)]
     pub(crate) from: Option<u64>,
@@ -99,9 +120,8 @@ pub(crate) struct ReadArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct TailArgs {
-    /// Name of the stream [default: default]
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
-    pub(crate) stream: Option<String>,
+    #[command(flatten)]
+    pub(crate) source: Source,
     /// Keep printing new values as they come
     #[arg(short, long)]
     pub(crate) follow: bool,

@@ -7,9 +7,10 @@ use clap_complete::Shell;
 
 use super::{
     BackupArgs, BenchArgs, ClusterPageArgs, ConfigCommand, ConsumerCommand, DevArgs, DoArgs,
-    InitArgs, LabCommand, MemberCommand, MembersArgs, NodeArgs, Nodes, PageArgs, ProgramArgs,
-    ReadArgs, RestoreArgs, ServeArgs, ShArgs, StatusArgs, StreamCommand, StreamsArgs, SubmitArgs,
-    SwarmArgs, TailArgs, TokenArgs, TransactionsArgs, TransferArgs, TrimArgs, UpgradeArgs,
+    GroupCommand, GroupsArgs, InitArgs, LabCommand, MemberCommand, MembersArgs, NodeArgs, Nodes,
+    PageArgs, ProgramArgs, ReadArgs, RestoreArgs, ServeArgs, ShArgs, StatusArgs, StreamCommand,
+    StreamsArgs, SubmitArgs, SwarmArgs, TailArgs, TokenArgs, TransactionsArgs, TransferArgs,
+    TrimArgs, UpgradeArgs,
 };
 
 #[derive(Subcommand, Debug)]
@@ -72,16 +73,17 @@ tercet submit -- -x --y      (values that begin with a hyphen)"
     Submit(SubmitArgs),
     /// Print committed values, one on each line
     #[command(after_help = "Examples:\n  tercet read --from 58 | jq .event\n  \
-tercet read --stream orders --since 15m\n  tercet read --stream orders --consumer billing   (what is new since its last run)\n  \
+tercet read orders --since 15m   (all partitions)\n  tercet read --stream orders --consumer billing   (what is new since its last run)\n  \
 tercet read --escaped > backup.txt\n  tercet submit --escaped - < backup.txt   (the same values, whatever is in them)\n\n\
-With --json, each line is an object with `seq` and `value`, and with --stream also `time_ms`, `key` and `headers`. \
+With --json, each line is an object with `seq` and `value`, with --stream also `time_ms`, `key` and `headers`, \
+and for a topic also `partition` and Kafka's `offset`. \
 A value that is not UTF-8 is an object \
 with `base64` and `escaped`.")]
     Read(ReadArgs),
     /// Print the last values, and with -f the new ones as they come
     #[command(
         after_help = "Examples:\n  tercet tail -f --from 58   (all values from the 58th on, and the new ones)\n  \
-tercet tail -f --stream orders --consumer billing"
+tercet tail -f orders --consumer billing"
     )]
     Tail(TailArgs),
     /// List the streams with their records, sizes, limits and consumers
@@ -93,6 +95,17 @@ tercet tail -f --stream orders --consumer billing"
     /// Set or delete the offset of a consumer, or those of all idle ones
     #[command(subcommand)]
     Consumer(ConsumerCommand),
+    /// List the topics, each a stream with all its partitions, or show one with Kafka's offsets
+    #[command(after_help = "Examples:\n  tercet topics\n  tercet topics payments\n\n\
+Kafka's offsets count from 0, so each is a sequence number minus 1. `tercet stream` creates and changes a topic.")]
+    Topics(StreamsArgs),
+    /// List Kafka's groups and all other consumers with their lag, or show one with its members
+    #[command(after_help = "Examples:\n  tercet groups\n  tercet groups fraud\n\n\
+The tables have Kafka's offsets, which count from 0. --json has sequence numbers, which count from 1.")]
+    Groups(GroupsArgs),
+    /// Reset or delete a group or a consumer, in all partitions
+    #[command(subcommand)]
+    Group(GroupCommand),
     /// Show the status of all nodes; works without a leader
     Status(StatusArgs),
     /// Describe the state of the cluster in words, and what to do about problems

@@ -5,7 +5,10 @@ use clap::Command;
 /// The heading of each group, and the names of its commands.
 pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("First steps, and learning Raft", &["dev", "lab", "node", "sh", "do"]),
-    ("Clients", &["submit", "read", "tail", "streams", "stream", "consumer"]),
+    (
+        "Clients",
+        &["submit", "read", "tail", "streams", "stream", "consumer", "topics", "groups", "group"],
+    ),
     ("Operators: setting up", &["init", "serve", "config", "token", "secret", "ca", "doctor"]),
     (
         "Operators: a running cluster",

@@ -9,6 +9,8 @@ mod bench;
 mod class;
 mod client;
 mod command;
+mod groups;
+mod habits;
 mod help;
 mod lab;
 mod operator;
@@ -30,6 +32,7 @@ pub(crate) use bench::{BenchArgs, BenchTarget, BenchWhat};
 pub(crate) use class::{GradeArgs, NewArgs, ProgramArgs};
 pub(crate) use client::{Nodes, ReadArgs, SubmitArgs, TailArgs};
 pub(crate) use command::Command;
+pub(crate) use groups::{DeleteGroupsArgs, GroupCommand, GroupsArgs};
 pub(crate) use lab::{
     DevArgs, DoArgs, LabCommand, LabRunArgs, NodeArgs, PageArgs, Real, ShArgs, SimArgs, SwarmArgs,
 };
@@ -64,8 +67,10 @@ pub(crate) struct Args {
 impl Args {
     /// Parses the words of a command line. The first word is the program's name.
     pub(crate) fn read(words: &[OsString]) -> Result<Self, clap::Error> {
+        let words = &habits::with_node_last(words);
         let matches = help::grouped(Self::command()).try_get_matches_from(words);
-        let explained = |error| with_variable(with_whole_word(error, words), words);
+        let explained =
+            |error| habits::with_advice(with_variable(with_whole_word(error, words), words), words);
         let mut args = Self::from_arg_matches(&matches.map_err(explained)?)?;
         // An empty filter would turn the log off.
         args.log.take_if(|filter| filter.trim().is_empty());

@@ -12,10 +12,10 @@ use super::Nodes;
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct StreamsArgs {
-    /// Show only this stream, with all its consumers
+    /// Show only this one, in detail
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: Option<String>,
-    /// List only the streams whose names begin with this
+    /// List only those whose names begin with this
     #[arg(long, value_name = "TEXT", conflicts_with = "name")]
     pub(crate) prefix: Option<String>,
     /// Show what one node knows; works without a leader
@@ -29,12 +29,12 @@ pub(crate) struct StreamsArgs {
 pub(crate) enum StreamCommand {
     /// Create a stream; the first submit does that, too, without limits
     #[command(after_help = "Examples:\n  tercet stream create clicks --retention-age 7d\n  \
-tercet stream create prices --compact\n\n\
-It also succeeds if the stream exists with the same limits and compaction.")]
+tercet stream create prices --compact\n  tercet stream create payments --partitions 4\n\n\
+It also succeeds if the stream exists with the same settings.")]
     Create(StreamLimits),
-    /// Change the limits or the compaction of a stream; what is not named stays
+    /// Change the limits, the compaction or the partitions of a stream; what is not named stays
     #[command(
-        group = ArgGroup::new("limits").args(["age_ms", "bytes", "records", "compact", "no_compact", "tombstone_retention", "compaction_lag"]).required(true).multiple(true),
+        group = ArgGroup::new("limits").args(["age_ms", "bytes", "records", "partitions", "compact", "no_compact", "tombstone_retention", "compaction_lag"]).required(true).multiple(true),
         after_help = "Example:\n  tercet stream set clicks --retention-size 10GiB --retention-age none"
     )]
     Set(StreamLimits),
@@ -79,6 +79,10 @@ pub(crate) struct StreamLimits {
     /// Number of the latest records to keep, or none
     #[arg(long = "retention-records", value_name = "N", value_parser = parse_count_limit)]
     pub(crate) records: Option<u64>,
+    /// Number of partitions, among which a Kafka group shares the work. None can be removed, and more of
+    /// them send a key to another one
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub(crate) partitions: Option<u32>,
     /// Keep only the latest record of each key. Every new record then needs a key, and sequence numbers
     /// get holes
     #[arg(long)]
@@ -111,7 +115,7 @@ tercet consumer set billing end --stream orders   (skips all that is there)")]
     Set {
         #[command(flatten)]
         consumer: ConsumerOf,
-        /// Sequence number, or first, or end
+        /// Sequence number, first, end, or a time such as 2026-12-24T18:00Z or 15m
         #[arg(value_parser = parse_place)]
         position: Place,
     },
@@ -139,7 +143,7 @@ pub(crate) struct PruneArgs {
 }
 
 /// A bare number would count as seconds, and delete nearly everything.
-fn parse_idle(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_idle(text: &str) -> Result<Duration, String> {
     if text.trim().parse::<f64>().is_ok() {
         return Err(format!("give the unit, such as {}d", text.trim()));
     }
@@ -159,24 +163,32 @@ pub(crate) struct ConsumerOf {
     /// Name of its stream
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) stream: String,
+    /// Change the offset even if a Kafka group of this name has members
+    #[arg(long)]
+    pub(crate) force: bool,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 }
 
 /// A position as a user names it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Place {
     First,
     Seq(u64),
+    Since(Time),
     End,
 }
 
-fn parse_place(text: &str) -> Result<Place, String> {
+/// Also takes the words of Kafka's tools.
+pub(super) fn parse_place(text: &str) -> Result<Place, String> {
     match (text, text.parse()) {
-        ("first", _) => Ok(Place::First),
-        ("end", _) => Ok(Place::End),
+        ("first" | "start" | "earliest", _) => Ok(Place::First),
+        ("end" | "latest", _) => Ok(Place::End),
         (_, Ok(seq @ 1..)) => Ok(Place::Seq(seq)),
-        _ => Err("a position is a sequence number from 1, or first, or end".to_owned()),
+        (_, Err(_)) if let Ok(time) = parse_since(text) => Ok(Place::Since(time)),
+        _ => Err("a position is a sequence number from 1, or first, or end, or a time such as \
+                  2026-12-24T18:00Z, or an age such as 15m"
+            .to_owned()),
     }
 }
 

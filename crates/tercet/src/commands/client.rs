@@ -11,10 +11,11 @@ use tercet_client::v1::{self, Trim};
 use tercet_client::{
     Access, ApiError, Client, Outcome, Pki, Reason, Start, StreamHandle, SubmitOptions, Submitted,
 };
-use tercet_replica::unescape_value;
+use tercet_replica::{Name, unescape_value};
 use tercet_server::Security;
 use tercet_text::show_time;
 
+use super::topics::note_partitions;
 use crate::args::{Nodes, SubmitArgs, TransferArgs, TrimArgs};
 use crate::output::{self, Failure, api_failure, change_failure};
 
@@ -128,31 +129,72 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
         wait_all: args.wait == "all",
         timeout: args.timeout,
     };
-    if args.tombstone {
-        return print_result(target.stream().append_with([target.template], options).await, json);
+    let stream = target.stream();
+    let advice =
+        format!("name another as {}:1, or let a Kafka client choose by the key", stream.name());
+    let sent = send(&target, args.values, options, (args.tombstone, args.escaped), json);
+    tokio::join!(sent, note_partitions(&stream, &advice)).0
+}
+
+async fn send(
+    target: &Target,
+    texts: Vec<String>,
+    options: SubmitOptions,
+    (is_tombstone, is_escaped): (bool, bool),
+    json: bool,
+) -> anyhow::Result<u8> {
+    if is_tombstone {
+        let tombstone = target.template.clone();
+        return print_result(target.stream().append_with([tombstone], options).await, "", json);
     }
-    if args.values.iter().any(|value| value == "-") {
-        if args.values.len() > 1 {
+    if texts.iter().any(|value| value == "-") {
+        if texts.len() > 1 {
             return Err(Failure::new(
                 2,
                 "`-` stands alone: the values are the lines of standard input",
             )
             .into());
         }
-        return super::submit_lines::run(&target, options, args.escaped, json).await;
+        return super::submit_lines::run(target, options, is_escaped, json).await;
     }
     // Word processors turn the two hyphens of a flag into a dash.
     let is_flag = |rest: &str| rest.starts_with(|letter: char| letter.is_ascii_lowercase());
-    if let Some(value) =
-        args.values.iter().find(|it| it.strip_prefix(['–', '—']).is_some_and(is_flag))
+    if let Some(value) = texts.iter().find(|it| it.strip_prefix(['–', '—']).is_some_and(is_flag))
     {
         output::note(&format!(
             "warning: \"{value}\" is submitted as a value: a flag begins with two hyphens"
         ));
     }
-    let value = |text: String| value_of(text.into_bytes(), args.escaped);
-    let values = args.values.into_iter().map(value).collect::<Result<_, _>>()?;
-    print_result(target.submit(values, options).await, json)
+    // Other tools take the name of the stream first.
+    let first = texts.first().filter(|_| target.stream.is_none() && texts.len() > 1).cloned();
+    let may_mean_record_key =
+        options.key.is_some() && target.stream.is_some() && target.template.key.is_none();
+    let value = |text: String| value_of(text.into_bytes(), is_escaped);
+    let result =
+        target.submit(texts.into_iter().map(value).collect::<Result<_, _>>()?, options).await;
+    let is_repeated = result
+        .as_ref()
+        .map_or_else(|error| error.reason == Reason::KeyReused, |done| done.duplicate);
+    if may_mean_record_key && is_repeated {
+        output::note(
+            "note: --key is the idempotency key of the request; the key of a record is --record-key",
+        );
+    }
+    let code = print_result(result, if first.is_some() { "; stream default" } else { "" }, json)?;
+    if let Some(name) = first.filter(|it| !it.contains(':') && it.parse::<Name>().is_ok())
+        && is_stream(&target.client, &name).await
+    {
+        output::note(&format!(
+            "warning: \"{name}\" was appended to default as a value: to append to that stream, use --stream {name}"
+        ));
+    }
+    Ok(code)
+}
+
+/// It is only for a warning, so an error counts as no.
+async fn is_stream(client: &Client, name: &str) -> bool {
+    let stream = client.stream(name);
+    matches!(tokio::time::timeout(CONNECT, stream.partition_count()).await, Ok(Ok(1..)))
 }
 
 /// Returns the value that a text stands for.
@@ -168,13 +210,18 @@ pub(super) fn value_of(text: Vec<u8>, is_escaped: bool) -> anyhow::Result<Bytes>
     })
 }
 
-/// Prints the sequence numbers of a submit.
-fn print_result(result: Result<Submitted, ApiError>, json: bool) -> anyhow::Result<u8> {
+/// Prints the sequence numbers of a submit. `remark` ends the parenthesis after them.
+fn print_result(
+    result: Result<Submitted, ApiError>,
+    remark: &str,
+    json: bool,
+) -> anyhow::Result<u8> {
     let done = result.map_err(|error| api_failure(&error))?;
     if json {
         output::receipt(&serde_json::to_string(&done.response)?)?;
     } else {
-        output::receipt(&submit_sentence(&done.response))?;
+        let sentence = submit_sentence(&done.response);
+        output::receipt(&format!("{}{remark})", sentence.trim_end_matches(')')))?;
     }
     Ok(0)
 }
@@ -221,6 +268,10 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
         None => client.trim(what).await,
     };
     let first = first.map_err(|error| change_failure(&error))?;
+    if let Some(name) = &args.stream {
+        note_partitions(&client.stream(name), &format!("trim the others as {name}:1 and so on"))
+            .await;
+    }
     if json {
         output::line(json!({ "first_seq": first }).to_string())?;
     } else {

@@ -7,6 +7,7 @@ mod client;
 mod compaction;
 mod config_check;
 mod doctor;
+mod groups;
 mod init;
 mod inspect;
 mod inspect_backup;
@@ -30,6 +31,7 @@ mod stored_streams;
 mod streams;
 mod submit_lines;
 mod token;
+mod topics;
 mod trace;
 mod transactions;
 mod upgrade;
@@ -78,6 +80,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
         Command::Streams(args) => block_on(streams::show(args, json)),
         Command::Stream(change) => block_on(streams::change(change, json)),
         Command::Consumer(change) => block_on(streams::change_consumer(change, json)),
+        Command::Topics(args) => block_on(topics::show(args, json)),
+        Command::Groups(args) => block_on(groups::show(args, json)),
+        Command::Group(change) => block_on(groups::change(change, json)),
         Command::Status(status) => block_on(status::status(status, json)),
         Command::Explain(nodes) => block_on(status::explain(nodes, json)),
         Command::Page(page) => block_on(page::serve_cluster(&page)),

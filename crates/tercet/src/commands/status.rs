@@ -15,8 +15,7 @@ use crate::output;
 pub(crate) async fn status(args: StatusArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
     if !args.watch {
-        print_status(&client, json).await?;
-        return Ok(0);
+        return Ok(if print_status(&client, json).await? { 0 } else { 3 });
     }
     let clears = std::io::stdout().is_terminal() && !json;
     loop {
@@ -31,11 +30,13 @@ pub(crate) async fn status(args: StatusArgs, json: bool) -> anyhow::Result<u8> {
     }
 }
 
-/// Asks every node for its status, and prints the answers. A cluster without a leader, or without
-/// any answer, is not an error: the command is there to show that.
-async fn print_status(client: &Client, json: bool) -> anyhow::Result<()> {
-    let (value, text) = status_of(&reports_of(client).await?);
-    Ok(if json { output::line(value.to_string()) } else { output::line(text) }?)
+/// Asks every node for its status, and prints the answers. Returns whether there is any. A cluster
+/// without a leader is not an error: the command is there to show that.
+async fn print_status(client: &Client, json: bool) -> anyhow::Result<bool> {
+    let reports = reports_of(client).await?;
+    let (value, text) = status_of(&reports);
+    output::line(if json { value.to_string() } else { text })?;
+    Ok(reports.iter().any(|(_, report)| report.is_ok()))
 }
 
 async fn reports_of(client: &Client) -> anyhow::Result<Vec<Report>> {

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use comfy_table::{Table, presets};
 use serde_json::json;
-use tercet_client::{Client, ListOptions, Position, v1};
+use tercet_client::{Client, ListOptions, Position, Start, StreamSettings, v1};
 use tercet_text::{shortened, show_duration, show_size, visible};
 
 use super::client::open;
 use super::compaction;
+use super::groups::{check_no_members, shell_word};
+use super::topics::note_partitions;
 use crate::args::{ConsumerCommand, Place, StreamCommand, StreamLimits, StreamsArgs};
-use crate::output::{self, change_failure, read_failure};
+use crate::output::{self, Failure, change_failure, read_failure};
 
 /// The most consumers that a row of the list names.
 const CONSUMERS_SHOWN: usize = 3;
@@ -54,7 +56,7 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     let name = &info.name;
     if let count @ 2.. = count_partitions(&client, name, args.local).await {
         output::text(format!(
-            "\nThis is the first of {count} partitions: see tercet streams --prefix {name}:"
+            "\nThis is the first of {count} partitions: see tercet topics {name}"
         ))?;
     }
     Ok(0)
@@ -62,9 +64,9 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
 
 /// Returns the number of partitions of a stream. It only adds to a message, so an error counts as one.
 async fn count_partitions(client: &Client, name: &str, local: bool) -> usize {
-    let mut options = ListOptions::default();
-    (options.prefix, options.local) = (format!("{name}:"), local);
-    1 + client.streams_with(options).await.map_or(0, |others| others.len())
+    let stream = client.stream(name);
+    let found = if local { stream.local_partitions().await } else { stream.partitions().await };
+    found.map_or(1, |partitions| partitions.len())
 }
 
 fn streams_table(streams: &[v1::StreamInfo]) -> String {
@@ -109,7 +111,7 @@ pub(super) fn table<const N: usize>(
     table.trim_fmt()
 }
 
-fn policy_text(info: &v1::StreamInfo) -> String {
+pub(super) fn policy_text(info: &v1::StreamInfo) -> String {
     let is_compacted = info.compaction.is_some_and(|compaction| compaction.enabled);
     retention_text(info.retention.unwrap_or_default(), is_compacted)
 }
@@ -126,7 +128,7 @@ fn retention_text(retention: v1::Retention, is_compacted: bool) -> String {
 }
 
 /// Names the consumers that are furthest behind.
-fn consumers_text(consumers: &[v1::ConsumerInfo]) -> String {
+pub(super) fn consumers_text(consumers: &[v1::ConsumerInfo]) -> String {
     let mut by_lag: Vec<&v1::ConsumerInfo> = consumers.iter().collect();
     by_lag.sort_by_key(|consumer| std::cmp::Reverse(consumer.lag));
     let shown = by_lag.iter().take(CONSUMERS_SHOWN);
@@ -154,6 +156,21 @@ fn without_zeros(v1::Retention { age_ms, bytes, records }: v1::Retention) -> v1:
     v1::Retention { age_ms, bytes, records }
 }
 
+fn settings_of(
+    flags: &StreamLimits,
+    retention: v1::Retention,
+    compaction: Option<v1::Compaction>,
+) -> StreamSettings {
+    let mut settings = StreamSettings::default();
+    (settings.retention, settings.compaction) = (retention, compaction);
+    settings.partitions = flags.partitions;
+    settings
+}
+
+fn partitions_text(flags: &StreamLimits) -> String {
+    flags.partitions.map_or_else(String::new, |count| format!("partitions: {count}, "))
+}
+
 /// Creates, configures, compacts or deletes a stream.
 pub(crate) async fn change(command: StreamCommand, json: bool) -> anyhow::Result<u8> {
     let (object, sentence) = match command {
@@ -161,25 +178,22 @@ pub(crate) async fn change(command: StreamCommand, json: bool) -> anyhow::Result
             let (name, retention) = (&limits.name, without_zeros(retention_of(&limits)));
             let compaction = compaction::of_new_stream(&limits)?;
             let stream = open(&limits.nodes)?.stream(name);
-            let created = match compaction {
-                Some(compaction) => stream.create_compacted(compaction, retention).await,
-                None => stream.create(retention).await,
-            };
+            let created = stream.create_with(settings_of(&limits, retention, compaction)).await;
             let shown = retention_text(retention, compaction.is_some());
             let id = created.map_err(|error| change_failure(&error))?;
             (
                 json!({ "stream": name, "stream_id": id }),
-                format!("the stream {name} exists (retention: {shown})"),
+                format!(
+                    "the stream {name} exists ({}retention: {shown})",
+                    partitions_text(&limits)
+                ),
             )
         }
         StreamCommand::Set(limits) => {
             let (name, change) = (&limits.name, retention_of(&limits));
             let stream = open(&limits.nodes)?.stream(name);
             let compaction = compaction::named_in(&limits);
-            let changed = match compaction {
-                Some(compaction) => stream.configure_compaction(compaction, change).await,
-                None => stream.configure(change).await,
-            };
+            let changed = stream.configure_with(settings_of(&limits, change, compaction)).await;
             changed.map_err(|error| change_failure(&error))?;
             // The right to operate does not include reading the limits that have stayed.
             let info = stream.info().await.ok();
@@ -199,7 +213,7 @@ pub(crate) async fn change(command: StreamCommand, json: bool) -> anyhow::Result
             let compaction = info.and_then(|info| info.compaction);
             (
                 json!({ "stream": name, "retention": retention, "compaction": compaction }),
-                format!("the limits of {name} are set ({shown})"),
+                format!("the limits of {name} are set ({}{shown})", partitions_text(&limits)),
             )
         }
         StreamCommand::Compact { name, timeout, no_wait, nodes } => {
@@ -229,14 +243,33 @@ pub(crate) async fn change_consumer(command: ConsumerCommand, json: bool) -> any
     let (client, name) = (open(&consumer.nodes)?, consumer.name);
     let stream = client.stream(&consumer.stream);
     let info = stream.info().await.map_err(|error| read_failure(&error))?;
-    let next_seq = place.map(|place| match place {
-        Place::First => info.first_seq,
-        Place::Seq(seq) => seq,
-        Place::End => info.stable_seq.unwrap_or(info.next_seq),
-    });
+    if !consumer.force {
+        let refuse = |why| Failure::new(1, format!("{why}; --force changes the offset anyway"));
+        check_no_members(&stream, &name).await.map_err(refuse)?;
+    }
+    let next_seq = match place {
+        None => None,
+        Some(Place::First) => Some(info.first_seq),
+        Some(Place::Seq(seq)) => Some(seq),
+        Some(Place::End) => Some(info.stable_seq.unwrap_or(info.next_seq)),
+        Some(Place::Since(time)) => {
+            time.note.iter().for_each(|note| output::note(note));
+            let reader = stream.with_id(info.id).read(Start::SinceMs(time.ms)).await;
+            Some(reader.map_err(|error| read_failure(&error))?.position())
+        }
+    };
     let position = next_seq.map_or(Position::deleted(&name), |seq| Position::at(&name, seq));
     let request = client.atomic().position(&stream.with_id(info.id), position);
     request.send().await.map_err(|error| change_failure(&error))?;
+    if next_seq.is_some() && info.position(&name).is_none() {
+        output::note(&format!("note: {} had no offset in {} before", visible(&name), info.name));
+    }
+    let word = shell_word(&name);
+    let advice = match next_seq {
+        Some(_) => format!("`tercet group reset {word} first|end|TIME` moves a group in all"),
+        None => format!("`tercet group delete {word}` deletes all offsets of a group"),
+    };
+    note_partitions(&stream, &advice).await;
     let stream = info.name;
     output::text(match next_seq {
         _ if json => {

@@ -467,6 +467,7 @@ const fn rare_refusal(why: &SubmitError) -> Option<&'static str> {
     let SubmitError::Stream(error) = why else { return None };
     match error.why {
         StreamRefusal::OtherGeneration => Some("a commit of another generation refused"),
+        StreamRefusal::HasMembers => Some("a reset of a group with members refused"),
         StreamRefusal::UpgradeNeeded => Some("a setting or a name refused before the upgrade"),
         StreamRefusal::BatchTooLarge { .. } => Some("a batch refused for its size"),
         StreamRefusal::KeyMissing => Some("a record without a key refused"),

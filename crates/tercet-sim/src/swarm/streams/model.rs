@@ -354,6 +354,9 @@ impl State {
                 return Err(refuse(StreamRefusal::Invalid("")));
             }
             self.find_or_create(operation, ids).map_err(refuse)?;
+            if let Action::Unused { group, idle, deletes } = &operation.action {
+                self.require_unused(group, *idle, *deletes).map_err(StreamError::without_stream)?;
+            }
             self.act(operation, lists, log_ms).map_err(refuse)
         };
         let outcomes = operations.iter().enumerate().map(execute).collect::<Result<_, _>>()?;
@@ -485,9 +488,6 @@ impl State {
             && !self.admits_commit(group, *generation)
         {
             return Err(StreamRefusal::OtherGeneration);
-        }
-        if let Action::Unused { group, idle, deletes } = action {
-            self.require_unused(group, *idle, *deletes)?;
         }
         let stream = self.streams.get_mut(name).expect("it was found or created");
         let (list, next_seq) = (stream.list, stream.next);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tercet_raft::Random;
 use tercet_replica::{
-    Action, Header, Isolation, NOTE_BYTES_MAX, Name, NewRecord, Operation, RecordBatch, Request,
-    RequestId, Retention, Start, TrimTo,
+    Action, ConsumerName, Header, Isolation, NOTE_BYTES_MAX, Name, NewRecord, Operation,
+    RecordBatch, Request, RequestId, Retention, Start, TrimTo,
 };
 
 use super::groups::GROUPS;
@@ -284,9 +284,25 @@ impl Requests {
                 vec![Operation::of_values(self.values(), expect_next)],
             );
         }
+        if self.random.chance(2) {
+            return Request::with_label(name, self.of_operator(oracle));
+        }
         let count = if self.random.chance(65) { 1 } else { 2 + self.random.below(3) };
         let operations = (0..count).map(|_| self.operation(oracle, now_ms)).collect();
         Request::with_label(name, operations)
+    }
+
+    /// Draws an operator's reset or deletion of a consumer or a group.
+    fn of_operator(&mut self, oracle: &Oracle) -> Vec<Operation> {
+        let group: ConsumerName = self.any(&["x", GROUPS[0], GROUPS[1]]).parse().expect("a name");
+        let (idle, deletes) = (Duration::from_hours(self.any(&[0, 0, 24])), self.random.chance(30));
+        let check = Action::Unused { group: group.clone(), idle, deletes };
+        let stream = self.stream();
+        let next_seq = Some(self.seq_in(oracle.latest().streams.get(&stream)));
+        let reset =
+            Action::Position { consumer: group, next_seq, expect_seq: None, note: String::new() };
+        let reset = (!deletes).then(|| Operation::new(stream, reset));
+        [Operation::new(Name::default_stream(), check)].into_iter().chain(reset).collect()
     }
 
     pub(super) fn query(&mut self, oracle: &Oracle, now_ms: u64) -> Query {

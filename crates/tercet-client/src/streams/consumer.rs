@@ -1,0 +1,204 @@
+//! A reader that stores its progress in the cluster.
+//!
+//! Each store names the offset that it replaces. So of two processes with one name only one can move it, and a
+//! request that is sent again after a lost answer cannot take effect twice.
+
+use std::time::Duration;
+
+use super::{AtomicRequest, Position, Reader, Start, StreamHandle};
+use crate::error::{ApiError, Outcome, Reason};
+use crate::retry::jittered;
+use crate::v1;
+
+/// The pause before a consumer asks again for a stream, or for a cluster that is unavailable.
+const BACKOFF: Duration = Duration::from_millis(200);
+
+/// Follows a stream from the offset that is stored under a name. [`StreamHandle::consumer`] returns it.
+///
+/// It waits while the stream does not exist yet, and while the cluster is unavailable; `tokio::time::timeout`
+/// limits that. After a commit that fails or is cancelled, it goes on at the stored offset.
+///
+/// ```no_run
+/// # async fn example(client: tercet_client::Client) -> Result<(), tercet_client::ApiError> {
+/// let mut billing = client.stream("orders").consumer("billing").await?;
+/// loop {
+///     for order in billing.next_page().await? {
+///         println!("{}: {:?}", order.seq, order.value);
+///     }
+///     billing.commit().await?;
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Consumer {
+    /// It has its id from the moment at which it is found.
+    stream: StreamHandle,
+    name: String,
+    page_size: usize,
+    /// `None` while the stored offset must be fetched.
+    reading: Option<(ConsumerOffset, Reader)>,
+}
+
+/// The stored offset of a consumer, for a program that reads by itself. Most use a [`Consumer`].
+#[derive(Debug)]
+pub struct ConsumerOffset {
+    stream: StreamHandle,
+    name: String,
+    stored: Option<u64>,
+    /// The offset of a store that may have taken effect without an answer.
+    in_doubt: Option<u64>,
+}
+
+impl StreamHandle {
+    /// Returns the consumer with this name. Without a stored offset, it begins at the first record.
+    ///
+    /// # Errors
+    /// No node answers, or the client may not read the stream.
+    pub async fn consumer(&self, name: impl Into<String>) -> Result<Consumer, ApiError> {
+        let name = name.into();
+        if name.is_empty() {
+            return Err(ApiError::new(Reason::Invalid, "the name of a consumer is not empty"));
+        }
+        let mut consumer = Consumer { stream: self.clone(), name, page_size: 1000, reading: None };
+        match consumer.resume().await.map(drop) {
+            Err(error) if !consumer.awaits_stream(&error) => Err(error),
+            Ok(()) | Err(_) => Ok(consumer),
+        }
+    }
+}
+
+impl Consumer {
+    /// Sets the most records that [`Self::next_page`] returns. The default is 1000.
+    #[must_use]
+    pub fn with_page_size(self, records: usize) -> Self {
+        Self { page_size: records.max(1), ..self }
+    }
+
+    /// Waits for records, and returns at least one. The call can be cancelled, as in `select!`.
+    ///
+    /// # Errors
+    /// [`Reason::Trimmed`] if retention has overtaken the offset. [`Reason::NotFound`] or
+    /// [`Reason::Recreated`] if the stream was deleted.
+    pub async fn next_page(&mut self) -> Result<Vec<v1::StreamRecord>, ApiError> {
+        let count = self.page_size;
+        loop {
+            match async { self.resume().await?.next_at_most(count).await }.await {
+                Err(error) if may_pass(&error) || self.awaits_stream(&error) => {
+                    tokio::time::sleep(jittered(BACKOFF)).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Stores the offset after the records that were returned. Returns `false` if another process has moved
+    /// the offset; the consumer then goes on from there.
+    ///
+    /// # Errors
+    /// The cluster refuses the request for good.
+    pub async fn commit(&mut self) -> Result<bool, ApiError> {
+        let client = self.stream.client().clone();
+        self.commit_with(client.atomic()).await
+    }
+
+    /// Does what [`Self::commit`] does, and in the same step what `results` does: both happen, or neither.
+    /// So each record has its results exactly once.
+    ///
+    /// # Errors
+    /// The cluster refuses the request for good. If no record was returned since the last commit, nothing
+    /// would keep a repetition from taking effect, so the errors are those of [`AtomicRequest::send`].
+    pub async fn commit_with(&mut self, results: AtomicRequest<'_>) -> Result<bool, ApiError> {
+        let Some((mut offset, reader)) = self.reading.take() else { return Ok(false) };
+        let next_seq = reader.position();
+        let may_repeat = offset.stored != Some(next_seq);
+        loop {
+            match offset.store_with(results.clone(), next_seq).await {
+                Ok(()) => break,
+                Err(error) if offset.is_moved(&error) => return Ok(false),
+                Err(error) if may_repeat && may_pass(&error) => {
+                    tokio::time::sleep(jittered(BACKOFF)).await;
+                }
+                Err(error) if offset.in_doubt.is_some() => {
+                    return Err(error.with_outcome(Outcome::Unknown));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.reading = Some((offset, reader));
+        Ok(true)
+    }
+
+    async fn resume(&mut self) -> Result<&mut Reader, ApiError> {
+        if self.reading.is_none() {
+            let offset = ConsumerOffset::new(&self.stream, &self.stream.info().await?, &self.name);
+            self.stream = offset.stream.clone();
+            let reader = self.stream.follow(offset.start()).await?;
+            self.reading = Some((offset, reader));
+        }
+        Ok(&mut self.reading.as_mut().expect("it was just set").1)
+    }
+
+    fn awaits_stream(&self, error: &ApiError) -> bool {
+        error.reason == Reason::NotFound && self.stream.id().is_none()
+    }
+}
+
+fn may_pass(error: &ApiError) -> bool {
+    error.is_retryable() || matches!(error.reason, Reason::Deadline | Reason::KeyExpired)
+}
+
+impl ConsumerOffset {
+    /// Returns the offset of a consumer, as this description of the stream has it.
+    pub fn new(stream: &StreamHandle, info: &v1::StreamInfo, name: &str) -> Self {
+        let (stream, stored) = (stream.with_id(info.id), info.position(name));
+        Self { stream, name: name.to_owned(), stored, in_doubt: None }
+    }
+
+    /// Returns the next record that the consumer reads, if it has stored an offset.
+    pub const fn stored(&self) -> Option<u64> {
+        self.stored
+    }
+
+    /// Returns the place at which the consumer goes on.
+    pub fn start(&self) -> Start {
+        self.stored.map_or(Start::First, Start::Seq)
+    }
+
+    /// Stores a new offset. After an error or a cancellation, the call can be repeated with the same one.
+    ///
+    /// # Errors
+    /// [`Reason::Conflict`] if another process has moved the offset.
+    pub async fn store(&mut self, next_seq: u64) -> Result<(), ApiError> {
+        let client = self.stream.client().clone();
+        self.store_with(client.atomic(), next_seq).await
+    }
+
+    async fn store_with(
+        &mut self,
+        request: AtomicRequest<'_>,
+        next_seq: u64,
+    ) -> Result<(), ApiError> {
+        if request.is_empty() && self.stored == Some(next_seq) {
+            return Ok(());
+        }
+        // The call may be cancelled with its request in flight.
+        let earlier = self.in_doubt.replace(next_seq);
+        let position = Position::at(&self.name, next_seq).expecting(self.stored);
+        if let Err(error) = request.position(&self.stream, position).send().await {
+            let is_own = earlier == Some(next_seq) && self.is_moved(&error);
+            if !(is_own && error.next_seq == earlier) {
+                self.in_doubt =
+                    if error.outcome == Outcome::Unknown { self.in_doubt } else { earlier };
+                return Err(error);
+            }
+        }
+        (self.stored, self.in_doubt) = (Some(next_seq), None);
+        Ok(())
+    }
+
+    /// Returns whether the condition on this offset has failed, and not one on another part of the request.
+    fn is_moved(&self, error: &ApiError) -> bool {
+        error.reason == Reason::Conflict
+            && (error.stream(), error.consumer()) == (Some(self.stream.name()), Some(&self.name))
+    }
+}

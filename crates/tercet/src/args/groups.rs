@@ -1,0 +1,70 @@
+//! The options of the commands that show, reset and delete groups.
+
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args as ClapArgs, Subcommand};
+
+use super::streams::{parse_consumer, parse_idle, parse_place};
+use super::{Nodes, Place};
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct GroupsArgs {
+    /// Show only this group, with its members and its offset in each partition
+    pub(crate) name: Option<String>,
+    /// List only the groups whose names begin with this
+    #[arg(long, value_name = "TEXT", conflicts_with = "name")]
+    pub(crate) prefix: Option<String>,
+    /// List only the groups that read this topic
+    #[arg(long, value_name = "NAME", conflicts_with = "name", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) topic: Option<String>,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum GroupCommand {
+    /// Move the offsets of a group in all partitions; a group with members is not moved
+    #[command(
+        after_help = "Examples:\n  tercet group reset fraud first   (reads everything again)\n  \
+tercet group reset fraud 15m --topic payments --dry-run\n  tercet group reset fraud end   (skips all that is there)"
+    )]
+    Reset {
+        /// Name of the group
+        #[arg(value_parser = parse_consumer)]
+        name: String,
+        /// first, end, a time such as 2026-12-24T18:00Z, or an age such as 15m
+        #[arg(value_parser = parse_place)]
+        to: Place,
+        /// Only in this topic [default: all in which it has an offset]
+        #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+        topic: Option<String>,
+        /// Print the new offsets, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        nodes: Nodes,
+    },
+    /// Delete groups with their offsets, and print their names; a group with members is not deleted
+    #[command(after_help = "Examples:\n  tercet group delete fraud\n  \
+tercet group delete --idle 7d --dry-run\n  tercet group delete --idle 7d --prefix test-")]
+    Delete(DeleteGroupsArgs),
+}
+
+#[derive(ClapArgs, Debug)]
+pub(crate) struct DeleteGroupsArgs {
+    /// Names of the groups
+    #[arg(required_unless_present = "idle", conflicts_with_all = ["idle", "prefix", "dry_run"])]
+    pub(crate) names: Vec<String>,
+    /// All groups that have had no members and have stored no offset for this long, such as 7d
+    #[arg(long, value_name = "TIME", value_parser = parse_idle)]
+    pub(crate) idle: Option<Duration>,
+    /// With --idle: only the groups whose names begin with this
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) prefix: Option<String>,
+    /// With --idle: print the names, and delete nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}

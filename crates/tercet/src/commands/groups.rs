@@ -1,0 +1,236 @@
+//! `tercet groups` and `tercet group`. Their tables have Kafka's offsets, which are sequence numbers minus 1.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::json;
+use tercet_client::v1::reset_group_request::To;
+use tercet_client::{Client, Reason, StreamHandle, v1};
+use tercet_text::{shortened, show_duration, visible};
+
+use super::client::open;
+use super::stored_streams::count;
+use super::streams::table;
+use crate::args::{DeleteGroupsArgs, GroupCommand, GroupsArgs, Place};
+use crate::output::{self, Failure, change_failure, read_failure};
+
+/// The most topics that a row of the list names.
+const TOPICS_SHOWN: usize = 3;
+
+/// Prints all groups, or one with its members and offsets.
+pub(crate) async fn show(args: GroupsArgs, json: bool) -> anyhow::Result<u8> {
+    let GroupsArgs { name, prefix, topic, nodes } = args;
+    let client = open(&nodes)?;
+    let Some(name) = name else {
+        let groups = list(&client, prefix, topic).await?;
+        if json {
+            output::line(format!(r#"{{"groups":{}}}"#, serde_json::to_string(&groups)?))?;
+        } else {
+            output::text(groups_table(&groups))?;
+        }
+        return Ok(0);
+    };
+    let group = client.group(&name).await.map_err(|error| read_failure(&error))?;
+    if json {
+        output::line(serde_json::to_string(&group)?)?;
+        return Ok(0);
+    }
+    output::text(groups_table(std::slice::from_ref(&group)))?;
+    if !group.members.is_empty() {
+        output::text(format!("\n{}", members_table(&group)))?;
+    }
+    if !group.offsets.is_empty() {
+        output::text(format!("\n{}", offsets_table(&group)))?;
+    }
+    Ok(0)
+}
+
+async fn list(
+    client: &Client,
+    prefix: Option<String>,
+    topic: Option<String>,
+) -> anyhow::Result<Vec<v1::GroupInfo>> {
+    let prefix = prefix.unwrap_or_default();
+    let request = v1::ListGroupsRequest { prefix, topic, ..Default::default() };
+    client.groups(request).await.map_err(|error| read_failure(&error))
+}
+
+/// Returns a text of a user as a cell.
+fn cell(text: &str) -> String {
+    if text.is_empty() { "-".to_owned() } else { visible(&shortened(text)).into_owned() }
+}
+
+fn or_dash(number: Option<u64>) -> String {
+    number.map_or_else(|| "-".to_owned(), |number| number.to_string())
+}
+
+fn groups_table(groups: &[v1::GroupInfo]) -> String {
+    let row = |group: &v1::GroupInfo| {
+        let topics: BTreeSet<&str> = group.offsets.iter().map(|it| &*it.topic).collect();
+        let mut shown: Vec<String> = topics.iter().take(TOPICS_SHOWN).map(|it| cell(it)).collect();
+        shown.extend(
+            (topics.len() > TOPICS_SHOWN)
+                .then(|| format!("and {} more", topics.len() - TOPICS_SHOWN)),
+        );
+        let idle = group.idle_ms.filter(|_| group.members.is_empty());
+        [
+            cell(&group.name),
+            if group.kafka || group.state == "Unknown" {
+                group.state.clone()
+            } else {
+                "-".to_owned()
+            },
+            or_dash(group.kafka.then_some(group.members.len() as u64)),
+            or_dash(group.offsets.iter().any(|it| it.lag.is_some()).then_some(group.lag)),
+            idle.map_or_else(|| "-".to_owned(), |ms| show_duration(rounded(ms))),
+            if shown.is_empty() { "-".to_owned() } else { shown.join(", ") },
+        ]
+    };
+    table(["group", "state", "members", "lag", "idle", "topics"], groups.iter().map(row))
+}
+
+/// Rounds a time down to its largest unit.
+fn rounded(ms: u64) -> Duration {
+    let seconds = ms / 1000;
+    let unit = [86_400, 3600, 60].into_iter().find(|unit| seconds >= *unit).unwrap_or(1);
+    Duration::from_secs(seconds - seconds % unit)
+}
+
+fn members_table(group: &v1::GroupInfo) -> String {
+    let row = |(number, member): (usize, &v1::GroupMember)| {
+        [
+            number.to_string(),
+            cell(&member.client_id),
+            member.host.clone(),
+            member.streams.len().to_string(),
+            cell(&member.id),
+        ]
+    };
+    table(["member", "client", "host", "partitions", "id"], (1..).zip(&group.members).map(row))
+}
+
+fn offsets_table(group: &v1::GroupInfo) -> String {
+    let row = |offset: &v1::GroupOffset| {
+        let member = group.members.iter().position(|it| Some(&it.id) == offset.member.as_ref());
+        let is_trimmed = offset.next_seq.is_some_and(|seq| seq < offset.first_seq);
+        [
+            offset.topic.clone(),
+            offset.partition.to_string(),
+            or_dash(offset.next_seq.map(|seq| seq - 1))
+                + if is_trimmed { " (trimmed)" } else { "" },
+            (offset.end_seq - 1).to_string(),
+            or_dash(offset.lag),
+            or_dash(member.map(|at| at as u64 + 1)),
+        ]
+    };
+    let header = ["topic", "partition", "offset", "end offset", "lag", "member"];
+    table(header, group.offsets.iter().map(row))
+}
+
+/// Resets or deletes groups.
+pub(crate) async fn change(command: GroupCommand, json: bool) -> anyhow::Result<u8> {
+    let (group, to, topic, dry_run, nodes) = match command {
+        GroupCommand::Reset { name, to, topic, dry_run, nodes } => {
+            (name, to, topic, dry_run, nodes)
+        }
+        GroupCommand::Delete(args) => return delete(args, json).await,
+    };
+    let to = Some(match to {
+        Place::First => To::First(true),
+        Place::End => To::End(true),
+        Place::Since(time) => {
+            time.note.iter().for_each(|note| output::note(note));
+            To::SinceMs(time.ms)
+        }
+        Place::Seq(_) => {
+            let why = "a number is a place in one partition: give first, end or a time, or use \
+                       `tercet consumer set`";
+            return Err(Failure::new(2, why).into());
+        }
+    });
+    let request = v1::ResetGroupRequest { group: group.clone(), topic, to, dry_run };
+    let offsets =
+        open(&nodes)?.reset_group(request).await.map_err(|error| change_failure(&error))?;
+    if json {
+        output::line(
+            json!({ "group": group, "offsets": offsets, "dry_run": dry_run }).to_string(),
+        )?;
+        return Ok(0);
+    }
+    let row = |moved: &v1::MovedOffset| {
+        let (old, new) = (or_dash(moved.old_seq.map(|seq| seq - 1)), moved.next_seq - 1);
+        [moved.topic.clone(), moved.partition.to_string(), old, new.to_string()]
+    };
+    output::text(table(
+        ["topic", "partition", "old offset", "new offset"],
+        offsets.iter().map(row),
+    ))?;
+    let (verb, partitions) = (if dry_run { "would reset" } else { "reset" }, offsets.len() as u64);
+    output::note(&format!("{verb} {} in {}", cell(&group), count(partitions, "partition")));
+    Ok(0)
+}
+
+async fn delete(args: DeleteGroupsArgs, json: bool) -> anyhow::Result<u8> {
+    let DeleteGroupsArgs { mut names, idle, prefix, dry_run, nodes } = args;
+    let client = open(&nodes)?;
+    if let Some(idle) = idle {
+        for group in list(&client, prefix, None).await? {
+            let why = "this cluster does not know since when a group is idle: install this program on all \
+                       nodes, and run tercet upgrade";
+            let so_far = Duration::from_millis(group.idle_ms.ok_or_else(|| Failure::new(1, why))?);
+            names.extend((group.state == "Empty" && so_far >= idle).then_some(group.name));
+        }
+    }
+    let (mut deleted, mut failure) = (Vec::new(), None);
+    for name in names {
+        let result = if dry_run {
+            Ok(())
+        } else {
+            client.delete_group(&name, idle.unwrap_or_default()).await
+        };
+        match result {
+            Ok(()) if json => deleted.push(name),
+            Ok(()) => {
+                output::text(visible(&name))?;
+                deleted.push(name);
+            }
+            // It is in use again, or gone.
+            Err(error)
+                if idle.is_some()
+                    && matches!(error.reason, Reason::Conflict | Reason::NotFound) => {}
+            Err(error) => {
+                failure =
+                    Some(change_failure(&error).context(format!("{} is not deleted", cell(&name))));
+                break;
+            }
+        }
+    }
+    if json {
+        output::line(json!({ "groups": deleted, "dry_run": dry_run }).to_string())?;
+    } else if failure.is_none() {
+        let verb = if dry_run { "would delete" } else { "deleted" };
+        output::note(&format!("{verb} {}", count(deleted.len() as u64, "group")));
+    }
+    failure.map_or(Ok(0), Err)
+}
+
+/// Checks that no member of a group with this name reads the topic of a stream. If the cluster cannot say, it passes.
+pub(super) async fn check_no_members(stream: &StreamHandle, name: &str) -> Result<(), String> {
+    let topic = stream.name().split(':').next().unwrap_or_default();
+    let members = stream.client().group(name).await.map(|group| group.members).unwrap_or_default();
+    if members.iter().flat_map(|member| &member.topics).all(|other| other != topic) {
+        return Ok(());
+    }
+    Err(format!(
+        "{} is a Kafka group whose members read {topic}, and they keep their own offsets: stop them first \
+         (`tercet groups {}` shows them), or use another name",
+        cell(name),
+        shell_word(name)
+    ))
+}
+
+/// Returns the name of a consumer as a user must type it.
+pub(super) fn shell_word(name: &str) -> String {
+    let is_simple = name.parse().is_ok_and(|name: tercet_replica::ConsumerName| name.is_simple());
+    if is_simple { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
+}

@@ -1,0 +1,149 @@
+//! The lines that `tercet read` and `tercet tail` print for records.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::Bytes;
+use serde_json::json;
+use tercet_client::v1;
+use tercet_replica::escape_line;
+use tercet_text::{visible_json, visible_lines};
+
+use crate::output::{self, shown};
+
+/// The fields that a record has in JSON.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Fields {
+    /// The sequence number and the value.
+    Value,
+    /// Also the time, the key and the headers.
+    All,
+    /// Also this partition of a topic, and Kafka's offset.
+    OfPartition(u32),
+}
+
+/// The form in which values are printed, one on each line.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Format {
+    /// A JSON object with the sequence number and the value.
+    Json,
+    /// Escaped as in `values.log`, so that a value cannot control the terminal.
+    Escaped,
+    /// The bytes of the value, for other programs.
+    Raw,
+    /// As `Raw`, after the user was warned that a value takes several lines.
+    RawAfterWarning,
+}
+
+impl Format {
+    pub(super) fn new(json: bool, is_escaped: bool) -> Self {
+        match (json, is_escaped || output::goes_to_a_terminal()) {
+            (true, _) => Self::Json,
+            (false, true) => Self::Escaped,
+            (false, false) => Self::Raw,
+        }
+    }
+
+    /// Prints lines of this format. A terminal gets further escapes, which stand for the same values.
+    pub(super) fn print(self, lines: &[u8]) -> std::io::Result<()> {
+        if !output::goes_to_a_terminal() {
+            return output::data(lines);
+        }
+        let text = String::from_utf8_lossy(lines);
+        let text =
+            if self == Self::Json { visible_json(&text).into() } else { visible_lines(&text) };
+        output::data(text.as_bytes())
+    }
+
+    /// Adds records as lines of output.
+    pub(super) fn add_page(
+        self,
+        records: &[v1::StreamRecord],
+        fields: Fields,
+        lines: &mut Vec<u8>,
+    ) {
+        let is_whole = fields != Fields::Value && self == Self::Json;
+        for record in records {
+            if is_whole {
+                Self::add_whole(record, fields, lines);
+            } else {
+                self.add_value(record.seq, record.value(), lines);
+            }
+        }
+    }
+
+    fn add_whole(record: &v1::StreamRecord, fields: Fields, lines: &mut Vec<u8>) {
+        let v1::StreamRecord { seq, time_ms, key, headers, value } = record;
+        let or_null =
+            |bytes: &Option<Bytes>| bytes.as_deref().map(value_to_json).unwrap_or_default();
+        let header = |it: &v1::Header| json!({ "name": it.name, "value": or_null(&it.value) });
+        let headers = serde_json::Value::Array(headers.iter().map(header).collect());
+        let (key, value) = (or_null(key), or_null(value));
+        let place = match fields {
+            Fields::OfPartition(number) => format!(r#""partition":{number},"offset":{},"#, seq - 1),
+            Fields::Value | Fields::All => String::new(),
+        };
+        let fields = format!(r#"{place}"time_ms":{time_ms},"key":{key},"headers":{headers}"#);
+        lines.extend_from_slice(
+            format!("{{\"seq\":{seq},{fields},\"value\":{value}}}\n").as_bytes(),
+        );
+    }
+
+    fn add_value(self, seq: u64, value: &[u8], lines: &mut Vec<u8>) {
+        match self {
+            Self::Json => {
+                // `json!` would build a map for each record, and this crate is not optimised.
+                let line = format!(r#"{{"seq":{seq},"value":{}}}"#, value_to_json(value));
+                lines.extend_from_slice(line.as_bytes());
+            }
+            Self::Escaped => escape_line(value, lines),
+            Self::Raw | Self::RawAfterWarning => lines.extend_from_slice(value),
+        }
+        lines.push(b'\n');
+    }
+
+    /// Warns once if a value takes more than one of these lines.
+    pub(super) fn note_breaks(&mut self, records: &[v1::StreamRecord], lines: &[u8]) {
+        if *self == Self::Raw
+            && memchr::memchr_iter(b'\n', lines).count() > records.len()
+            && let Some(seq) =
+                records.iter().find(|it| it.value().contains(&b'\n')).map(|it| it.seq)
+        {
+            output::note(&format!(
+                "value {seq} has a line break, so it takes several lines: --escaped prints each \
+                 value on one line"
+            ));
+            *self = Self::RawAfterWarning;
+        }
+    }
+}
+
+/// Returns a value as JSON. A value that is not text has two forms: that of the HTTP API, and that
+/// of `values.log`.
+pub(crate) fn value_to_json(value: &[u8]) -> serde_json::Value {
+    match std::str::from_utf8(value) {
+        Ok(text) => text.into(),
+        Err(_) => json!({
+            "base64": BASE64_STANDARD.encode(value),
+            "escaped": String::from_utf8_lossy(&shown(value)),
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_has_text_as_it_is_and_other_values_in_two_forms() {
+        for (value, expected) in [
+            (&b"a \"b\"\n"[..], r#"{"seq":7,"value":"a \"b\"\n"}"#),
+            (
+                b"a\xff\xfe\n",
+                r#"{"seq":7,"value":{"base64":"Yf/+Cg==","escaped":"a\\xff\\xfe\\n"}}"#,
+            ),
+        ] {
+            let mut line = Vec::new();
+            Format::Json.add_value(7, value, &mut line);
+            assert_eq!(String::from_utf8(line).unwrap(), format!("{expected}\n"));
+        }
+    }
+}

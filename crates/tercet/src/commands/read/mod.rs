@@ -1,0 +1,288 @@
+//! `tercet read` and `tercet tail`.
+//!
+//! Both turn their flags into a [`Selection`], and print what the client's [`Reader`] returns for it.
+//! `tail -n 3` is `read --last 3`, and without `--stream` the stream is `default`. Failover is the
+//! reader's job. `topic` joins several of them.
+//!
+//! A consumer's position is stored after the records before it have left the process. So a crash or a
+//! closed pipe repeats records, and skips none:
+//!
+//! ```text
+//! $ tercet read --consumer billing --limit 2    prints records 1 and 2, then stores position 3
+//! $ tercet read --consumer billing              prints from record 3 on, and crashes
+//! $ tercet read --consumer billing              prints from record 3 on again
+//! ```
+
+mod format;
+mod topic;
+
+use tercet_client::{
+    ApiError, Client, ConsumerOffset, DEFAULT_STREAM, ReadOptions, Reader, Reason, Start, v1,
+};
+
+use self::format::{Fields, Format};
+use super::client::{check_reachable, open};
+use super::groups::{check_no_members, shell_word};
+use super::topics::note_partitions;
+use crate::args::{ReadArgs, TailArgs};
+use crate::output::{self, Failure, api_failure, change_failure, read_failure};
+
+pub(crate) use self::format::value_to_json;
+
+pub(crate) async fn read(args: ReadArgs, json: bool) -> anyhow::Result<u8> {
+    let ReadArgs { source, consumer, from, since, last, limit, local, escaped, nodes } = args;
+    let client = open(&nodes)?;
+    if let Some(note) = since.as_ref().and_then(|time| time.note.as_ref()) {
+        output::note(&format!("--since {note}"));
+    }
+    let since = since.map(|time| Start::SinceMs(time.ms));
+    let start = from.map(start_at).or(since).or(last.map(Start::Last)).unwrap_or_default();
+    let mut options = ReadOptions::default();
+    (options.limit, options.local) = (limit, local);
+    let (topic, stream) = source.into_parts();
+    let what = Selection { stream, partition: None, consumer, start, options };
+    print(&client, topic, what, Format::new(json, escaped)).await
+}
+
+pub(crate) async fn tail(args: TailArgs, json: bool) -> anyhow::Result<u8> {
+    let TailArgs { source, consumer, from, lines, follow, escaped, nodes } = args;
+    let (client, start) = (open(&nodes)?, from.map_or(Start::Last(lines), start_at));
+    let mut options = ReadOptions::default();
+    options.follow = follow;
+    let (topic, stream) = source.into_parts();
+    let what = Selection { stream, partition: None, consumer, start, options };
+    print(&client, topic, what, Format::new(json, escaped)).await
+}
+
+/// Returns the start that `--from` names. 0 is the first value that is left.
+const fn start_at(from: u64) -> Start {
+    if from == 0 { Start::First } else { Start::Seq(from) }
+}
+
+/// The records to print.
+#[derive(Clone)]
+struct Selection {
+    /// The name of the stream, if the user gave one. Only then does JSON show more than the value.
+    stream: Option<String>,
+    /// The number of that stream in its topic, if the user has asked for the whole topic.
+    partition: Option<u32>,
+    /// The consumer, whose position goes before `start`.
+    consumer: Option<String>,
+    start: Start,
+    options: ReadOptions,
+}
+
+impl Selection {
+    /// Returns whether the user has named neither a stream, nor a consumer, nor a time.
+    const fn is_plain(&self) -> bool {
+        self.stream.is_none() && self.consumer.is_none() && !matches!(self.start, Start::SinceMs(_))
+    }
+
+    const fn fields(&self) -> Fields {
+        match (self.partition, &self.stream) {
+            (Some(number), _) => Fields::OfPartition(number),
+            (None, Some(_)) => Fields::All,
+            (None, None) => Fields::Value,
+        }
+    }
+
+    /// Converts the error of storing an offset.
+    fn store_failure(&self, error: &ApiError) -> anyhow::Error {
+        let name = self.consumer.as_deref().unwrap_or_default();
+        if error.reason == Reason::Conflict {
+            let why = format!(
+                "{error}\nanother process has moved the position of {name}: give each reader a \
+                 consumer of its own"
+            );
+            return Failure::new(1, why).into();
+        }
+        change_failure(error).context(format!("{name} may get the last records again"))
+    }
+
+    /// Converts the error of a read, with the remedy for a consumer that a trim has overtaken.
+    fn failure(&self, error: &ApiError) -> anyhow::Error {
+        let (Some(name), Reason::Trimmed) = (&self.consumer, error.reason) else {
+            return if self.is_plain() { api_failure(error) } else { read_failure(error) };
+        };
+        let why = format!(
+            "{}\n{name} has missed records: `tercet consumer set {} first --stream {}` lets it \
+             go on with those that are left",
+            read_failure(error),
+            shell_word(name),
+            self.stream.as_deref().unwrap_or(DEFAULT_STREAM)
+        );
+        Failure::new(1, why).into()
+    }
+
+    /// Converts the error of a read that did not begin.
+    fn start_failure(&self, error: &ApiError) -> anyhow::Error {
+        let why = match (self.start, error.first_seq, error.next_seq) {
+            _ if !self.is_plain() || self.options.follow => return self.failure(error),
+            (Start::Seq(from), Some(first), _) => {
+                format!("record {from} was trimmed: the log begins with {first}")
+            }
+            (Start::Seq(from), _, Some(next)) => {
+                format!("there is no record {from} yet: the next one will be {next}")
+            }
+            _ => return self.failure(error),
+        };
+        Failure::new(1, why).into()
+    }
+}
+
+/// Prints the records of a topic or else of one stream, and returns the exit code.
+async fn print(
+    client: &Client,
+    topic: Option<String>,
+    what: Selection,
+    format: Format,
+) -> anyhow::Result<u8> {
+    // Once glibc has freed a block of this size, it keeps smaller ones. Otherwise it would return the
+    // buffers of each page to the system, and fault them in again.
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
+    if let Some(topic) = topic {
+        return topic::print(&client.stream(topic), what, format).await.map(|()| 0);
+    }
+    let stream = client.stream(what.stream.as_deref().unwrap_or_default());
+    let printer = Printer::open(client, what, format).await?;
+    note_partitions(&stream, &format!("`tercet read {}` reads all", stream.name())).await;
+    if let Some(name) = &printer.what.consumer
+        && let Err(why) = check_no_members(&stream, name).await
+    {
+        output::note(&format!("warning: {why}"));
+    }
+    printer.finish().await.map(|()| 0)
+}
+
+fn warn_of_missed_tombstones() {
+    output::note(
+        "warning: compaction has removed tombstones ahead of this reader, so it may miss deletions: \
+         to build a table, read again from the beginning",
+    );
+}
+
+struct Printer {
+    what: Selection,
+    reader: Reader,
+    offset: Option<ConsumerOffset>,
+    /// The position after the records that were written out.
+    printed: Option<u64>,
+    format: Format,
+    /// Whether a follower has said that it waits for the cluster.
+    is_waiting: bool,
+}
+
+impl Printer {
+    async fn open(client: &Client, mut what: Selection, format: Format) -> anyhow::Result<Self> {
+        let mut stream = client.stream(what.stream.as_deref().unwrap_or_default());
+        let mut offset = None;
+        if let Some(name) = &what.consumer {
+            let info = stream.info().await.map_err(|error| read_failure(&error))?;
+            let found = offset.insert(ConsumerOffset::new(&stream, &info, name));
+            let purged_seq = info.compaction.unwrap_or_default().purged_seq;
+            if found.stored().is_some_and(|seq| seq > 1 && seq < purged_seq) {
+                warn_of_missed_tombstones();
+            }
+            (stream, what.start) = (stream.with_id(info.id), found.start());
+        }
+        what.options.values_only = what.is_plain();
+        let reader = stream.read_with(what.start, what.options).await;
+        let reader = reader.map_err(|error| what.start_failure(&error))?;
+        Ok(Self { what, reader, offset, printed: None, format, is_waiting: false })
+    }
+
+    /// Prints all records. A follower ends at Ctrl-C.
+    async fn finish(mut self) -> anyhow::Result<()> {
+        if !self.what.options.follow {
+            return self.run().await;
+        }
+        tokio::select! {
+            failed = self.run() => failed?,
+            _ = tokio::signal::ctrl_c() => {}
+        }
+        if let Some((offset, printed)) = self.offset.as_mut().zip(self.printed) {
+            offset.store(printed).await.map_err(|error| self.what.store_failure(&error))?;
+        }
+        Ok(())
+    }
+
+    async fn run(&mut self) -> anyhow::Result<()> {
+        let bar = if output::goes_to_a_file() && !self.what.options.follow {
+            output::progress(self.reader.end().saturating_sub(self.reader.position()), "reading")
+        } else {
+            indicatif::ProgressBar::hidden()
+        };
+        let (mut lines, mut has_warned) = (Vec::new(), false);
+        loop {
+            let position = self.reader.position();
+            let page = match self.next_page().await {
+                Ok(Some(page)) => page,
+                Ok(None) => return Ok(()),
+                Err(error) if self.waits_after(&error)? => continue,
+                Err(error) => {
+                    let ended = format!("ended before record {}", self.reader.position());
+                    return Err(self.what.failure(&error).context(ended));
+                }
+            };
+            if self.reader.has_missed_tombstones() && !std::mem::replace(&mut has_warned, true) {
+                warn_of_missed_tombstones();
+            }
+            lines.clear();
+            self.format.add_page(&page, self.what.fields(), &mut lines);
+            self.format.note_breaks(&page, &lines);
+            self.format.print(&lines)?;
+            bar.inc(self.reader.position() - position);
+            self.store_position(self.reader.position()).await?;
+        }
+    }
+
+    async fn next_page(&mut self) -> Result<Option<Vec<v1::StreamRecord>>, ApiError> {
+        // A new read shows that the outage is over, even if no record comes.
+        if self.is_waiting {
+            let start = Start::Seq(self.reader.position());
+            self.reader = self.reader.stream().read_with(start, self.what.options).await?;
+            self.is_waiting = false;
+        }
+        self.reader.next_page().await
+    }
+
+    async fn store_position(&mut self, printed: u64) -> anyhow::Result<()> {
+        // Without this, a power cut could keep the position and lose the lines.
+        if self.offset.is_some() && output::goes_to_a_file() {
+            output::sync()?;
+        }
+        self.printed = Some(printed);
+        while let Some(offset) = &mut self.offset {
+            let Err(error) = offset.store(printed).await else { break };
+            if !self.waits_after(&error)? {
+                return Err(self.what.store_failure(&error));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether to try again after this error. Only a follower does, and only while a node runs.
+    fn waits_after(&mut self, error: &ApiError) -> anyhow::Result<bool> {
+        if !self.what.options.follow || !error.is_retryable() && error.reason != Reason::Deadline {
+            return Ok(false);
+        }
+        let stream = self.reader.stream();
+        let mut flags = match (&self.what.consumer, self.what.partition) {
+            (Some(name), _) => format!("--consumer {}", shell_word(name)),
+            (None, Some(_)) => "-n 100".to_owned(),
+            (None, None) => format!("--from {}", self.reader.position()),
+        };
+        if self.what.partition.is_some() {
+            flags = format!("{} {flags}", stream.name().split(':').next().unwrap_or_default());
+        } else if !self.what.is_plain() {
+            flags = format!("--stream {} {flags}", stream.name());
+        }
+        let next_step = format!("start a node, and go on with `tail -f {flags}`");
+        check_reachable(stream.client().addresses(), &next_step)?;
+        // One partition speaks for its topic.
+        if !std::mem::replace(&mut self.is_waiting, true) && self.what.partition.unwrap_or(0) == 0 {
+            output::note(&format!("waiting for the cluster: {}", error.message));
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,134 @@
+//! `tercet topics`, and what other commands say about partitions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tercet_client::{DEFAULT_STREAM, ListOptions, StreamHandle, v1};
+use tercet_text::{shortened, show_size, visible};
+
+use super::client::open;
+use super::streams::{consumers_text, policy_text, table};
+use crate::args::StreamsArgs;
+use crate::output::{self, Failure, read_failure};
+
+/// How long a command waits to learn whether its stream is one of several partitions.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Prints all topics, or one with its partitions and groups.
+pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
+    let client = open(&args.nodes)?;
+    let Some(name) = args.name else {
+        let mut options = ListOptions::default();
+        (options.prefix, options.local) = (args.prefix.unwrap_or_default(), args.local);
+        let mut streams =
+            client.streams_with(options).await.map_err(|error| read_failure(&error))?;
+        streams.sort_by(|a, b| a.partition().cmp(&b.partition()));
+        let topics = streams.chunk_by(|a, b| a.partition().0 == b.partition().0);
+        if json {
+            output::line(json!({ "topics": Vec::from_iter(topics.map(object)) }).to_string())?;
+        } else {
+            output::text(topics_table(topics))?;
+        }
+        return Ok(0);
+    };
+    let partitions = partitions_of(&client.stream(name), args.local).await?;
+    if json {
+        output::line(object(&partitions).to_string())?;
+        return Ok(0);
+    }
+    output::text(topics_table([&partitions[..]].into_iter()))?;
+    output::text(format!("\n{}", partitions_table(&partitions)))?;
+    let groups = groups_of(&partitions);
+    if !groups.is_empty() {
+        let row = |it: &v1::ConsumerInfo| {
+            [visible(&shortened(&it.name)).into_owned(), it.lag.to_string()]
+        };
+        output::text(format!("\n{}", table(["group", "lag"], groups.iter().map(row))))?;
+    }
+    Ok(0)
+}
+
+/// Returns the partitions of a topic, in order.
+pub(super) async fn partitions_of(
+    topic: &StreamHandle,
+    local: bool,
+) -> anyhow::Result<Vec<v1::StreamInfo>> {
+    let name = topic.name();
+    if let Some((topic, _)) = name.split_once(':') {
+        let why = format!(
+            "{name} is one partition of the topic {topic}: name the topic, or use `tercet read --stream {name}` \
+             and `tercet streams {name}`"
+        );
+        return Err(Failure::new(2, why).into());
+    }
+    let found = if local { topic.local_partitions().await } else { topic.partitions().await };
+    found.map_err(|error| read_failure(&error))
+}
+
+/// Says so if a stream is the first of several partitions. `advice` names the command for all of them. It is
+/// only a remark, so an error counts as one partition.
+pub(super) async fn note_partitions(stream: &StreamHandle, advice: &str) {
+    let name = stream.name();
+    if name != DEFAULT_STREAM
+        && !name.contains(':')
+        && let Ok(Ok(count @ 2..)) =
+            tokio::time::timeout(NOTE_TIMEOUT, stream.partition_count()).await
+    {
+        output::note(&format!(
+            "note: the stream {name} is only the first of {count} partitions: {advice}"
+        ));
+    }
+}
+
+/// Returns a topic as `GET /v1/topics/NAME` does.
+fn object(partitions: &[v1::StreamInfo]) -> Value {
+    let (records, bytes) = totals(partitions);
+    json!({ "name": partitions[0].partition().0, "records": records, "bytes": bytes, "partitions": partitions })
+}
+
+fn totals(partitions: &[v1::StreamInfo]) -> (u64, u64) {
+    let records = partitions.iter().map(v1::StreamInfo::record_count).sum();
+    (records, partitions.iter().map(|stream| stream.bytes).sum())
+}
+
+/// Returns the consumers of a topic, each with the sum of its lags.
+fn groups_of(partitions: &[v1::StreamInfo]) -> Vec<v1::ConsumerInfo> {
+    let mut lags = BTreeMap::<&str, u64>::new();
+    for consumer in partitions.iter().flat_map(|stream| &stream.consumers) {
+        *lags.entry(&consumer.name).or_default() += consumer.lag;
+    }
+    let group =
+        |(name, lag): (&str, _)| v1::ConsumerInfo { name: name.into(), lag, ..Default::default() };
+    lags.into_iter().map(group).collect()
+}
+
+fn topics_table<'a>(topics: impl Iterator<Item = &'a [v1::StreamInfo]>) -> String {
+    let row = |partitions: &[v1::StreamInfo]| {
+        let (records, bytes) = totals(partitions);
+        [
+            partitions[0].partition().0.to_owned(),
+            partitions.len().to_string(),
+            records.to_string(),
+            show_size(bytes),
+            policy_text(&partitions[0]),
+            consumers_text(&groups_of(partitions)),
+        ]
+    };
+    table(["topic", "partitions", "records", "size", "retention", "groups"], topics.map(row))
+}
+
+fn partitions_table(partitions: &[v1::StreamInfo]) -> String {
+    let row = |stream: &v1::StreamInfo| {
+        [
+            stream.partition().1.to_string(),
+            stream.name.clone(),
+            stream.record_count().to_string(),
+            show_size(stream.bytes),
+            (stream.first_seq - 1).to_string(),
+            (stream.next_seq - 1).to_string(),
+        ]
+    };
+    let header = ["partition", "stream", "records", "size", "start offset", "end offset"];
+    table(header, partitions.iter().map(row))
+}
