@@ -26,6 +26,9 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// has a node's number, its client address and its peer address.
 const MACHINES: &str = "machines";
 
+/// The line that follows the error about a wrong argument.
+const HELP_HINT: &str = "For more information, try";
+
 /// The process ids of all nodes that this program runs. Only [`end_all`] reads them, because a
 /// signal handler has no access to the [`Processes`].
 static RUNNING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
@@ -213,7 +216,8 @@ impl Processes {
     /// Returns the last line that a node logged.
     pub fn last_line(&self, id: usize) -> String {
         let log = self.log(id);
-        let last = log.lines().rfind(|line| !line.trim().is_empty());
+        let last =
+            log.lines().rfind(|line| !line.trim().is_empty() && !line.starts_with(HELP_HINT));
         last.unwrap_or("it logged nothing").to_owned()
     }
 

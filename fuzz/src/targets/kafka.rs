@@ -1,6 +1,7 @@
 //! The requests of Kafka's clients, and the batches in them.
 
 use bytes::Bytes;
+use tercet_kafka::groups::assigned;
 use tercet_kafka::{Api, BatchLimits, RawBatch, Request, decode, encode_batch};
 use tercet_replica::{Header, NewRecord, StreamRecord};
 use tercet_streams::format::kafka::{Head, Record};
@@ -26,6 +27,8 @@ const RECORDS_AT: usize = 61;
 
 fn run(input: &[u8]) {
     read_batch(input);
+    let partitions = assigned(Bytes::copy_from_slice(input));
+    assert!(partitions.iter().map(|it| it.0.len() + 4 * it.1.len()).sum::<usize>() <= input.len());
     let Ok((_, request)) = decode(Bytes::copy_from_slice(input)) else { return };
     if let Request::JoinGroup(join) = &request {
         assert!(join.topics().is_sorted());

@@ -66,7 +66,7 @@ impl Client {
     /// It needs the right to operate.
     ///
     /// # Errors
-    /// [`Reason::Conflict`] if the group is in use, and [`Reason::NotFound`] if there is none.
+    /// [`Reason::Conflict`] if the group is in use, and [`Reason::NotFound`] if it does not exist.
     pub async fn delete_group(&self, name: &str, idle: Duration) -> Result<(), ApiError> {
         let idle_ms = u64::try_from(idle.as_millis()).unwrap_or(u64::MAX);
         let request = v1::DeleteGroupRequest { group: name.to_owned(), idle_ms };

@@ -70,7 +70,7 @@ pub struct ListOptions {
     pub with_idle: bool,
 }
 
-/// What [`StreamHandle::create_with`] and [`StreamHandle::configure_with`] set.
+/// The settings for [`StreamHandle::create_with`] and [`StreamHandle::configure_with`].
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct StreamSettings {

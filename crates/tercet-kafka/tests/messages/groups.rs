@@ -385,3 +385,27 @@ impl Case {
         );
     }
 }
+
+proptest::proptest! {
+    #[test]
+    fn an_assignment_is_read_whole_or_not_at_all(version in 0..4_i16, topics: Vec<(u8, Vec<i32>)>) {
+        use bytes::BufMut as _;
+        use tercet_kafka::groups::assigned;
+
+        let topics = topics.into_iter().take(3).map(|(name, it)| (format!("{name:03}"), it));
+        let (topics, mut bytes) = (Vec::from_iter(topics), version.to_be_bytes().to_vec());
+        bytes.put_i32(topics.len().try_into().unwrap());
+        for (name, partitions) in &topics {
+            bytes.put_i16(3);
+            bytes.put_slice(name.as_bytes());
+            bytes.put_i32(partitions.len().try_into().unwrap());
+            partitions.iter().for_each(|number| bytes.put_i32(*number));
+        }
+        for end in 0..bytes.len() {
+            assert_eq!(assigned(bytes[..end].to_vec().into()), []);
+        }
+        // The assignor's own data follows.
+        bytes.put_i32(-1);
+        assert_eq!(assigned(bytes.into()), topics);
+    }
+}

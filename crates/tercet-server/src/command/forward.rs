@@ -83,7 +83,7 @@ pub(crate) fn beyond_version(request: &Request, version: u32) -> Option<ApiError
                 Action::Settings(_)
                     | Action::CreateWith(..)
                     | Action::Compact
-                    | Action::Unused { .. }
+                    | Action::RequireIdle { .. }
             )
     };
     let stream = request

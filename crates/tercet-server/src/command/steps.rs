@@ -33,7 +33,7 @@ pub(crate) enum Step {
     #[prost(message, tag = "6")]
     Settings(Setting),
     #[prost(message, tag = "7")]
-    Unused(Unused),
+    RequiringIdle(RequiringIdle),
 }
 
 /// A `StreamAppend` whose records are encoded, so that only one at a time has its headers as a list.
@@ -109,9 +109,9 @@ pub(crate) struct Setting {
     create: Option<v1::Retention>,
 }
 
-/// An [`Action::Unused`], which only peers send, too.
+/// An [`Action::RequireIdle`], which only peers send, too.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Unused {
+pub(crate) struct RequiringIdle {
     #[prost(string, tag = "1")]
     stream: String,
     #[prost(uint64, optional, tag = "2")]
@@ -207,7 +207,7 @@ impl Step {
             Self::Change(change) => (&change.stream, change.stream_id),
             Self::Partition(partition) => (&partition.stream, partition.stream_id),
             Self::Settings(setting) => (&setting.stream, setting.stream_id),
-            Self::Unused(unused) => (&unused.stream, unused.stream_id),
+            Self::RequiringIdle(check) => (&check.stream, check.stream_id),
         };
         let stream = stream_name(stream)?;
         let action = self.into_action().map_err(|error| of_stream(&stream, error))?;
@@ -256,11 +256,13 @@ impl Step {
                     None => Action::Settings(changes),
                 }
             }
-            Self::Unused(Unused { group, idle_ms, deletes, .. }) => Action::Unused {
-                group: group_name(&group)?,
-                idle: Duration::from_millis(idle_ms),
-                deletes,
-            },
+            Self::RequiringIdle(RequiringIdle { group, idle_ms, deletes, .. }) => {
+                Action::RequireIdle {
+                    group: group_name(&group)?,
+                    idle: Duration::from_millis(idle_ms),
+                    deletes,
+                }
+            }
             Self::Change(request) if request.compact => match request.change {
                 Some(_) => return Err(invalid("compact stands alone: send the change first")),
                 None => Action::Compact,
@@ -328,9 +330,15 @@ impl From<&Operation> for Step {
                 let (count, create) = (*count, create.map(retention_message));
                 return Self::Partition(Partitioning { stream, stream_id, count, create });
             }
-            Action::Unused { group, idle, deletes } => {
+            Action::RequireIdle { group, idle, deletes } => {
                 let (group, idle_ms, deletes) = (group.to_string(), millis(*idle), *deletes);
-                return Self::Unused(Unused { stream, stream_id, group, idle_ms, deletes });
+                return Self::RequiringIdle(RequiringIdle {
+                    stream,
+                    stream_id,
+                    group,
+                    idle_ms,
+                    deletes,
+                });
             }
             Action::Settings(changes) => return setting(changes, None),
             Action::CreateWith(limits, changes) => {
@@ -372,7 +380,7 @@ pub(crate) fn suspect_units(action: &Action) -> impl Iterator<Item = String> {
         | Action::Commit { .. }
         | Action::Settings(_)
         | Action::Compact
-        | Action::Unused { .. }
+        | Action::RequireIdle { .. }
         | Action::Position { .. }
         | Action::Trim(_)
         | Action::Partition { .. }
@@ -454,7 +462,11 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
         Action::Configure(Retention { age: Some(Duration::ZERO), bytes: Some(0), records: None }),
         Action::Delete,
         Action::Compact,
-        Action::Unused { group: "ä b".parse().expect("it is a name"), idle: age, deletes: true },
+        Action::RequireIdle {
+            group: "ä b".parse().expect("it is a name"),
+            idle: age,
+            deletes: true,
+        },
         Action::CreateWith(Retention::default(), vec![("a".to_owned(), Some("b".to_owned()))]),
         Action::Settings(vec![("a".to_owned(), Some(String::new())), ("b".to_owned(), None)]),
         Action::Partition {

@@ -169,7 +169,8 @@ impl Context {
         }
     }
 
-    /// Returns the next groups with a prefix. Of those with members, the catalog does not know all topics.
+    /// Returns the next groups with a prefix. A group with members passes the filter by topic, because
+    /// their subscriptions are not in the catalog.
     async fn batch(
         &self,
         (prefix, after, topic): (String, Option<String>, Option<String>),

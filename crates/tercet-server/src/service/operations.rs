@@ -209,7 +209,7 @@ impl Context {
 const fn right_for(action: &Action) -> Option<Right> {
     Some(match action {
         // Its stream says nothing. `groups` checks the topics of the group.
-        Action::Unused { .. } => return None,
+        Action::RequireIdle { .. } => return None,
         Action::Append { .. } | Action::Produce { .. } => Right::Append,
         Action::Position { .. } | Action::Commit { .. } => Right::Read,
         Action::Trim(_)
@@ -230,7 +230,7 @@ fn audit_text(Operation { stream, action, .. }: &Operation) -> Option<String> {
         | Action::Position { .. }
         | Action::Produce { .. }
         | Action::Commit { .. } => return None,
-        Action::Unused { group, deletes, .. } => {
+        Action::RequireIdle { group, deletes, .. } => {
             let verb = if *deletes { "delete" } else { "change the offsets of" };
             format!("{verb} the group {}", quoted(group.as_str()))
         }

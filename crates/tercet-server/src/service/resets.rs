@@ -1,4 +1,4 @@
-//! Resets and deletes groups. Each request begins with [`Action::Unused`], so the log itself refuses it if a
+//! Resets and deletes groups. Each request begins with [`Action::RequireIdle`], so the log itself refuses it if a
 //! member has joined meanwhile.
 
 use std::time::{Duration, Instant};
@@ -35,7 +35,7 @@ impl Context {
         };
         let topic = request.topic.map(|topic| name_of("topic", &topic)).transpose()?;
         topic.iter().try_for_each(|topic| self.allow(Right::Operate, topic))?;
-        let group = self.unused_group(consumer_name(&request.group)?, deadline).await?;
+        let group = self.empty_group(consumer_name(&request.group)?, deadline).await?;
         let topics =
             topic.as_ref().map_or_else(|| group.topics.clone(), |it| [it.to_string()].into());
         let partitions = self.partitions(topics, deadline).await?;
@@ -71,19 +71,19 @@ impl Context {
         deadline: Instant,
     ) -> Result<v1::DeleteGroupResponse, ApiError> {
         let idle = Duration::from_millis(request.idle_ms);
-        let group = self.unused_group(group_name(&request.group)?, deadline).await?;
+        let group = self.empty_group(group_name(&request.group)?, deadline).await?;
         if group.has_foreign_offsets {
             let partitions = self.partitions(group.topics.clone(), deadline).await?;
             let deletions = Vec::from_iter(partitions.iter().map(|it| position(&group, it, None)));
             self.change_offsets(&group, idle, &deletions, deadline).await?;
         } else {
-            self.carry_out(vec![unused(&group, idle, true)], deadline).await?;
+            self.carry_out(vec![require_idle(&group, idle, true)], deadline).await?;
         }
         Ok(v1::DeleteGroupResponse {})
     }
 
     /// Finds a group, and refuses at once what the log would refuse, so that a dry run says it, too.
-    async fn unused_group(&self, name: ConsumerName, deadline: Instant) -> Result<Group, ApiError> {
+    async fn empty_group(&self, name: ConsumerName, deadline: Instant) -> Result<Group, ApiError> {
         let group = self.find_group(name, true, deadline).await?;
         if self.node.condition.borrow().version < VERSION_GROUPS {
             let why = "this cluster does not store the members of groups: install this program on all \
@@ -105,7 +105,7 @@ impl Context {
         deadline: Instant,
     ) -> Result<(), ApiError> {
         for (done, part) in positions.chunks(OPERATIONS_MAX - 1).enumerate() {
-            let operations = [&[unused(group, idle, false)], part].concat();
+            let operations = [&[require_idle(group, idle, false)], part].concat();
             self.carry_out(operations, deadline).await.map_err(|error| match done {
                 0 => error,
                 _ => error.with_outcome(Outcome::Unknown),
@@ -120,8 +120,8 @@ impl Context {
     }
 }
 
-fn unused(group: &Group, idle: Duration, deletes: bool) -> Operation {
-    let action = Action::Unused { group: group.name.clone(), idle, deletes };
+fn require_idle(group: &Group, idle: Duration, deletes: bool) -> Operation {
+    let action = Action::RequireIdle { group: group.name.clone(), idle, deletes };
     Operation::new(Name::default_stream(), action)
 }
 

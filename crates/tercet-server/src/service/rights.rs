@@ -52,7 +52,7 @@ pub(crate) fn audit_refusal(node: &NodeHandle, client: &ClientName, what: fmt::A
     }
 }
 
-/// What a client may do.
+/// The permissions of a client.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct Permissions {

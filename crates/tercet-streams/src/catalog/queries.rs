@@ -9,7 +9,7 @@ use tercet_wal::Entry;
 
 use super::consumers::{Offset, Row};
 use super::{Catalog, Room, Stream};
-use crate::format::{Body, Change, Span, has_new_records};
+use crate::format::{Body, Span, has_new_records};
 use crate::{ConsumerName, Name, Position, Retention, StreamInfo};
 
 /// A stream with its further partitions.
@@ -225,10 +225,7 @@ impl Catalog {
         else {
             return Vec::new();
         };
-        let created = |(id, change)| {
-            if let Change::Create(name, _) = change { Some((id, name)) } else { None }
-        };
-        let created: BTreeMap<_, _> = body.changes().filter_map(created).collect();
+        let created = body.created();
         let named = |span: Span| {
             let name = created.get(&span.stream).or_else(|| Some(&self.get(span.stream)?.name))?;
             (!name.is_internal()).then(|| (name.to_string(), span.count.into()))

@@ -270,6 +270,14 @@ impl<'a> Body<'a> {
                 None => Receipt::of(entry).is_some(),
             }
     }
+
+    /// Returns the names of the streams that it creates, by their ids.
+    pub(crate) fn created(&self) -> BTreeMap<u64, Name> {
+        let created = |(id, change)| {
+            if let Change::Create(name, _) = change { Some((id, name)) } else { None }
+        };
+        self.changes().filter_map(created).collect()
+    }
 }
 
 /// Returns the body of a valid Append without its trims and compactions, for a restore that undoes them.

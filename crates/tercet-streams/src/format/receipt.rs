@@ -140,7 +140,7 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
                 put_changes(&mut small, changes);
                 (12, limits(retention))
             }
-            Action::Unused { group, deletes, .. } => {
+            Action::RequireIdle { group, deletes, .. } => {
                 small.put_slice(group.as_str().as_bytes());
                 (14, [Some(u64::from(*deletes)), None, None])
             }

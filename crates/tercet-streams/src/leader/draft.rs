@@ -220,8 +220,8 @@ impl<'a> Draft<'a> {
                     next_seq.map(|seq| (seq, &**note)),
                     *leader_epoch,
                 ),
-                (Some((id, _)), Action::Unused { group, idle, deletes }) => {
-                    let result = self.require_unused(group, *idle, *deletes);
+                (Some((id, _)), Action::RequireIdle { group, idle, deletes }) => {
+                    let result = self.require_idle(group, *idle, *deletes);
                     result.map_err(|why| Refusal::Stream(StreamError::without_stream(why)))?;
                     Ok(id)
                 }
@@ -510,7 +510,7 @@ fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static st
         | Action::Append { .. }
         | Action::Produce { .. }
         | Action::Commit { .. }
-        | Action::Unused { .. }
+        | Action::RequireIdle { .. }
         | Action::Settings(_)
         | Action::Position { .. }
         | Action::Trim(_)

@@ -73,7 +73,7 @@ pub enum Action {
     },
     /// Fails if a group or a consumer is in use, so that an operator's request moves nobody's offsets while
     /// they read. Its stream is `default`, whose id is the result. It needs cluster version 4.
-    Unused {
+    RequireIdle {
         /// The group.
         group: ConsumerName,
         /// For how long it must have had no members, and stored no offset.

@@ -41,7 +41,7 @@ pub enum StreamRefusal {
     Recreated,
     /// The stream to create exists with other limits.
     #[error(
-        "it exists with other limits, partitions or compaction: change them with tercet stream set"
+        "it exists with other limits, other partitions or another compaction: change them with tercet stream set"
     )]
     Exists,
     /// The first record would not get the number in `expect_next`.

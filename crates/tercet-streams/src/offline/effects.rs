@@ -1,6 +1,5 @@
 //! What an entry does, in words, for an operator who looks for the entry with a mistake.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use tercet_wal::Entry;
@@ -30,10 +29,7 @@ impl Replay {
             return EntryEffects::default();
         };
         let body = body.unwrap_or_default();
-        let created = |(id, change)| {
-            if let Change::Create(name, _) = change { Some((id, name)) } else { None }
-        };
-        let created: BTreeMap<_, _> = body.changes().filter_map(created).collect();
+        let created = body.created();
         let name = |id| {
             let known =
                 self.catalog().and_then(|it| it.owner_of(id).or(it.get(id))).map(|it| &it.name);

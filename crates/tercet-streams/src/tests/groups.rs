@@ -69,9 +69,9 @@ impl Pair {
     }
 }
 
-fn unused(group: &str, idle_ms: u64, deletes: bool) -> Action {
+fn require_idle(group: &str, idle_ms: u64, deletes: bool) -> Action {
     let (group, idle) = (group.parse().unwrap(), Duration::from_millis(idle_ms));
-    Action::Unused { group, idle, deletes }
+    Action::RequireIdle { group, idle, deletes }
 }
 
 #[test]
@@ -82,10 +82,13 @@ fn an_operator_moves_or_deletes_only_a_group_that_is_unused() {
     pair.run("a", commit("g", Some(1), 7, "")).unwrap();
     let (consumer, note) = ("g".parse().unwrap(), String::new());
     let to_first = Action::Position { consumer, next_seq: Some(1), expect_seq: None, note };
-    let reset = [on("default", unused("g", 0, false)), on("a", to_first)];
+    let reset = [on("default", require_idle("g", 0, false)), on("a", to_first)];
     let offset = |pair: &Pair| Some(pair.follower.consumer("g")?.position("a")?.next_seq);
     assert_eq!(pair.decide(None, &reset).err(), Some(StreamRefusal::HasMembers));
-    assert_eq!(pair.run("default", unused("g", 0, true)).err(), Some(StreamRefusal::HasMembers));
+    assert_eq!(
+        pair.run("default", require_idle("g", 0, true)).err(),
+        Some(StreamRefusal::HasMembers)
+    );
     assert_eq!(offset(&pair), Some(7));
 
     pair.store("g", 2, b"").unwrap();
@@ -93,7 +96,7 @@ fn an_operator_moves_or_deletes_only_a_group_that_is_unused() {
     assert_eq!(offset(&pair), Some(1));
 
     pair.log_ms += DAY_MS - 1;
-    let delete = unused("g", DAY_MS, true);
+    let delete = require_idle("g", DAY_MS, true);
     assert_eq!(pair.run("default", delete.clone()).err(), Some(StreamRefusal::NotIdle));
     pair.log_ms += 1;
     pair.run("default", delete).unwrap();

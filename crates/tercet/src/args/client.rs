@@ -65,7 +65,7 @@ pub(crate) struct SubmitArgs {
     pub(crate) nodes: Nodes,
 }
 
-/// What a command reads: a topic, or one stream.
+/// The topic or the one stream that a command reads.
 #[derive(ClapArgs, Debug)]
 #[group(multiple = false)]
 pub(crate) struct Source {

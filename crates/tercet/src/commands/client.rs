@@ -172,10 +172,7 @@ async fn send(
     let value = |text: String| value_of(text.into_bytes(), is_escaped);
     let result =
         target.submit(texts.into_iter().map(value).collect::<Result<_, _>>()?, options).await;
-    let is_repeated = result
-        .as_ref()
-        .map_or_else(|error| error.reason == Reason::KeyReused, |done| done.duplicate);
-    if may_mean_record_key && is_repeated {
+    if may_mean_record_key && result.as_ref().is_err_and(|it| it.reason == Reason::KeyReused) {
         output::note(
             "note: --key is the idempotency key of the request; the key of a record is --record-key",
         );

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use tercet_client::{ApiError, Client, ListOptions, Reason, v1};
+use tercet_client::{ApiError, Client, Reason, v1};
 use tercet_text::{show_duration, show_size};
 
 use super::stored_streams::count;
@@ -130,10 +130,7 @@ struct Totals {
 
 impl Totals {
     async fn of(client: &Client, name: &str) -> Result<Self, ApiError> {
-        let mut options = ListOptions::default();
-        options.prefix = format!("{name}:");
-        let mut all = vec![client.stream(name).info().await?];
-        all.extend(client.streams_with(options).await?);
+        let all = client.stream(name).partitions().await?;
         Ok(Self {
             stream_id: all[0].id,
             settings: all[0].compaction.unwrap_or_default(),

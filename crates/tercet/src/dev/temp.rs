@@ -28,7 +28,9 @@ pub(super) fn run(args: &DevArgs, json: bool) -> anyhow::Result<u8> {
     processes.start_all()?;
     // The usual port of the page may be reserved for a node of another cluster.
     let (page, _) = serve_nodes(processes.addresses(), None, false, (Some(0), args.open))?;
-    let leader = client.runtime.block_on(announce(&mut processes, &client.api, &page, json))?;
+    let leader = client.runtime.block_on(announce(&mut processes, &client.api, &page, json));
+    let leader =
+        leader.context("the temporary cluster did not start, and its files are deleted")?;
     let leader = leader.ok_or_else(|| Failure::new(3, "the cluster has not started"))?;
     let addresses = json!({
         "url": format!("tercet://{}", processes.addresses().join(",")),

@@ -71,6 +71,7 @@ mod streams_http;
 mod streams_rights;
 mod streams_rust;
 mod submitters;
+mod topics;
 mod trim;
 mod watch;
 mod xmlrpc;

@@ -57,7 +57,7 @@ fn streams_on_the_command_line() {
                 ("tercet submit --stream s x --expect 21 --key once", &repeated(21)),
                 (
                     "tercet submit --stream t x --key once",
-                    "error: [..](KEY_REUSED, not appended)\n[exit 1]",
+                    "note: [..]--record-key\nerror: [..](KEY_REUSED, not appended)\n[exit 1]",
                 ),
                 ("tercet trim --stream s --before 2", "s begins with record 2\n"),
                 ("tercet read --stream s --from 1", "error: [..](TRIMMED)\n[exit 1]"),
@@ -159,12 +159,18 @@ fn a_consumer_goes_on_where_it_ended() {
                 ("tercet consumer delete c --stream s", "c has no position in s\n"),
                 (&read(""), "8\n9\n"),
                 ("tercet submit a b", &appended("1 to 2")),
-                ("tercet consumer set c end", "c goes on with record 3 of default\n"),
+                (
+                    "tercet consumer set c end",
+                    "note: c had no offset in default before\nc goes on with record 3 of default\n",
+                ),
                 ("tercet submit c", &appended(3)),
                 ("tercet read --consumer c", "c\n"),
                 ("tercet read --consumer 'team/für $all' --limit 2", "a\nb\n"),
                 ("tercet read --consumer 'team/für $all'", "c\n"),
-                ("tercet consumer set 'a\nb' 1", "a[..]nb goes on with record 1 of default\n"),
+                (
+                    "tercet consumer set 'a\nb' 1",
+                    "note: [..]\na[..]nb goes on with record 1 of default\n",
+                ),
             ],
         )?;
 

@@ -354,8 +354,8 @@ impl State {
                 return Err(refuse(StreamRefusal::Invalid("")));
             }
             self.find_or_create(operation, ids).map_err(refuse)?;
-            if let Action::Unused { group, idle, deletes } = &operation.action {
-                self.require_unused(group, *idle, *deletes).map_err(StreamError::without_stream)?;
+            if let Action::RequireIdle { group, idle, deletes } = &operation.action {
+                self.require_idle(group, *idle, *deletes).map_err(StreamError::without_stream)?;
             }
             self.act(operation, lists, log_ms).map_err(refuse)
         };
@@ -555,7 +555,7 @@ impl State {
                     return Err(StreamRefusal::Exists);
                 }
             }
-            Action::Unused { .. } => {}
+            Action::RequireIdle { .. } => {}
             Action::Settings(changes) => self.change_settings(name, changes)?,
             Action::Compact if !stream.is_compacted() => return Err(StreamRefusal::Invalid("")),
             Action::Compact => stream.want_pass(lists.get(list).unwrap_or(&empty), log_ms),
@@ -595,7 +595,7 @@ fn is_invalid(operation: &Operation, earlier: &[Operation]) -> bool {
         Action::Settings(ref changes) => {
             operation.stream.is_default() && changes.iter().any(|it| it.0 == compaction::POLICY)
         }
-        Action::Partition { .. } | Action::Unused { .. } => false,
+        Action::Partition { .. } | Action::RequireIdle { .. } => false,
     }
 }
 

@@ -296,7 +296,7 @@ impl Requests {
     fn of_operator(&mut self, oracle: &Oracle) -> Vec<Operation> {
         let group: ConsumerName = self.any(&["x", GROUPS[0], GROUPS[1]]).parse().expect("a name");
         let (idle, deletes) = (Duration::from_hours(self.any(&[0, 0, 24])), self.random.chance(30));
-        let check = Action::Unused { group: group.clone(), idle, deletes };
+        let check = Action::RequireIdle { group: group.clone(), idle, deletes };
         let stream = self.stream();
         let next_seq = Some(self.seq_in(oracle.latest().streams.get(&stream)));
         let reset =

@@ -126,7 +126,7 @@ impl<'a> Draft<'a> {
 
     /// Checks that a consumer has no members and has been idle, and perhaps deletes it. A member learns its
     /// assignment only after it is stored, so it then finds what this request has left.
-    pub(super) fn require_unused(
+    pub(super) fn require_idle(
         &mut self,
         name: &ConsumerName,
         idle: Duration,

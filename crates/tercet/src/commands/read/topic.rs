@@ -81,7 +81,9 @@ async fn print_merged(
         while last.is_some() || (merged.len() as u64) < limit {
             let Some(record) = take_earliest(partitions) else { break };
             merged.push_back(record);
-            merged.drain(..usize::from(last.is_some_and(|last| merged.len() as u64 > last)));
+            if last.is_some_and(|last| merged.len() as u64 > last) {
+                merged.pop_front();
+            }
         }
         if last.is_some() && !is_done {
             continue;

@@ -67,7 +67,7 @@ impl State {
     }
 
     /// `idle` is nothing, or longer than any run.
-    pub(super) fn require_unused(
+    pub(super) fn require_idle(
         &mut self,
         name: &ConsumerName,
         idle: Duration,
