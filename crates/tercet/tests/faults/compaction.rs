@@ -82,7 +82,10 @@ fn the_command_line_compacts_a_stream() {
                 ),
                 ("tercet submit --stream t x", &invalid("give every record a key")),
                 (WRITE, ""),
-                ("tercet consumer set c 3 --stream t", "c goes on with record 3 of t\n"),
+                (
+                    "tercet consumer set c 3 --stream t",
+                    "note: [..]\nc goes on with record 3 of t\n",
+                ),
                 (
                     "tercet stream compact t",
                     "t is compacted to 4 records in [..], from 6 records in [..]\n",

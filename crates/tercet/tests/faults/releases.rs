@@ -181,7 +181,7 @@ fn check_streams_go_on(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Resul
             (set, "error: [..]tercet upgrade (UPGRADE_NEEDED, not appended)\n[exit 1]"),
             (prune, "error: [..]run tercet upgrade\n[exit 1]"),
             ("tercet upgrade", "the cluster has version 4: [..]\n"),
-            (set, "my group goes on with record 2 of orders\n"),
+            (set, "note: [..]\nmy group goes on with record 2 of orders\n"),
         ],
     )?;
     // The checkpoint has the new encoding.
