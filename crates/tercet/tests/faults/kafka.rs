@@ -181,7 +181,7 @@ fn the_command_line_knows_partitions() {
             ("streams orders", 0, "the first of 3 partitions"),
             ("submit 1 --stream orders:2", 0, ""),
             ("submit 1 --stream orders:0", 1, "partition 0 is a"),
-            ("stream create orders:3", 1, "only Kafka's clients add"),
+            ("stream create orders:3", 1, "give it partitions"),
             ("stream delete orders:1", 1, "without its number"),
             ("stream delete orders", 0, "with all 3 partitions"),
         ] {
