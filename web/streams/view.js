@@ -127,7 +127,7 @@ export class StreamsView {
     const { signal } = (this.#shown = new AbortController())
     addEventListener('keydown', event => this.#onKey(event), { signal })
     this.#state.explained = undefined
-    const described = this.#enter(fromAddress(location.hash), true)
+    const entered = this.#enter(fromAddress(location.hash), true)
     repeat(signal, () => this.#explain(signal))
     const survey = new Survey(this.#nodes, signal)
     const look = async () => {
@@ -135,7 +135,7 @@ export class StreamsView {
       if (!signal.aborted) this.#change(surveyed)
     }
     // For its metrics a node goes through all its streams.
-    Promise.race([described, pause(HEAD_START, signal)]).then(() => repeat(signal, look, REFRESH))
+    Promise.race([entered, pause(HEAD_START, signal)]).then(() => repeat(signal, look, REFRESH))
   }
 
   hide() {
@@ -159,7 +159,7 @@ export class StreamsView {
   }
 
   /**
-   * Shows a place, and returns when it is described.
+   * Shows a place, and returns when it is described and its records are read.
    * @param {Place} place
    * @param {boolean} isAnew whether nothing that was read before counts
    */
@@ -192,8 +192,10 @@ export class StreamsView {
     const isOpening = differs('record') && !differs('from', 'before', 'follow')
     const isOther = differs('tab', 'partition', 'find')
     if (isOther || !isOpening) this.#read.abort()
-    if (!place.tab && (isOther || !(isOpening || isPinned))) this.#readRecords()
-    return differs('tab', 'prefix', 'after') && this.#refresh()
+    return Promise.all([
+      !place.tab && (isOther || !(isOpening || isPinned)) && this.#readRecords(),
+      differs('tab', 'prefix', 'after') && this.#refresh(),
+    ])
   }
 
   /** @param {string} name */
