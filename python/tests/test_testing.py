@@ -103,6 +103,7 @@ def test_nothing_is_left_if_the_test_is_killed_during_the_start(temp):
         ({"program": "/no/such/tercet"}, "cannot be started.*/no/such/tercet"),
         ({"program": "echo"}, "not JSON"),
         ({"env": {"TERCET_HEARTBEAT": "10s"}}, "heartbeat"),
+        ({"env": {"TERCET_KAFKA_PARTITIONS": "x"}}, "invalid value .x.*TERCET_KAFKA_PARTITIONS"),
     ],
 )
 def test_a_failed_start_says_why_and_leaves_nothing(temp, arguments, cause):

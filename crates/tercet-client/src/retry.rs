@@ -5,7 +5,7 @@ use std::hash::BuildHasher;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::access::NotOfCluster;
 use crate::client::{Client, Node};
@@ -178,6 +178,13 @@ impl Client {
                             self.nodes[at].address,
                             plain(&status)
                         );
+                    } else if is_broken(&status) {
+                        error.message = format!(
+                            "{} gave no answer in gRPC: {}. If its node runs, check that this is \
+                             the client port, and not that of Kafka or of the peers",
+                            self.nodes[at].address,
+                            plain(&status)
+                        );
                     }
                     error
                 }
@@ -219,6 +226,13 @@ impl Client {
 fn is_unreached(status: &Status) -> bool {
     let is_refused = |error: &std::io::Error| error.kind() == std::io::ErrorKind::ConnectionRefused;
     cause::<tonic::ConnectError>(status).is_some() || cause(status).is_some_and(is_refused)
+}
+
+/// Returns whether the connection broke, or the answer is not gRPC. A node's own errors have details.
+fn is_broken(status: &Status) -> bool {
+    let is_timeout = cause::<tonic::TimeoutExpired>(status).is_some();
+    cause::<tonic::transport::Error>(status).is_some() && !is_timeout
+        || status.code() == Code::Internal && status.details().is_empty()
 }
 
 /// Returns the first cause of this type.
@@ -290,6 +304,23 @@ mod tests {
             assert_eq!(outcome_of(v1::RevokeRequest::default(), first).await, outcome);
             assert_eq!(outcome_of(v1::ReadRequest::default(), first).await, Outcome::NotAppended);
         }
+    }
+
+    #[tokio::test]
+    async fn a_port_of_another_protocol_is_named() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            while let Ok((connection, _)) = listener.accept().await {
+                connection.readable().await.unwrap();
+            }
+        });
+        let client = Client::new([&address]).unwrap();
+        let ask = |node: Node, _| async move {
+            crate::connection::log_client(&node.channel).submit(v1::SubmitRequest::default()).await
+        };
+        let error = client.retry(Duration::from_millis(200), ask, &mut false).await.unwrap_err();
+        assert!(error.message.starts_with(&address), "{error}");
     }
 
     #[tokio::test]

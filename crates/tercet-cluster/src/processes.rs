@@ -213,12 +213,15 @@ impl Processes {
         fs::read_to_string(self.log_path(id)).unwrap_or_default()
     }
 
-    /// Returns the last line that a node logged.
+    /// Returns the last line that a node logged. A tip comes with the error before it.
     pub fn last_line(&self, id: usize) -> String {
         let log = self.log(id);
-        let last =
-            log.lines().rfind(|line| !line.trim().is_empty() && !line.starts_with(HELP_HINT));
-        last.unwrap_or("it logged nothing").to_owned()
+        let is_text = |line: &&str| !line.is_empty() && !line.starts_with(HELP_HINT);
+        let mut lines = log.lines().map(str::trim).rev().filter(is_text);
+        match (lines.next(), lines.next()) {
+            (Some(tip), Some(error)) if tip.starts_with("tip:") => format!("{error}; {tip}"),
+            (last, _) => last.unwrap_or("it logged nothing").to_owned(),
+        }
     }
 
     /// Returns the addresses on which the nodes listen for clients.
