@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import json
 import ssl
+import warnings
+from contextlib import suppress
 from datetime import datetime, timedelta
+from typing import TypeVar
 from urllib.parse import quote
 
 from ._access import Access
@@ -15,6 +18,8 @@ from .records import Appended, Data, Headers, Record, Values, encode, millisecon
 
 # Half the time for which a cluster remembers an idempotency key, in seconds.
 _TIMEOUT_MAX = 300
+
+_Opened = TypeVar("_Opened")
 
 
 class Client:
@@ -41,6 +46,11 @@ class Client:
         """Returns a handle to a stream, without a request. The first append creates a stream."""
         return Stream(self._transport, name)
 
+    def partitions(self, topic: str) -> list[Stream]:
+        """Returns the streams of a topic, in order: `orders`, `orders:1` and so on."""
+        names = _partitions(self._transport, _text("the name of a topic", topic))
+        return [Stream(self._transport, name, is_partition=True) for name in names]
+
     def atomic(self) -> Atomic:
         """Begins a request of which all parts happen, or none."""
         return Atomic(self._transport)
@@ -62,9 +72,10 @@ class Client:
 class Stream:
     """A handle to a stream, from `Client.stream`. Threads may share it."""
 
-    def __init__(self, transport: Transport, name: str) -> None:
+    def __init__(self, transport: Transport, name: str, *, is_partition: bool = False) -> None:
         self.name = _text("the name of a stream", name)
         self._transport = transport
+        self._may_mean_topic = not is_partition and ":" not in name and name != "default"
 
     def append(
         self,
@@ -93,17 +104,34 @@ class Stream:
         They begin at the number `start`, at the time `since`, with the `last` so many, or else
         with the first that is kept.
         """
-        return Reader(self._transport, self.name, _start(start, since, last), follows=False)._open()
+        reader = Reader(self._transport, self.name, _start(start, since, last), follows=False)
+        return self._warn_of_partitions(reader._open())
 
     def follow(
         self, start: int | None = None, *, since: datetime | None = None, last: int | None = None
     ) -> Reader:
         """Does the same as `read`, but waits for the stream and for new records."""
-        return Reader(self._transport, self.name, _start(start, since, last), follows=True)._open()
+        reader = Reader(self._transport, self.name, _start(start, since, last), follows=True)
+        return self._warn_of_partitions(reader._open())
 
     def consumer(self, name: str) -> Consumer:
         """Reads the stored offset of a consumer, and returns the consumer at that offset."""
-        return Consumer(self._transport, self.name, name)
+        return self._warn_of_partitions(Consumer(self._transport, self.name, name))
+
+    def _warn_of_partitions(self, opened: _Opened) -> _Opened:
+        """Warns once if the name is also that of a topic with further partitions."""
+        count = 1
+        if self._may_mean_topic:
+            self._may_mean_topic = False
+            with suppress(Error):  # It is only a warning, and older nodes know no topics.
+                count = len(_partitions(self._transport, self.name))
+        if count > 1:
+            warnings.warn(
+                f"the stream {self.name} is only the first of {count} partitions: "
+                f"client.partitions({self.name!r}) returns all",
+                stacklevel=3,
+            )
+        return opened
 
     def __repr__(self) -> str:
         return f"<tercet.Stream {self.name}>"
@@ -152,15 +180,25 @@ class Consumer:
         positions = [*atomic._parts["positions"], {**position, "stream_id": stream_id}]
         try:
             appended = _send(self._transport, {**atomic._parts, "positions": positions}, None)
-        except BaseException as error:
-            # If the commit has happened after all, the next one learns that by its `Conflict`.
-            mine = (self._stream, self.name)
-            if isinstance(error, Conflict) and (error.stream, error.consumer) == mine:
-                self.offset = error.next_seq or None
-            self._reader = self._reader_at_offset(stream_id)
+        except Conflict as error:
+            if (error.stream, error.consumer) != (self._stream, self.name):
+                raise
+            if not error.next_seq:
+                # A program goes on after a `Conflict`, and would repeat all its work.
+                why = (
+                    f"the offset of {self.name} in {self._stream} was deleted while it ran: store "
+                    "one with `tercet consumer set`, or a new consumer begins at the first record"
+                )
+                raise Error("NOT_FOUND", why, error.outcome) from error
+            self.offset = error.next_seq
             raise
-        self.offset = next_seq
-        return appended
+        else:
+            self.offset = next_seq
+            return appended
+        finally:
+            # If a failed commit has happened after all, the next one learns that by its `Conflict`.
+            if self._has_uncommitted():
+                self._reader = self._reader_at_offset(stream_id)
 
     def _has_uncommitted(self) -> bool:
         return self._reader.next_seq != self.offset
@@ -221,7 +259,7 @@ class Atomic:
     ) -> Atomic:
         """Deletes the oldest records: `before` a number, all but `keep`, or those `older_than`."""
         age = None if older_than is None else older_than // timedelta(milliseconds=1)
-        bound = _given(before=before, keep=keep, older_than_ms=age)
+        bound = _numbers(before=before, keep=keep, older_than_ms=age)
         if len(bound) != 1:
             raise ValueError("a trim needs exactly one of before, keep and older_than")
         self._parts["trims"].append({"stream": _name(stream), **bound})
@@ -262,17 +300,18 @@ def _append(
     expect_next: int | None,
 ) -> Json:
     records = encode(values, key, headers, time)
-    return _given(stream=_name(stream), records=records, expect_next=expect_next)
+    return _given(stream=_name(stream), records=records, **_numbers(expect_next=expect_next))
 
 
 def _position(
     stream: Stream | str, consumer: str, next_seq: int | None, expect_seq: int | None
 ) -> Json:
-    condition = _given(expect_seq=expect_seq)
-    return {"stream": _name(stream), "consumer": consumer, "next_seq": next_seq, **condition}
+    condition = _numbers(next_seq=next_seq, expect_seq=expect_seq)
+    return {"stream": _name(stream), "consumer": consumer, "next_seq": None, **condition}
 
 
 def _start(start: int | None, since: datetime | None, last: int | None) -> Json:
+    _numbers(start=start, last=last)
     since_ms = None if since is None else milliseconds(since)
     query = _given(**{"from": start, "since": since_ms, "last": last})
     if len(query) > 1:
@@ -282,6 +321,15 @@ def _start(start: int | None, since: datetime | None, last: int | None) -> Json:
 
 def _given(**fields: object) -> Json:
     return {name: value for name, value in fields.items() if value is not None}
+
+
+def _numbers(**fields: int | None) -> Json:
+    for name, value in _given(**fields).items():
+        if isinstance(value, bool) or not isinstance(value, int):
+            raise TypeError(f"{name} must be int, not {type(value).__name__}")
+        if value < 0:
+            raise ValueError(f"{name} must be 0 or more, not {value}")
+    return _given(**fields)
 
 
 def _name(stream: Stream | str) -> str:
@@ -294,3 +342,8 @@ def _text(what: str, text: str) -> str:
     if not text:
         raise ValueError(f"{what} must not be empty")
     return text
+
+
+def _partitions(transport: Transport, topic: str) -> list[str]:
+    found = transport.get(f"/v1/topics/{quote(topic, safe='')}", {})
+    return [partition["name"] for partition in found["partitions"]]

@@ -68,7 +68,7 @@ def encode(values: Values, key: Data | None, headers: Headers | None, time: date
     """
     if values is None or isinstance(values, (*_DATA, NewRecord)):
         values = [values]
-    elif isinstance(values, Mapping) or not isinstance(values, Iterable):
+    elif isinstance(values, (Mapping, Record)) or not isinstance(values, Iterable):
         raise _no_data("a value", values)
     shared = _encode_fields(key, headers, time)
     shared_text = "".join(shared.values())
@@ -144,5 +144,7 @@ def _decode_data(data: str | dict[str, str] | None) -> bytes | None:
 
 
 def _no_data(what: str, data: object) -> TypeError:
+    if isinstance(data, Record):
+        return TypeError("a Record is what a read returns: append its value, or a NewRecord")
     kind = type(data).__name__
     return TypeError(f"{what} must be bytes or str, not {kind}: encode it, as with json.dumps")

@@ -53,6 +53,9 @@ class Cluster:
         program: str | os.PathLike[str] | None = None,
         env: Mapping[str, str] | None = None,
     ) -> None:
+        for name, value in (env or {}).items():
+            if not isinstance(value, str):
+                raise TypeError(f"{name} in env must be str, not {type(value).__name__}")
         inherited = {name: it for name, it in os.environ.items() if not name.startswith("TERCET_")}
         command = [os.fspath(program or _find_program()), "dev", "--temp", "--json"]
         self._dev = _Dev([*command, f"--nodes={nodes}"], {**inherited, **(env or {})})
@@ -65,7 +68,7 @@ class Cluster:
         self.url: str = started["url"]
         """For `tercet.Client`, and for `TERCET_URL`."""
         self.bootstrap_servers: str = started["bootstrap_servers"]
-        """For Kafka clients."""
+        """For Kafka clients, with commas between the addresses."""
         self.nodes: list[str] = started["nodes"]
         """The addresses for HTTP and gRPC, as `host:port`. Node 1 is `nodes[0]`."""
         self.page: str = started["page"]

@@ -89,3 +89,36 @@ def test_the_command_line_shares_the_offsets_also_in_default(shared, client):
     billing.commit()
     assert run("tercet", "read", "--consumer", "billing", url=shared.url) == "b"
     assert default.consumer("billing").offset == 3
+
+
+def test_a_consumer_whose_offset_is_deleted_does_not_begin_again(shared, client, stream):
+    results = client.stream(f"{stream.name}.results")
+    billing = stream.consumer("deleted")
+
+    def bill():
+        billing.commit_with(client.atomic().append(results, values(billing.next_page())))
+
+    stream.append("a")
+    bill()
+    run("tercet", "group", "delete", "deleted", url=shared.url)
+    stream.append("b")
+    for _ in range(2):
+        with fails("NOT_FOUND", match="deleted while it ran"):
+            bill()
+    run("tercet", "consumer", "set", "deleted", "2", "--stream", stream.name, url=shared.url)
+    bill()
+    assert values(results.read()) == [b"a", b"b"]
+
+
+@pytest.mark.parametrize(
+    "begin", [tercet.Stream.read, tercet.Stream.follow, lambda stream: stream.consumer("c")]
+)
+def test_a_reader_of_one_partition_is_warned_once(shared, client, stream, begin):
+    run("tercet", "stream", "create", stream.name, "--partitions=2", url=shared.url)
+    with pytest.warns(UserWarning, match="first of 2 partitions") as caught:
+        begin(stream)
+    assert caught[0].category is UserWarning and "client.py" not in caught[0].filename
+    partitions = client.partitions(stream.name)
+    assert [it.name for it in partitions] == [stream.name, f"{stream.name}:1"]
+    for quiet in [stream, *partitions]:
+        begin(quiet)  # The tests turn warnings into errors.

@@ -2,7 +2,18 @@
 import { h } from '../vendor/preact.js'
 import { counted, duration, grouped, offset, sequence, sum } from './format.js'
 import { deleteGroup, resetGroup } from './offsets.js'
-import { commands, figures, lag, link, notices, shortened, stateOf, table, topicLink } from './parts.js'
+import {
+  commands,
+  figures,
+  lag,
+  link,
+  notices,
+  partly,
+  shortened,
+  stateOf,
+  table,
+  topicLink,
+} from './parts.js'
 import { ofStream, toAddress } from './place.js'
 /** @import { Group, Member, Offset } from './api.js' */
 /** @import { ViewActions, ViewState } from './view.js' */
@@ -38,7 +49,7 @@ export function groupScreen(state, actions) {
     group &&
       figures({
         State: stateOf(group),
-        'Total lag': group.offsets.some(one => one.next_seq) ? grouped(group.lag) : '–',
+        'Total lag': group.offsets.some(one => one.next_seq) ? [grouped(group.lag), partly(group)] : '–',
         Members: group.kafka && grouped(members),
         Assignor: !!group.protocol && shortened(group.protocol),
         Generation: members > 0 && grouped(group.generation ?? 0),

@@ -9,6 +9,7 @@ import {
   groupLink,
   lag,
   lagging,
+  partly,
   link,
   notices,
   rate,
@@ -117,7 +118,9 @@ export function groupList(state) {
       stateOf(group),
       group.kafka ? grouped(group.members.length) : '–',
       topics(group),
-      group.offsets.some(one => one.next_seq) ? lag(place.name ? lagHere(group) : group.lag) : '–',
+      group.offsets.some(one => one.next_seq)
+        ? [lag(place.name ? lagHere(group) : group.lag), partly(group, place.name)]
+        : '–',
     ]),
   )
 }

@@ -121,6 +121,9 @@ export class Nodes {
       } catch (error) {
         if (!(error instanceof Failure)) throw error
         if (!error.isFinal && error.status !== 403 && performance.now() < deadline) continue
+        // A node that waits for a majority still answers reads.
+        if (error.status === 0)
+          error.message = 'No node has confirmed the change. It needs a majority of the nodes.'
         throw Object.assign(error, { isUnknown: failures.some(failure => failure.isUnknown) })
       }
     }

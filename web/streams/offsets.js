@@ -52,7 +52,7 @@ export const resetGroup = group => ({
       change: { method: 'POST', path, params },
       question: [
         moves(offsets),
-        to !== 'first' &&
+        to === 'end' &&
           h(
             'p',
             null,

@@ -152,6 +152,18 @@ export const rate = all =>
     : `${rounded(all.reduce((/** @type {number} */ sum, one) => sum + (one ?? 0), 0))}/s`
 
 /**
+ * Says so if a group's lag leaves out partitions with records, in which it has no offset.
+ * @param {import('./api.js').Group} group
+ * @param {string} [topic] the only one that counts
+ */
+export function partly({ offsets }, topic) {
+  const all = offsets.filter(one => !topic || one.topic === topic)
+  const isPartial = all.some(one => !one.next_seq && one.end_seq > one.first_seq)
+  const stored = all.filter(one => one.next_seq).length
+  return isPartial && h('small', null, ` (in ${stored} of ${all.length} partitions)`)
+}
+
+/**
  * Names the groups that lag most in a topic.
  * @param {Topic} topic
  * @param {number} most

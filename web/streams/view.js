@@ -363,8 +363,11 @@ export class StreamsView {
     if ('seq' in target) {
       const { seq } = target
       const partition = place.partition ?? (topic?.partitions.length === 1 ? 0 : undefined)
-      if (partition !== undefined)
-        return this.#turn({ find: undefined, from: [seq], record: [partition, seq] })
+      if (partition !== undefined) {
+        this.#turn({ find: undefined, from: [seq], record: [partition, seq] })
+        const isAhead = seq >= (topic?.partitions[partition]?.next_seq ?? Infinity)
+        return this.#change({ remark: isAhead ? `This partition has not reached ${position(seq)}.` : '' })
+      }
       const from = topic?.partitions.map(() => seq)
       this.#turn({ find: undefined, from })
       const isLate = topic?.partitions.every(stream => seq >= stream.next_seq)

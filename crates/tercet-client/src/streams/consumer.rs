@@ -35,6 +35,8 @@ pub struct Consumer {
     stream: StreamHandle,
     name: String,
     page_size: usize,
+    /// Whether it has seen an offset. If that is gone, to begin again would repeat all its work.
+    has_offset: bool,
     /// `None` while the stored offset must be fetched.
     reading: Option<(ConsumerOffset, Reader)>,
 }
@@ -59,7 +61,13 @@ impl StreamHandle {
         if name.is_empty() {
             return Err(ApiError::new(Reason::Invalid, "the name of a consumer is not empty"));
         }
-        let mut consumer = Consumer { stream: self.clone(), name, page_size: 1000, reading: None };
+        let mut consumer = Consumer {
+            stream: self.clone(),
+            name,
+            page_size: 1000,
+            has_offset: false,
+            reading: None,
+        };
         match consumer.resume().await.map(drop) {
             Err(error) if !consumer.awaits_stream(&error) => Err(error),
             Ok(()) | Err(_) => Ok(consumer),
@@ -78,7 +86,8 @@ impl Consumer {
     ///
     /// # Errors
     /// [`Reason::Trimmed`] if retention has overtaken the offset. [`Reason::NotFound`] or
-    /// [`Reason::Recreated`] if the stream was deleted.
+    /// [`Reason::Recreated`] if the stream was deleted. [`Reason::NotFound`] also after a commit
+    /// that found the offset deleted.
     pub async fn next_page(&mut self) -> Result<Vec<v1::StreamRecord>, ApiError> {
         let count = self.page_size;
         loop {
@@ -124,6 +133,7 @@ impl Consumer {
                 Err(error) => return Err(error),
             }
         }
+        self.has_offset = true;
         self.reading = Some((offset, reader));
         Ok(true)
     }
@@ -132,6 +142,16 @@ impl Consumer {
         if self.reading.is_none() {
             let offset = ConsumerOffset::new(&self.stream, &self.stream.info().await?, &self.name);
             self.stream = offset.stream.clone();
+            if self.has_offset && offset.stored.is_none() {
+                let why = format!(
+                    "the offset of {} in {} was deleted while it ran: store one with tercet consumer \
+                     set, or a new consumer begins at the first record",
+                    self.name,
+                    self.stream.name()
+                );
+                return Err(ApiError::new(Reason::NotFound, why));
+            }
+            self.has_offset = offset.stored.is_some();
             let reader = self.stream.follow(offset.start()).await?;
             self.reading = Some((offset, reader));
         }

@@ -64,6 +64,19 @@ pub(crate) fn rights_of(principal: &Principal) -> Rights {
 }
 
 impl Group {
+    /// Returns a group that does not exist yet.
+    pub(super) const fn new(name: ConsumerName) -> Self {
+        Self {
+            name,
+            stored: None,
+            idle: None,
+            offsets: BTreeMap::new(),
+            topics: BTreeSet::new(),
+            has_foreign_offsets: false,
+            members: None,
+        }
+    }
+
     /// Returns `None` if the group is hidden from the client.
     fn of(consumer: ConsumerInfo<'_>, rights: &Rights, log_ms: u64) -> Option<Self> {
         let readable = || consumer.positions().filter(|it| rights.may_read(it.stream.split().0));

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use tercet_client::v1::reset_group_request::To;
 use tercet_client::{ApiError, Outcome, Reason, v1};
 use tercet_replica::{
-    Action, ConsumerName, Name, OPERATIONS_MAX, Operation, RequestName, Start, StreamError,
-    StreamInfo, StreamRefusal, VERSION_GROUPS,
+    Action, Catalog, ConsumerName, Name, OPERATIONS_MAX, Operation, RequestName, Start,
+    StreamError, StreamInfo, StreamRefusal, VERSION_GROUPS,
 };
 
 use super::groups::Group;
@@ -35,7 +35,14 @@ impl Context {
         };
         let topic = request.topic.map(|topic| name_of("topic", &topic)).transpose()?;
         topic.iter().try_for_each(|topic| self.allow(Right::Operate, topic))?;
-        let group = self.empty_group(consumer_name(&request.group)?, deadline).await?;
+        let name = consumer_name(&request.group)?;
+        let group = match self.find_group(name.clone(), true, deadline).await {
+            Err(error) if error.reason == Reason::NotFound && topic.is_some() => {
+                self.new_group(name, deadline).await?.ok_or(error)?
+            }
+            found => found?,
+        };
+        self.check_empty(&group)?;
         let topics =
             topic.as_ref().map_or_else(|| group.topics.clone(), |it| [it.to_string()].into());
         let partitions = self.partitions(topics, deadline).await?;
@@ -71,7 +78,8 @@ impl Context {
         deadline: Instant,
     ) -> Result<v1::DeleteGroupResponse, ApiError> {
         let idle = Duration::from_millis(request.idle_ms);
-        let group = self.empty_group(group_name(&request.group)?, deadline).await?;
+        let group = self.find_group(group_name(&request.group)?, true, deadline).await?;
+        self.check_empty(&group)?;
         if group.has_foreign_offsets {
             let partitions = self.partitions(group.topics.clone(), deadline).await?;
             let deletions = Vec::from_iter(partitions.iter().map(|it| position(&group, it, None)));
@@ -82,9 +90,20 @@ impl Context {
         Ok(v1::DeleteGroupResponse {})
     }
 
-    /// Finds a group, and refuses at once what the log would refuse, so that a dry run says it, too.
-    async fn empty_group(&self, name: ConsumerName, deadline: Instant) -> Result<Group, ApiError> {
-        let group = self.find_group(name, true, deadline).await?;
+    /// Returns `None` if the name is taken, also by a group that the client may not see.
+    async fn new_group(
+        &self,
+        name: ConsumerName,
+        deadline: Instant,
+    ) -> Result<Option<Group>, ApiError> {
+        let look = move |catalog: &Catalog| {
+            catalog.consumer(name.as_str()).is_none().then(|| Group::new(name.clone()))
+        };
+        self.node.inspect(false, deadline, look).await
+    }
+
+    /// Refuses at once what the log would refuse, so that a dry run says it, too.
+    fn check_empty(&self, group: &Group) -> Result<(), ApiError> {
         if self.node.condition.borrow().version < VERSION_GROUPS {
             let why = "this cluster does not store the members of groups: install this program on all \
                        nodes, and run tercet upgrade. Until then, use tercet consumer set or delete";
@@ -93,7 +112,7 @@ impl Context {
         if group.has_members() {
             return Err(stream_error(&StreamError::without_stream(StreamRefusal::HasMembers)));
         }
-        Ok(group)
+        Ok(())
     }
 
     /// Changes offsets in as few requests as possible.

@@ -36,7 +36,7 @@ tercet group reset fraud 15m --topic payments --dry-run\n  tercet group reset fr
         /// first, end, a time such as 2026-12-24T18:00Z, or an age such as 15m
         #[arg(value_parser = parse_place)]
         to: Place,
-        /// Only in this topic [default: all in which it has an offset]
+        /// Only in this topic; with it, the group may be new [default: all in which it has an offset]
         #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
         topic: Option<String>,
         /// Print the new offsets, and change nothing
@@ -56,7 +56,7 @@ pub(crate) struct DeleteGroupsArgs {
     /// Names of the groups
     #[arg(required_unless_present = "idle", conflicts_with_all = ["idle", "prefix", "dry_run"])]
     pub(crate) names: Vec<String>,
-    /// All groups that have had no members and have stored no offset for this long, such as 7d
+    /// All Kafka groups that have had no members and have stored no offset for this long, such as 7d
     #[arg(long, value_name = "TIME", value_parser = parse_idle)]
     pub(crate) idle: Option<Duration>,
     /// With --idle: only the groups whose names begin with this

@@ -10,10 +10,12 @@ const SUBMIT: &str =
 const READ: &str = "`tercet read NAME` prints a topic, and `tercet tail -f NAME` follows it";
 const CLUSTER: &str = "name the nodes with --node, or once in TERCET_NODES or TERCET_URL";
 const RESET: &str = "`tercet group reset NAME first` moves a group; so do `end` and a time";
+const GROUPS: &str =
+    "`tercet groups` lists consumers and groups, and `tercet groups NAME` shows one";
 const LISTS: &str = "list ls info describe report get show";
 
 /// Commands, the words that may follow them, and the advice. No words stand for any.
-const COMMANDS: [(&str, &str, &str); 18] = [
+const COMMANDS: [(&str, &str, &str); 19] = [
     ("produce pub publish put append write send", "", SUBMIT),
     ("consume sub subscribe get watch cat", "", READ),
     ("topic stream", "produce pub", SUBMIT),
@@ -32,13 +34,10 @@ const COMMANDS: [(&str, &str, &str); 18] = [
     ),
     ("stream", LISTS, "`tercet streams` lists the streams, and `tercet streams NAME` shows one"),
     ("topic", "", "`tercet topics` lists the topics, and `tercet topics NAME` shows one"),
-    (
-        "group consumer",
-        LISTS,
-        "`tercet groups` lists consumers and groups, and `tercet groups NAME` shows one",
-    ),
+    ("group consumer", LISTS, GROUPS),
     ("group consumer", "seek reset reset-offsets", RESET),
-    ("group consumer", "rm del", "`tercet group delete NAME` deletes a consumer or a group"),
+    ("group consumer", "delete rm del", "`tercet group delete NAME` deletes a consumer or a group"),
+    ("group", "", GROUPS),
     (
         "consumer",
         "add create next",
@@ -55,12 +54,15 @@ const COMMANDS: [(&str, &str, &str); 18] = [
 ];
 
 /// Options, and the advice.
-const OPTIONS: [(&str, &str); 7] = [
+const OPTIONS: [(&str, &str); 10] = [
     ("-s -b --server --servers --brokers --endpoints --bootstrap-server --context --url", CLUSTER),
     (
         "-o -w --output --format --write-out --offset",
         "--json prints JSON; a read begins at --since, --last or --from",
     ),
+    ("-t --topic", "--stream NAME names a stream, which is the first partition of its topic"),
+    ("-n -c --num --count --max-messages", "--limit N ends a read after so many records"),
+    ("-f --follow", READ),
     ("-k", "the key of a record is --record-key"),
     ("-H", "a header is --header NAME=VALUE"),
     ("-g --group", "--consumer NAME reads on from a stored offset"),
@@ -73,6 +75,12 @@ const OPTIONS: [(&str, &str); 7] = [
 
 fn has(list: &str, word: &str) -> bool {
     list.split(' ').any(|known| known == word)
+}
+
+fn advice_for(command: &str, next: &str) -> Option<&'static str> {
+    let fits =
+        |commands, after: &str| has(commands, command) && (after.is_empty() || has(after, next));
+    COMMANDS.iter().find(|(commands, after, _)| fits(commands, after)).map(|(.., advice)| *advice)
 }
 
 /// Moves a `--node` that comes before the command behind it.
@@ -98,11 +106,13 @@ pub(super) fn with_advice(mut error: clap::Error, words: &[OsString]) -> clap::E
     let mut plain = words.iter().filter(|word| !word.starts_with('-')).copied();
     let (command, next) = (plain.next().unwrap_or(""), plain.next().unwrap_or(""));
     let advice = match (error.kind(), error.get(ContextKind::InvalidArg)) {
-        (ErrorKind::InvalidSubcommand, _) => (COMMANDS.iter())
-            .find(|(commands, after, _)| {
-                has(commands, command) && (after.is_empty() || has(after, next))
-            })
-            .map(|(.., advice)| *advice),
+        (ErrorKind::InvalidSubcommand, _) => advice_for(command, next),
+        // As in `topics create orders`.
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(word)))
+            if has("topics streams groups", command) && !word.starts_with('-') =>
+        {
+            advice_for(command.trim_end_matches('s'), next)
+        }
         (ErrorKind::UnknownArgument, Some(ContextValue::String(option))) => {
             OPTIONS.iter().find(|(options, _)| has(options, option)).map(|(_, advice)| *advice)
         }
@@ -151,6 +161,12 @@ mod tests {
             ("topic consume orders", "`tercet read NAME`"),
             ("topic describe orders", "`tercet topics NAME`"),
             ("group seek g --to start", "`tercet group reset"),
+            ("topics create orders", "`tercet stream create"),
+            ("groups delete g", "`tercet group delete"),
+            ("group fraud", "`tercet groups NAME`"),
+            ("read orders -n 3", "--limit"),
+            ("read orders -f", "`tercet tail -f"),
+            ("submit --topic orders 1", "--stream NAME"),
             ("context ls", "TERCET_NODES"),
             ("-s host:1 streams", "--node"),
             ("streams -o json", "--json"),

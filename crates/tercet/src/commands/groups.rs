@@ -81,12 +81,23 @@ fn groups_table(groups: &[v1::GroupInfo]) -> String {
                 "-".to_owned()
             },
             or_dash(group.kafka.then_some(group.members.len() as u64)),
-            or_dash(group.offsets.iter().any(|it| it.lag.is_some()).then_some(group.lag)),
+            lag_text(group),
             idle.map_or_else(|| "-".to_owned(), |ms| show_duration(rounded(ms))),
             if shown.is_empty() { "-".to_owned() } else { shown.join(", ") },
         ]
     };
     table(["group", "state", "members", "lag", "idle", "topics"], groups.iter().map(row))
+}
+
+/// Returns the lag, and says so if that leaves out partitions with records, in which there is no offset.
+fn lag_text(group: &v1::GroupInfo) -> String {
+    let stored = group.offsets.iter().filter(|it| it.lag.is_some()).count();
+    let is_unread = |it: &v1::GroupOffset| it.lag.is_none() && it.end_seq > it.first_seq;
+    if stored > 0 && group.offsets.iter().any(is_unread) {
+        format!("{} (in {stored} of {} partitions)", group.lag, group.offsets.len())
+    } else {
+        or_dash((stored > 0).then_some(group.lag))
+    }
 }
 
 /// Rounds a time down to its largest unit.
@@ -144,13 +155,14 @@ pub(crate) async fn change(command: GroupCommand, json: bool) -> anyhow::Result<
         }
         Place::Seq(_) => {
             let why = "a number is a place in one partition: give first, end or a time, or use \
-                       `tercet consumer set`";
+                       `tercet consumer set NAME SEQ --stream TOPIC:PARTITION`, where SEQ is \
+                       Kafka's offset plus 1";
             return Err(Failure::new(2, why).into());
         }
     });
     let request = v1::ResetGroupRequest { group: group.clone(), topic, to, dry_run };
-    let offsets =
-        open(&nodes)?.reset_group(request).await.map_err(|error| change_failure(&error))?;
+    let client = open(&nodes)?;
+    let offsets = client.reset_group(request).await.map_err(|error| change_failure(&error))?;
     if json {
         output::line(
             json!({ "group": group, "offsets": offsets, "dry_run": dry_run }).to_string(),
@@ -167,22 +179,36 @@ pub(crate) async fn change(command: GroupCommand, json: bool) -> anyhow::Result<
     ))?;
     let (verb, partitions) = (if dry_run { "would reset" } else { "reset" }, offsets.len() as u64);
     output::note(&format!("{verb} {} in {}", cell(&group), count(partitions, "partition")));
+    if offsets.iter().all(|moved| moved.old_seq.is_none()) {
+        output::note("note: it had no offset there before");
+    } else if !dry_run && client.group(&group).await.is_ok_and(|group| !group.kafka) {
+        output::note(
+            "note: if it is running, restart it: it notices a reset only at its next commit",
+        );
+    }
     Ok(0)
 }
 
 async fn delete(args: DeleteGroupsArgs, json: bool) -> anyhow::Result<u8> {
     let DeleteGroupsArgs { mut names, idle, prefix, dry_run, nodes } = args;
     let client = open(&nodes)?;
+    let mut consumers = 0;
     if let Some(idle) = idle {
         for group in list(&client, prefix, None).await? {
             let why = "this cluster does not know since when a group is idle: install this program on all \
                        nodes, and run tercet upgrade";
             let so_far = Duration::from_millis(group.idle_ms.ok_or_else(|| Failure::new(1, why))?);
-            names.extend((group.state == "Empty" && so_far >= idle).then_some(group.name));
+            match (group.state == "Empty" && so_far >= idle, group.kafka) {
+                (true, true) => names.push(group.name),
+                // Without members, a consumer that waits for records looks like one that is gone.
+                (true, false) => consumers += 1,
+                (false, _) => {}
+            }
         }
     }
     let (mut deleted, mut failure) = (Vec::new(), None);
-    for name in names {
+    let mut names = names.into_iter();
+    for name in names.by_ref() {
         let result = if dry_run {
             Ok(())
         } else {
@@ -204,6 +230,16 @@ async fn delete(args: DeleteGroupsArgs, json: bool) -> anyhow::Result<u8> {
                 break;
             }
         }
+    }
+    if let Some(next) = names.next() {
+        output::note(&format!("note: the groups from {} on were not tried", cell(&next)));
+    }
+    if consumers > 0 {
+        output::note(&format!(
+            "note: --idle leaves {} outside of Kafka groups, which may still be running: name them, or use \
+             `tercet consumer prune`",
+            count(consumers, "idle consumer")
+        ));
     }
     if json {
         output::line(json!({ "groups": deleted, "dry_run": dry_run }).to_string())?;

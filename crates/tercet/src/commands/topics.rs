@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tercet_client::{DEFAULT_STREAM, ListOptions, StreamHandle, v1};
+use tercet_client::{DEFAULT_STREAM, ListOptions, Reason, StreamHandle, v1};
 use tercet_text::{shortened, show_size, visible};
 
 use super::client::open;
@@ -63,7 +63,12 @@ pub(super) async fn partitions_of(
         return Err(Failure::new(2, why).into());
     }
     let found = if local { topic.local_partitions().await } else { topic.partitions().await };
-    found.map_err(|error| read_failure(&error))
+    found.map_err(|mut error| {
+        if error.reason == Reason::NotFound {
+            error.message = format!("there is no topic {name}: `tercet topics` lists them");
+        }
+        read_failure(&error)
+    })
 }
 
 /// Says so if a stream is the first of several partitions. `advice` names the command for all of them. It is
@@ -92,6 +97,12 @@ fn totals(partitions: &[v1::StreamInfo]) -> (u64, u64) {
     (records, partitions.iter().map(|stream| stream.bytes).sum())
 }
 
+/// Returns the number of records, which includes those of aborted transactions.
+fn records_text(partitions: &[v1::StreamInfo]) -> String {
+    let has_aborted = partitions.iter().any(|it| it.aborted_seq > Some(it.first_seq));
+    format!("{}{}", if has_aborted { "up to " } else { "" }, totals(partitions).0)
+}
+
 /// Returns the consumers of a topic, each with the sum of its lags.
 fn groups_of(partitions: &[v1::StreamInfo]) -> Vec<v1::ConsumerInfo> {
     let mut lags = BTreeMap::<&str, u64>::new();
@@ -105,11 +116,11 @@ fn groups_of(partitions: &[v1::StreamInfo]) -> Vec<v1::ConsumerInfo> {
 
 fn topics_table<'a>(topics: impl Iterator<Item = &'a [v1::StreamInfo]>) -> String {
     let row = |partitions: &[v1::StreamInfo]| {
-        let (records, bytes) = totals(partitions);
+        let (_, bytes) = totals(partitions);
         [
             partitions[0].partition().0.to_owned(),
             partitions.len().to_string(),
-            records.to_string(),
+            records_text(partitions),
             show_size(bytes),
             policy_text(&partitions[0]),
             consumers_text(&groups_of(partitions)),
@@ -123,7 +134,7 @@ fn partitions_table(partitions: &[v1::StreamInfo]) -> String {
         [
             stream.partition().1.to_string(),
             stream.name.clone(),
-            stream.record_count().to_string(),
+            records_text(std::slice::from_ref(stream)),
             show_size(stream.bytes),
             (stream.first_seq - 1).to_string(),
             (stream.next_seq - 1).to_string(),

@@ -64,7 +64,20 @@ fn a_topic_is_one_thing_on_the_command_line() {
             ("tercet read t --consumer c", "5\n6\n"),
             ("tercet group reset typo first", "error: [..](NOT_FOUND, not appended)\n[exit 1]"),
             ("tercet group delete --idle 1h", "deleted 0 groups\n"),
-            ("tercet group delete --idle 0s", "c\ndeleted 1 group\n"),
+            (
+                "tercet group delete --idle 0s",
+                "note: --idle leaves 1 idle consumer [..]\ndeleted 0 groups\n",
+            ),
+            (
+                "tercet group delete typo c",
+                "note: the groups from c on were not tried\nerror: typo [..]\n[exit 1]",
+            ),
+            ("tercet group delete c", "c\ndeleted 1 group\n"),
+            ("tercet read --stream t:1 --consumer p", "1\n4\n"),
+            ("tercet groups | tr -s ' '", "group [..]\np - - 0 (in 1 of 3 partitions) [..]\n"),
+            ("tercet group reset p first >/dev/null", "reset p [..]\nnote: [..]restart it[..]\n"),
+            ("tercet group delete p 2>/dev/null", "p\n"),
+            ("tercet topics list", "error: there is no topic list: `tercet topics`[..]\n[exit 1]"),
             ("tercet groups --json", "{\"groups\":[]}\n"),
             ("tercet submit t x", "ok: 1 to 2 ([..]; stream default)\nwarning: [..]--stream t\n"),
             ("tercet submit --stream t:2 x", &appended(3)),
@@ -132,8 +145,17 @@ fn each_node_shows_the_members_of_a_group_and_moves_it_only_without_them() {
         second.expect("got ")?;
         ensure!(second.said.ends_with("got 6\n"), "{}", second.said);
         drop(second);
-        soon(|| says(&format!("group delete g {follower}"), 0, "deleted 1 group"))?;
-        says(&format!("groups g {follower}"), 1, "NOT_FOUND").map(drop)
+        soon(|| says(&format!("group delete --idle 0s {follower}"), 0, "deleted 1 group"))?;
+        says(&format!("groups g {follower}"), 1, "NOT_FOUND")?;
+
+        // A group can be placed before its first start.
+        let place = format!("group reset g 1970-01-01T00:00:05Z --topic=t {follower}");
+        says(&place, 0, "no offset there before")?;
+        let mut third = Running::start(&member)?;
+        (0..2).try_for_each(|_| third.expect("got "))?;
+        let is_late = |line: &str| !line.starts_with("got") || ["got 5", "got 6"].contains(&line);
+        ensure!(third.said.lines().all(is_late), "{}", third.said);
+        Ok(())
     });
 }
 
@@ -223,6 +245,14 @@ fn of_two_consumers_with_one_name_only_one_gets_its_results_in() {
         refused(second.commit_with(too_late).await, Reason::Conflict)?;
         ensure!(second.next_page().await?[0].seq == 3 && second.commit().await?);
         ensure!(client.group("c").await?.offsets[0].next_seq == Some(4));
+
+        // To begin again would repeat all results.
+        client.delete_group("c", Duration::ZERO).await?;
+        orders.append(["d"]).await?;
+        ensure!(second.next_page().await?[0].seq == 4 && !second.commit().await?);
+        refused(second.next_page().await, Reason::NotFound)?;
+        orders.set_position("c", 4).await?;
+        ensure!(second.next_page().await?[0].seq == 4 && second.commit().await?);
 
         orders.delete().await?;
         orders.append(["other"]).await?;
