@@ -7,6 +7,7 @@ import { ceiling, stretches } from '../streams/graph.js'
 import { indented, pieces } from '../streams/json.js'
 import { Rates, parseMetrics, pointOf } from '../streams/metrics.js'
 import { Nodes } from '../streams/nodes.js'
+import { partly } from '../streams/parts.js'
 import { fromAddress, jumpOf, toAddress } from '../streams/place.js'
 import { difference } from '../streams/settings.js'
 import { Survey } from '../streams/survey.js'
@@ -283,4 +284,13 @@ test('a change goes from node to node with one key, and an outcome that was unkn
   )
   const denied = [refusal(401, 'UNAUTHENTICATED'), refusal(403, 'FORBIDDEN'), refusal(401, 'UNAUTHENTICATED')]
   assert.equal(await outcome(denied, 60_000), 'FORBIDDEN false')
+})
+
+test('a lag says so if it leaves out a partition with records', () => {
+  const offset = (topic, next_seq, end_seq) => ({ topic, next_seq, first_seq: 1, end_seq })
+  const group = {
+    offsets: [offset('a', 5, 5), offset('a', null, 1), offset('b', 2, 2), offset('b', null, 9)],
+  }
+  assert.equal(partly(group).props.children, ' (in 2 of 4 partitions)')
+  assert.equal(partly(group, 'a'), false)
 })
