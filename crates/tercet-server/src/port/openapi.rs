@@ -99,7 +99,7 @@ fn errors_of(operation: &str) -> (Vec<Reason>, &'static [u16]) {
         }
         "deleteGroup" => (of_change(&[&of_stream[..], &[R::Conflict, R::Recreated]].concat()), &[]),
         "createStream" => (of_operation(&[R::Exists, R::TooMany]), &[]),
-        "configureStream" => (of_operation(&[R::TooMany]), &[]),
+        "configureStream" | "compactStream" => (of_operation(&[R::TooMany]), &[]),
         "deleteStream" => (of_operation(&[]), &[]),
         "storePosition" => (of_operation(&[R::Conflict, R::Future, R::TooLarge, R::TooMany]), &[]),
         "deletePosition" => (of_operation(&[R::Conflict]), &[]),
