@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 import tercet
-from support import PATIENCE
+from support import TIMEOUT
 from tercet.pytest_plugin import tercet_cluster  # noqa: F401 (a checkout has no entry point)
 from tercet.testing import Cluster
 
@@ -36,7 +36,7 @@ def shared(environment):
 
 @pytest.fixture
 def client(shared):
-    with shared.client(timeout=PATIENCE) as client:
+    with shared.client(timeout=TIMEOUT) as client:
         yield client
 
 

@@ -15,12 +15,12 @@ import pytest
 import tercet
 
 # In seconds. Only a test that fails waits so long.
-PATIENCE = 60
+TIMEOUT = 60
 
 
 def eventually(check):
     """Returns the first true result of `check`."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while not (result := check()):
         assert time.monotonic() < deadline, "the condition never held"
         time.sleep(0.01)
@@ -57,7 +57,7 @@ def run(*command, url=None, cwd=None):
     """Returns the output of a command."""
     env = {**os.environ, **({"TERCET_URL": url} if url else {})}
     done = subprocess.run(
-        command, env=env, cwd=cwd, capture_output=True, text=True, timeout=PATIENCE, check=False
+        command, env=env, cwd=cwd, capture_output=True, text=True, timeout=TIMEOUT, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout.strip()
@@ -67,7 +67,7 @@ def url_of(*addresses):
     return f"tercet://{','.join(addresses)}"
 
 
-def leader_first(cluster, timeout=PATIENCE):
+def leader_first(cluster, timeout=TIMEOUT):
     """Returns a client that asks the leader first, so that a fault of the leader hits it."""
     at = cluster.leader() - 1
     return tercet.Client(url_of(*cluster.nodes[at:], *cluster.nodes[:at]), timeout=timeout)
@@ -113,7 +113,7 @@ class Relay(BaseHTTPRequestHandler):
         if isinstance(fate, tuple):
             status, headers, content = fate[0], [], fate[1].encode()
         else:
-            node = HTTPConnection(self.server.node, timeout=PATIENCE)
+            node = HTTPConnection(self.server.node, timeout=TIMEOUT)
             node.request(self.command, self.path, body or None, dict(self.headers))
             response = node.getresponse()
             status, content = response.status, response.read()

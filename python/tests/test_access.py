@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 import tercet
-from support import PATIENCE, Config, background, fails, run, url_of, values, with_secret
+from support import TIMEOUT, Config, background, fails, run, url_of, values, with_secret
 from tercet._access import Access, _certificates, _dial, _record_handshake
 
 SEED = int(os.getenv("SEED", "1"))
@@ -93,7 +93,7 @@ def test_the_precedence_of_the_variables(monkeypatch, tmp_path, encoding):
 
 
 def orders(url):
-    return tercet.Client(url, timeout=PATIENCE).stream("orders")
+    return tercet.Client(url, timeout=TIMEOUT).stream("orders")
 
 
 @pytest.fixture(scope="module")
@@ -178,11 +178,11 @@ def test_a_server_that_only_shows_the_authority_gets_no_token(secure, tmp_path):
         received = background(receive, listener)
         with fails("UNAUTHENTICATED", match="is not trusted"):
             orders(url.replace(secure.address, f"127.0.0.1:{listener.getsockname()[1]}")).read()
-        assert received.result(PATIENCE) == b""
+        assert received.result(TIMEOUT) == b""
 
 
 def test_a_cut_handshake_gives_no_other_authority(secure):
-    with _dial(secure.address, PATIENCE) as sock:
+    with _dial(secure.address, TIMEOUT) as sock:
         handshake = _record_handshake(sock, "localhost")
     chain = _certificates(handshake)
     assert chain[-1] == ssl.PEM_cert_to_DER_cert(run("tercet", "ca", "--config", secure.path))

@@ -2,7 +2,7 @@
 
 import pytest
 import tercet
-from support import PATIENCE, Proxy, background, eventually, fails, refusal, run, values
+from support import TIMEOUT, Proxy, background, eventually, fails, refusal, run, values
 
 
 @pytest.mark.parametrize("name", ["billing", "a/b ü?%"])
@@ -25,7 +25,7 @@ def test_a_consumer_waits_for_its_stream(stream):
     billing.commit()
     waiting = background(billing.next_page)
     stream.append("a")
-    assert values(waiting.result(PATIENCE)) == [b"a"]
+    assert values(waiting.result(TIMEOUT)) == [b"a"]
     billing.commit()
     assert stream.consumer("billing").offset == 2
 
@@ -56,7 +56,7 @@ def test_the_conflict_of_another_part_does_not_move_the_consumer(client, stream)
 def test_a_commit_with_an_unknown_outcome_is_not_doubled(shared, stream):
     stream.append("a")
     with Proxy(shared.nodes[0]) as proxy:
-        client = tercet.Client(proxy.url, timeout=PATIENCE)
+        client = tercet.Client(proxy.url, timeout=TIMEOUT)
         results = client.stream(f"{stream.name}.results")
         billing = client.stream(stream.name).consumer("billing")
         request = client.atomic().append(results, values(billing.next_page()))

@@ -5,12 +5,12 @@ import socket
 
 import pytest
 import tercet
-from support import PATIENCE, Proxy, fails, free_address, refusal, url_of, values
+from support import TIMEOUT, Proxy, fails, free_address, refusal, url_of, values
 from tercet.testing import Cluster
 
 
 def through(proxy, stream):
-    return tercet.Client(proxy.url, timeout=PATIENCE).stream(stream.name)
+    return tercet.Client(proxy.url, timeout=TIMEOUT).stream(stream.name)
 
 
 def test_a_lost_response_doubles_nothing(shared, stream):
@@ -32,7 +32,7 @@ def test_a_connection_that_the_node_has_closed_makes_nothing_unknown(shared, str
     with Proxy(shared.nodes[0], "close", refusal(403, "FORBIDDEN")) as proxy:
         stream = through(proxy, stream)
         stream.append("a")
-        assert proxy.has_closed.wait(PATIENCE)
+        assert proxy.has_closed.wait(TIMEOUT)
         with fails("FORBIDDEN"):
             stream.append("b")
 

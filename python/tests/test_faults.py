@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 import tercet
 from confluent_kafka import Consumer, Producer
-from support import PATIENCE, background, eventually, fails, leader_first, run, values, with_secret
+from support import TIMEOUT, background, eventually, fails, leader_first, run, values, with_secret
 from tercet.testing import ClusterError
 
 
@@ -101,7 +101,7 @@ class Workload:
     def finish(self):
         self.is_ending.set()
         for thread in self.writers + self.readers:
-            thread.result(PATIENCE)
+            thread.result(TIMEOUT)
 
 
 @pytest.mark.parametrize("fault", [kill, pause, wipe, transfer])
@@ -114,7 +114,7 @@ def test_nothing_is_lost_or_doubled(tercet_cluster, fault):
         workload.await_progress()
     finally:
         workload.finish()
-    client = tercet_cluster.client(timeout=PATIENCE)
+    client = tercet_cluster.client(timeout=TIMEOUT)
     orders = list(client.stream("orders").read())
     assert {record.seq: record.value for record in orders} == workload.acknowledged
     assert workload.followed == orders
@@ -132,13 +132,13 @@ def test_a_paused_node_is_left_within_the_default_timeout_and_not_asked_again(te
     for _ in range(40):
         orders.append("after")
     # 40 timeouts of an attempt would take longer.
-    assert time.monotonic() - begun < PATIENCE
-    assert waiting.result(PATIENCE).seq == 2
+    assert time.monotonic() - begun < TIMEOUT
+    assert waiting.result(TIMEOUT).seq == 2
 
 
 def test_the_outcome_is_true_without_a_majority(tercet_cluster):
     hasty = leader_first(tercet_cluster, timeout=0.5).stream("orders")
-    patient = tercet_cluster.client(timeout=PATIENCE).stream("orders")
+    patient = tercet_cluster.client(timeout=TIMEOUT).stream("orders")
     patient.append("first")
     followers = {1, 2, 3} - {tercet_cluster.leader()}
     for node in followers:
@@ -157,7 +157,7 @@ def test_the_outcome_is_true_without_a_majority(tercet_cluster):
 
 def test_a_reader_does_not_continue_in_a_restored_log(tmp_path):
     config = with_secret(tmp_path)
-    orders = tercet.Client(config.url("shop"), timeout=PATIENCE).stream("orders")
+    orders = tercet.Client(config.url("shop"), timeout=TIMEOUT).stream("orders")
     with config.serve():
         orders.append("a")
         run("tercet", "backup", "--config", config.path, tmp_path / "backup")
@@ -171,7 +171,7 @@ def test_a_reader_does_not_continue_in_a_restored_log(tmp_path):
         for call in [reader.next_page, billing.commit, lambda: orders.append("d", expect_next=4)]:
             with fails("WRONG_CLUSTER"):
                 call()
-        again = tercet.Client(config.url("shop"), timeout=PATIENCE).stream("orders")
+        again = tercet.Client(config.url("shop"), timeout=TIMEOUT).stream("orders")
         assert values(again.read()) == [b"a", b"b", b"c"]
 
 
@@ -189,12 +189,12 @@ def test_a_kafka_program_through_a_failover(tercet_cluster):
         for number, value in enumerate(sent):
             producer.produce("orders", value)
             if number == 500:
-                assert producer.flush(PATIENCE) == 0
+                assert producer.flush(TIMEOUT) == 0
                 consumer.subscribe(["orders"])
                 eventually(lambda: has_received(500))
             if number == 1500:
                 tercet_cluster.kill_leader()
-        assert producer.flush(PATIENCE) == 0
+        assert producer.flush(TIMEOUT) == 0
         eventually(lambda: has_received(len(sent)))
     finally:
         consumer.close()

@@ -8,7 +8,7 @@ from itertools import islice
 import pytest
 import tercet
 from confluent_kafka import Producer
-from support import PATIENCE, background, eventually, fails, run, values
+from support import TIMEOUT, background, eventually, fails, run, values
 from tercet import NewRecord
 
 NOON = datetime(2026, 1, 31, 12, 0, 0, 123000, timezone(timedelta(hours=1)))
@@ -119,7 +119,7 @@ def test_following_waits_for_the_stream(stream, start):
     assert reader.next_page(wait=0) == []
     waiting = background(reader.next_page)
     stream.append(["a", "b"])
-    assert values(waiting.result(PATIENCE)) == [b"a", b"b"]
+    assert values(waiting.result(TIMEOUT)) == [b"a", b"b"]
 
 
 def test_a_reader_never_continues_in_another_stream(shared, stream):
@@ -184,14 +184,14 @@ def test_readers_and_consumers_cross_aborted_transactions(shared, stream):
     stream.append("first")
     reader, consumer = stream.follow(), stream.consumer("billing")
     producer = Producer({"bootstrap.servers": shared.bootstrap_servers, "transactional.id": "t"})
-    producer.init_transactions(PATIENCE)
+    producer.init_transactions(TIMEOUT)
     for value in [b"aborted", b"committed", b"aborted"]:
         producer.begin_transaction()
         for _ in range(1 if value == b"committed" else 2500):
             producer.produce(stream.name, value)
-        assert producer.flush(PATIENCE) == 0
+        assert producer.flush(TIMEOUT) == 0
         end = producer.commit_transaction if value == b"committed" else producer.abort_transaction
-        end(PATIENCE)
+        end(TIMEOUT)
     assert values(stream.read()) == values(islice(reader, 2)) == [b"first", b"committed"]
     pages = iter(lambda: values(consumer.next_page(1, wait=0)), [])
     assert list(pages) == [[b"first"], [b"committed"]]
@@ -225,7 +225,7 @@ def append_numbers(stream, writer):
 
 def test_threads_share_a_client(stream):
     for thread in [background(append_numbers, stream, writer) for writer in range(8)]:
-        thread.result(PATIENCE)
+        thread.result(TIMEOUT)
     assert len(set(values(stream.read()))) == len(list(stream.read())) == 8 * 30
 
 
@@ -238,7 +238,7 @@ def test_a_client_works_on_both_sides_of_a_fork(stream):
         child.start()
     append_numbers(stream, "parent")
     for child in children:
-        child.join(PATIENCE)
+        child.join(TIMEOUT)
         assert child.exitcode == 0
     assert len(set(values(stream.read()))) == len(list(stream.read())) == 1 + 4 * 30
 

@@ -11,7 +11,7 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 import tercet
 from confluent_kafka import Producer
-from support import PATIENCE, eventually, fails, run, url_of, values
+from support import TIMEOUT, eventually, fails, run, url_of, values
 from tercet.testing import Cluster, ClusterError
 
 
@@ -125,7 +125,7 @@ def test_only_the_given_settings_reach_the_nodes(monkeypatch):
     with Cluster(1, env={"TERCET_KAFKA_PARTITIONS": "2"}) as cluster:
         producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
         producer.produce("orders", b"a", partition=1)
-        assert producer.flush(PATIENCE) == 0
+        assert producer.flush(TIMEOUT) == 0
         assert values(cluster.client().stream("orders:1").read()) == [b"a"]
 
 
@@ -133,7 +133,7 @@ def test_the_fixture_is_the_cluster_of_the_environment(tercet_cluster):
     assert os.environ["TERCET_URL"] == tercet_cluster.url
     tercet.Client().stream("orders").append("a")
     assert run("tercet", "read", "--stream", "orders") == "a"
-    with build_opener(ProxyHandler({})).open(tercet_cluster.page, timeout=PATIENCE) as page:
+    with build_opener(ProxyHandler({})).open(tercet_cluster.page, timeout=TIMEOUT) as page:
         assert page.headers.get_content_type() == "text/html"
 
 
@@ -145,7 +145,7 @@ def test_faults_reach_the_node_that_is_named(tercet_cluster):
     with fails("DEADLINE"):
         through(3, 0.1).read()
     tercet_cluster.resume(3)
-    through(3, PATIENCE).append("a")
+    through(3, TIMEOUT).append("a")
     tercet_cluster.wipe(2)
     assert not (tercet_cluster.dir / "n2").exists()
     with fails("NO_LEADER", match="cannot be reached"):
@@ -153,7 +153,7 @@ def test_faults_reach_the_node_that_is_named(tercet_cluster):
     with pytest.raises(ClusterError, match="`pause n2` failed: .*n2"):
         tercet_cluster.pause(2)
     tercet_cluster.restart(2)
-    assert values(through(2, PATIENCE).read()) == [b"a"]
+    assert values(through(2, TIMEOUT).read()) == [b"a"]
     for wrong in [0, 4, True, "n1\nquit"]:
         with pytest.raises(ValueError, match="a number from 1 to 3"):
             tercet_cluster.kill(wrong)

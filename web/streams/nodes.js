@@ -110,12 +110,12 @@ export class Nodes {
    * @param {string} key
    * @param {AbortSignal} signal
    */
-  async send({ method, path, params = {}, body }, key, signal, patience = RETRY_FOR) {
+  async send({ method, path, params = {}, body }, key, signal, timeout = RETRY_FOR) {
     const headers = { 'idempotency-key': key, ...(body && { 'content-type': 'application/json' }) }
     const request = { method, headers, body: JSON.stringify(body) }
     /** @type {Failure[]} */
     const failures = []
-    for (const deadline = performance.now() + patience; ; await pause(RETRY_EVERY, signal)) {
+    for (const deadline = performance.now() + timeout; ; await pause(RETRY_EVERY, signal)) {
       try {
         return (await this.#round(target(path, params), signal, request, failures)).body
       } catch (error) {

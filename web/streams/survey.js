@@ -58,10 +58,10 @@ export class Survey {
    * Asks the nodes that owe no answer. A late answer counts in the next round.
    * @returns {Promise<Answer[]>}
    */
-  async round(patience = ROUND_TIMEOUT) {
+  async round(timeout = ROUND_TIMEOUT) {
     const { ids } = this.#nodes
     const polls = ids.filter(id => !this.#asked.has(id)).map(id => this.#poll(id))
-    await Promise.race([Promise.all(polls), pause(patience, this.#signal)])
+    await Promise.race([Promise.all(polls), pause(timeout, this.#signal)])
     const answers = ids.map(id => this.#answers.get(id) ?? { id })
     const hasLeader = answers.some(({ status }) => status?.role === 'leader')
     for (const { id, status } of answers)

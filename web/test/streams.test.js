@@ -257,7 +257,7 @@ test('a change goes from node to node with one key, and an outcome that was unkn
     Response.json({ detail: reason, reason, outcome }, { status })
   const fetched = context.mock.method(globalThis, 'fetch')
   /** Each answer is that of one attempt; null is none. */
-  async function outcome(answers, patience = 0) {
+  async function outcome(answers, timeout = 0) {
     fetched.mock.mockImplementation(async (_, { headers }) => {
       assert.equal(headers['idempotency-key'], 'k')
       return answers.shift() ?? Promise.reject(new TypeError())
@@ -266,7 +266,7 @@ test('a change goes from node to node with one key, and an outcome that was unkn
       { method: 'PUT', path: 'x' },
       'k',
       new AbortController().signal,
-      patience,
+      timeout,
     )
     const result = await sent.catch(({ reason, isUnknown }) => `${reason} ${isUnknown}`)
     assert.deepEqual(answers, [])
