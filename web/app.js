@@ -1,6 +1,7 @@
 /** The page: what it shows, and what it does when someone presses something. */
 import { leaders } from './cluster.js'
-import { byHand, diagnosis, help, menu } from './dialogs.js'
+import { markPlayed, menu } from './course.js'
+import { byHand, diagnosis, help } from './dialogs.js'
 import { readFile } from './files.js'
 import { LIVE, OWN, RECORDED } from './frame.js'
 import { EMPTY_HAND } from './hands.js'
@@ -487,6 +488,7 @@ function frame(time) {
     player.tick(Math.min(LONGEST_FRAME, (time - lastFrame) / 1000))
   lastFrame = time
   const { way } = player
+  if (way && !way.isOwn && player.isOver) markPlayed(state)
   if (way?.isOwn && way !== prolongedWay && player.moment > way.play.end - AHEAD) enqueue(() => prolong(way))
   requestAnimationFrame(frame)
   screen.draw(state, actions, time)

@@ -1,8 +1,6 @@
-/** What opens over the page: the menu, the help, the diagnosis, and a text to copy by hand. */
-import { LIVE, OWN } from './frame.js'
+/** What opens over the page: the help, the diagnosis, and a text to copy by hand. */
 import { h } from './vendor/preact.js'
 /** @import { ComponentChildren } from 'preact' */
-/** @import { BarState } from './frame.js' */
 
 /**
  * @param {string} heading
@@ -13,40 +11,6 @@ export const dialog = (heading, content, close) => [
   h('header', null, h('h2', { id: 'heading' }, heading), h('button', { onClick: close }, 'Close')),
   content,
 ]
-
-/**
- * Lists all that can be shown, theme by theme.
- * @param {BarState} state
- * @param {{open(name: string): void, openFile(file: File): void}} actions
- */
-export function menu({ scenarios, chosen, hasLive }, actions) {
-  const themes = [...new Set(scenarios.map(scenario => scenario.theme))]
-  const item = (/** @type {{name: string, title: string}} */ { name, title }) =>
-    h(
-      'button',
-      { key: name, value: name, 'aria-current': name === chosen, onClick: () => actions.open(name) },
-      title || name,
-    )
-  const section = (/** @type {string} */ name, /** @type {ComponentChildren} */ items) =>
-    h('section', { key: name }, h('h3', null, name), items)
-  const picker = h('input', {
-    type: 'file',
-    accept: '.lab,.trace',
-    class: 'unseen',
-    onChange: (/** @type {Event & {currentTarget: HTMLInputElement}} */ { currentTarget: { files } }) =>
-      files?.[0] && actions.openFile(files[0]),
-  })
-  return h(
-    'div',
-    { class: 'columns menu' },
-    section('Your own', [
-      hasLive && item({ name: LIVE, title: 'The live cluster' }),
-      scenarios.length > 0 && item({ name: OWN, title: 'A simulated cluster' }),
-      h('label', null, picker, 'Open a .lab or .trace file …'),
-    ]),
-    themes.map(name => section(name, scenarios.filter(({ theme }) => theme === name).map(item))),
-  )
-}
 
 /** What a row of the help needs: nothing, the lab, Tercet's own nodes, or both. */
 const [ALWAYS, LAB, TERCET, BOTH] = [0, 1, 2, 3]

@@ -15,6 +15,8 @@ static FILES: &[(&str, &[u8])] = files![
     "board.js",
     "clock.js",
     "cluster.js",
+    "course.css",
+    "course.js",
     "dialogs.js",
     "errors.js",
     "files.js",
