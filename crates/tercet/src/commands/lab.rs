@@ -50,6 +50,7 @@ pub(crate) fn run(command: LabCommand, json: bool) -> anyhow::Result<u8> {
         LabCommand::Run(args) => run_scripts(&args, json),
         LabCommand::New(args) => class::new(&args, json),
         LabCommand::Grade(args) => class::grade(&args, json),
+        LabCommand::GradeClass(args) => class::grade_class(&args, json),
         LabCommand::Agent { listen, dir, silence } => {
             let silence =
                 parse_duration(&silence).map_err(|why| usage(format!("--silence: {why}")))?;
@@ -121,25 +122,37 @@ pub(super) fn load(name: &str) -> anyhow::Result<NamedScript> {
 }
 
 fn list(json: bool) -> anyhow::Result<u8> {
-    for scenario in library::SCENARIOS {
-        let script = load(scenario.name)?.script;
-        let world = match &script.header.requires {
-            Some(Requires { world: World::Sim, .. }) => "simulator only",
-            Some(Requires { world: World::Real, .. }) => "real processes only",
-            None => "",
-        };
-        if json {
-            let header = &script.header;
-            line(
-                json!({"name": scenario.name, "title": header.title, "cites": header.cites, "nodes": header.nodes, "requires": world})
-                    .to_string(),
-            )?;
-        } else {
-            let note = if world.is_empty() { String::new() } else { format!("   ({world})") };
-            line(format!("{:<32} {}{note}", scenario.name, script.header.title))?;
+    for scenarios in library::chapters() {
+        let library::Scenario { chapter, theme, teaches, .. } = scenarios[0];
+        if !json {
+            let gap = if chapter == 1 { "" } else { "\n" };
+            line(format!("{gap}# {chapter}. {theme}\n# {teaches}"))?;
+        }
+        for scenario in scenarios {
+            line(listed(scenario, json)?)?;
         }
     }
     Ok(0)
+}
+
+/// Returns the line of a scenario in the list.
+fn listed(scenario: &library::Scenario, json: bool) -> anyhow::Result<String> {
+    let library::Scenario { name, chapter, theme, teaches, .. } = scenario;
+    let header = load(name)?.script.header;
+    let world = match &header.requires {
+        Some(Requires { world: World::Sim, .. }) => "simulator only",
+        Some(Requires { world: World::Real, .. }) => "real processes only",
+        None => "",
+    };
+    if json {
+        let listed = json!({
+            "name": name, "title": header.title, "cites": header.cites, "nodes": header.nodes,
+            "requires": world, "chapter": chapter, "theme": theme, "teaches": teaches,
+        });
+        return Ok(listed.to_string());
+    }
+    let note = if world.is_empty() { String::new() } else { format!("   ({world})") };
+    Ok(format!("{name:<32} {}{note}", header.title))
 }
 
 fn check(scripts: &[String], json: bool) -> anyhow::Result<u8> {
@@ -480,7 +493,12 @@ fn update_golden(name: &str, report: &Report) -> anyhow::Result<()> {
 }
 
 fn add_to(suite: &mut JUnit, job: &Job<'_>, report: &Report, took: Duration) {
-    let failure = |it: &Failure| (format!("line {}: {}", it.line, it.step), it.found.clone());
+    let failure = |it: &Failure| {
+        let message = format!("line {}: {}", it.line, it.step);
+        // Some build servers show only the text.
+        let text = format!("{message}\n{}", it.found);
+        (message, text)
+    };
     let failures: Vec<_> = report.failures.iter().map(failure).collect();
     suite.add(&format!("{} (seed {})", job.loaded.name, job.seed), took, &failures);
 }
@@ -621,7 +639,7 @@ fn tell_failure(job: &Job<'_>, failure: &Failure) -> anyhow::Result<()> {
     for event in &failure.events {
         output::text(format!("    {:>9} {} {}", millis(event.at), event.node, event.text))?;
     }
-    let program = job.program.map_or_else(String::new, |program| format!(" -- {program}"));
+    let program = job.program.map_or_else(String::new, |program| format!(" {}", program.arguments()));
     let (name, seed) = (tercet_class::shell_word(name), job.seed);
     output::text(format!(
         "  again: tercet lab run {name} --seeds {seed}..{seed} --watch{program}"

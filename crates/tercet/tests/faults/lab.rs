@@ -76,6 +76,20 @@ fn scenarios_on_real_processes() {
     assert!(election.status.success(), "{}", text(&election.stdout));
 }
 
+#[test]
+fn the_list_has_the_chapters_of_the_course() {
+    let said = text(&lab(&["list"]).stdout);
+    assert!(said.starts_with("# 1. Start here\n# Three nodes keep one log"), "{said}");
+    let sheet = said.split("\n\n").nth(1).expect("there is a second chapter");
+    assert!(sheet.starts_with("# 2. The lab sheet\n"), "{sheet}");
+    assert!(sheet.contains("\nbest-log-wins                    F. Which log wins"), "{sheet}");
+    let json = text(&lab(&["list", "--json"]).stdout);
+    let parse = |line| serde_json::from_str(line).expect("each line is JSON");
+    let listed: Vec<serde_json::Value> = json.lines().map(parse).collect();
+    assert_eq!(listed.len(), tercet_lab::library::SCENARIOS.len());
+    assert!(listed[1]["name"] == "election" && listed[1]["chapter"] == 2, "{}", listed[1]);
+}
+
 /// Checks that an invalid script is refused before anything starts, with the position of the error.
 #[test]
 fn what_is_no_script_is_refused() {
