@@ -39,10 +39,13 @@ TRY_ANOTHER = {2, 4, 5, 6, 14}
 UNKNOWN_METHOD = -32601
 
 MENU = """
- 1  restart the election: the leader's heartbeat interval becomes 20 s
- 2  write values, through the leader
- 3  write a value to the leader only: the replication fails
- 4  delete a node's log file
+ B. Leader change without any failure (or 1)
+      the leader's heartbeat interval becomes 20 s
+ C. The leader dies with an entry nobody else has (or 3)
+      write a value to the leader only: the replication fails
+ D. Deleted log file and back-tracking (or 4)
+      delete a node's log file
+ 2  submit values
  5  status
  6  read the log
  0  quit (or: exit)"""
@@ -344,7 +347,7 @@ def write_to_leader_only(cluster):
         if not left:
             heal(cluster, leader)
     if left:
-        print(f"{leader} replicates nothing until one of the points 1 to 4 is chosen")
+        print(f"{leader} replicates nothing until one of the points B, C, D or 2 is chosen")
     else:
         tell_fate(cluster, value, leader, before)
 
@@ -416,6 +419,9 @@ def write_values(cluster):
 
 def menu(cluster):
     actions = {
+        "B": restart_election,
+        "C": write_to_leader_only,
+        "D": delete_log,
         "1": restart_election,
         "2": write_values,
         "3": write_to_leader_only,

@@ -45,7 +45,7 @@ pub(crate) use voice::{Mode, Voice};
 
 use input::{Completions, Entered};
 use sim::Branches;
-use words::{Kind, NUMBERS};
+use words::Kind;
 
 /// How often the nodes are observed while nobody has entered a line.
 const NEWS: Duration = Duration::from_millis(200);
@@ -256,14 +256,14 @@ impl<'a> Shell<'a> {
         if let Some(word) = word.filter(|word| !word.is_for(kind)) {
             return Err(usage(word.instead()));
         }
-        let is_number = NUMBERS.contains(first);
-        if is_number && kind == Kind::Plain {
+        let is_item = menu::is_item(first);
+        if is_item && kind == Kind::Plain {
             return Err(usage(words::needs_the_lab(first)));
         }
         // Scripts know no addresses.
         let has_address =
             matches!(words, ["add" | "replace", .., last] if last.starts_with("peer="));
-        if is_number || has_address || word.is_some_and(|word| word.own) || *first == "exit" {
+        if is_item || has_address || word.is_some_and(|word| word.own) || *first == "exit" {
             return Ok(Line::Own(words.iter().map(|word| (*word).to_owned()).collect()));
         }
         match parse_step(text, self.world.nodes()) {
@@ -329,7 +329,7 @@ impl<'a> Shell<'a> {
             ["export", format] => self.export(format, None)?,
             ["export", format, file] => self.export(format, Some(file))?,
             ["menu"] => self.print_menu()?,
-            [number, answers @ ..] if NUMBERS.contains(number) => self.menu(number, answers)?,
+            [word, answers @ ..] if menu::is_item(word) => self.menu(word, answers)?,
             ["undo" | "back" | "history" | "fork" | "switch" | "branches", ..] => {
                 self.travel(words)?;
             }

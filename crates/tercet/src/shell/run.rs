@@ -4,8 +4,8 @@ use serde_json::json;
 use tercet_lab::ast::ClientState;
 
 use super::input::{Completions, Entered, Input as _, NoInput, PipedInput};
+use super::menu::is_item;
 use super::voice::Said;
-use super::words::NUMBERS;
 use super::{Line, Next, Shell, Voice, World};
 use crate::output::{self, Failure};
 
@@ -79,7 +79,7 @@ fn run_line(shell: &mut Shell<'_>, text: &str) -> anyhow::Result<(u8, Next)> {
     let is_checked = match shell.understand(text) {
         Ok(Line::Step(_)) => text.contains("->"),
         // An item of the menu stages a failure, so that a lost answer can belong to it.
-        Ok(Line::Own(words)) => words.first().is_some_and(|word| NUMBERS.contains(&word.as_str())),
+        Ok(Line::Own(words)) => words.first().is_some_and(|word| is_item(word)),
         Ok(Line::Nothing) | Err(_) => false,
     };
     let result = shell.line(text);

@@ -48,7 +48,7 @@ impl std::error::Error for TakenBack {}
 #[derive(Clone, Debug)]
 struct TypedLine {
     text: String,
-    /// The steps that the command ran. A number of the menu runs several.
+    /// The steps that the command ran. An item of the menu runs several.
     steps: Vec<Step>,
 }
 

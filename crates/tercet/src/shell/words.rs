@@ -218,7 +218,7 @@ pub(crate) const WORDS: &[Word] = &[
         Lab,
     ),
     step(TIME, "expect", "PREDICATE", "check that something is true: expect leader = n2", Lab),
-    own(SCRIPTS, "menu", "", "show the situations of a lab class; 1 to 6 start one", Lab),
+    own(SCRIPTS, "menu", "", "show the items of the lab sheet; A to F start one", Lab),
     own(
         SCRIPTS,
         "play",
@@ -254,9 +254,6 @@ pub(crate) const WORDS: &[Word] = &[
         Nothing,
     ),
 ];
-
-/// The numbers of the menu. They are words, too.
-pub(crate) const NUMBERS: [&str; 6] = ["1", "2", "3", "4", "5", "6"];
 
 pub(crate) fn find(name: &str) -> Option<&'static Word> {
     WORDS.iter().find(|word| word.name == name)
@@ -303,6 +300,10 @@ pub(crate) fn needs_the_lab(what: &str) -> String {
 
 /// Returns the answer to an unknown word. It suggests a word that is similar and available.
 pub(crate) fn unknown(word: &str, kind: Kind) -> String {
+    let capital = word.to_uppercase();
+    if capital != word && kind != Kind::Plain && super::menu::is_item(&capital) {
+        return format!("\"{word}\" is unknown. Did you mean \"{capital}\"?");
+    }
     let known = WORDS.iter().filter(|word| word.is_for(kind)).map(|word| word.name);
     let nearest = known.min_by_key(|name| levenshtein(word, name));
     match nearest.filter(|name| levenshtein(word, name) <= 2) {

@@ -239,7 +239,7 @@ fn walk_through_the_sheet(profile: &'static str) {
                 ensure!(said == "write 1\nwrite 2\nwrite 3\nwrite 4\n".repeat(3), "{said}");
             }
             ensure!(!said.contains("transport error"), "{said}");
-            if command.contains("4 n2") {
+            if command.contains("D n2") {
                 ensure!(said.contains(": n2 comes with another disk"), "{said}");
             }
             if command.contains("crash") {
@@ -247,7 +247,7 @@ fn walk_through_the_sheet(profile: &'static str) {
                 windows
                     .await_output(&["do", "wait n1 n2 n3 up", "say \"all run\""], "“all run”")?;
             }
-            if command.contains("3 x crash") {
+            if command.contains("C x crash") {
                 // The next item deletes the log that must first be repaired.
                 windows.await_sentence(" (value x): the leader's log differs")?;
             }
@@ -446,7 +446,7 @@ fn a_missing_value_and_a_crash_name_the_next_command() -> anyhow::Result<()> {
     let windows = Windows::open(dir.path(), "modern")?;
     windows.await_output(&["explain"], "healthy: ")?;
     windows.await_output(&["do", "2"], r#"tercet do "2 a b c""#)?;
-    windows.await_output(&["do", "3"], r#"tercet do "3 x heal""#)?;
+    windows.await_output(&["do", "3"], r#"tercet do "C x heal""#)?;
     let said = text(&windows.tercet(&["do", "crash leader"]).output()?.stdout);
     let is_named = |id: &u8| {
         said.contains(&format!("n{id} has crashed: "))

@@ -331,7 +331,10 @@ fn the_python_example_runs() {
         for (input, said) in [
             ("1\n0\n", &[no_lab, "SetHeartbeatInterval"][..]),
             ("2\na b\n6\n0\n", &["a: Success", "b: Success", "15 a\n", "16 b\n"]),
+            ("B\n0\n", &[no_lab, "SetHeartbeatInterval"]),
             ("3\nx\n0\n", &[no_lab, "SimulateReplicationFailure"]),
+            ("C\nx\n0\n", &[no_lab, "SimulateReplicationFailure"]),
+            ("D\n2\n0\n", &[no_lab, "DeleteLogFile"]),
             ("4\n2\n0\n", &[no_lab, "DeleteLogFile"]),
             ("4\n9\n0\n", &["there is no node '9' in the list"]),
             ("5\n0\n", &["leader", "follower"]),

@@ -15,6 +15,18 @@ fn no_value(example: &str) -> String {
 }
 
 impl Item<'_, '_> {
+    /// Cuts the leader off instead of crashing it, so that nobody has to restart a node.
+    pub(super) fn hold_an_election(&mut self) -> anyhow::Result<()> {
+        self.prepare(Goal::Followers)?;
+        self.show("let L = leader")?;
+        self.cause("isolate $L", "heal")?;
+        self.await_new_leader()?;
+        self.end("heal")?;
+        self.reach(Goal::Followers)?;
+        let leader = self.shell.leader()?;
+        self.say(format!("{leader} leads now"))
+    }
+
     pub(super) fn restart_the_election(&mut self) -> anyhow::Result<()> {
         self.prepare(Goal::Followers)?;
         self.show("let L = leader")?;
@@ -47,7 +59,7 @@ impl Item<'_, '_> {
         self.check(Goal::Followers)?;
         let value = self.answer("value: ")?;
         if value.is_empty() {
-            return self.say(no_value("3 x heal"));
+            return self.say(no_value("C x heal"));
         }
         let value = self.one_value(&value)?;
         self.check_choice(&CHOICES)?;

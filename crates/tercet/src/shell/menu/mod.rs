@@ -1,5 +1,5 @@
-//! The numbered menu of a lab class. Each item shows and runs lines of the `.lab` language. Words
-//! after the number answer the item's questions in advance: `3 x crash`.
+//! The menu of a lab class. Each item shows and runs lines of the `.lab` language. Words
+//! after an item's letter or number answer its questions in advance: `C x crash`.
 //!
 //! | file | job |
 //! | --- | --- |
@@ -22,20 +22,74 @@ use crate::output::Failure;
 pub(crate) use undo::cancel_item;
 use undo::{Running, Undo};
 
-const MENU: [&str; 7] = [
-    "1  restart the election: heartbeats every 20 s, until the leader steps down",
-    "2  write values through the leader",
-    "3  write a value to the leader only (replication failure)",
-    "4  delete a node's log file, and see it repaired",
-    "5  crash a follower, write values, and see it rejoin",
-    "6  let a node with an old log ask for votes, and see it refused",
-    "   logs, status, why show what came of it; help lists everything else",
+/// A line of the menu.
+struct Listed {
+    /// The words that start the item. The first is its label. Numbers are released, and stay.
+    words: &'static [&'static str],
+    /// Its name on the lab sheet, and in the title of its scenario.
+    name: &'static str,
+    does: &'static str,
+    run: fn(&mut Item<'_, '_>) -> anyhow::Result<()>,
+}
+
+const MENU: [Listed; 7] = [
+    Listed {
+        words: &["A"],
+        name: "Normal election",
+        does: "cut the leader off, until the others have elected a new one",
+        run: |item| item.hold_an_election(),
+    },
+    Listed {
+        words: &["B", "1"],
+        name: "Leader change without any failure",
+        does: "send heartbeats only every 20 s, until the leader steps down",
+        run: |item| item.restart_the_election(),
+    },
+    Listed {
+        words: &["C", "3"],
+        name: "The leader dies with an entry nobody else has",
+        does: "write a value to the leader only (replication failure)",
+        run: |item| item.write_to_the_leader_only(),
+    },
+    Listed {
+        words: &["D", "4"],
+        name: "Deleted log file and back-tracking",
+        does: "delete a node's log file, and see it repaired",
+        run: |item| item.delete_a_log(),
+    },
+    Listed {
+        words: &["E", "5"],
+        name: "Rejoin: one round or many?",
+        does: "crash a follower, write values, and see it rejoin",
+        run: |item| item.crash_a_follower(),
+    },
+    Listed {
+        words: &["F", "6"],
+        name: "Which log wins an election?",
+        does: "let a node with an old log ask for votes, and see it refused",
+        run: |item| item.refuse_an_old_log(),
+    },
+    Listed {
+        words: &["2"],
+        name: "Submit values",
+        does: "write values through the leader",
+        run: |item| item.write_values(),
+    },
 ];
+
+fn find(word: &str) -> Option<&'static Listed> {
+    MENU.iter().find(|listed| listed.words.contains(&word))
+}
+
+/// Returns whether this word starts an item of the menu.
+pub(super) fn is_item(word: &str) -> bool {
+    find(word).is_some()
+}
 
 /// An item of the menu while it runs.
 struct Item<'s, 'a> {
     shell: &'s mut Shell<'a>,
-    /// The answers that were typed after the number.
+    /// The answers that were typed after the letter or number.
     answers: VecDeque<String>,
     /// The steps that end the faults that the item has caused so far.
     undo: Vec<Undo>,
@@ -43,21 +97,20 @@ struct Item<'s, 'a> {
 
 impl Shell<'_> {
     pub(super) fn print_menu(&self) -> anyhow::Result<()> {
-        MENU.iter().try_for_each(|point| self.voice.say(*point))
+        for Listed { words, name, does, .. } in &MENU {
+            let number = words.get(1).map(|number| format!(" (or {number})")).unwrap_or_default();
+            self.voice.say(format!("{}. {name}{number}", words[0]))?;
+            self.voice.say(format!("     {does}"))?;
+        }
+        self.voice.say("Type an item's letter or number. logs, status, why show what came of it.")
     }
 
-    pub(super) fn menu(&mut self, number: &str, answers: &[&str]) -> anyhow::Result<()> {
+    pub(super) fn menu(&mut self, word: &str, answers: &[&str]) -> anyhow::Result<()> {
+        let listed = find(word).expect("the word starts an item");
         let _running = Running::new();
         let answers = answers.iter().map(|answer| (*answer).to_owned()).collect();
         let mut item = Item { shell: self, answers, undo: Vec::new() };
-        let done = match number {
-            "1" => item.restart_the_election(),
-            "2" => item.write_values(),
-            "3" => item.write_to_the_leader_only(),
-            "4" => item.delete_a_log(),
-            "5" => item.crash_a_follower(),
-            _ => item.refuse_an_old_log(),
-        };
+        let done = (listed.run)(&mut item);
         item.clean_up(done)
     }
 }

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use anyhow::bail;
 use serde_json::Value;
-use tercet_lab::Lab;
 use tercet_lab::ast::{Step, Timers};
 use tercet_lab::backend::NodeView;
+use tercet_lab::{Lab, library, parse};
 use tercet_raft::{Profile, RoleKind};
 use tercet_replica::faults::ActiveFaults;
 
@@ -16,7 +16,8 @@ use crate::shell::{Input, Mode, Shell, Sim, SimOptions, Voice, World};
 
 const PROFILES: [Profile; 2] = [Profile::Modern, Profile::Paper];
 /// Each item with each of its answers.
-const ITEMS: [&str; 12] = [
+const ITEMS: [&str; 13] = [
+    "A",
     "1",
     "2 a b",
     "3 x heal",
@@ -341,4 +342,58 @@ fn a_predicate_is_no_error_message() {
     class.starts_nodes = false;
     let error = class.enter("5 same", None).unwrap_err();
     assert!(error.starts_with("n1 was not started within 10m"), "{error}");
+}
+
+#[test]
+fn the_sheet_the_menus_and_the_scenarios_name_the_items_alike() {
+    const SHEET: &str = include_str!("../../../../../docs/teach/lab-sheet.md");
+    const SHELL: &str = include_str!("../../../../../docs/teach/lab-shell.md");
+    const CLIENT: &str = include_str!("../../../../../examples/client.py");
+    let is_lettered = |text: &&str| matches!(text.as_bytes(), [b'A'..=b'Z', b'.', b' ', ..]);
+    let scenarios = library::SCENARIOS.iter().filter(|it| it.theme == "The lab sheet");
+    let titles: Vec<String> =
+        scenarios.clone().map(|it| parse(it.text).unwrap().header.title).collect();
+
+    let sections: Vec<&str> = SHEET.split("\n## ").filter(is_lettered).collect();
+    let headings: Vec<&str> = sections.iter().filter_map(|it| it.lines().next()).collect();
+    assert_eq!(headings, titles);
+    for (section, scenario) in sections.iter().zip(scenarios) {
+        assert!(section.replace('"', "").contains(&format!("tercet do {}", &section[..1])));
+        assert!(section.contains(&format!("tercet lab play {}\n", scenario.name)), "{section}");
+    }
+
+    let menu = Class::of(3, Profile::Modern, 1).run(&["menu"]);
+    let items: Vec<&str> = menu.lines().filter(is_lettered).collect();
+    let names: Vec<&str> = items.iter().filter_map(|item| item.split(" (or ").next()).collect();
+    assert_eq!(names, titles);
+    for title in &titles {
+        assert!(SHELL.contains(&format!("| {title} |")), "{title}");
+    }
+    // The Python client has the items B to D.
+    let in_python: Vec<&str> = CLIENT.lines().map(str::trim).filter(is_lettered).collect();
+    assert_eq!(in_python, items[1..4]);
+}
+
+#[test]
+fn a_letter_does_what_its_released_number_does() {
+    let said = |line| Class::of(3, Profile::Modern, 1).run(&["submit a", line]);
+    for (letter, number, step) in [
+        ("B", "1", "> set $L heartbeat=20s"),
+        ("C x crash", "3 x crash", "> submit x via=$L"),
+        ("D n2", "4 n2", "> wipe n2 log"),
+        ("E new", "5 new", "> transfer"),
+        ("F", "6", "> freeze all.timers"),
+    ] {
+        assert_eq!(said(letter), said(number));
+        assert!(said(number).contains(step), "{number}");
+    }
+    assert_refused(&mut Class::of(3, Profile::Modern, 1), "c x", "Did you mean \"C\"?");
+}
+
+#[test]
+fn a_normal_election_changes_the_leader() {
+    for profile in PROFILES {
+        let mut class = Class::of(3, profile, 1);
+        class.run(&["let Old = leader", "A", "expect leader != $Old", "expect $Old role=follower"]);
+    }
 }
