@@ -20,6 +20,7 @@ import { Visit } from './visit.js'
 import { shortLine } from './words.js'
 /** @import { Way } from './player.js' */
 /** @import { Actions, PageState } from './screen.js' */
+/** @import { Point } from './script.js' */
 /** @import { Source } from './source.js' */
 /** @import { StreamsView } from './streams/view.js' */
 /** @import { ScriptError, Trace } from './trace.js' */
@@ -68,6 +69,7 @@ const state = {
   visit: null,
   isLab: true,
   showsStreams: false,
+  showsDetails: false,
   filter: '',
   version: 0,
 }
@@ -200,11 +202,12 @@ async function playFile(file) {
 /**
  * Goes on from this moment with other lines. A way that is left stays as a branch.
  * @param {string[]} lines
+ * @param {Point} [from] an earlier place to go on from
  */
-async function run(lines) {
+async function run(lines, from) {
   const { player } = state
   const { way, moment, current } = player
-  const script = continued(way.head, way.play, moment, lines)
+  const script = continued(way.head, way.play, from ?? moment, lines)
   const trace = await load(script, way.seed)
   if (trace.errors.length > 0) return change({ errors: trace.errors, line: lines.join('; ') })
   past.push({ ways: player.ways, current, moment })
@@ -290,9 +293,9 @@ const actions = {
     closeDialog()
     enqueue(() => playFile(file))
   },
-  run(lines) {
+  run(lines, from) {
     if (state.visit) command(state.visit, lines).catch(({ message }) => fail(message))
-    else enqueue(() => run(lines))
+    else enqueue(() => run(lines, from))
   },
   runAgain() {
     change({ isRunning: true })
@@ -305,6 +308,10 @@ const actions = {
     visit.submit(value)
   },
   hold: hand => change({ hand }),
+  inspect(flight) {
+    state.player.pause()
+    change({ hand: { ...EMPTY_HAND, flight, moment: state.player.moment } })
+  },
   write(node) {
     const { player } = state
     const all = leaders(clusterAt(player.play, player.moment))
@@ -321,7 +328,7 @@ const actions = {
   },
   choose(way) {
     state.player.choose(way)
-    change({})
+    change({ hand: EMPTY_HAND })
   },
   edit: line => change({ line }),
   enter() {
@@ -358,6 +365,7 @@ const actions = {
   toggleView() {
     location.hash = state.showsStreams ? '' : (streams?.fragment ?? 'topics')
   },
+  toggleDetails: () => change({ showsDetails: !state.showsDetails }),
   filter: filter => change({ filter }),
   toggleTheme() {
     const theme = state.theme === 'dark' ? 'light' : 'dark'
@@ -487,6 +495,7 @@ function frame(time) {
   if (state.visit || !(state.problem || hasDialog()))
     player.tick(Math.min(LONGEST_FRAME, (time - lastFrame) / 1000))
   lastFrame = time
+  if (state.hand.flight && (player.isPlaying || player.moment !== state.hand.moment)) actions.hold(EMPTY_HAND)
   const { way } = player
   if (way && !way.isOwn && player.isOver) markPlayed(state)
   if (way?.isOwn && way !== prolongedWay && player.moment > way.play.end - AHEAD) enqueue(() => prolong(way))

@@ -3,6 +3,7 @@
  *
  * Read along, a row is the log that a node keeps. Read down, a column shows whether a majority agrees.
  */
+import { CLIENT, answerWords, requestAt, requestWords } from './client.js'
 import {
   holders,
   isCut,
@@ -18,7 +19,7 @@ import {
   votes,
 } from './cluster.js'
 import { BEHIND_BAR, between, columnX, link } from './layout.js'
-import { ballot, circle, entryMark, group, path, termClass, text } from './marks.js'
+import { ballot, circle, entryMark, group, path, person, termClass, text } from './marks.js'
 import { clusterAt, remarkAt } from './play.js'
 import { ownVoters } from './reasons.js'
 import { inGroups, inMilliseconds } from './sentence.js'
@@ -44,9 +45,43 @@ export function board(play, moment, place) {
     headers(place),
     links(cluster, place),
     shown(cluster).map(member => row(play, moment, place, cluster, leader, member)),
-    counts(cluster, place, leader),
-    place.size !== 'phone' && legend(place),
+    place.client > 0 && client(play, moment, place),
+    !place.hidden.includes('majority') && counts(cluster, place, leader),
+    place.size !== 'phone' && place.last > 0 && legend(place),
     walls(place),
+  )
+}
+
+/**
+ * Draws the client with its last request and the answer. It comes with the first word about it.
+ * @param {Play} play
+ * @param {number} moment
+ * @param {Layout} place
+ */
+function client(play, moment, place) {
+  const request = requestAt(play, moment)
+  if (!request && !play.steps.some(step => step.moment <= moment && step.say?.includes('client'))) return null
+  const y = place.rows[CLIENT]
+  const x = place.size === 'phone' ? place.role + 48 : hasVotes(place) ? place.vote - 16 : place.log
+  const size = place.small + (place.size === 'phone' ? 0.5 : 1.5)
+  const room = place.width - place.padding - x
+  /** @type {(words: string, y: number, look: string) => Mark} */
+  const line = (words, y, look) => {
+    // The story has the reason, which follows the colon.
+    const said = textWidth(words, size, true) > room ? words.replace(/(?<=”): .*/, '') : words
+    return text(x, y, size, fitted(said, size, room, true), { class: look })
+  }
+  return group(
+    { class: 'client' },
+    circle(place.disc, y, place.client),
+    person(place.disc, y - place.client * 0.14, place.client * 2.3),
+    text(place.role, y + place.text * 0.33, place.text, 'client', { class: 'role' }),
+    request && [
+      line(requestWords(request), y - size * 0.3, request.answer ? 'soft' : 'remark'),
+      request.answer
+        ? line(answerWords(request.answer.item), y + size, 'remark')
+        : line('waits for the answer', y + size, 'soft'),
+    ],
   )
 }
 
@@ -56,7 +91,9 @@ export function headers(place) {
   const { labels, isWide } = indexLabels(place)
   return group(
     { class: 'soft' },
-    hasVotes(place) && text(place.vote, y, place.small, 'vote', { class: 'middle' }),
+    hasVotes(place) &&
+      !place.hidden.includes('majority') &&
+      text(place.vote, y, place.small, 'vote', { class: 'middle' }),
     place.first > 1 && !place.isBar && !isWide && text(place.log - 8, y, place.small, '…', { class: 'end' }),
     labels.map(({ index, x }) => text(x, y, place.small, index, { class: 'middle' })),
     place.isBar && text(place.log, y, place.small, inGroups(place.first)),
@@ -145,7 +182,8 @@ export function pairs(ids) {
  */
 function row(play, moment, place, cluster, leader, member) {
   const y = place.rows[member.id]
-  const next = leader && isRepaired(leader, member) ? nextX(place, leader.peers[member.id].next) : null
+  const showsNext = leader && isRepaired(leader, member) && !place.hidden.includes('next')
+  const next = showsNext ? nextX(place, leader.peers[member.id].next) : null
   return group(
     { key: member.id },
     disc(place, member, roleOf(cluster, member), y),
@@ -358,7 +396,7 @@ function counts(cluster, place, leader) {
   return group(
     {},
     path(`M${start} ${y - size * 1.35}H${logEnd(place)}`, { class: 'rule' }),
-    text(start, y, place.small, `${needed} of ${voters(cluster).length} decide`, { class: 'soft' }),
+    text(start, y, place.small, `majority: ${needed} of ${voters(cluster).length}`, { class: 'soft' }),
     elected && hasVotes(place) && count(place.vote, votes(cluster, elected)),
     indexes(place).map(index => {
       const entry = leader?.log.at(index) ?? cluster.members.map(m => m.log.at(index)).find(Boolean)

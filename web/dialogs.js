@@ -30,13 +30,15 @@ const LINES = [
 /** @type {[string, string, number][]} */
 const KEYS = [
   ['space', 'play or pause; go on after an answer', ALWAYS],
-  ['← →', 'one event back or on', ALWAYS],
+  ['← →', 'one event or message back or on', ALWAYS],
   ['y, n, 2 …', 'at a question: the choice that begins so', ALWAYS],
   ['n', 'a live cluster: now', TERCET],
   ['v', 'a live cluster: the console, or consensus', TERCET],
   ['1 – 7', 'choose a node; then:', LAB],
   ['c r p i w l', 'crash, restart, pause or resume, isolate, wipe, lead', LAB],
   ['a e x', 'add again or promote, replace, remove', BOTH],
+  ['m', 'read a message, or the next one; then:', ALWAYS],
+  ['x l', 'drop it; delay it, or deliver it if it is held', LAB],
   ['h', 'heal all links', LAB],
   ['s', 'submit a value', ALWAYS],
   ['/', 'type a line', ALWAYS],

@@ -6,8 +6,8 @@
  */
 import { hasTimer, hasVotes } from './board.js'
 import { BESIDE_DISC, between, columnX, link } from './layout.js'
-import { ballot, circle, cross, entryMark, group, path, receiptMark, termClass } from './marks.js'
-import { clusterAt, faultOf } from './play.js'
+import { callMark, circle, cross, entryMark, group, path, receiptMark, termClass, voteMark } from './marks.js'
+import { clusterAt } from './play.js'
 /** @import { Cluster } from './cluster.js' */
 /** @import { Layout } from './layout.js' */
 /** @import { Mark } from './marks.js' */
@@ -26,35 +26,46 @@ const DOWN_AT = 0.85
  * @typedef {{y: number, x: number, part: number, shade: number, isLost: boolean}} Position
  */
 
+/** The radius within which a pointer hits a message that is only a dot. */
+const REACH = 16
+
 /**
- * Draws what moves at this moment. With `still`, messages stand half-way for the time of their flight.
+ * Draws messages in flight.
  * @param {Play} play
  * @param {number} moment
  * @param {Layout} place
- * @param {boolean} still
- * @param {boolean} [isHalted] at a question or a failure, only held messages are shown: others would rest on the entries
+ * @param {Flight[]} shown
+ * @param {(flight: Flight) => void} [choose]
  * @returns {Mark}
  */
-export function flights(play, moment, place, still, isHalted = false) {
+export function flights(play, moment, place, shown, choose) {
   const cluster = clusterAt(play, moment)
-  const now = play.clock.clusterTime(moment)
-  const hasRows = (/** @type {{from: number, to: number}} */ { from, to }) =>
-    place.ids.includes(from) && place.ids.includes(to)
-  const flying =
-    play.flights[Math.floor(moment)]?.filter(
-      f => f.leaves <= moment && moment <= f.lands && hasRows(f.message) && (!isHalted || f.waits > 0),
-    ) ?? []
-  // Where one steps back to from a failure, other messages would cover the one that causes it.
-  const fault = faultOf(play)
-  const shown = fault?.moment === moment && fault.flight ? flying.filter(f => f === fault.flight) : flying
   return group(
-    {},
-    cluster.members.filter(hasTimer).map(member => {
+    { class: 'flights' },
+    shown.map(flight => {
+      const { at, from, to, type } = flight.message
+      const where = position(flight, moment, place)
+      // A click needs the same element below the pointer for longer than a message stays there.
+      const props = { key: `${at} ${from} ${to} ${type}`, onPointerDown: () => choose?.(flight) }
+      return group({ ...props, opacity: where.shade }, message(cluster, place, flight, where))
+    }),
+  )
+}
+
+/**
+ * Draws the election timers of the followers.
+ * @param {Play} play
+ * @param {number} moment
+ * @param {Layout} place
+ */
+export function timers(play, moment, place) {
+  const now = play.clock.clusterTime(moment)
+  return clusterAt(play, moment)
+    .members.filter(hasTimer)
+    .map(member => {
       const left = (Number(member.deadline) - now) / (Number(member.deadline) - member.armed)
       return timer(place, place.rows[member.id], between(0, left, 0.9999))
-    }),
-    shown.map(flight => message(cluster, place, flight.message, position(flight, moment, place, still))),
-  )
+    })
 }
 
 /**
@@ -75,17 +86,16 @@ function timer({ disc: x, radius }, y, left) {
  * @param {Flight} flight
  * @param {number} moment
  * @param {Layout} place
- * @param {boolean} still
  * @returns {Position}
  */
-function position(flight, moment, place, still) {
+function position(flight, moment, place) {
   const { message, leaves, lands, waits } = flight
   const isLost = message.lost !== undefined
   const lostAt = message.why === 'down' ? DOWN_AT : LOST_AT
   const [from, to] = [place.rows[message.from], place.rows[message.to]]
   const begins = leaves + waits
   const time = (moment - begins) / (lands - begins)
-  let part = still ? 0.5 : eased(between(0, time, 1))
+  let part = eased(between(0, time, 1))
   if (waits > 0)
     part =
       moment < begins ? HELD_AT * eased(Math.min(1, (moment - leaves) / 0.3)) : HELD_AT + (1 - HELD_AT) * part
@@ -118,17 +128,19 @@ const eased = part => (part < 0.5 ? 2 * part * part : 1 - 2 * (1 - part) ** 2)
 /**
  * @param {Cluster} cluster
  * @param {Layout} place
- * @param {MessageItem} item
+ * @param {Flight} flight
  * @param {Position} at
  */
-function message(cluster, place, item, at) {
-  const key = `${item.at} ${item.from} ${item.to} ${item.type}`
+function message(cluster, place, { message: item, request }, at) {
+  if (request) {
+    const { x, y } = onLink(place, item, at)
+    return callMark(x, y, between(10, place.radius * 0.55, 17), item, request)
+  }
   if (item.type === 'Append' && item.entries && !place.isBar)
-    return group({ key, opacity: Math.min(at.shade, at.part * 7) }, entries(cluster, place, item, at))
-  if (item.type.includes('Vote')) return group({ key, opacity: at.shade }, vote(place, item, at))
-  if (item.type === 'AppendReply' && !place.isBar && (!item.ok || item.last))
-    return group({ key, opacity: at.shade }, receipt(place, item, at))
-  return group({ key, opacity: at.shade }, dot(place, item, at))
+    return group({ opacity: Math.min(1, at.part * 7) }, entries(cluster, place, item, at))
+  if (item.type.includes('Vote')) return vote(place, item, at)
+  if (item.type === 'AppendReply' && !place.isBar && (!item.ok || item.last)) return receipt(place, item, at)
+  return dot(place, item, at)
 }
 
 /**
@@ -168,10 +180,7 @@ function entries(cluster, place, item, at) {
 function vote(place, item, at) {
   const radius = hasVotes(place) ? between(12, place.radius * 0.52, 22) : BESIDE_DISC
   const x = hasVotes(place) ? place.vote + at.x : place.disc - place.radius - radius - 2
-  const answer = item.type.endsWith('Reply')
-  const label = !answer ? `n${item.from}` : item.ok ? '✓' : '✕'
-  const kind = answer && item.ok ? 'yes' : item.type === 'PreVote' ? 'flying pre' : 'flying'
-  return [ballot(x, at.y, radius, label, item.term, kind), at.isLost && cross(x, at.y, 7)]
+  return [voteMark(x, at.y, radius, item), at.isLost && cross(x, at.y, 7)]
 }
 
 /**
@@ -195,12 +204,22 @@ function receipt(place, item, at) {
  * @param {Position} at
  */
 function dot(place, item, at) {
-  const way = link(place, item.from, item.to)
-  const edge = place.radius / Math.max(Math.abs(place.rows[item.from] - place.rows[item.to]), 1)
-  const { x, y } = way.at(edge + at.part * (1 - 2 * edge))
+  const { x, y } = onLink(place, item, at)
   const answer = item.type.endsWith('Reply')
   return [
+    circle(x, y, REACH, { fill: 'transparent' }),
     circle(x, y, answer ? 2.5 : 5, { class: answer ? 'answer' : `beat ${termClass(item.term)}` }),
     at.isLost && cross(x, y, 5),
   ]
+}
+
+/**
+ * Returns where a message is on the line between two discs.
+ * @param {Layout} place
+ * @param {MessageItem} item
+ * @param {Position} at
+ */
+function onLink(place, { from, to }, { part }) {
+  const edge = Math.min(0.4, place.radius / Math.max(Math.abs(place.rows[from] - place.rows[to]), 1))
+  return link(place, from, to).at(edge + part * (1 - 2 * edge))
 }

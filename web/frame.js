@@ -47,7 +47,10 @@ const logo = () =>
  * @param {BarState} state
  * @param {BarActions} actions
  */
-export function bar({ title, seed, note, theme, visit, takesLines, isBlank, showsStreams }, actions) {
+export function bar(
+  { title, seed, note, theme, visit, takesLines, isBlank, hasLive, showsStreams },
+  actions,
+) {
   const origin = visit
     ? liveOrigin(visit)
     : isBlank
@@ -58,7 +61,7 @@ export function bar({ title, seed, note, theme, visit, takesLines, isBlank, show
   const health = visit && verdict(visit.cluster)
   return [
     h('div', { class: 'name' }, logo(), h('span', null, 'Tercet')),
-    visit && views(showsStreams, actions.toggleView),
+    hasLive && views(showsStreams, actions.toggleView),
     h('button', { class: 'shown', 'aria-haspopup': 'dialog', onClick: actions.menu }, title || 'Scenarios'),
     health &&
       h(
@@ -123,9 +126,10 @@ const PAUSE = 'M1 0h4v16H1zM9 0h4v16H9z'
 
 /**
  * @param {Player} player
- * @param {{undo: (() => void) | null, help(): void, legend(): void}} actions
+ * @param {{undo: (() => void) | null, help(): void, legend(): void, toggleDetails(): void}} actions
+ * @param {boolean | null} details whether the reader has switched them on; null where none are held back
  */
-export function controls(player, { undo, help, legend }) {
+export function controls(player, { undo, help, legend, toggleDetails }, details) {
   const isPlaying = player.isPlaying && !player.answered()
   return [
     h(
@@ -140,6 +144,17 @@ export function controls(player, { undo, help, legend }) {
       ? liveControls(player)
       : h('button', { class: 'optional', onClick: () => player.changeSpeed() }, `speed ${player.speed}×`),
     undo && h('button', { onClick: undo }, 'undo'),
+    details !== null &&
+      h(
+        'button',
+        {
+          class: 'details',
+          title: 'Show the script and all numbers',
+          'aria-pressed': details,
+          onClick: toggleDetails,
+        },
+        'details',
+      ),
     h('button', { class: 'legend', onClick: legend }, 'legend'),
     h('button', { class: 'optional help', onClick: help }, 'help'),
   ]

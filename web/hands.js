@@ -1,23 +1,27 @@
-/** What one can press on the board: nodes, links, and the place for the next value. */
+/** What one can press on the board: nodes, links, messages, and the place for the next value. */
 import { isCut, leaders, roleOf, shown } from './cluster.js'
 import { pairs } from './board.js'
+import { messageName } from './fields.js'
 import { BEHIND_BAR, columnX, link } from './layout.js'
 import { gestures, newcomer } from './script.js'
 import { h } from './vendor/preact.js'
 /** @import { Cluster } from './cluster.js' */
 /** @import { Layout } from './layout.js' */
+/** @import { Flight } from './messages.js' */
+/** @import { Spot } from './paused.js' */
+/** @import { Point } from './script.js' */
 
 /**
- * What the hand holds: the selected node, or a value that is being written for it.
- * @typedef {{node: number | null, isWriting: boolean}} Hand
+ * What the hand holds: the selected node, a value that is being written for it, or a message at a moment.
+ * @typedef {{node: number | null, isWriting: boolean, flight?: Flight, moment?: number}} Hand
  */
 
 /**
  * `run` goes on with lines of the lab's language, `submit` with a value for a node. `write` opens the
- * field for a value: for this node if it leads, else for the leader.
+ * field for a value: for this node if it leads, else for the leader. `inspect` pauses, and shows a message.
  * @typedef {{
- *   run(lines: string[]): void, submit(value: string, node: number): void, hold(hand: Hand): void,
- *   write(node: number | null): void,
+ *   run(lines: string[], from?: Point): void, submit(value: string, node: number): void, hold(hand: Hand): void,
+ *   write(node: number | null): void, inspect(flight: Flight): void,
  * }} HandActions
  */
 
@@ -58,7 +62,7 @@ export function hands(cluster, place, hand, actions, { isLab, takesLines, isTerc
       })
     }),
     // Below the choices of a question it would look like one of them.
-    isLab && isTercet && !isAsking && nextNode(cluster, place, actions),
+    isLab && isTercet && !isAsking && !place.hidden.includes('script') && nextNode(cluster, place, actions),
     takesLines &&
       leaders(cluster).map(leader => nextValue(place, leader.id, leader.log.length + 1, hand, actions)),
     hand.node !== null &&
@@ -69,6 +73,27 @@ export function hands(cluster, place, hand, actions, { isLab, takesLines, isTerc
 }
 
 /**
+ * Draws a button over each message of a paused step.
+ * @param {Spot[]} spots
+ * @param {number} moment
+ * @param {Hand} hand
+ * @param {HandActions} actions
+ */
+export const messageHands = (spots, moment, hand, actions) =>
+  spots.map(({ flights: [flight], x, y, radius }) => {
+    const name = messageName(flight, moment)
+    const reach = radius + 2
+    return h('button', {
+      key: `message ${flight.message.from} ${flight.message.to}`,
+      style: box(x - reach, y - reach, 2 * reach, 2 * reach),
+      title: name,
+      'aria-label': name,
+      'aria-expanded': flight === hand.flight,
+      onClick: () => (flight === hand.flight ? actions.hold(EMPTY_HAND) : actions.inspect(flight)),
+    })
+  })
+
+/**
  * Draws the button that adds a node, above the others.
  * @param {Cluster} cluster
  * @param {Layout} place
@@ -77,7 +102,10 @@ export function hands(cluster, place, hand, actions, { isLab, takesLines, isTerc
 function nextNode(cluster, place, actions) {
   const node = newcomer(cluster)
   const width = place.size === 'hall' ? 76 : 64
-  const style = { ...box(place.disc - width / 2, 0, width, 24), fontSize: `${Math.max(13, place.small)}px` }
+  const style = {
+    ...box(place.role - 12, place.top - (place.size === 'phone' ? 27 : 32), width, 24),
+    fontSize: `${Math.max(13, place.small)}px`,
+  }
   return (
     node &&
     h(

@@ -1,12 +1,18 @@
-/** What stands above the board: the sentence, or the narrator, a question, its answer, or a failure. */
+/** What stands above the board: the sentence, or the narrator, a question, its answer, a message, or a failure. */
 import { failure, scriptError, withCode } from './errors.js'
+import { fieldsOf, meaning, messageName } from './fields.js'
+import { EMPTY_HAND } from './hands.js'
 import { findings } from './health.js'
 import { clusterAt, isBusy, lacksStates, stepAt } from './play.js'
+import { messageGestures } from './script.js'
 import { sentence, whoLeads } from './sentence.js'
+import { nextFlight } from './stops.js'
 import { followingOf } from './story.js'
 import { choice, command, isBookkeeping, stepText } from './words.js'
 import { h } from './vendor/preact.js'
 /** @import { ComponentChildren } from 'preact' */
+/** @import { Hand, HandActions } from './hands.js' */
+/** @import { Flight } from './messages.js' */
 /** @import { Player } from './player.js' */
 /** @import { StoryState } from './story.js' */
 /** @import { AskItem, ScriptError, StepItem } from './trace.js' */
@@ -14,12 +20,12 @@ import { h } from './vendor/preact.js'
 /** Something that could not be opened. @typedef {{heading: string, errors: ScriptError[], retry?: () => void}} Problem */
 
 /**
- * @typedef {Pick<StoryState, 'player' | 'scenarios' | 'chosen' | 'visit'> & {
- *   problem: Problem | null, isBlank: boolean, canUndo: boolean, isHall: boolean,
+ * @typedef {Pick<StoryState, 'player' | 'scenarios' | 'chosen' | 'visit' | 'isLab'> & {
+ *   problem: Problem | null, isBlank: boolean, canUndo: boolean, isHall: boolean, hand?: Hand,
  * }} HeadlineState
  */
 
-/** @typedef {{open(name: string): void, choose(way: number): void, undo(): void, dismiss(): void}} HeadlineActions */
+/** @typedef {HandActions & {open(name: string): void, choose(way: number): void, undo(): void, dismiss(): void}} HeadlineActions */
 
 /** How many errors of a script are shown. */
 const ERRORS = 5
@@ -32,6 +38,7 @@ export function headline(state, actions) {
   const { player, problem } = state
   const { play, moment } = player
   if (problem) return unopened(problem, state.isBlank ? null : actions.dismiss)
+  if (state.hand?.flight) return message(state, state.hand.flight, actions)
   const [asked, answered, failed] = [player.question(), player.answered(), player.failure()]
   if (asked) return question(player, asked.item)
   if (answered) return answer(player, answered.item)
@@ -129,6 +136,35 @@ function answer(player, ask) {
       h('h1', null, `${verdict} ${choice(ask.answer)}. `, h('span', null, ask.because)),
     ],
     button('Go on', () => player.toggle(), 'main'),
+  )
+}
+
+/**
+ * Shows the chosen message here, where it covers nothing.
+ * @param {HeadlineState} state
+ * @param {Flight} flight
+ * @param {HeadlineActions} actions
+ */
+function message({ player, isLab }, flight, actions) {
+  const { play, moment } = player
+  const [first, second] = meaning(flight, moment)
+  const next = nextFlight(player, flight)
+  const field = (/** @type {string[]} */ [name, value]) =>
+    h('div', { key: name }, h('dt', null, name), h('dd', null, value))
+  return block(
+    'message',
+    [
+      h('p', null, messageName(flight, moment)),
+      h('h1', null, first, ' ', h('span', null, second)),
+      h('dl', null, fieldsOf(play, flight).map(field)),
+    ],
+    [
+      (isLab ? messageGestures(play, flight, moment) : []).map(({ name, lines, from }) =>
+        button(name, () => actions.run(lines, from)),
+      ),
+      next && next !== flight && button('Next message', () => actions.inspect(next), 'plain'),
+      button('Close', () => actions.hold(EMPTY_HAND), 'plain'),
+    ],
   )
 }
 

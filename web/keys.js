@@ -3,7 +3,8 @@ import { shownIds } from './cluster.js'
 import { EMPTY_HAND } from './hands.js'
 import { clusterAt } from './play.js'
 import { LivePlayer } from './player.js'
-import { gestures } from './script.js'
+import { gestures, messageGestures } from './script.js'
+import { nextFlight } from './stops.js'
 /** @import { Actions, PageState } from './screen.js' */
 
 /**
@@ -15,8 +16,13 @@ import { gestures } from './script.js'
  */
 export function keyAction(key, state, actions) {
   const { player, hand } = state
-  if (key === 'v' && state.visit) return actions.toggleView
+  if (key === 'v' && state.hasLive) return actions.toggleView
   if (state.showsStreams) return key === 'd' ? actions.toggleTheme : undefined
+  const gesture =
+    hand.flight &&
+    state.isLab &&
+    messageGestures(player.play, hand.flight, player.moment).find(one => one.key === key)
+  if (gesture) return () => actions.run(gesture.lines, gesture.from)
   const options = player.question()?.item.options
   const chosen = options && choiceOf(key, options)
   if (chosen) return () => player.answer(chosen)
@@ -29,6 +35,10 @@ export function keyAction(key, state, actions) {
     n: () => player instanceof LivePlayer && player.goToNow(),
     h: () => state.isLab && actions.run(['heal']),
     s: () => state.takesLines && actions.write(hand.node),
+    m() {
+      const flight = nextFlight(player, hand.flight)
+      if (flight) actions.inspect(flight)
+    },
     u: actions.undo,
     f: actions.toggleHall,
     d: actions.toggleTheme,

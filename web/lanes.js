@@ -50,8 +50,9 @@ export function lanePlace(play, size, width, view = { from: 0, to: play.end }) {
  * @param {Play} play
  * @param {LanePlace} place
  * @param {number} [until] the moment of the next question: what follows it would give the answer away
+ * @param {boolean} [hasScript] whether the lines of the script are marked
  */
-export function lanes(play, place, until = Infinity) {
+export function lanes(play, place, until = Infinity, hasScript = true) {
   const { top, lane, gap, left } = place
   const view = { from: place.view.from, to: Math.min(place.view.to, until) }
   return group(
@@ -87,7 +88,7 @@ export function lanes(play, place, until = Infinity) {
         ),
       )
     }),
-    place.size !== 'phone' && ticks(play, place, view),
+    hasScript && place.size !== 'phone' && ticks(play, place, view),
     until < place.view.to && unknown(place, xAt(place, until)),
   )
 }

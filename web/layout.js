@@ -1,10 +1,12 @@
 /**
  * Where things are on the board: a row for each node, a column for each index.
  */
+import { CLIENT } from './client.js'
 import { leaders, runs, shownIds, sides } from './cluster.js'
 import { isBusy } from './play.js'
 import { textWidth } from './widths.js'
 /** @import { Cluster } from './cluster.js' */
+/** @import { Detail } from './details.js' */
 /** @import { Play } from './play.js' */
 /** @import { Entry } from './trace.js' */
 
@@ -22,12 +24,13 @@ import { textWidth } from './widths.js'
  * - `isBar`: a log is one bar, and `cell.width` the width of one index, which may be less than a pixel
  * - `rows`: the centre of each node's row by its number, now; `settled`: when nothing moves any more
  * - `walls`: where messages between two sides stop
+ * - `client`: the radius of the client, whose row is above the others, or 0 if it has none
  * @typedef {{
  *   size: Size, ids: number[], width: number, height: number, top: number, padding: number,
  *   rowHeight: number, radius: number, disc: number, bulge: number, role: number, vote: number,
  *   log: number, cell: {width: number, height: number, gap: number}, first: number, last: number, isBar: boolean,
  *   text: number, small: number, columns: Column[], numbers: number,
- *   rows: number[], settled: number[], walls: number[], moved: number,
+ *   rows: number[], settled: number[], walls: number[], moved: number, client: number, hidden: Detail[],
  * }} Layout
  */
 
@@ -36,6 +39,13 @@ const ROOM = {
   hall: { padding: 28, top: 34, bottom: 40, gap: 40, row: 190, role: 146, vote: 70, text: 23, small: 17 },
   phone: { padding: 16, top: 26, bottom: 30, gap: 26, row: 92, role: 74, vote: 0, text: 15, small: 12.5 },
 }
+
+/** The height of the client's row, and the least height that it must leave to each of the others. */
+const CLIENT_ROW = { desk: 58, hall: 70, phone: 50 }
+const BESIDE_CLIENT = 50
+
+/** The details that columns of numbers belong to. @type {Record<string, Detail>} */
+export const DETAIL_OF = { commit: 'commit', 'on disk': 'commit', match: 'next', next: 'next' }
 
 /** The least height of a row. A board that is too low for it scrolls. */
 export const LOWEST_ROW = 40
@@ -73,8 +83,8 @@ const SCALES = [500, 1000, 2000, 5000, 10_000, 20_000, 50_000]
 export const ROWS_MOVE = 0.6
 
 /**
- * `still`: rows jump. `lacksPeers`: leaders do not report `match` and `next`.
- * @typedef {{size: Size, width: number, height: number, still: boolean, lacksPeers?: boolean}} View
+ * `still`: rows jump. `hidden`: what is left out.
+ * @typedef {{size: Size, width: number, height: number, still: boolean, hidden?: Detail[]}} View
  */
 
 /**
@@ -85,18 +95,21 @@ export const ROWS_MOVE = 0.6
  * @returns {Layout}
  */
 export function layout(play, cluster, moment, view) {
-  const { size, width, height } = view
+  const { size, width, height, hidden = [] } = view
   const ids = shownIds(cluster)
   const nodes = ids.length
-  const { top, padding, text, small } = ROOM[size]
-  const rows = rowPlaces(play, cluster, moment, view)
+  const { padding, text, small } = ROOM[size]
+  const above = clientRow(play, cluster, view)
+  const top = ROOM[size].top + above
+  const rows = rowPlaces(play, cluster, moment, { ...view, top })
+  rows.rows[CLIENT] = rows.settled[CLIENT] = above * 0.42
   const { rowHeight } = rows
   const nodePlace = nodePlaces(nodes, rowHeight, size)
   const columnsOf = (/** @type {Column[]} */ list) =>
     size !== 'desk' || width < WITH_NUMBERS
       ? []
       : [
-          ...list.filter(([label]) => !view.lacksPeers || (label !== 'match' && label !== 'next')),
+          ...list.filter(([label]) => !hidden.includes(DETAIL_OF[label])),
           ...(cluster.members.some(m => m.sync > 0) ? [SYNC] : []),
         ]
   const roomFor = (/** @type {Column[]} */ list) =>
@@ -118,6 +131,8 @@ export function layout(play, cluster, moment, view) {
     height,
     top,
     padding,
+    hidden,
+    client: Math.min(above * 0.36, nodePlace.radius),
     columns,
     numbers: widthOf(columns),
     ...rows,
@@ -128,6 +143,20 @@ export function layout(play, cluster, moment, view) {
   }
 }
 
+/**
+ * Returns the height of the client's row: 0 if the play has no client, or the nodes need the room.
+ * @param {Play} play
+ * @param {Cluster} cluster
+ * @param {View} view
+ */
+function clientRow({ requests }, cluster, { size, height }) {
+  const ids = shownIds(cluster)
+  // One partition more or less must not make the client come and go.
+  const gaps = gapOf(ids.length, size) * Math.max(1, sides(ids, cluster.cut).length - 1)
+  const left = height - ROOM[size].top - ROOM[size].bottom - gaps - ids.length * BESIDE_CLIENT
+  return requests.length > 0 && left >= CLIENT_ROW[size] ? CLIENT_ROW[size] : 0
+}
+
 /** @param {Column[]} columns */
 const widthOf = columns => columns.reduce((sum, [, width]) => sum + width, 0)
 
@@ -136,7 +165,7 @@ const widthOf = columns => columns.reduce((sum, [, width]) => sum + width, 0)
  * @param {Play} play
  * @param {Cluster} cluster
  * @param {number} moment
- * @param {View} view
+ * @param {View & {top: number}} view
  */
 function rowPlaces({ cuts }, cluster, moment, view) {
   const ids = shownIds(cluster)
@@ -152,10 +181,10 @@ function rowPlaces({ cuts }, cluster, moment, view) {
  * Returns where rows stand under these cuts: they share the height that partitions leave.
  * @param {number[]} ids
  * @param {Cluster['cut']} cut
- * @param {View} view
+ * @param {View & {top: number}} view
  */
-function rowsOf(ids, cut, { size, height }) {
-  const { top, bottom, row } = ROOM[size]
+function rowsOf(ids, cut, { size, height, top }) {
+  const { bottom, row } = ROOM[size]
   const gap = gapOf(ids.length, size)
   const groups = sides(ids, cut)
   const rowHeight = Math.min(row, (height - top - bottom - gap * (groups.length - 1)) / ids.length)
@@ -189,7 +218,7 @@ function nodePlaces(nodes, rowHeight, size) {
     rowHeight * (size === 'hall' ? 0.3 : nodes > 3 ? 0.27 : 0.22),
     size === 'hall' ? 46 : 34,
   )
-  const bulge = size === 'phone' ? 6 : nodes > 4 ? 8 : 15
+  const bulge = size === 'phone' ? 6 : nodes > 5 ? 9 : nodes > 4 ? 13 : 15
   const disc = Math.max(padding + (nodes > 2 ? bulge * (nodes - 1) : 0), 2 * BESIDE_DISC + 4) + radius
   const role = disc + radius + (size === 'phone' ? 8 : 14)
   const vote = role + roleWidth + voteWidth / 2 - 8
@@ -209,12 +238,13 @@ const gapOf = (nodes, size) => (nodes > 5 && size !== 'phone' ? 30 : ROOM[size].
  * @param {Size} size
  * @param {number | null} room null where the whole page scrolls, and gives what is needed
  */
-export function boardHeight(cluster, size, room) {
+export function boardHeight(cluster, size, room, hasClient = false) {
   const ids = shownIds(cluster)
   const { top, bottom } = ROOM[size]
   const row = room !== null ? LOWEST_ROW : ids.length < 5 ? 84 : 58
   const gaps = gapOf(ids.length, size) * (sides(ids, cluster.cut).length - 1)
-  return Math.max(room ?? 0, top + bottom + ids.length * row + gaps)
+  const client = hasClient && room === null ? CLIENT_ROW[size] : 0
+  return Math.max(room ?? 0, client + top + bottom + ids.length * row + gaps)
 }
 
 /**
@@ -336,11 +366,14 @@ export const columnX = (place, index) =>
  * @param {Layout} place
  * @param {number} from
  * @param {number} to
+ * @param {number} [further] how much further left it runs
  */
-export function link(place, from, to) {
+export function link(place, from, to, further = 0) {
   const [start, end] = [place.rows[from], place.rows[to]]
   const rows = Math.abs(place.settled[from] - place.settled[to]) / place.rowHeight
-  const bend = rows < 1.4 ? 0 : place.bulge * (rows - 1) * 1.33 + place.radius * 1.1
+  const [low, high] = [from, to].map(id => place.settled[id]).sort((a, b) => a - b)
+  const passes = place.ids.some(id => low < place.settled[id] && place.settled[id] < high)
+  const bend = further + (passes ? place.bulge * (rows - 1) * 1.33 + place.radius * 1.1 : 0)
   const x = place.disc
   const [near, far] = [start + (end - start) * 0.2, start + (end - start) * 0.8]
   return {

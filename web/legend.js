@@ -1,5 +1,16 @@
 /** The legend: each mark of the drawing, drawn as it is there, with what it means. */
-import { ballot, circle, cross, entryMark, group, path, receiptMark, text } from './marks.js'
+import {
+  ballot,
+  callMark,
+  circle,
+  cross,
+  entryMark,
+  group,
+  path,
+  person,
+  receiptMark,
+  text,
+} from './marks.js'
 import { h } from './vendor/preact.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { Entry } from './trace.js' */
@@ -27,6 +38,10 @@ const box = (look, x = 4, width = WIDTH - 8) => h('rect', { x, y: Y - 6, width, 
 
 /** @param {string} content */
 const word = content => text(X, Y + 5, 14, content, { class: 'middle strong' })
+
+/** @type {(look: string, y: number) => ComponentChildren} */
+const arrow = (look, y) =>
+  group({ class: look }, path(`M8 ${y}H70`), path(`M68 ${y - 4}l8 4l-8 4z`, { class: 'tip' }))
 
 const a = { value: 'a' }
 const [LEFT, RIGHT] = [X - 21, X + 21]
@@ -83,6 +98,10 @@ const sections = () => [
         node('joining learner outside'),
         'Runs without a vote: joining, a learner, or outside of the cluster.',
       ],
+      [
+        group({ class: 'client' }, circle(X, Y, 17), person(X, Y - 2, 39)),
+        'The client, with its last request and the answer.',
+      ],
       [node('removed'), 'Removed, and ended.'],
       [ballot(X, Y, 15, 'n2', 1), 'In the column “vote”: this node has voted for n2 in its term.'],
       [line('link cut'), 'A link that is cut, at least in one direction.'],
@@ -92,6 +111,22 @@ const sections = () => [
   [
     'Messages',
     [
+      [
+        [arrow('arrow chosen', Y - 9), arrow('arrow stopped', Y + 9)],
+        'In a pause: the way of a message, dashed if it is held or lost. Click a message to read it.',
+      ],
+      [
+        [callMark(LEFT, Y, 14, { type: 'Request' }, a), callMark(RIGHT, Y, 14, { type: 'Answer' }, a)],
+        'The client’s request with its value, or ? for a read; and the answer.',
+      ],
+      [
+        [
+          entry({ value: '×3' }, 'durable', { x: LEFT }),
+          circle(RIGHT + 2, Y + 2, 13, { class: 'pile' }),
+          receiptMark(RIGHT - 1, Y - 1, 12, true),
+        ],
+        'In a pause: a message with three entries; several messages on one link.',
+      ],
       [
         [circle(X - 10, Y, 5, { class: 'beat t1' }), circle(X + 10, Y, 2.5, { class: 'answer' })],
         'A heartbeat, or another message that changes no column, and its answer.',

@@ -195,7 +195,7 @@ export class Live {
     if (leaves > moment + MOST_DELAY) return
     const matters = changesReceiver(message, this.#known)
     const lands = leaves + FLIGHT
-    this.#air.add({ message, leaves, lands, waits: 0, matters }, BETWEEN_FLIGHTS)
+    this.#air.add({ message, leaves, lands, ends: lands, waits: 0, matters }, BETWEEN_FLIGHTS)
     if (matters && !this.#isBusy) this.#lands[message.to] = Math.max(this.#lands[message.to] ?? 0, lands)
   }
 

@@ -3,7 +3,8 @@ import { h } from './vendor/preact.js'
 import { CELL_PADDING, between, face } from './layout.js'
 import { fitted, textWidth } from './widths.js'
 /** @import { ComponentChildren, VNode } from 'preact' */
-/** @import { Entry } from './trace.js' */
+/** @import { Request } from './client.js' */
+/** @import { Entry, MessageItem } from './trace.js' */
 
 /** @typedef {VNode<any>} Mark */
 /** @typedef {Record<string, unknown>} Props */
@@ -136,7 +137,7 @@ function records([[name, count], ...others], { x, y, width, height }) {
  * @param {number} y
  * @param {number} size
  */
-function person(x, y, size) {
+export function person(x, y, size) {
   const r = size * 0.1
   const head = `M${x} ${y + r * 0.3}a${r} ${r} 0 1 1 0.1 0z`
   return path(`${head}M${x - 2 * r} ${y + 2.6 * r}a${2 * r} ${1.8 * r} 0 0 1 ${4 * r} 0z`, {
@@ -184,3 +185,34 @@ export const ballot = (x, y, r, label, term, kind = '') =>
     circle(x, y, r),
     text(x, y + r * 0.33, r * 0.93, label, { class: 'middle' }),
   )
+
+/**
+ * A candidate's request, or the answer to it.
+ * @param {number} x
+ * @param {number} y
+ * @param {number} r
+ * @param {MessageItem} message
+ */
+export function voteMark(x, y, r, { type, from, term, ok }) {
+  const isReply = type.endsWith('Reply')
+  const label = !isReply ? `n${from}` : ok ? '✓' : '✕'
+  return ballot(x, y, r, label, term, isReply && ok ? 'yes' : type === 'PreVote' ? 'flying pre' : 'flying')
+}
+
+/**
+ * The client's request, or the answer to it. It has no term, and so no colour.
+ * @param {number} x
+ * @param {number} y
+ * @param {number} r
+ * @param {Pick<MessageItem, 'type'>} message
+ * @param {Pick<Request, 'value' | 'answer'>} request
+ */
+export function callMark(x, y, r, { type }, { value = '?', answer }) {
+  const label = type === 'Request' ? value : answer?.item.state === 'refused' ? 'no' : 'ok'
+  const size = Math.max(9, Math.min(r * 1.1, (1.7 * r) / textWidth(label, 1, true)))
+  return group(
+    { class: 'call' },
+    h('rect', { x: x - r, y: y - r, width: 2 * r, height: 2 * r, rx: r * 0.5 }),
+    text(x, y + size * 0.33, size, fitted(label, size, 2 * r, true), { class: 'middle bold' }),
+  )
+}

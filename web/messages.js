@@ -1,4 +1,5 @@
 /** When the messages of a run are seen on their way. */
+/** @import { Request } from './client.js' */
 /** @import { Cluster } from './cluster.js' */
 /** @import { Pace } from './pace.js' */
 /** @import { MessageItem } from './trace.js' */
@@ -6,7 +7,12 @@
 /**
  * A message between the moments when it leaves and when it lands, or is lost.
  * `waits` is how long it is held at its sender. `matters` is false for a heartbeat that changes nothing.
- * @typedef {{message: MessageItem, leaves: number, lands: number, waits: number, matters: boolean}} Flight
+ * It is really on its way until `ends`. `step` is the number of the step of a script in which a node sent it.
+ * The client's messages have their `request`.
+ * @typedef {{
+ *   message: MessageItem, leaves: number, lands: number, ends: number, waits: number, matters: boolean,
+ *   step?: number, request?: Request,
+ * }} Flight
  */
 
 /**
@@ -27,7 +33,9 @@ export class Air {
     const { message, leaves, lands, matters } = flight
     const link = `${message.from} ${message.to} ${message.type.endsWith('Reply')}`
     const least = !matters ? 0.6 : message.lost !== undefined ? 1.1 : pause
-    if (leaves < (this.#lastOnLink.get(link) ?? -1) + least) return
+    // What a script does to a single message must be seen.
+    const isSingled = message.why === 'dropped' || flight.request !== undefined
+    if (!isSingled && leaves < (this.#lastOnLink.get(link) ?? -1) + least) return
     this.#lastOnLink.set(link, leaves)
     for (let second = Math.floor(leaves); second <= lands; second++)
       (this.seconds[second] ??= []).push(flight)
@@ -55,7 +63,8 @@ export function flightOf(message, cluster, { clock, moment: end }) {
   const shortest = matters ? SHORTEST_FLIGHT : SHORTEST_IDLE_FLIGHT
   const lands =
     arrives === undefined ? begins + LOSS : Math.max(clock.whenReaching(arrives), begins + shortest)
-  return { message, leaves, lands, waits: begins - leaves, matters }
+  const ends = arrives === undefined ? begins : clock.whenReaching(arrives)
+  return { message, leaves, lands, ends, waits: begins - leaves, matters }
 }
 
 /**

@@ -1,4 +1,5 @@
 /** How fast the time of the cluster passes on the stage, and where the stage rests. */
+import { CALL } from './client.js'
 import { Clock } from './clock.js'
 import { command } from './words.js'
 /** @import { Cluster } from './cluster.js' */
@@ -23,7 +24,9 @@ const REST_AFTER_EVENT = {
 /** How many seconds one has to read a line of the script. @type {Record<string, number>} */
 const REST_AFTER_STEP = {
   wipe: 0.9,
-  submit: 0.45,
+  submit: CALL,
+  retry: CALL,
+  read: CALL,
   elect: 0.4,
   cut: 0.2,
   isolate: 0.2,
@@ -100,6 +103,9 @@ export function restAfter(item, cluster) {
       return Math.max(2, Math.min(8, item.text.length / 20))
     case 'ask':
       return REST_AFTER_QUESTION
+    case 'answer':
+      // The next request may follow.
+      return 2 * CALL
     case 'link':
       return REST_AFTER_CUT
     case 'event':

@@ -4,6 +4,7 @@
  * Short times are stretched and long pauses are shortened; after an event that decides something,
  * the stage rests. All that the page draws is a function of a play and a moment.
  */
+import { callsOf, requestsOf } from './client.js'
 import { lastUpTo } from './clock.js'
 import { isKnown, leaders, newCluster, reduce } from './cluster.js'
 import { Air, flightOf } from './messages.js'
@@ -11,6 +12,7 @@ import { Pace, isLeadersCommit, restAfter } from './pace.js'
 import { reasonOf } from './reasons.js'
 import { addSpans } from './spans.js'
 import { wording } from './wording.js'
+/** @import { Request } from './client.js' */
 /** @import { Clock } from './clock.js' */
 /** @import { Cluster } from './cluster.js' */
 /** @import { Flight } from './messages.js' */
@@ -36,7 +38,7 @@ import { wording } from './wording.js'
  *   name: string, nodes: number, time: number, began: number | null, items: Item[], moments: number[],
  *   states: Cluster[], end: number, clock: Clock, steps: Step[], questions: Question[], cuts: Cut[],
  *   broken: number[], remarks: Remark[][], syncs: Sync[][], gaps: number[][], spans: Span[][],
- *   flights: Flight[][],
+ *   flights: Flight[][], requests: Request[],
  * }} Play
  */
 
@@ -72,10 +74,16 @@ export function stage(branch, { everySecond = false } = {}) {
   }
   pace.end(branch.time)
   const air = new Air()
-  items.forEach((item, i) => item.kind === 'message' && air.add(flightOf(item, states[i], pace)))
   const play = newPlay(branch.nodes, pace.clock, air)
   const moments = withGapsFilled(shown, items, pace)
-  items.forEach((item, i) => put(play, item, moments[i], states[i]))
+  items.forEach((item, i) => {
+    put(play, item, moments[i], states[i])
+    if (item.kind === 'message') air.add({ ...flightOf(item, states[i], pace), step: play.steps.length - 1 })
+  })
+  play.requests = requestsOf({ items, moments, states })
+  const nextAfter = (/** @type {number} */ moment) => moments[lastUpTo(moments, moment) + 1] ?? pace.moment
+  for (const request of play.requests)
+    for (const call of callsOf(request, moment => clusterAt(play, moment), nextAfter)) air.add(call)
   return Object.assign(play, { name: branch.name, items, time: branch.time, end: pace.moment })
 }
 
@@ -107,6 +115,7 @@ export function newPlay(nodes, clock, air) {
     gaps: byNode(),
     spans: byNode(),
     flights: air.seconds,
+    requests: [],
   }
 }
 

@@ -2,7 +2,7 @@
  * What is played, and where: the ways that a script went, a moment, and the answers that were given.
  */
 import { faultOf, stage, stepAt } from './play.js'
-import { command, isBookkeeping } from './words.js'
+import { stopsOf } from './stops.js'
 /** @import { Play, Question } from './play.js' */
 /** @import { Live } from './live.js' */
 /** @import { AskItem, StepItem, Trace } from './trace.js' */
@@ -89,6 +89,11 @@ export class Player {
     return this.moment >= this.play.end
   }
 
+  /** Whether the run stands at a question, its answer, or a failure. */
+  get isHalted() {
+    return (this.question() ?? this.answered() ?? this.failure()) !== undefined
+  }
+
   /** Returns the question that waits for an answer now. */
   question() {
     return this.play.questions.find(q => q.moment === this.moment && !this.answers.has(q.item))
@@ -140,20 +145,20 @@ export class Player {
   }
 
   /**
-   * Stops, and goes to the next event or to the one before.
+   * Stops, and goes to the next event or message, or to the one before.
    * @param {1 | -1} direction
    */
   step(direction) {
     this.isPlaying = false
-    const events = eventMoments(this.play)
+    const stops = stopsOf(this.play)
     const fault = direction === -1 && this.failure() && faultOf(this.play)
     if (fault) return this.seek(fault.moment)
     // A failure is shown from the last item on, and a step back must leave it.
     if (direction === -1 && this.failure()) this.moment = this.play.moments.at(-1) ?? 0
     this.seek(
       direction === 1
-        ? (events.find(moment => moment > this.moment) ?? this.play.end)
-        : (events.findLast(moment => moment < this.moment) ?? 0),
+        ? (stops.find(moment => moment > this.moment) ?? this.play.end)
+        : (stops.findLast(moment => moment < this.moment) ?? 0),
     )
   }
 
@@ -166,6 +171,10 @@ export class Player {
       this.seek(0)
       this.isPlaying = true
     } else this.isPlaying = !this.isPlaying
+  }
+
+  pause() {
+    this.isPlaying = false
   }
 
   changeSpeed() {
@@ -241,6 +250,10 @@ export class LivePlayer extends Player {
     this.isNow = false
   }
 
+  pause() {
+    this.isPlaying = this.isNow = false
+  }
+
   changeWindow() {
     this.window = WINDOWS[(WINDOWS.indexOf(this.window) + 1) % WINDOWS.length]
   }
@@ -250,21 +263,4 @@ export class LivePlayer extends Player {
     const from = Math.min(this.play.end - this.window, this.moment - this.window / 10)
     return { from, to: from + this.window }
   }
-}
-
-/** Events that are closer together than this are one event for the eye, in seconds. */
-const BLINK = 0.02
-
-/**
- * Returns the moments at which something happened, in order.
- * @param {Play} play
- */
-function eventMoments(play) {
-  const moments = new Set()
-  for (const { moment, item, effects } of play.steps) {
-    if (!isBookkeeping(command(item))) moments.add(moment)
-    for (const effect of effects) moments.add(effect.moment)
-  }
-  for (const { moment } of play.questions) moments.add(moment)
-  return [...moments].sort((a, b) => a - b).filter((moment, i, all) => !(all[i + 1] - moment < BLINK))
 }

@@ -3,17 +3,21 @@
  * each frame.
  */
 import { board } from './board.js'
+import { CLIENT } from './client.js'
 import { lastUpTo } from './clock.js'
+import { hiddenDetails, isFirstLesson } from './details.js'
 import { dialog } from './dialogs.js'
-import { flights } from './flights.js'
+import { flights, timers } from './flights.js'
 import { banner, bar, clock, controls } from './frame.js'
-import { hands, linkHands } from './hands.js'
+import { hands, linkHands, messageHands } from './hands.js'
 import { headline } from './headline.js'
 import { verdict } from './health.js'
 import { lanePlace, lanes, xAt } from './lanes.js'
 import { ROWS_MOVE, boardHeight, layout } from './layout.js'
+import { pausedFlights, spotsOf } from './paused.js'
 import { clusterAt, isBusy, lacksStates, remarkAt } from './play.js'
 import { LivePlayer } from './player.js'
+import { flying, ownFlights } from './stops.js'
 import { story } from './story.js'
 import { table } from './table.js'
 import { render } from './vendor/preact.js'
@@ -23,6 +27,7 @@ import { render } from './vendor/preact.js'
 /** @import { HeadlineActions, HeadlineState } from './headline.js' */
 /** @import { LanePlace } from './lanes.js' */
 /** @import { Layout, Size } from './layout.js' */
+/** @import { Flight } from './messages.js' */
 /** @import { Play } from './play.js' */
 /** @import { Player } from './player.js' */
 /** @import { StoryActions, StoryState } from './story.js' */
@@ -30,13 +35,13 @@ import { render } from './vendor/preact.js'
 /**
  * All that is shown. `version` is another number after each change that is not the player's.
  * `program` is the command that runs as every node, or empty for Tercet's own nodes.
- * @typedef {BarState & HeadlineState & StoryState & {hand: Hand, program: string, isRunning: boolean, version: number}} PageState
+ * @typedef {BarState & HeadlineState & StoryState & {hand: Hand, program: string, showsDetails: boolean, isRunning: boolean, version: number}} PageState
  */
 
 /**
  * @typedef {BarActions & HandActions & HeadlineActions & StoryActions & {
  *   help(): void, legend(): void, type(): void, fail(message: string): void, openFile(file: File): void,
- *   runAgain(): void,
+ *   runAgain(): void, toggleDetails(): void,
  * }} Actions
  */
 
@@ -126,12 +131,13 @@ export class Screen {
     this.#isStoryNew = false
     const { player } = state
     const { play, moment } = player
-    const still = this.#reducedMotion.matches
+    const still = this.#reducedMotion.matches || !player.isPlaying || player.isHalted
+    const hidden = hiddenDetails(state)
     const size = this.#width < WITH_VOTES ? 'phone' : state.isHall ? 'hall' : 'desk'
     const isAsking = (player.question() ?? player.answered()) !== undefined
     const cluster = clusterAt(play, moment)
     const cut = play.cuts.findLast(change => change.moment <= moment)
-    const rowsMove = cut && moment - cut.moment < ROWS_MOVE ? moment : ''
+    const rowsMove = !still && cut && moment - cut.moment < ROWS_MOVE ? moment : ''
     const isFast = player.isPlaying && isBusy(play, moment)
     const key = [
       state.version,
@@ -155,21 +161,18 @@ export class Screen {
       this.#drawn = key
       this.#drawnOf = play
       dress(state)
-      const height = boardHeight(cluster, size, this.#uprightPhone.matches ? null : this.#height)
+      const room = this.#uprightPhone.matches ? null : this.#height
+      const height = boardHeight(cluster, size, room, play.requests.length > 0)
       element('sheet').style.height = `${height}px`
       element('board').classList.toggle('scrolls', height > this.#height && !this.#uprightPhone.matches)
       element('sheet').hidden = lacksStates(play, moment)
-      const lacksPeers = state.program !== ''
-      this.#place = layout(play, cluster, moment, { size, width: this.#width, height, still, lacksPeers })
+      this.#place = layout(play, cluster, moment, { size, width: this.#width, height, still, hidden })
       this.#drawStill(state, actions, this.#place, isAsking)
     }
-    this.#drawLanes(player, this.#low.matches ? 'phone' : size)
+    this.#drawLanes(player, this.#low.matches ? 'phone' : size, !hidden.includes('script'))
     if (this.#place && (isChanged || moment !== this.#moment)) {
       this.#moment = moment
-      render(
-        flights(play, moment, this.#place, still, isAsking || player.failure() !== undefined),
-        element('moving'),
-      )
+      drawMoving(state, actions, this.#place, still)
       this.#drawHead(player)
     } else if (player instanceof LivePlayer) this.#drawHead(player)
     this.#speak(document.querySelector('#now h1')?.textContent ?? '', time)
@@ -200,12 +203,14 @@ export class Screen {
     render(bar(state, actions), element('bar'))
     render(banner(state, actions.runAgain), element('banner'))
     render(headline(state, actions), element('now'))
-    render(table(cluster), element('table'))
+    render(table(cluster, place.hidden), element('table'))
     render(isLab && linkHands(cluster, place, actions), element('links'))
     render(board(player.play, player.moment, place), element('still'))
     const offer = { isLab, takesLines, isTercet: state.program === '', isAsking }
     render(hands(cluster, place, hand, actions, offer), element('hands'))
-    render(controls(player, { ...actions, undo: state.canUndo ? actions.undo : null }), element('controls'))
+    const undo = state.canUndo ? actions.undo : null
+    const details = isFirstLesson(state) ? state.showsDetails : null
+    render(controls(player, { ...actions, undo }, details), element('controls'))
     render(story(state, actions, place.size), element('story'))
     this.#isStoryNew = true
   }
@@ -213,8 +218,9 @@ export class Screen {
   /**
    * @param {Player} player
    * @param {Size} size
+   * @param {boolean} hasScript
    */
-  #drawLanes(player, size) {
+  #drawLanes(player, size, hasScript) {
     const { play } = player
     const box = element('lanes')
     const width = this.#lanesWidth
@@ -222,13 +228,13 @@ export class Screen {
     // Lanes that move less than a pixel need not be drawn again.
     const step = (view.to - view.from) / width
     const until = player.pending()?.moment
-    const key = [size, width, until, view.to - view.from, Math.floor(view.from / step)].join(' ')
+    const key = [size, width, until, hasScript, view.to - view.from, Math.floor(view.from / step)].join(' ')
     if (width === 0 || (play === this.#lanesOf && key === this.#lanesKey)) return
     this.#lanesOf = play
     this.#lanesKey = key
     this.#lanes = lanePlace(play, size, width, view)
     box.style.height = `${this.#lanes.height}px`
-    render(lanes(play, this.#lanes, until), element('spans'))
+    render(lanes(play, this.#lanes, until, hasScript), element('spans'))
   }
 
   /** @param {Player} player */
@@ -258,6 +264,26 @@ export class Screen {
     this.#spoken = time
     element('spoken').textContent = text
   }
+}
+
+/**
+ * Draws the timers, and the messages: in flight, or standing `still` with a button on each.
+ * @param {PageState} state
+ * @param {Actions} actions
+ * @param {Layout} place
+ * @param {boolean} still
+ */
+function drawMoving({ player, hand }, actions, place, still) {
+  const { play, moment } = player
+  const hasRows = (/** @type {Flight} */ { message: { from, to } }) =>
+    [from, to].every(id => place.ids.includes(id) || (id === CLIENT && place.client > 0))
+  const shown = (still ? ownFlights(player, hand.flight) : flying(play, moment)).filter(hasRows)
+  const spots = still ? spotsOf(shown, place, hand.flight) : []
+  const messages = still
+    ? pausedFlights(play, moment, place, spots, hand.flight)
+    : flights(play, moment, place, shown, actions.inspect)
+  render([timers(play, moment, place), messages], element('moving'))
+  render(messageHands(spots, moment, hand, actions), element('messages'))
 }
 
 /** @param {PageState} state */

@@ -1,10 +1,12 @@
 /** What the hand does becomes lines of the lab's language, and a script that can be run again. */
 import { isMember, leaders, roleOf, shownIds } from './cluster.js'
 import { stepAt } from './play.js'
-import { command } from './words.js'
+import { isHeld } from './stops.js'
+import { command, wordsOf } from './words.js'
 /** @import { Cluster } from './cluster.js' */
+/** @import { Flight } from './messages.js' */
 /** @import { Play } from './play.js' */
-/** @import { StepItem } from './trace.js' */
+/** @import { MessageItem, StepItem } from './trace.js' */
 
 /** How long a script that goes on by hand runs at first, and how much longer each time, in milliseconds. */
 const FIRST_RUN = 700
@@ -16,15 +18,22 @@ const LONGEST_RUN = 60_000
 const END = /\nrun (\d+)ms\nend as-is\n$/
 
 /**
- * Returns a script that repeats a play up to a moment, and goes on with other lines.
+ * A place in a run: `now` is the time of the cluster, and `current` the number of the last step that has begun.
+ * @typedef {{now: number, current: number}} Point
+ */
+
+/**
+ * Returns a script that repeats a play up to a moment or a point, and goes on with other lines.
  * @param {string} head the lines before the first step
  * @param {Play} play
- * @param {number} moment
+ * @param {number | Point} until
  * @param {string[]} lines
  */
-export function continued(head, play, moment, lines) {
-  const now = Math.round(play.clock.clusterTime(moment))
-  const current = stepAt(play, moment)
+export function continued(head, play, until, lines) {
+  const { now, current } =
+    typeof until === 'number'
+      ? { now: Math.round(play.clock.clusterTime(until)), current: stepAt(play, until) }
+      : until
   const past = play.steps.slice(0, current + 1).flatMap(({ item }, i) => {
     const isOver = i < current || now >= (play.steps[i + 1]?.item.at ?? play.time)
     // No line runs behind one that fails, and the final check cannot be written as a line.
@@ -160,6 +169,91 @@ function changesOf(cluster, id) {
   return roleOf(cluster, member) === 'learner' ? [change('add', 'a', 'promote'), remove] : [remove]
 }
 
+/** The kinds of messages that the lab's language can name. */
+const NAMEABLE = /^((PreVote|Vote|Append|Heartbeat|ReadIndex)(Reply)?|LearnerReply|Rejoin|TimeoutNow)$/
+
+/** How long a message is delayed, in milliseconds. */
+const DELAY = 100
+
+/**
+ * What one can do to a message, with the key of each. Faults apply when a message is sent, so the run goes
+ * back to just before that (`from`).
+ * @param {Play} play
+ * @param {Flight} flight
+ * @param {number} moment
+ * @returns {{name: string, key: string, lines: string[], from?: Point}[]}
+ */
+export function messageGestures(play, flight, moment) {
+  const { message, step: current } = flight
+  const { at, from, to, type, held } = message
+  if (current === undefined) return []
+  if (isHeld(flight, moment))
+    return [
+      { name: 'Drop', key: 'x', lines: [`discard #${held}`] },
+      { name: 'Deliver', key: 'l', lines: [`deliver #${held}`] },
+    ]
+  if (current < 0 || message.lost !== undefined || held !== undefined || !NAMEABLE.test(type)) return []
+  const link = `n${from}->n${to}`
+  const earlier = play.items
+    .slice(play.items.indexOf(play.steps[current].item), play.items.indexOf(message))
+    .flatMap(item => (item.kind === 'message' && item.from === from && item.to === to ? item : []))
+  const drop = resending(
+    play,
+    current,
+    message,
+    earlier.filter(other => other.type === type),
+  )
+  // The delay of a slow link would be replaced, and not added to.
+  const last = play.steps
+    .slice(0, current + 1)
+    .map(({ item }) => item.text.trim())
+    .findLast(line => /^heal\b/.test(line) || line.startsWith(`delay ${link} `))
+  const delay =
+    (!last || /^heal| 0ms$/.test(last)) &&
+    resending(
+      play,
+      current,
+      message,
+      earlier.filter(other => other.at < at),
+    )
+  const offers = [
+    drop && { ...drop, name: 'Drop', key: 'x', lines: [`drop next ${type} ${link}`, ...drop.lines] },
+    delay && {
+      ...delay,
+      name: `Delay ${DELAY} ms`,
+      key: 'l',
+      lines: [`delay ${link} ${DELAY}ms`, ...delay.lines, `delay ${link} 0ms`],
+    },
+  ]
+  return offers.flatMap(offer => offer || [])
+}
+
+/**
+ * Returns a point before a message is sent, and the lines that send it from there. Returns null if no line can
+ * stand between it and the messages that a fault must spare.
+ * @param {Play} play
+ * @param {number} current the number of the step that sends it
+ * @param {MessageItem} message
+ * @param {MessageItem[]} spared earlier messages of that step
+ * @returns {{from: Point, lines: string[]} | null}
+ */
+function resending({ steps, requests }, current, { at, from, type }, spared) {
+  const step = steps[current].item
+  if (spared.length === 0)
+    return { from: { now: step.at, current: current - 1 }, lines: [begun(step, `${at - step.at + 1}us`)] }
+  // A restart cannot be cut short.
+  if (spared.at(-1)?.at === at || command(step) === 'restart') return null
+  // A step that is cut short submits no more values, and fires no more timers.
+  const { value, to = from } = requests.findLast(request => request.at === at) ?? {}
+  const rest =
+    value !== undefined
+      ? [submission(value, to)]
+      : type === 'PreVote' && command(step) === 'elect'
+        ? [`elect n${from}`]
+        : []
+  return { from: { now: at - 1, current }, lines: ['run 1us', ...rest] }
+}
+
 /** The most nodes that the lab has. */
 const MOST_NODES = 7
 
@@ -191,11 +285,6 @@ export const word = value =>
  * @param {string} text what follows the command
  */
 export function valuesOf(text) {
-  const words = [...text.matchAll(/"((?:[^"\\]|\\.)*)"(?!\S)|'([^']*)'(?!\S)|\S+/g)]
-  const comment = words.findIndex(([all]) => all.startsWith('#'))
-  if (comment >= 0) words.length = comment
-  const isOption = (/** @type {RegExpMatchArray} */ [all, double]) =>
-    double === undefined && /^("|via=|as=|nowait$|->)/.test(all)
-  if (words.length === 0 || words.some(isOption)) return null
-  return words.map(([all, double, single]) => double?.replace(/\\(["\\])/g, '$1') ?? single ?? all)
+  const { values, options } = wordsOf(text)
+  return values.length === 0 || options.length > 0 ? null : values
 }

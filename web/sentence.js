@@ -18,7 +18,7 @@ import {
 } from './cluster.js'
 import { findings, outage } from './health.js'
 import { spelledOut } from './wording.js'
-import { subject } from './words.js'
+import { quoted, subject } from './words.js'
 /** @import { Cluster, Member } from './cluster.js' */
 /** @import { Entry } from './trace.js' */
 
@@ -296,14 +296,11 @@ function entryName(entry) {
   if (entry.member) return `the ${CHANGES[entry.member[1]]} of n${entry.member[0]}`
   if (entry.streams) {
     const [[name, count], ...others] = entry.streams
-    return `“${shortened(name)} ×${count}${others.length > 0 ? ' …' : ''}”`
+    return quoted(name).replace(/”$/, ` ×${count}${others.length > 0 ? ' …' : ''}”`)
   }
   if (entry.readmit) return `the readmission of n${entry.readmit}`
-  return entry.value === undefined ? 'an entry' : `“${shortened(entry.value)}”`
+  return entry.value === undefined ? 'an entry' : quoted(entry.value)
 }
-
-/** @param {string} value */
-const shortened = value => (value.length > 24 ? `${value.slice(0, 23)}…` : value)
 
 /**
  * Writes the name of an invariant as words: `StateMachineSafety` is "State machine safety".

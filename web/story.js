@@ -1,7 +1,10 @@
 /** The story: the lines of the script, and what each of them caused. */
+import { answerWords } from './client.js'
+import { hiddenDetails } from './details.js'
 import { failure, scriptError } from './errors.js'
 import { stepAt } from './play.js'
 import { inGroups } from './sentence.js'
+import { deedOf } from './wording.js'
 import { choice, command, isBookkeeping, stepText, timeOfDay } from './words.js'
 import { h } from './vendor/preact.js'
 /** @import { ComponentChildren } from 'preact' */
@@ -17,7 +20,7 @@ import { h } from './vendor/preact.js'
  * the lines that contain `filter`.
  * @typedef {{
  *   player: Player, scenarios: Scenario[], chosen: string, title: string, cite: string, line: string, errors: ScriptError[],
- *   isLab: boolean, takesLines: boolean, visit: Visit | null, filter: string,
+ *   isLab: boolean, takesLines: boolean, visit: Visit | null, filter: string, program?: string, showsDetails?: boolean,
  * }} StoryState
  */
 
@@ -102,8 +105,8 @@ function summary(series) {
   if (events.every(({ text }) => text === item.text)) return { effect, times }
   const text =
     item.event === 'nextindex'
-      ? `${item.text.replace(/from \d+/, `from ${events[0].fields.from}`)}, in ${times} steps`
-      : item.text.replace(/:|$/, ` ${times} times. The last time$&`)
+      ? `${item.text.replace(/(?<=from \D*)\d+/, String(events[0].fields.from))}, in ${times} steps`
+      : item.text.replace(/:|$/, ` ${times} times, most recently$&`)
   return { effect: { ...effect, item: { ...item, text } }, times: 1 }
 }
 
@@ -141,6 +144,7 @@ export function story(state, actions, size) {
   const { player, title, cite, visit } = state
   const following = followingOf(state)
   const other = player.unplayed()
+  const hasScript = !hiddenDetails(state).includes('script')
   /** @type {(kind: string, name: string, onClick: () => void) => ComponentChildren} */
   const offer = (kind, name, onClick) =>
     h(
@@ -162,13 +166,14 @@ export function story(state, actions, size) {
       { class: 'steps', key: 'steps' },
       h('h2', null, title),
       cite && h('p', { class: 'cite' }, cite),
+      !hasScript && h('p', { class: 'cite' }, 'Click any message on the board to read it.'),
       visit && link,
       ways(player, actions),
       visit && filterField(state.filter, actions),
-      steps(player, size, actions.seek, visit ? state.filter.trim().toLowerCase() : ''),
-      !visit && !player.pending() && link,
+      steps(player, size, actions.seek, visit ? state.filter.trim().toLowerCase() : '', hasScript),
+      !visit && !player.pending() && (hasScript || player.isOver) && link,
     ),
-    state.takesLines && inputLine(state, actions),
+    state.takesLines && inputLine(state, actions, hasScript),
   ]
 }
 
@@ -232,8 +237,9 @@ function ways(player, actions) {
 /**
  * @param {StoryState} state
  * @param {StoryActions} actions
+ * @param {boolean} hasScript
  */
-const inputLine = ({ line, errors, isLab }, actions) =>
+const inputLine = ({ line, errors, isLab }, actions, hasScript) =>
   h(
     'form',
     {
@@ -251,7 +257,11 @@ const inputLine = ({ line, errors, isLab }, actions) =>
       '›',
       h('input', {
         value: line,
-        placeholder: isLab ? 'submit e, crash n1, help' : 'submit e, read, help',
+        placeholder: !hasScript
+          ? 'Type a command, or help'
+          : isLab
+            ? 'submit e, crash n1, help'
+            : 'submit e, read, help',
         spellcheck: false,
         autocomplete: 'off',
         autocapitalize: 'off',
@@ -286,20 +296,31 @@ const FOLDED = 1000
  * @param {Size} size
  * @param {(moment: number) => void} seek
  * @param {string} filter in lower case
+ * @param {boolean} hasScript without it, the story has only sentences, and only of what has happened
  */
-function steps(player, size, seek, filter) {
+function steps(player, size, seek, filter, hasScript) {
   const pending = player.pending()?.item
   const last = pending ? player.play.steps.findIndex(step => step.ask === pending) : Infinity
   // What follows a question would give its answer away.
-  const told = passages(player.play).filter(passage => passage.first <= last)
+  const written = passages(player.play).filter(passage => passage.first <= last)
   const current = stepAt(player.play, player.moment)
+  const hasWords = (/** @type {Step} */ { say, ask, item, effects }) =>
+    say || ask || deedOf(item) || effects[0]?.moment <= player.moment
+  const told = hasScript
+    ? written
+    : written.filter(({ first, steps }) => first <= current && hasWords(steps[0]))
   const running = told.findLastIndex(passage => passage.first <= current)
   const near = told.slice(Math.max(0, running - PASSAGES), running + PASSAGES)
   return near.flatMap(passage => {
     const step = filtered(passage.steps[0], filter)
     if (!step) return []
     const end = passage.first + passage.steps.length - 1
-    const place = end < current ? '' : passage.first > current ? ' next' : ' current'
+    const place =
+      end < current && (hasScript || passage !== told.at(-1))
+        ? ''
+        : passage.first > current
+          ? ' next'
+          : ' current'
     const prose = passage.steps[0].say || passage.steps[0].ask ? ' prose' : ''
     const failed = current >= passage.first ? passage.steps.find(step => !step.item.ok)?.item : undefined
     return [
@@ -312,7 +333,7 @@ function steps(player, size, seek, filter) {
           onClick: () => seek(passage.steps[0].moment),
         },
         passage.kind === 'line'
-          ? line(player, step, current >= passage.first, EFFECTS[size])
+          ? line(player, step, current >= passage.first, EFFECTS[size], hasScript)
           : failed
             ? h('code', null, stepText(failed))
             : checks(passage, current),
@@ -328,8 +349,8 @@ function steps(player, size, seek, filter) {
  * @param {number} current
  */
 function checks({ first, steps: list }, current) {
-  const number = `${list.length} ${list.length === 1 ? 'thing' : 'things'} checked`
-  return h('span', { class: 'checks' }, current >= first ? `✓ ${number}` : number)
+  const number = `${list.length} ${list.length === 1 ? 'check' : 'checks'}`
+  return h('span', { class: 'checks' }, current >= first ? `✓ ${number} passed` : number)
 }
 
 /**
@@ -337,15 +358,19 @@ function checks({ first, steps: list }, current) {
  * @param {Step} step
  * @param {boolean} begun
  * @param {number} most how many effects are drawn
+ * @param {boolean} hasScript
  */
-function line(player, step, begun, most) {
+function line(player, step, begun, most, hasScript) {
   const all = unquoted(step)
   const later = all.findIndex(effect => effect.moment > player.moment + 1e-6)
   const end = later < 0 ? all.length : later
   const effects = folded(all.slice(Math.max(0, end - FOLDED), end))
   const before = Math.max(0, end - FOLDED, effects.length - most)
+  const deed = hasScript
+    ? h('code', null, stepText(step.item))
+    : h('span', { class: 'deed' }, deedOf(step.item))
   return [
-    step.say ?? (step.ask ? question(player, step, begun) : h('code', null, stepText(step.item))),
+    step.say ?? (step.ask ? question(player, step, begun) : deed),
     end > 0 &&
       h(
         'span',
@@ -376,10 +401,14 @@ function question(player, { ask }, begun) {
  */
 function told({ effect: { item }, times }, key, began) {
   const time = began !== null && [h('time', null, timeOfDay(began + item.at)), ' ']
+  if (item.kind === 'told' && began === null && item.text === 'trim: ok')
+    return h('span', { key }, h('b', null, 'The client'), ' gets ok: the log is trimmed.')
   if (item.kind === 'told') {
     const isAnswer = /: (ok|refused|unknown)\b/.test(item.text)
     return h('span', { key }, time, isAnswer ? h('b', null, item.text) : item.text)
   }
+  if (item.kind === 'answer' && began === null)
+    return h('span', { key }, h('b', null, 'The client'), ` ${answerWords(item)}.`)
   if (item.kind === 'answer') {
     const detail = item.text.replace(`${item.state}: `, '')
     return h(
@@ -397,13 +426,14 @@ function told({ effect: { item }, times }, key, began) {
     h('b', null, `n${item.node}`),
     ' ',
     report(item),
-    times > 1 && h('b', null, ` ${times}×`),
+    times > 1 && ` (${times} times)`,
+    !(item.kind === 'event' && item.event === 'stderr') && '.',
   )
 }
 
 /** @param {EventItem | AwayItem | GapItem} item */
 function report(item) {
   if (item.kind === 'away') return 'does not answer'
-  if (item.kind === 'gap') return `${inGroups(item.missed)} events missed`
+  if (item.kind === 'gap') return `had ${inGroups(item.missed)} more events, which this page has missed`
   return item.event === 'stderr' ? h('samp', null, item.text) : item.text
 }

@@ -1,14 +1,19 @@
 /** The board as a table, for those who read with a screen reader. It says what the drawing shows. */
 import { leaders, roleOf, runs, shown } from './cluster.js'
-import { face } from './layout.js'
+import { DETAIL_OF, face } from './layout.js'
 import { h } from './vendor/preact.js'
 /** @import { Cluster, Member } from './cluster.js' */
+/** @import { Detail } from './details.js' */
 
 /** How many of the last entries the table has. */
 const COLUMNS = 12
 
-/** @param {Cluster} cluster */
-export function table(cluster) {
+/**
+ * @param {Cluster} cluster
+ * @param {Detail[]} [hidden]
+ */
+export function table(cluster, hidden = []) {
+  const numbers = ['commit', 'on disk', 'match', 'next'].filter(name => !hidden.includes(DETAIL_OF[name]))
   const last = Math.max(...cluster.members.map(member => member.log.length))
   const first = Math.max(1, last - COLUMNS + 1)
   const indexes = Array.from({ length: last - first + 1 }, (_, i) => first + i)
@@ -23,7 +28,7 @@ export function table(cluster) {
       h(
         'tr',
         null,
-        ['node', 'role', 'term', 'vote', ...indexes, 'commit', 'on disk', 'match', 'next'].map(name =>
+        ['node', 'role', 'term', 'vote', ...indexes, ...numbers].map(name =>
           h('th', { key: name, scope: 'col' }, name),
         ),
       ),
@@ -32,7 +37,8 @@ export function table(cluster) {
       'tbody',
       null,
       shown(cluster).map(member => {
-        const progress = leader?.peers[member.id]
+        /** @type {Record<string, number | undefined>} */
+        const values = { commit: member.commit, 'on disk': member.durable, ...leader?.peers[member.id] }
         return h(
           'tr',
           { key: member.id },
@@ -41,9 +47,7 @@ export function table(cluster) {
           h('td', null, member.term),
           h('td', null, runs(member) && member.voted ? `n${member.voted}` : ''),
           indexes.map(index => h('td', { key: index }, describe(member, index))),
-          [member.commit, member.durable, progress?.match, progress?.next].map((value, i) =>
-            h('td', { key: `n${i}` }, value ?? ''),
-          ),
+          numbers.map(name => h('td', { key: name }, values[name] ?? '')),
         )
       }),
     ),

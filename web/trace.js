@@ -44,8 +44,8 @@
  * or it is held until the end of the run.
  * @typedef {{
  *   kind: 'message', at: number, from: number, to: number, term: number, type: string,
- *   ok?: boolean, reason?: string, prev?: number, entries?: number, last?: number,
- *   commit?: number, arrives?: number, lost?: number, why?: string, held?: number,
+ *   ok?: boolean, reason?: string, prev?: number, prev_term?: number, entries?: number,
+ *   last?: number, last_term?: number, commit?: number, arrives?: number, lost?: number, why?: string, held?: number,
  *   released?: number,
  * }} MessageItem
  */

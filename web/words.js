@@ -45,3 +45,24 @@ export function subject(members, one, many) {
   const last = names.pop()
   return names.length > 0 ? `${names.join(', ')} and ${last} ${many}` : `${last} ${one}`
 }
+
+/**
+ * Returns a value in quotes, cut short if it is long.
+ * @param {string} value
+ */
+export const quoted = value => `“${value.length > 24 ? `${value.slice(0, 23)}…` : value}”`
+
+/**
+ * Splits what follows a client's command as the lab's language does. All from `->` on counts as options.
+ * @param {string} text
+ */
+export function wordsOf(text) {
+  const [values, options] = /** @type {string[][]} */ ([[], []])
+  for (const [all, double, single] of text.matchAll(/"((?:[^"\\]|\\.)*)"(?!\S)|'([^']*)'(?!\S)|\S+/g)) {
+    if (all.startsWith('#')) break
+    const isOption = double === undefined && /^("|via=|as=|nowait$|->)/.test(all)
+    if (isOption || options.includes('->')) options.push(all)
+    else values.push(double?.replace(/\\(["\\])/g, '$1') ?? single ?? all)
+  }
+  return { values, options }
+}

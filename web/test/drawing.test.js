@@ -1,14 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { board } from '../board.js'
-import { flights } from '../flights.js'
+import { flights, timers } from '../flights.js'
 import { lanePlace, lanes } from '../lanes.js'
 import { LOWEST_ROW, boardHeight, layout } from '../layout.js'
 import { legend } from '../legend.js'
 import { Live } from '../live.js'
+import { pausedFlights, spotsOf } from '../paused.js'
 import { clusterAt } from '../play.js'
 import { LivePlayer, Player, waysOf } from '../player.js'
 import { simulator } from '../simulator.js'
+import { flying } from '../stops.js'
 import { table } from '../table.js'
 import { asItem } from '../trace.js'
 import { simulatorBytes } from './module.js'
@@ -33,7 +35,7 @@ const SIZES = [
 ]
 
 /** Classes that only set type, colours of terms, and the short legend and the rule on the board itself. */
-const NO_MARKS = /^(middle|end|soft|faint|strong|bold|role|remark|t\d|sample|rule|)$/
+const NO_MARKS = /^(middle|end|soft|faint|strong|bold|role|remark|t\d|sample|rule|flights|)$/
 
 const explained = new Set(classesOf(legend()))
 
@@ -107,13 +109,22 @@ function drawAll(player, size, width, room) {
   for (let i = 0; i <= MOMENTS; i++) {
     player.seek((play.end * i) / MOMENTS)
     const cluster = clusterAt(play, player.moment)
-    const height = boardHeight(cluster, size, room)
+    const height = boardHeight(cluster, size, room, play.requests.length > 0)
     const place = layout(play, cluster, player.moment, { size, width, height, still: false })
     assert.ok(place.first >= 1 && place.rows.slice(1).every(y => y > 0 && y < height))
     assert.ok(place.rowHeight >= LOWEST_ROW, `rows of ${place.rowHeight} pixels`)
     const still = board(play, player.moment, place)
     assert.deepEqual(crowded(still, width, height), [], `${size} at ${player.moment}`)
-    const drawn = [still, flights(play, player.moment, place, false), table(cluster)]
+    const shown = flying(play, player.moment).filter(({ message: { from, to } }) =>
+      [from, to].every(id => place.rows[id] > 0),
+    )
+    const drawn = [
+      still,
+      timers(play, player.moment, place),
+      flights(play, player.moment, place, shown),
+      pausedFlights(play, player.moment, place, spotsOf(shown, place)),
+      table(cluster),
+    ]
     drawn.forEach(check)
     assert.deepEqual(unexplained(drawn), [])
     if (place.isBar) bars++

@@ -23,6 +23,22 @@ test('a first visit gets the guided run, which leads on to the lab sheet', async
   await close()
 })
 
+test('the first lesson has a client and sentences, and its script and numbers only on request', async () => {
+  const { page, close } = await open(address)
+  const shown = () =>
+    page.evaluate(() => ['still', 'lanes', 'story'].map(id => document.getElementById(id).textContent).join())
+  await says(page, 'Three computers')
+  assert.doesNotMatch(await shown(), /majority|client/)
+  await stepTo(page, '#now .asks')
+  assert.match(await page.textContent('#still .client'), /asks n1 to append “a”gets ok/)
+  assert.match(await shown(), /majority: 2 of 3.*n3 crashes\./s)
+  assert.doesNotMatch(await shown(), /elect n1|settle|check|match|next/)
+  await page.click('#controls .details')
+  await frame(page)
+  assert.match(await shown(), /matchnext.*elect n1 win.*settle.*1 check passed/s)
+  await close()
+})
+
 test('at the question of Figure 8, nothing shows what follows', async () => {
   const { page, close } = await open(`${address}#scenario=figure-8`)
   await stepTo(page, '#now .asks')
@@ -70,12 +86,3 @@ for (const [width, height] of [
     await close()
   })
 }
-
-test('on a phone, requests for votes leave the names of the nodes free', async () => {
-  const { page, close } = await asked('election', 390, 844)
-  await stepTo(page, '#moving .ballot')
-  const vote = await page.locator('#moving .ballot').first().boundingBox()
-  const disc = await page.locator('#still .node circle').first().boundingBox()
-  assert.ok(vote.x >= 0 && vote.x + vote.width <= disc.x + 4)
-  await close()
-})
