@@ -67,6 +67,10 @@ export function folded(effects) {
   effects.forEach((effect, i) => {
     const { item } = effect
     const key = (item.kind === 'event' && seriesOf(item)) || String(i)
+    // A commit that led to an answer stays before it.
+    if (item.kind === 'answer')
+      for (const [name, commits] of told)
+        if (name.startsWith('commit ') && told.delete(name)) told.set(`${i} ${name}`, commits)
     const series = told.get(key) ?? []
     told.delete(key)
     series.push(effect)

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { FIRST_LESSONS, hiddenDetails } from '../details.js'
 import { headline } from '../headline.js'
 import { choiceOf } from '../keys.js'
 import { lanePlace, lanes, xAt } from '../lanes.js'
@@ -59,15 +60,40 @@ for (const { name } of scenarios) {
     }
   })
 
-  test(`${name} is told without notation, numbers of disks, or two names in a row`, async () => {
+  test(`${name} is told in sentences, without notation, numbers of disks, or two names in a row`, async () => {
     for (const { play } of (await playerOf(name)).ways) {
       const events = effectsOf(play).filter(({ item }) => item.kind === 'event')
       assert.ok(events.length > 0)
       for (const { item } of events) assert.doesNotMatch(item.text, /\d@\d|\b[\da-f]{8}\b(?!\.seg)|^n\d /)
+      for (const { item } of events)
+        assert.match(item.text, /^(\w+s|now sends|would) /, 'it begins with a verb')
       for (const cluster of play.states) assert.doesNotMatch(sentence(cluster).join(' '), /\d@\d/)
     }
   })
 }
+
+test('the first lessons begin the course, and each detail comes with the sentence that explains it', async () => {
+  assert.deepEqual(
+    scenarios.slice(0, FIRST_LESSONS.length).map(({ name }) => name),
+    FIRST_LESSONS,
+  )
+  const came = []
+  let hidden = ['majority', 'commit', 'next', 'script']
+  for (const chosen of FIRST_LESSONS) {
+    const player = await playerOf(chosen)
+    for (const { moment, say } of player.play.steps) {
+      player.seek(moment)
+      const now = hiddenDetails({ player, chosen })
+      assert.ok(
+        now.every(detail => hidden.includes(detail)),
+        'what has come stays',
+      )
+      if (say) came.push(...hidden.filter(detail => !now.includes(detail) && say.includes(detail)))
+      if (say) hidden = now
+    }
+  }
+  assert.deepEqual(came, ['majority', 'commit', 'next', 'script'])
+})
 
 test('the names of branches wait for the question before the fork', async () => {
   const player = await playerOf('leader-crash-divergent-logs')

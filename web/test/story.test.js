@@ -39,6 +39,7 @@ test('a folded line is true of all its events', async () => {
   const lines = linesOf(play.steps.flatMap(step => step.effects)).join('\n')
   assert.match(lines, /1× backtracks for n2 from entry 4 to 1, in 3 steps/)
   assert.match(lines, /1× refuses entries from n1 4 times, most recently: it lacks entry 1 /)
+  assert.match(lines, /up to entry 1\n1× ok\n1× commits the log up to entry 2\n1× ok/)
   const timeouts = [1, 2, 2].map(term => event('election_timeout', `in term ${term}`))
   assert.deepEqual(linesOf(timeouts), ['1× in term 1', '2× in term 2'])
   const back = (from, to) => event('nextindex', `from ${from} to ${to}`, { peer: 'n2', from, to })

@@ -11,14 +11,28 @@ after(stop)
 
 const scenarios = await (await simulator(await simulatorBytes())).scenarios()
 
-/** Runs in the page: from now on, `drawFrame` draws a frame at once, and nothing else does. */
-const takeFrames = () =>
-  new Promise(resolve => {
-    window.requestAnimationFrame = callback => {
-      window.drawFrame = () => callback(0)
-      resolve()
+/** Runs in the page before it loads: `drawFrame` draws at once, also what a resized board needs. */
+function takeFrames() {
+  let frame, resized
+  window.requestAnimationFrame = callback => (frame = callback)
+  window.ResizeObserver = class {
+    constructor(callback) {
+      resized = callback
     }
-  })
+    observe() {}
+  }
+  window.drawFrame = () => {
+    if (!frame) return false
+    const height = () => document.getElementById('board').clientHeight
+    const before = height()
+    frame(0)
+    if (height() !== before) {
+      resized()
+      frame(0)
+    }
+    return true
+  }
+}
 
 /** Runs in the page: steps through all branches of a scenario, and returns what is wrong at each step. */
 async function stepThrough(name) {
@@ -93,8 +107,12 @@ describe('at no step does a message or a sentence cover anything', { concurrency
   ])
     test(`at ${viewport.width} pixels`, async context => {
       const { page, close } = await open(`${address}#scenario=own`, viewport)
+      await page.addInitScript(takeFrames)
+      await page.reload()
+      await page.waitForFunction(() => drawFrame(), null, { polling: 50 })
       await page.evaluate(() => document.fonts.ready)
-      await page.evaluate(takeFrames)
+      // They cannot move anything on the board, and their layout takes time.
+      await page.$$eval('.steps, #table', all => all.forEach(part => (part.style.display = 'none')))
       const found = []
       let steps = 0
       for (const { name } of scenarios) {
