@@ -15,6 +15,7 @@ import { continued, hasFuture, prolonged, repeated, submission } from './script.
 import { Screen, closeDialog, element, hasDialog, showDialog } from './screen.js'
 import { sentence } from './sentence.js'
 import { findSource, module } from './source.js'
+import { store, stored } from './storage.js'
 import { plainError } from './trace.js'
 import { Visit } from './visit.js'
 import { shortLine } from './words.js'
@@ -369,7 +370,7 @@ const actions = {
   filter: filter => change({ filter }),
   toggleTheme() {
     const theme = state.theme === 'dark' ? 'light' : 'dark'
-    localStorage.setItem('theme', theme)
+    store('theme', theme)
     change({ theme })
   },
 }
@@ -425,7 +426,7 @@ async function copy(text, note) {
 
 /** @returns {'light' | 'dark'} */
 function preferredTheme() {
-  const chosen = localStorage.getItem('theme')
+  const chosen = stored('theme')
   if (chosen === 'light' || chosen === 'dark') return chosen
   return matchMedia('(prefers-color-scheme: dark)').matches ? 'dark' : 'light'
 }

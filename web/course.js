@@ -1,5 +1,6 @@
 /** The menu: the scenarios as a course in chapters, with a search and a mark for each played lesson. */
 import { LIVE, OWN } from './frame.js'
+import { store, stored } from './storage.js'
 import { Component, h } from './vendor/preact.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { BarState } from './frame.js' */
@@ -14,16 +15,13 @@ import { Component, h } from './vendor/preact.js'
 
 const KEY = 'played'
 
-/** The marks that the browser refused to store. They last until the page closes. @type {string[] | null} */
-let unsaved = null
-
 /**
  * Returns the names of the played lessons. They are read anew, because another tab may have added some.
  * @returns {string[]}
  */
 export function played() {
   try {
-    return unsaved ?? JSON.parse(localStorage.getItem(KEY) ?? '[]').filter(isText)
+    return JSON.parse(stored(KEY) ?? '[]').filter(isText)
   } catch {
     return []
   }
@@ -32,14 +30,7 @@ export function played() {
 const isText = (/** @type {unknown} */ value) => typeof value === 'string'
 
 /** @param {string[]} names */
-function save(names) {
-  try {
-    localStorage.setItem(KEY, JSON.stringify(names))
-    unsaved = null
-  } catch {
-    unsaved = names
-  }
-}
+const save = names => store(KEY, JSON.stringify(names))
 
 /** The player whose end was seen last. @type {object | null} */
 let ended = null

@@ -98,6 +98,9 @@ export const frame = page =>
 export async function choose(page, name) {
   const before = await page.innerText('#bar .shown')
   await page.click('#bar .shown')
+  await page.waitForSelector(`dialog button[value="${name}"]`, { state: 'attached' })
+  const closed = page.locator(`dialog details:not([open]):has(button[value="${name}"]) summary`)
+  if (await closed.count()) await closed.click()
   await page.click(`dialog button[value="${name}"]`)
   await page.waitForFunction(old => document.querySelector('#bar .shown')?.textContent !== old, before)
 }

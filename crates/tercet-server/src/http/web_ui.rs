@@ -55,6 +55,7 @@ static FILES: &[(&str, &[u8])] = files![
     "source.js",
     "spans.js",
     "stops.js",
+    "storage.js",
     "story.js",
     "streams/api.js",
     "streams/browse.js",
