@@ -124,7 +124,7 @@ impl<'a> Object<'a> {
             Ok(number) if number < NUMBER_MAX => Ok(number),
             Ok(_) => Err(self.wrong(name, wanted)),
             // This is mostly a mistake in Raft, and not in JSON.
-            Err(_) => Err(Breach { rule: Rule::IndexesFromOne, ..self.wrong(name, "0 or more") }),
+            Err(_) => Err(breach(Rule::IndexesFromOne, self.wrong(name, "0 or more").fact)),
         }
     }
 

@@ -6,7 +6,7 @@ use tercet_raft::NodeId;
 use tercet_text::visible;
 
 use crate::protocol::{Exchange, Input};
-use crate::rule::Rule;
+use crate::rule::{Rule, Weight};
 
 /// The most characters of a program's text in a sentence.
 const QUOTED_MAX: usize = 80;
@@ -17,12 +17,21 @@ const LINE_MAX: usize = 2000;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Breach {
     pub(crate) rule: Rule,
+    pub(crate) weight: Weight,
     /// A sentence without its subject, which is the node, and without a full stop.
     pub(crate) fact: String,
 }
 
+/// Returns a breach with the gravest weight of its rule.
 pub(crate) fn breach(rule: Rule, fact: impl Into<String>) -> Breach {
-    Breach { rule, fact: fact.into() }
+    Breach { rule, weight: rule.weights()[0], fact: fact.into() }
+}
+
+impl Breach {
+    pub(crate) fn with_weight(self, weight: Weight) -> Self {
+        assert!(self.rule.weights().contains(&weight), "{:?} lacks {weight:?}", self.rule);
+        Self { weight, ..self }
+    }
 }
 
 /// Returns a program's text for use in a sentence.
@@ -43,6 +52,8 @@ pub(crate) fn shortened(text: &str, most: usize) -> String {
 pub struct Finding {
     /// The rule.
     pub rule: Rule,
+    /// How much this breach of it matters.
+    pub weight: Weight,
     /// The node.
     pub node: NodeId,
     /// The action of the node, as a sentence.
@@ -64,6 +75,7 @@ impl Finding {
     pub(crate) fn new(node: NodeId, breach: Breach) -> Self {
         Self {
             rule: breach.rule,
+            weight: breach.weight,
             node,
             what: format!("{node} {}.", breach.fact),
             before: None,
@@ -72,6 +84,11 @@ impl Finding {
             answered_again: None,
             stderr: Vec::new(),
         }
+    }
+
+    /// Returns whether this finding says all that a breach with that rule and weight would.
+    pub(crate) fn includes(&self, rule: Rule, weight: Weight) -> bool {
+        self.rule == rule && self.weight >= weight
     }
 
     /// Creates a finding about an exchange.

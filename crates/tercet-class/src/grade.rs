@@ -1,7 +1,8 @@
 //! Grades a program, one stage at a time.
 //!
-//! A stage runs its scripts until one fails. Processes are used again for speed, so a failure counts
-//! only when new processes repeat it exactly. Then its script is shrunk.
+//! A stage runs its scripts until the program is unsafe or cannot go on, so a milder breach hides
+//! nothing. Processes are used again for speed, so a failure counts only when new processes repeat it
+//! exactly. Then its script is shrunk.
 
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
@@ -9,15 +10,18 @@ use std::rc::Rc;
 
 use tercet_lab::parse;
 
+use crate::allowed::Allowed;
 use crate::cluster::Cluster;
 use crate::finding::{Finding, breach};
-use crate::program::{Expectations, Idle, Processes, Program};
+use crate::processes::{Idle, Processes};
+use crate::program::{Expectations, Program};
 use crate::protocol::Exchange;
 use crate::random::{self, Faults};
 use crate::record::Record;
 use crate::rule::Rule;
 use crate::shrink::{lines_of, shrink};
 use crate::stages::Stage;
+use crate::verdict::{Example, Failure, Verdict};
 
 /// The seeds of the random scripts, unless a teacher has others.
 pub const SEEDS: RangeInclusive<u64> = 1..=100;
@@ -31,34 +35,14 @@ const SHRINK_EXCHANGES_MAX: usize = 60_000;
 const END: [&str; 6] =
     ["heal", "release", "thaw all.timers", "run 1s", "submit end nowait", "run 3s"];
 
-/// The result of a stage.
-#[derive(Clone, Debug)]
-pub enum Verdict {
-    /// The program passed this number of scripts.
-    Passed(usize),
-    /// It broke a rule.
-    Failed(Box<Failure>),
-    /// It broke the same rule as in this stage, which has the script.
-    FailedAsIn(Stage, Box<Finding>),
-}
-
-/// A broken rule, and a short script that breaks it.
-#[derive(Clone, Debug)]
-pub struct Failure {
-    /// The rule, with the evidence from this script.
-    pub finding: Finding,
-    /// The text of a `.lab` file.
-    pub script: String,
-}
-
 /// A grade in progress.
 #[derive(Debug)]
 pub struct Grader<'a> {
     program: &'a Program,
     seeds: RangeInclusive<u64>,
     idle: Idle,
-    /// The rules that were broken so far, each with its stage.
-    broken: Vec<(Rule, Stage)>,
+    /// The findings that have a script, each with its stage.
+    shown: Vec<(Finding, Stage)>,
 }
 
 /// Where a run gets its processes.
@@ -75,7 +59,9 @@ enum Mode {
 /// One run of a script.
 struct Run {
     exchanges: Vec<Rc<Exchange>>,
-    /// The broken rule, and the line at which it broke.
+    /// The breaches after which it went on, each with the number of exchanges up to it.
+    notes: Vec<(Finding, usize)>,
+    /// The broken rule that ended it, and the line at which it broke.
     failure: Option<(Finding, usize)>,
 }
 
@@ -83,92 +69,149 @@ impl Run {
     fn rule(&self) -> Option<Rule> {
         self.failure.as_ref().map(|(finding, _)| finding.rule)
     }
+
+    /// Returns the run as it would be if a note had ended it. Its line is not known.
+    fn until_note(&self, place: usize) -> Self {
+        let (finding, count) = &self.notes[place];
+        Self {
+            exchanges: self.exchanges[..*count].to_vec(),
+            notes: self.notes[..place].to_vec(),
+            failure: Some((finding.clone(), 0)),
+        }
+    }
+
+    /// Returns what must be allowed for another run to end in the same way.
+    fn allowed(&self) -> Allowed {
+        let notes = self.notes.iter().map(|(note, _)| note);
+        self.failure.as_ref().map_or_else(Allowed::all, |(last, _)| Allowed::before(last, notes))
+    }
 }
 
 impl<'a> Grader<'a> {
     /// Begins to grade a program. Each seed is one script of the last stage.
     pub fn new(program: &'a Program, seeds: RangeInclusive<u64>) -> Self {
-        Self { program, seeds, idle: Idle::default(), broken: Vec::new() }
+        Self { program, seeds, idle: Idle::default(), shown: Vec::new() }
     }
 
-    /// Grades a stage.
-    pub fn grade(&mut self, stage: &Stage) -> Verdict {
+    /// Grades a stage. Before each script, `tell` gets the number of those that are done, and of all.
+    pub fn grade(&mut self, stage: &Stage, tell: &mut dyn FnMut(usize, usize)) -> Verdict {
         let step = if stage.random == Some(Faults::All) { 1 } else { SEEDS_PER_EARLY_SCRIPT };
+        let seeds = self.seeds.clone().step_by(step);
+        let all = stage.scripts().count() + stage.random.map_or(0, |_| seeds.clone().count());
         let random = stage.random.into_iter().flat_map(|faults| {
-            let scripts =
-                self.seeds.clone().step_by(step).map(move |seed| random::script(faults, seed));
+            let scripts = seeds.clone().map(move |seed| random::script(faults, seed));
             scripts
                 .enumerate()
                 .map(|(count, script)| (script, Mode::Reusing, count % RUN_TWICE == 0))
         });
         let by_hand = stage.scripts().map(|script| (script.to_owned(), Mode::Killing, true));
-        let mut passed = 0;
-        let failed = by_hand.chain(random).find_map(|(script, mode, twice)| {
-            let lines = lines_of(&script);
-            passed += 1;
-            self.run_for_failure(&ended(&lines, stage.has_values()), mode, twice)
-                .map(|runs| (lines, runs))
-        });
-        let Some((lines, runs)) = failed else { return Verdict::Passed(passed) };
-        let earlier = self.broken.iter().find(|(rule, _)| runs[0].rule() == Some(*rule));
-        if let (Some((_, stage)), Some((finding, _))) = (earlier, &runs[0].failure) {
-            return Verdict::FailedAsIn(*stage, Box::new(finding.clone()));
+        let mut verdict = Verdict::default();
+        for (script, mode, twice) in by_hand.chain(random) {
+            tell(verdict.scripts, all);
+            verdict.scripts += 1;
+            self.grade_script(stage, &lines_of(&script), mode, twice, &mut verdict);
+            if verdict.is_final() {
+                break;
+            }
         }
-        let (finding, lines) = self.investigate(stage, lines, &runs);
-        self.broken.push((finding.rule, *stage));
+        verdict
+    }
+
+    /// Runs a script once or twice, as far as it can go, and adds what is new to the verdict.
+    fn grade_script(
+        &mut self,
+        stage: &Stage,
+        lines: &[String],
+        mode: Mode,
+        twice: bool,
+        verdict: &mut Verdict,
+    ) {
+        let (whole, all) = (ended(lines, stage.has_values()), Allowed::all());
+        let first = self.run(&whole, mode, &all).expect("the scripts of stages parse");
+        for place in 0..first.notes.len() {
+            self.add_failure(stage, lines, first.until_note(place), verdict);
+        }
+        verdict.has_led |= first.exchanges.iter().any(|exchange| exchange.after().leads());
+        if let Some((finding, _)) = &first.failure {
+            verdict.has_stopped |= !self.program.allowed.covers(finding.rule, finding.weight);
+            self.add_failure(stage, lines, first, verdict);
+        } else if twice && !verdict.is_final() {
+            let second = self.run(&whole, Mode::Reusing, &all).expect("it has run before");
+            if difference(&first, &second).is_some() {
+                verdict.failures.push(self.failure(stage, lines, &[first, second]));
+            }
+        }
+    }
+
+    /// Adds the rule that has ended a run to the verdict.
+    fn add_failure(&mut self, stage: &Stage, lines: &[String], run: Run, verdict: &mut Verdict) {
+        let (finding, _) = run.failure.clone().expect("the run has failed");
+        let (rule, weight) = (finding.rule, finding.weight);
+        if self.program.allowed.covers(rule, weight) {
+            verdict.allowed.insert((weight, rule));
+        } else if !verdict.is_final() && !verdict.knows(&finding) {
+            let earlier = self.shown.iter().find(|(shown, _)| shown.includes(rule, weight));
+            verdict.failures.push(match earlier {
+                Some((_, earlier)) => Failure { finding, example: Example::AsIn(*earlier) },
+                None => self.failure(stage, lines, &[run]),
+            });
+        }
+    }
+
+    /// Returns the failure of runs that have failed or differ, with its script.
+    fn failure(&mut self, stage: &Stage, lines: &[String], seen: &[Run]) -> Failure {
+        let (finding, lines, allowed) = self.investigate(stage, lines.to_vec(), seen);
+        self.shown.push((finding.clone(), *stage));
         let title = format!("title \"Stage {}: the rule {}\"", stage.title, finding.rule.name());
         let end = if stage.has_values() { "" } else { "end as-is\n" };
-        Verdict::Failed(Box::new(Failure {
-            finding,
-            script: format!("{title}\n{}\n{end}", lines.join("\n")),
-        }))
+        let script = format!("{title}\n{}\n{end}", lines.join("\n"));
+        Failure { finding, example: Example::Script(script, allowed) }
     }
 
-    /// Runs a script once or twice. Returns the runs if one fails, or if they differ.
-    fn run_for_failure(&self, lines: &[String], mode: Mode, twice: bool) -> Option<Vec<Run>> {
-        let first = self.run(lines, mode).expect("the scripts of stages parse");
-        if first.failure.is_some() {
-            return Some(vec![first]);
-        }
-        let second = twice.then(|| self.run(lines, Mode::Reusing))??;
-        difference(&first, &second).map(|_| vec![first, second])
-    }
-
-    /// Finds out why runs failed or differed. Returns the finding, and the lines that show it.
+    /// Finds out why runs failed or differed. Returns the finding, the lines that show it, and what
+    /// must be allowed for that.
     fn investigate(
         &self,
         stage: &Stage,
         mut lines: Vec<String>,
         seen: &[Run],
-    ) -> (Finding, Vec<String>) {
-        let is_slow = |run: &&Run| run.rule().is_some_and(waits_for_timeout);
-        if let Some((finding, line)) = seen.iter().find(is_slow).and_then(|run| run.failure.clone())
+    ) -> (Finding, Vec<String>, Allowed) {
+        if let Some(slow) = seen.iter().find(|run| run.rule().is_some_and(waits_for_timeout))
+            && let Some((finding, line)) = slow.failure.clone()
         {
             lines.truncate(line);
-            return (finding, lines);
+            return (finding, lines, slow.allowed());
         }
-        let whole = ended(&lines, stage.has_values());
-        let fresh = self.run(&whole, Mode::Fresh).expect("it has run before");
+        let (whole, allowed) = (ended(&lines, stage.has_values()), seen[0].allowed());
+        let fresh = self.run(&whole, Mode::Fresh, &allowed).expect("it has run before");
         if fresh.rule() != Some(Rule::OneAnswer)
             && let Some(finding) = seen.iter().find_map(|run| difference(&fresh, run))
         {
-            return (self.explain_difference(&whole, &fresh, finding), lines);
+            return (self.explain_difference(&whole, &allowed, &fresh, finding), lines, allowed);
         }
         let (finding, line) = fresh.failure.expect("it is the same as a run that failed");
         if finding.rule == Rule::OneAnswer {
-            return (finding, lines);
+            return (finding, lines, allowed);
         }
-        let short = self.shrink(&lines, finding.rule, line);
-        match self.run(&ended(&short, stage.has_values()), Mode::Fresh).and_then(|run| run.failure)
-        {
-            Some((confirmed, _)) if confirmed.rule == finding.rule => (confirmed, short),
-            Some(_) | None => (finding, lines),
+        let short = self.shrink(&lines, &allowed, &finding, line);
+        let again = self.run(&ended(&short, stage.has_values()), Mode::Fresh, &allowed);
+        match again.and_then(|run| Some((run.allowed(), run.failure?))) {
+            Some((needed, (confirmed, _))) if is_alike(&confirmed, &finding) => {
+                (confirmed, short, needed)
+            }
+            Some(_) | None => (finding, lines, allowed),
         }
     }
 
     /// Decides whether answers differ by chance, or only in processes that have run before.
-    fn explain_difference(&self, lines: &[String], fresh: &Run, reused: Finding) -> Finding {
-        let again = |_| difference(fresh, &self.run(lines, Mode::Fresh)?);
+    fn explain_difference(
+        &self,
+        lines: &[String],
+        allowed: &Allowed,
+        fresh: &Run,
+        reused: Finding,
+    ) -> Finding {
+        let again = |_| difference(fresh, &self.run(lines, Mode::Fresh, allowed)?);
         (0..3).find_map(again).unwrap_or_else(|| {
             let fact =
                 "answered in one way as a new process, and in another after a second `start`";
@@ -178,15 +221,22 @@ impl<'a> Grader<'a> {
         })
     }
 
-    /// Returns a short script that breaks the rule, as these lines do at this line.
-    fn shrink(&self, lines: &[String], rule: Rule, line: usize) -> Vec<String> {
+    /// Returns a short script with such a finding as these lines have at this line.
+    fn shrink(
+        &self,
+        lines: &[String],
+        allowed: &Allowed,
+        wanted: &Finding,
+        line: usize,
+    ) -> Vec<String> {
         let mut exchanges = 0;
         let mut fails = |lines: &[String], needs_end: bool| {
             let is_in_budget = exchanges < SHRINK_EXCHANGES_MAX;
-            let run = is_in_budget.then(|| self.run(&ended(lines, needs_end), Mode::Reusing))??;
+            let run = is_in_budget
+                .then(|| self.run(&ended(lines, needs_end), Mode::Reusing, allowed))??;
             let is_slow = run.rule().is_some_and(waits_for_timeout);
             exchanges += if is_slow { SHRINK_EXCHANGES_MAX } else { run.exchanges.len() };
-            let (_, line) = run.failure.filter(|(finding, _)| finding.rule == rule)?;
+            let (_, line) = run.failure.filter(|(finding, _)| is_alike(finding, wanted))?;
             // A failure at the start is one of line 1, and may need the `given` lines.
             Some(line.max(1 + lines.iter().filter(|line| line.starts_with("given")).count()))
         };
@@ -200,7 +250,7 @@ impl<'a> Grader<'a> {
     }
 
     /// Runs lines as a script. Returns `None` if they do not parse.
-    fn run(&self, lines: &[String], mode: Mode) -> Option<Run> {
+    fn run(&self, lines: &[String], mode: Mode, allowed: &Allowed) -> Option<Run> {
         let script = parse(&lines.join("\n")).ok()?;
         let processes = match mode {
             Mode::Fresh => Processes::fresh(self.program),
@@ -208,7 +258,7 @@ impl<'a> Grader<'a> {
                 Processes::reused(self.program, &self.idle, mode == Mode::Killing)
             }
         };
-        let record = RefCell::new(Record::of_all_exchanges());
+        let record = RefCell::new(Record::of_all_exchanges(allowed));
         let seed = script.header.seed;
         let world =
             || Ok(Cluster::new(&script, seed, &processes, &record, Expectations::Binding, None));
@@ -218,8 +268,16 @@ impl<'a> Grader<'a> {
         let line = report.failures.first().map_or(lines.len() + 1, |failure| failure.line);
         let finding = record.finding.clone().or_else(|| record.explain(&report));
         let exchanges = record.exchanges.unwrap_or_default();
-        Some(Run { exchanges, failure: finding.map(|finding| (finding, line)) })
+        Some(Run {
+            exchanges,
+            notes: record.notes,
+            failure: finding.map(|finding| (finding, line)),
+        })
     }
+}
+
+fn is_alike(one: &Finding, other: &Finding) -> bool {
+    (one.rule, one.weight) == (other.rule, other.weight)
 }
 
 /// Returns the lines of a script with or without the implicit end.

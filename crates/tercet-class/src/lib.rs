@@ -13,6 +13,7 @@
 //! Correct nodes differ in what they send and when. So the grade never compares a run with an
 //! expected one: it checks each answer against the [rules](Rule) of the paper.
 
+mod allowed;
 mod answer;
 mod cluster;
 mod events;
@@ -20,20 +21,26 @@ mod finding;
 pub mod grade;
 mod network;
 mod process;
+mod processes;
 mod program;
 mod protocol;
 mod random;
 mod record;
 mod referee;
 mod rule;
+mod score;
 mod shrink;
 pub mod skeleton;
 mod stages;
 mod stderr;
+mod verdict;
 
+pub use allowed::Allowed;
 pub use answer::check_answer;
 pub use finding::Finding;
 pub use process::end_all;
 pub use program::{Expectations, Program, scenarios, shell_word, supports};
-pub use rule::Rule;
+pub use rule::{Rule, Weight};
+pub use score::Score;
 pub use stages::{STAGES, Stage};
+pub use verdict::{Example, Failure, Verdict};

@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tercet_text::{show_duration, show_size};
 
 use crate::answer::is_answer;
@@ -60,14 +60,19 @@ pub(crate) struct Process {
     output: Vec<u8>,
     errors: Stderr,
     has_answered: bool,
+    has_timed_out: bool,
+    /// The inputs since the previous `start`, and since the last one. Those of the previous one show
+    /// a bug that needs a second `start`.
+    inputs: [Vec<String>; 2],
 }
 
 impl Process {
     /// Starts a program. `command` has at least one word.
-    pub(crate) fn spawn(command: &[OsString]) -> Result<Self, Breach> {
-        Self::try_spawn(command).map_err(|error| {
+    pub(crate) fn spawn(command: &[OsString], dir: Option<&Path>) -> Result<Self, Breach> {
+        let dir = dir.unwrap_or_else(|| Path::new("."));
+        Self::try_spawn(command, dir).map_err(|error| {
             let name = command[0].to_string_lossy();
-            let advice = if Path::new(&command[0]).is_file() {
+            let advice = if dir.join(&command[0]).is_file() {
                 "put its interpreter in front, as in `-- python3 node.py`, or check its first line"
             } else if name.contains(' ') {
                 "write the command without quotes around it"
@@ -81,10 +86,11 @@ impl Process {
         })
     }
 
-    fn try_spawn(command: &[OsString]) -> io::Result<Self> {
+    fn try_spawn(command: &[OsString], dir: &Path) -> io::Result<Self> {
         let mut running = running();
         let mut child = Command::new(&command[0])
             .args(&command[1..])
+            .current_dir(dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -95,16 +101,35 @@ impl Process {
         drop(running);
         let (stdin, stdout, stderr) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
-        let (unsent, output, errors) = Default::default();
-        let process =
-            Self { child, stdin, stdout, stderr, unsent, output, errors, has_answered: false };
+        let (unsent, output, errors, inputs, has_answered, has_timed_out) = Default::default();
+        let process = Self {
+            child,
+            stdin,
+            stdout,
+            stderr,
+            unsent,
+            output,
+            errors,
+            has_answered,
+            has_timed_out,
+            inputs,
+        };
         rustix::io::ioctl_fionbio(process.stdin.as_ref().expect("it is piped"), true)?;
         Ok(process)
     }
 
     /// Writes a line, and returns the next line of the output. After an error, the process is of no
     /// further use.
-    pub(crate) fn ask(&mut self, line: &str, timeout: Option<Duration>) -> Result<Vec<u8>, Breach> {
+    pub(crate) fn ask(
+        &mut self,
+        line: &str,
+        is_start: bool,
+        timeout: Option<Duration>,
+    ) -> Result<Vec<u8>, Breach> {
+        if is_start {
+            self.inputs = [std::mem::take(&mut self.inputs[1]), Vec::new()];
+        }
+        self.inputs[1].push(line.to_owned());
         self.unsent.extend(line.as_bytes());
         self.unsent.push(b'\n');
         self.write();
@@ -124,6 +149,37 @@ impl Process {
             _ if self.stdout.is_none() => Err(self.explain_end()),
             _ => Err(self.explain_silence(timeout.unwrap_or_default())),
         }
+    }
+
+    pub(crate) const fn has_answered(&self) -> bool {
+        self.has_answered
+    }
+
+    pub(crate) const fn has_timed_out(&self) -> bool {
+        self.has_timed_out
+    }
+
+    /// Returns the inputs that bring a new process to the same point, and whether each is a `start`.
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = (&str, bool)> {
+        let lines = self.inputs.iter().flat_map(|lines| lines.iter().enumerate());
+        lines.map(|(place, line)| (line.as_str(), place == 0))
+    }
+
+    /// Waits for the end of a command that reads no input. Returns whether its exit code is 0.
+    pub(crate) fn succeeds(&mut self, timeout: Option<Duration>) -> bool {
+        let begun = Instant::now();
+        self.stdin = None;
+        // The pipes do not tell: a build tool may leave a daemon that keeps them open.
+        let (id, options) =
+            (Pid::from_child(&self.child), WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT);
+        while matches!(waitid(WaitId::Pid(id), WaitIdOptions::EXITED | options), Ok(None))
+            && timeout.is_none_or(|timeout| begun.elapsed() < timeout)
+        {
+            self.serve_pipes(Some(Duration::from_millis(20)), |_| false);
+        }
+        let status = self.kill();
+        self.end_input();
+        status.is_some_and(|status| status.success())
     }
 
     /// Returns the lines of standard error since the last call.
@@ -165,24 +221,31 @@ impl Process {
     fn explain_silence(&mut self, timeout: Duration) -> Breach {
         let (waited, had_written) = (show_duration(timeout), !self.output.is_empty());
         self.end_input();
-        let slow = "if it is only slow, or in a debugger, set --timeout";
-        if had_written {
-            breach(Rule::MissingFlush, format!("began a line, and did not end it within {waited}"))
+        self.has_timed_out = true;
+        let (rule, fact) = if had_written {
+            (Rule::MissingFlush, format!("began a line, and did not end it within {waited}"))
         } else if !self.output.is_empty() {
-            let fact = format!("kept its answer back for {waited}, until its input ended ({slow})");
-            breach(Rule::MissingFlush, fact)
-        } else if self.stdout.is_none() {
-            breach(Rule::OneAnswer, "read this input, wrote no answer, and waited for the next")
-        } else if self.has_answered {
-            breach(
-                Rule::EndlessLoop,
-                format!("is in an endless loop: no answer in {waited} ({slow})"),
+            (
+                Rule::MissingFlush,
+                format!("kept its answer back for {waited}, until its input ended"),
             )
+        } else if self.stdout.is_none() {
+            (
+                Rule::OneAnswer,
+                format!("read this input, wrote no answer in {waited}, and waited for the next"),
+            )
+        } else if self.has_answered {
+            (Rule::EndlessLoop, format!("is in an endless loop: no answer in {waited}"))
         } else {
-            let fact =
-                format!("is in an endless loop at its start: no answer in {waited} ({slow})");
-            breach(Rule::Starts, fact)
-        }
+            (Rule::Starts, format!("gave no answer in {waited} after its start"))
+        };
+        self.kill();
+        breach(
+            rule,
+            format!(
+                "{fact} (in two processes; if it is only slow, or in a debugger, set --timeout)"
+            ),
+        )
     }
 
     /// Writes and reads until `is_done`, the timeout, or too much output.

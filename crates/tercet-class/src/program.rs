@@ -1,31 +1,38 @@
-//! A student's program as the lab runs it: its command, its processes, and the scripts that it can
-//! play.
+//! A student's program as the lab runs it: its command, and the scripts that it can play.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fmt;
-use std::time::Duration;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use tercet_lab::ast::{DiskState, Recovery, Script, Step, StepKind};
 use tercet_lab::library::{SCENARIOS, Scenario};
 use tercet_lab::trace::{self, Item};
 use tercet_lab::{Failure, Progress, Report, ScriptError, parse, paths};
-use tercet_raft::Profile;
+use tercet_raft::{NodeId, Profile};
 
+use crate::allowed::Allowed;
 use crate::cluster::Cluster;
-use crate::finding::{Breach, Finding};
+use crate::finding::{Finding, breach, quoted};
 use crate::process::Process;
+use crate::processes::Processes;
 use crate::record::Record;
+use crate::rule::Rule;
 
 /// The command that runs one node.
 #[derive(Clone, Debug)]
 pub struct Program {
-    command: Vec<OsString>,
-    timeout: Option<Duration>,
+    pub(crate) command: Vec<OsString>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) allowed: Allowed,
+    /// Its working directory, unless that is the current one.
+    pub(crate) dir: Option<PathBuf>,
+    /// When all its runs must have ended.
+    deadline: Option<Instant>,
 }
 
-/// The effect of an expectation that does not come true. A broken rule always fails.
+/// The effect of an expectation that does not come true. A broken rule fails unless it is allowed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expectations {
     /// The script fails.
@@ -38,7 +45,59 @@ impl Program {
     /// Returns the program with this command, unless that is empty. `timeout` limits the time for
     /// each answer.
     pub fn new(command: Vec<OsString>, timeout: Option<Duration>) -> Option<Self> {
-        (!command.is_empty()).then_some(Self { command, timeout })
+        let allowed = Allowed::default();
+        (!command.is_empty()).then_some(Self {
+            command,
+            timeout,
+            allowed,
+            dir: None,
+            deadline: None,
+        })
+    }
+
+    /// Lets the program break these rules.
+    #[must_use]
+    pub fn allowing(self, allowed: Allowed) -> Self {
+        Self { allowed, ..self }
+    }
+
+    /// Runs the program in a directory, and for at most `limit` from now on.
+    #[must_use]
+    pub fn within(self, dir: PathBuf, limit: Option<Duration>) -> Self {
+        let deadline = limit.and_then(|limit| Instant::now().checked_add(limit));
+        Self { dir: Some(dir), deadline, ..self }
+    }
+
+    /// Returns how long the program may still run, if that is limited.
+    pub fn time_left(&self) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
+    }
+
+    /// Returns the end of a command line that runs the program again in the same way.
+    pub fn arguments(&self) -> String {
+        if self.allowed.is_empty() {
+            format!("-- {self}")
+        } else {
+            format!("--allow {} -- {self}", self.allowed)
+        }
+    }
+
+    /// Runs a line of the shell that builds the program.
+    ///
+    /// # Errors
+    /// The finding, if the line fails.
+    pub fn build(&self, line: &str) -> Result<(), Box<Finding>> {
+        let command = ["sh", "-c", &format!("exec >&2\n{line}")].map(OsString::from);
+        let first = NodeId::new(1).expect("1 is a slot");
+        let finding = |breach| Box::new(Finding::new(first, breach));
+        let mut process = Process::spawn(&command, self.dir.as_deref()).map_err(finding)?;
+        if process.succeeds(self.time_left()) {
+            return Ok(());
+        }
+        let mut finding = finding(breach(Rule::Starts, ""));
+        (finding.what, finding.stderr) =
+            (format!("The build {} failed.", quoted(line)), process.take_stderr());
+        Err(finding)
     }
 
     /// Runs a script that [`supports`] accepts, with new processes. Returns the report, and the first
@@ -51,7 +110,8 @@ impl Program {
         expectations: Expectations,
         tell: &mut dyn FnMut(Progress),
     ) -> (Report, Option<Finding>) {
-        let (processes, record) = (Processes::fresh(self), RefCell::<Record>::default());
+        let (processes, record) =
+            (Processes::fresh(self), RefCell::new(Record::new(&self.allowed)));
         let world = || Ok(Cluster::new(script, seed, &processes, &record, expectations, None));
         let mut report =
             tercet_lab::run(script, until_line, world, tell).expect("a cluster is always created");
@@ -77,7 +137,8 @@ impl Program {
         {
             return vec![trace::error_item(text, error)];
         }
-        let (processes, record) = (Processes::fresh(self), RefCell::default());
+        let (processes, record) =
+            (Processes::fresh(self), RefCell::new(Record::new(&self.allowed)));
         let mut items = trace::simulate_on(text, seed, |script, seed, recorder| {
             Ok(Cluster::new(script, seed, &processes, &record, expectations, Some(recorder)))
         });
@@ -143,52 +204,4 @@ pub fn scenarios() -> impl Iterator<Item = &'static Scenario> {
         script.header.profile == Profile::Paper && !quarantines && supports(script).is_ok()
     };
     SCENARIOS.iter().filter(move |scenario| parse(scenario.text).is_ok_and(|it| applies(&it)))
-}
-
-/// Where a cluster gets its processes. Starting one takes longer than most scripts.
-#[derive(Debug)]
-pub(crate) struct Processes<'a> {
-    program: &'a Program,
-    /// The processes that wait for another `start`. Without them, each is used once.
-    idle: Option<&'a Idle>,
-    /// Whether a crash kills the process, even if others are used again.
-    kills: bool,
-}
-
-/// Processes between two runs. The oldest is taken first, so a node rarely gets the same one again.
-pub(crate) type Idle = RefCell<VecDeque<Process>>;
-
-impl<'a> Processes<'a> {
-    pub(crate) const fn fresh(program: &'a Program) -> Self {
-        Self { program, idle: None, kills: true }
-    }
-
-    pub(crate) const fn reused(program: &'a Program, idle: &'a Idle, kills: bool) -> Self {
-        Self { program, idle: Some(idle), kills }
-    }
-
-    pub(crate) const fn is_fresh(&self) -> bool {
-        self.idle.is_none()
-    }
-
-    pub(crate) const fn timeout(&self) -> Option<Duration> {
-        self.program.timeout
-    }
-
-    pub(crate) fn take(&self) -> Result<Process, Breach> {
-        let idle = self.idle.and_then(|idle| idle.borrow_mut().pop_front());
-        idle.map_or_else(|| Process::spawn(&self.program.command), Ok)
-    }
-
-    pub(crate) fn put_back(&self, process: Process) {
-        if let Some(idle) = self.idle {
-            idle.borrow_mut().push_back(process);
-        }
-    }
-
-    pub(crate) fn crash(&self, process: Process) {
-        if !self.kills {
-            self.put_back(process);
-        }
-    }
 }

@@ -7,13 +7,18 @@ use tercet_lab::Report;
 use tercet_lab::backend::NodeView;
 use tercet_raft::NodeId;
 
-use crate::finding::{Finding, breach};
+use crate::allowed::Allowed;
+use crate::finding::{Breach, Finding, breach};
 use crate::protocol::{Exchange, Input};
 use crate::rule::Rule;
 
 #[derive(Debug, Default)]
 pub(crate) struct Record {
-    /// The first rule that an answer has broken.
+    /// The breaches after which the run goes on.
+    pub(crate) allowed: Allowed,
+    /// The first of those for each rule and weight, with the number of its exchange.
+    pub(crate) notes: Vec<(Finding, usize)>,
+    /// The broken rule that has ended the run.
     pub(crate) finding: Option<Finding>,
     /// All exchanges, if they are wanted.
     pub(crate) exchanges: Option<Vec<Rc<Exchange>>>,
@@ -22,8 +27,22 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    pub(crate) fn of_all_exchanges() -> Self {
-        Self { exchanges: Some(Vec::new()), ..Self::default() }
+    pub(crate) fn new(allowed: &Allowed) -> Self {
+        Self { allowed: allowed.clone(), ..Self::default() }
+    }
+
+    pub(crate) fn of_all_exchanges(allowed: &Allowed) -> Self {
+        Self { exchanges: Some(Vec::new()), ..Self::new(allowed) }
+    }
+
+    /// Keeps an allowed breach, unless an earlier one says as much. Returns whether it is new.
+    pub(crate) fn note_breach(&mut self, exchange: &Exchange, breach: Breach) -> bool {
+        if self.notes.iter().any(|(note, _)| note.includes(breach.rule, breach.weight)) {
+            return false;
+        }
+        let count = self.exchanges.as_ref().map_or(0, Vec::len);
+        self.notes.push((Finding::about(exchange, breach), count));
+        true
     }
 
     pub(crate) fn note(&mut self, exchange: &Rc<Exchange>) {

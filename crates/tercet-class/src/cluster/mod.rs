@@ -1,7 +1,8 @@
 //! A simulated cluster whose nodes are processes of a student's program.
 //!
 //! It owns the clock, the timers and the disks, and asks one node at a time. Each answer goes to the
-//! referee before it has an effect on other nodes. The first broken rule ends the run.
+//! referee before it has an effect on other nodes. The first broken rule that is not allowed
+//! ends the run.
 //!
 //! This file moves the cluster on. `backend` has the actions of scripts, and `view` what they see.
 
@@ -26,7 +27,8 @@ use crate::events::events_of;
 use crate::finding::{Breach, Finding, breach};
 use crate::network::Network;
 use crate::process::Process;
-use crate::program::{Expectations, Processes};
+use crate::processes::Processes;
+use crate::program::Expectations;
 use crate::protocol::{Body, Entry, Exchange, Input, Message, Origin, Reply, Saved, State};
 use crate::record::Record;
 use crate::referee::Referee;
@@ -213,8 +215,7 @@ impl<'a> Cluster<'a> {
             self.events.0.push(LabEvent::of_core(self.now, id, exchange.after().term, &event));
         }
         self.update_node(&exchange);
-        let checked = self.referee.check(&exchange, &self.nodes[&id].saved);
-        let checked = checked.and_then(|()| self.count_burst(&exchange));
+        let checked = self.check(&exchange);
         self.send(&exchange);
         let is_answered = self.answer_clients(&exchange);
         self.update_view(id);
@@ -223,13 +224,32 @@ impl<'a> Cluster<'a> {
         Ok(is_answered || exchange.before != *exchange.after())
     }
 
+    /// Returns the first breach of an answer that ends the run, and tells of those that are allowed.
+    fn check(&mut self, exchange: &Exchange) -> Result<(), Breach> {
+        let (id, mut notes) = (exchange.node, Vec::new());
+        let checked = self.referee.check(exchange, &self.nodes[&id].saved, &mut notes);
+        for breach in notes {
+            let mut record = self.record.borrow_mut();
+            if !record.allowed.covers(breach.rule, breach.weight) {
+                return Err(breach);
+            }
+            let text = format!("{}: the rule {} is allowed", breach.fact, breach.rule.name());
+            if record.note_breach(exchange, breach) {
+                let term = exchange.after().term;
+                self.events.0.push(LabEvent::spoken(self.now, id, term, "notice", &text));
+            }
+        }
+        checked.and_then(|()| self.count_burst(exchange))
+    }
+
     /// Writes an input to the program, and reads its answer.
     fn ask(&mut self, id: NodeId, input: Input) -> Result<Exchange, Box<Finding>> {
-        let (timeout, nodes, now) = (self.processes.timeout(), self.config.nodes, self.now);
+        let (nodes, now) = (self.config.nodes, self.now);
         let node = self.nodes.get_mut(&id).expect("it is a member");
         let (received, before) = (input.line(id), node.state.clone());
         let mut process = node.process.take().expect("the node is up");
-        let line = process.ask(&received, timeout);
+        let is_start = matches!(input, Input::Start { .. });
+        let line = self.processes.ask(&mut process, &received, is_start);
         let stderr = process.take_stderr();
         let answer =
             line.as_ref().map_err(Clone::clone).and_then(|line| answer::parse(line, id, nodes));
@@ -244,7 +264,6 @@ impl<'a> Cluster<'a> {
                 Ok(Exchange { number, node: id, before, input, answer, line, stderr })
             }
             Err(breach) => {
-                let is_start = matches!(input, Input::Start { .. });
                 let finding = Finding {
                     before: (!is_start).then(|| before.to_string()),
                     received: Some(received),

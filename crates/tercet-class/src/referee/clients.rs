@@ -4,9 +4,10 @@ use std::rc::Rc;
 
 use tercet_raft::NodeId;
 
-use super::{Checked, Referee, fail, require};
-use crate::finding::quoted;
+use super::{Checked, Notes, Referee, fail_or_note, note_unless, require, unsafe_if};
+use crate::finding::{breach, quoted};
 use crate::protocol::{Exchange, Input, Reply};
+use crate::rule::Rule;
 
 /// The number of heartbeats for which a leader may put off a client.
 const HEARTBEATS: u32 = 3;
@@ -64,26 +65,31 @@ impl Referee {
         }
     }
 
-    pub(super) fn check_replies(&mut self, exchange: &Exchange) -> Checked {
+    pub(super) fn check_replies(&mut self, exchange: &Exchange, notes: &mut Notes) -> Checked {
         let (node, after) = (exchange.node, exchange.after());
         for (id, reply) in &exchange.answer.replies {
             let Some(request) = self.requests.get_mut(id).filter(|request| request.node == node)
             else {
-                fail!(AnswerClients, "answered the submit {id}, which it never got");
+                let fact = format!("answered the submit {id}, which it never got");
+                let weight = unsafe_if(matches!(reply, Reply::Committed(_)));
+                fail_or_note(notes, breach(Rule::AnswerClients, fact), weight)?;
+                continue;
             };
             request.is_answered = true;
             let value = quoted(&request.value);
             let Reply::Committed(index) = *reply else {
                 // A hint may be old, or a guess from the vote.
                 let has_reason = self.have_led.contains(&node) || after.voted == Some(node);
-                require!(
+                note_unless!(
+                    notes,
                     *reply != Reply::Redirect(Some(node)) || has_reason,
-                    AnswerClients,
+                    AnswerClients as Progress,
                     "has never led, and redirected the submit of {value} to itself"
                 );
-                require!(
+                note_unless!(
+                    notes,
                     !after.leads() || request.term < after.term,
-                    AnswerClients,
+                    AnswerClients as Progress,
                     "leads term {}, and redirected the submit of {value}",
                     after.term
                 );
@@ -108,23 +114,23 @@ impl Referee {
             );
         }
         if let Input::Submit { id, value } = &exchange.input {
-            require!(
+            note_unless!(
+                notes,
                 after.leads() || self.requests[id].is_answered,
-                AnswerClients,
+                AnswerClients as Progress,
                 "is {}, and did not redirect the submit of {}",
                 after.role,
                 quoted(value)
             );
         }
         if matches!(exchange.input, Input::Heartbeat) && after.leads() {
-            self.check_waiting(exchange)
-        } else {
-            Ok(())
+            self.check_waiting(exchange, notes);
         }
+        Ok(())
     }
 
     /// Checks that a leader does not keep its clients waiting.
-    fn check_waiting(&mut self, exchange: &Exchange) -> Checked {
+    fn check_waiting(&mut self, exchange: &Exchange, notes: &mut Notes) {
         let after = exchange.after();
         let own =
             |request: &&mut Request| request.node == exchange.node && request.term == after.term;
@@ -136,17 +142,19 @@ impl Referee {
                 continue;
             }
             let value = quoted(&request.value);
-            require!(
+            note_unless!(
+                notes,
                 index.is_some(),
-                AppendSubmitted,
+                AppendSubmitted as Progress,
                 "got the submit of {value} {HEARTBEATS} heartbeats ago, and has not appended it"
             );
-            fail!(
-                AnswerClients,
+            note_unless!(
+                notes,
+                index.is_none(),
+                AnswerClients as Progress,
                 "committed {value} {HEARTBEATS} heartbeats ago, and has not answered its client"
             );
         }
-        Ok(())
     }
 }
 

@@ -3,11 +3,11 @@
 use tercet_raft::NodeId;
 
 use super::log::common;
-use super::{Checked, Referee, fail, names, require};
+use super::{Checked, Notes, Referee, fail, names, note_unless, require};
 use crate::protocol::{Body, Exchange, Message};
 
 impl Referee {
-    pub(super) fn check_commit(&self, exchange: &Exchange) -> Checked {
+    pub(super) fn check_commit(&self, exchange: &Exchange, notes: &mut Notes) -> Checked {
         let (was, after) = (exchange.before.commit, exchange.after());
         let commit = after.commit;
         let append = match exchange.current() {
@@ -16,9 +16,10 @@ impl Referee {
         };
         // Figure 2, taken literally, lowers the index when a short Append brings a higher one.
         let is_literal = append.is_some_and(|append| append.commit > was && commit == append.end());
-        require!(
+        note_unless!(
+            notes,
             commit >= was || is_literal,
-            KeepCommit,
+            KeepCommit as Deviation,
             "lowered its commit index from {was} to {commit}"
         );
         if commit > was && !after.leads() {
@@ -44,9 +45,10 @@ impl Referee {
         );
         if let Some(append) = append.filter(|_| exchange.sent().any(|sent| sent.body.is_ok())) {
             let due = append.commit.min(append.end());
-            require!(
+            note_unless!(
+                notes,
                 commit >= due,
-                FollowCommit,
+                FollowCommit as Progress,
                 "learned that index {due} is committed, and its commit index is {commit}"
             );
         }

@@ -2,15 +2,18 @@
 
 use tercet_raft::{LogPos, NodeId, RoleKind};
 
-use super::{Checked, Referee, names, require};
+use super::{Checked, Notes, Referee, fail_or_note, names, note_unless, require, unsafe_if};
+use crate::finding::breach;
 use crate::protocol::{Body, Exchange, Input, Message, vote_text};
+use crate::rule::{Rule, Weight};
 
 impl Referee {
-    pub(super) fn check_election(&self, exchange: &Exchange) -> Checked {
+    pub(super) fn check_election(&self, exchange: &Exchange, notes: &mut Notes) -> Checked {
         let (before, after) = (&exchange.before, exchange.after());
         if matches!(exchange.input, Input::ElectionTimeout) {
-            self.check_timeout(exchange)?;
-        } else if let Some(voted) = before.voted.filter(|_| after.term == before.term) {
+            self.check_timeout(exchange, notes)?;
+        }
+        if let Some(voted) = before.voted.filter(|_| after.term == before.term) {
             require!(
                 after.voted == Some(voted),
                 OneVote,
@@ -20,44 +23,49 @@ impl Referee {
             );
         }
         if let Some(Message { from, body: Body::Vote { last }, .. }) = exchange.current() {
-            check_vote(exchange, *from, *last)?;
+            check_vote(exchange, *from, *last, notes)?;
         }
-        self.check_role(exchange)?;
+        self.check_role(exchange, notes)?;
         for sent in exchange.sent() {
             let Body::Vote { last } = sent.body else { continue };
-            require!(
+            note_unless!(
+                notes,
                 after.role == RoleKind::Candidate,
-                StartElection,
+                StartElection as Progress,
                 "is {}, and asked {} for its vote",
                 after.role,
                 sent.to
             );
-            require!(
-                last == after.last(),
-                DescribeLog,
-                "told {} that its log {}, but it {}",
-                sent.to,
-                ends(last),
-                ends(after.last())
-            );
+            let own = after.last();
+            if last != own {
+                let fact =
+                    format!("told {} that its log {}, but it {}", sent.to, ends(last), ends(own));
+                let overstates = (last.term, last.index) > (own.term, own.index);
+                fail_or_note(notes, breach(Rule::DescribeLog, fact), unsafe_if(overstates))?;
+            }
         }
         Ok(())
     }
 
-    fn check_timeout(&self, exchange: &Exchange) -> Checked {
+    fn check_timeout(&self, exchange: &Exchange, notes: &mut Notes) -> Checked {
         let (before, after) = (&exchange.before, exchange.after());
-        require!(
+        note_unless!(
+            notes,
             after.term > before.term,
-            StartElection,
+            StartElection as Progress,
             "got an election timeout as {}, and stayed in term {}",
             before.role,
             after.term
         );
-        require!(
+        note_unless!(
+            notes,
             after.role != RoleKind::Follower,
-            StartElection,
+            StartElection as Progress,
             "got an election timeout, and is a follower"
         );
+        if after.term == before.term || after.role == RoleKind::Follower {
+            return Ok(());
+        }
         require!(
             after.voted == Some(exchange.node),
             VoteForYourself,
@@ -70,9 +78,10 @@ impl Referee {
         };
         let unasked: Vec<NodeId> =
             self.peers_of(exchange.node).filter(|peer| !asks(peer)).collect();
-        require!(
+        note_unless!(
+            notes,
             unasked.is_empty() || after.leads(),
-            StartElection,
+            StartElection as Progress,
             "stands in term {}, and sent no Vote to {}",
             after.term,
             names(unasked)
@@ -80,22 +89,27 @@ impl Referee {
         Ok(())
     }
 
-    fn check_role(&self, exchange: &Exchange) -> Checked {
+    fn check_role(&self, exchange: &Exchange, notes: &mut Notes) -> Checked {
         let (before, after) = (&exchange.before, exchange.after());
         let (term, all) = (after.term, self.nodes.len());
         let mut votes = self.known[&exchange.node].votes.clone();
-        votes.insert(exchange.node);
+        votes.extend(after.voted.filter(|voted| *voted == exchange.node));
         let has_won = votes.len() >= self.majority();
         let is_timeout = matches!(exchange.input, Input::ElectionTimeout);
         let body = exchange.current().map(|message| &message.body);
         if let Some(Message { from, body: Body::Append(_), .. }) = exchange.current() {
-            require!(
+            note_unless!(
+                notes,
                 after.role == RoleKind::Follower,
-                YieldToLeader,
+                YieldToLeader as Progress,
                 "got an Append of {from}, which leads term {term}, and stayed {}",
                 after.role
             );
-        } else if after.leads() {
+            if after.role == RoleKind::Follower {
+                return Ok(());
+            }
+        }
+        if after.leads() {
             require!(
                 has_won,
                 LeadByMajority,
@@ -103,14 +117,16 @@ impl Referee {
                 names(votes)
             );
         } else if after.role == RoleKind::Candidate {
-            require!(
+            note_unless!(
+                notes,
                 is_timeout || before.role == RoleKind::Candidate,
-                StartElection,
+                StartElection as Progress,
                 "became a candidate without an election timeout"
             );
-            require!(
+            note_unless!(
+                notes,
                 !has_won,
-                LeadByMajority,
+                LeadByMajority as Progress,
                 "has the votes of {} in term {term}, of {all} nodes, and is still a candidate",
                 names(votes)
             );
@@ -121,9 +137,10 @@ impl Referee {
             } else {
                 body == Some(&Body::VoteReply { ok: false })
             };
-            require!(
+            note_unless!(
+                notes,
                 gives_up,
-                KeepRole,
+                KeepRole as Progress,
                 "was {} in term {term}, and became a follower without a reason",
                 before.role
             );
@@ -132,7 +149,7 @@ impl Referee {
     }
 }
 
-fn check_vote(exchange: &Exchange, from: NodeId, last: LogPos) -> Checked {
+fn check_vote(exchange: &Exchange, from: NodeId, last: LogPos, notes: &mut Notes) -> Checked {
     let (before, after) = (&exchange.before, exchange.after());
     let (term, own) = (after.term, before.last());
     let is_up_to_date = (last.term, last.index) >= (own.term, own.index);
@@ -154,9 +171,10 @@ fn check_vote(exchange: &Exchange, from: NodeId, last: LogPos) -> Checked {
         );
     } else {
         // In a term that it knew already, the node may know a leader.
-        require!(
+        note_unless!(
+            notes,
             !is_up_to_date || before.term == term,
-            GrantVote,
+            GrantVote as Progress,
             "had no vote in term {term}, and did not give it to {from}, whose log {}; its own {}",
             ends(last),
             ends(own)
@@ -165,44 +183,50 @@ fn check_vote(exchange: &Exchange, from: NodeId, last: LogPos) -> Checked {
     Ok(())
 }
 
-pub(super) fn check_timer(exchange: &Exchange) -> Checked {
+pub(super) fn check_timer(exchange: &Exchange, notes: &mut Notes) {
     let (before, after, resets) = (&exchange.before, exchange.after(), exchange.answer.reset_timer);
     // A node that has just become a follower may start its timer anew.
     let may_reset = before.role != RoleKind::Follower;
     match exchange.current().map(|message| (message.from, &message.body)) {
         Some((from, Body::Append(_))) => {
-            require!(
-                resets || before.leads(),
-                ResetTimer,
-                "heard from {from}, which leads term {}, and did not reset its election timer",
-                after.term
-            );
+            if !resets && !before.leads() {
+                let fact = format!(
+                    "heard from {from}, which leads term {}, and did not reset its election timer",
+                    after.term
+                );
+                // Refusals end when the log is repaired. Accepted Appends go on for ever.
+                let accepts = exchange.sent().any(|sent| sent.body.is_ok());
+                let weight = if accepts { Weight::Progress } else { Weight::Deviation };
+                notes.push(breach(Rule::ResetTimer, fact).with_weight(weight));
+            }
         }
         Some((from, Body::Vote { .. })) if grants(exchange) => {
             let is_repeated = before.term == after.term && before.voted == Some(from);
-            require!(
+            note_unless!(
+                notes,
                 resets || is_repeated || before.leads(),
-                ResetTimer,
+                ResetTimer as Deviation,
                 "voted for {from}, and did not reset its election timer"
             );
         }
         Some((from, Body::Vote { .. })) => {
-            require!(
+            note_unless!(
+                notes,
                 !resets || may_reset,
-                KeepTimer,
+                KeepTimer as Deviation,
                 "refused {from} its vote, and reset its election timer"
             );
         }
         Some(_) | None => {
             let is_submit = matches!(exchange.input, Input::Submit { .. });
-            require!(
+            note_unless!(
+                notes,
                 !(resets && is_submit) || after.leads(),
-                KeepTimer,
+                KeepTimer as Progress,
                 "reset its election timer for a client"
             );
         }
     }
-    Ok(())
 }
 
 fn grants(exchange: &Exchange) -> bool {

@@ -2,14 +2,14 @@
 
 use tercet_raft::NodeId;
 
-use super::{Checked, Referee, fail, require};
+use super::{Checked, Notes, Referee, fail, note_unless, require};
 use crate::protocol::{Append, Body, Entry, Exchange, Message, State, log_text};
 
 impl Referee {
-    pub(super) fn check_log(&self, exchange: &Exchange) -> Checked {
+    pub(super) fn check_log(&self, exchange: &Exchange, notes: &mut Notes) -> Checked {
         let (before, after) = (&exchange.before, exchange.after());
         if let Some(Message { from, body: Body::Append(append), .. }) = exchange.current() {
-            self.check_follower(exchange, *from, append)?;
+            self.check_follower(exchange, *from, append, notes)?;
         } else if after.leads() {
             self.check_leader(exchange)?;
         } else {
@@ -58,7 +58,13 @@ impl Referee {
         Ok(())
     }
 
-    fn check_follower(&self, exchange: &Exchange, from: NodeId, append: &Append) -> Checked {
+    fn check_follower(
+        &self,
+        exchange: &Exchange,
+        from: NodeId,
+        append: &Append,
+        notes: &mut Notes,
+    ) -> Checked {
         let (before, after) = (&exchange.before, exchange.after());
         let Append { prev, prev_term, entries, .. } = append;
         let leader = self.leaders.get(&after.term).map_or(&[][..], Vec::as_slice);
@@ -74,14 +80,16 @@ impl Referee {
             } else {
                 format!("follows its entry at index {prev}")
             };
-            require!(
+            note_unless!(
+                notes,
                 reply.is_some(),
-                AcceptMatching,
+                AcceptMatching as Progress,
                 "did not reply to an Append of {from} that {place}"
             );
-            require!(
+            note_unless!(
+                notes,
                 reply != Some(None),
-                AcceptMatching,
+                AcceptMatching as Progress,
                 "refused an Append of {from} that {place}"
             );
         } else {
@@ -95,7 +103,12 @@ impl Referee {
                 ConsistencyCheck,
                 "accepted {what}, but {has}"
             );
-            require!(reply.is_some(), ConsistencyCheck, "sent no refusal of {what}, though {has}");
+            note_unless!(
+                notes,
+                reply.is_some(),
+                ConsistencyCheck as Progress,
+                "sent no refusal of {what}, though {has}"
+            );
         }
         // An entry that the leader lacks cannot be committed, so a node may remove it early.
         if let Some(removed) = before.log.get(kept) {
@@ -121,9 +134,10 @@ impl Referee {
             "took {sent} after index {prev}, and its log became {log}, which differs from that of the leader {from} at index {}",
             agreed + 1
         );
-        require!(
+        note_unless!(
+            notes,
             last >= append.end(),
-            ReportLast,
+            ReportLast as Progress,
             "holds the log of {from} up to index {}, and reported only {last}",
             append.end()
         );

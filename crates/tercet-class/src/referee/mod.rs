@@ -7,6 +7,9 @@
 //! A check must hold for every correct Raft. Where the paper leaves a choice, it asks what the answer
 //! means (does this entry conflict?), and not what Tercet would do. A node may put off a duty
 //! for some heartbeats.
+//!
+//! An unsafe answer ends the checks, because later ones rely on it. A milder breach is only noted, so
+//! that it hides no unsafe one. So no check may rely on a rule whose breach is noted.
 
 mod clients;
 mod commit;
@@ -22,11 +25,16 @@ use tercet_raft::{NodeId, quorum};
 
 use crate::finding::{Breach, Finding};
 use crate::protocol::{Body, Entry, Exchange, Input, Message, Saved, State};
+use crate::rule::Weight;
 use clients::Request;
 pub(crate) use log::common;
 use progress::Peer;
 
+/// An error is a breach after which no run can go on.
 type Checked = Result<(), Breach>;
+
+/// The milder breaches of one answer.
+type Notes = Vec<Breach>;
 
 /// Fails a check by a rule. The words are those of `format!`, and say what the node did.
 macro_rules! fail {
@@ -43,7 +51,32 @@ macro_rules! require {
         }
     };
 }
-use {fail, require};
+
+/// Notes a breach that is not unsafe, unless a condition holds.
+macro_rules! note_unless {
+    ($notes:ident, $holds:expr, $rule:ident as $weight:ident, $($fact:tt)+) => {
+        if !$holds {
+            let breach = crate::finding::breach(crate::rule::Rule::$rule, format!($($fact)+));
+            $notes.push(breach.with_weight(crate::rule::Weight::$weight));
+        }
+    };
+}
+use {fail, note_unless, require};
+
+/// Fails a check by an unsafe breach, and notes a milder one.
+fn fail_or_note(notes: &mut Notes, breach: Breach, weight: Weight) -> Checked {
+    let breach = breach.with_weight(weight);
+    if weight == Weight::Safety {
+        return Err(breach);
+    }
+    notes.push(breach);
+    Ok(())
+}
+
+/// Returns the weight of a breach that can at least stall a cluster.
+const fn unsafe_if(is_unsafe: bool) -> Weight {
+    if is_unsafe { Weight::Safety } else { Weight::Progress }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Referee {
@@ -77,26 +110,32 @@ impl Referee {
     }
 
     /// Checks an exchange. `saved` is the node's disk after it.
-    pub(crate) fn check(&mut self, exchange: &Exchange, saved: &Saved) -> Checked {
+    pub(crate) fn check(
+        &mut self,
+        exchange: &Exchange,
+        saved: &Saved,
+        notes: &mut Notes,
+    ) -> Checked {
         self.learn(exchange);
         // The order decides which of several broken rules is named: the cause before its effects.
-        let checked = if self.has_lost_state { Ok(()) } else { self.check_rules(exchange, saved) };
+        let checked =
+            if self.has_lost_state { Ok(()) } else { self.check_rules(exchange, saved, notes) };
         self.remember(exchange);
         checked?;
         if !self.has_lost_state {
-            self.check_replies(exchange)?;
-            self.check_progress(exchange)?;
+            self.check_replies(exchange, notes)?;
+            self.check_progress(exchange, notes);
         }
         progress::check_chain(exchange)
     }
 
-    fn check_rules(&mut self, exchange: &Exchange, saved: &Saved) -> Checked {
+    fn check_rules(&mut self, exchange: &Exchange, saved: &Saved, notes: &mut Notes) -> Checked {
         saving::check_start(exchange, self.nodes.len())?;
-        terms::check(exchange)?;
-        self.check_election(exchange)?;
-        self.check_log(exchange)?;
-        self.check_commit(exchange)?;
-        elections::check_timer(exchange)?;
+        terms::check(exchange, notes)?;
+        self.check_election(exchange, notes)?;
+        self.check_log(exchange, notes)?;
+        self.check_commit(exchange, notes)?;
+        elections::check_timer(exchange, notes);
         self.note_unsaved(exchange, saved);
         Ok(())
     }

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Checked, Knowledge, Referee, names, require};
+use super::{Checked, Knowledge, Notes, Referee, names, note_unless, require};
 use crate::protocol::{Body, Exchange, Input};
 
 /// The number of heartbeats for which a leader may put something off.
@@ -70,10 +70,10 @@ impl Knowledge {
 }
 
 impl Referee {
-    pub(super) fn check_progress(&mut self, exchange: &Exchange) -> Checked {
+    pub(super) fn check_progress(&mut self, exchange: &Exchange, notes: &mut Notes) {
         let (after, majority) = (exchange.after(), self.majority());
         if !after.leads() {
-            return Ok(());
+            return;
         }
         let peers: Vec<_> = self.peers_of(exchange.node).collect();
         let known = self.known.entry(exchange.node).or_default();
@@ -81,24 +81,26 @@ impl Referee {
         for (node, peer) in &known.peers {
             // One round trip for each entry on the way back, and one for each on the way forward.
             let is_stuck = peer.fruitless > 10 + 3 * last;
-            require!(
+            note_unless!(
+                notes,
                 !is_stuck,
-                RepairLogs,
+                RepairLogs as Progress,
                 "has exchanged {} Appends and replies with {node}, which still has acknowledged only {} of its {last} entries",
                 peer.fruitless,
                 peer.acknowledged
             );
         }
         if !matches!(exchange.input, Input::Heartbeat) {
-            return Ok(());
+            return;
         }
         for node in peers {
             let peer = known.peers.entry(node).or_default();
             let is_sent = exchange.sent().any(|sent| sent.to == node);
             peer.silent_heartbeats += u32::from(!is_sent);
-            require!(
+            note_unless!(
+                notes,
                 peer.silent_heartbeats < HEARTBEATS,
-                SendHeartbeats,
+                SendHeartbeats as Progress,
                 "leads term {}, and has sent {node} nothing for {HEARTBEATS} heartbeats",
                 after.term
             );
@@ -111,16 +113,16 @@ impl Referee {
             let holders = known.peers.iter().filter(|(_, peer)| holds(peer)).map(|(node, _)| *node);
             let mut holders: Vec<_> = holders.chain([exchange.node]).collect();
             holders.sort();
-            require!(
+            note_unless!(
+                notes,
                 holders.len() < majority,
-                AdvanceCommit,
+                AdvanceCommit as Progress,
                 "has long known that {} hold its entry {} at index {index}, and its commit index is still {}",
                 names(holders),
                 after.log[index - 1],
                 after.commit
             );
         }
-        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, Command, Subcommand};
 use tercet_lab::diagram::Format;
 
-use super::{GradeArgs, NewArgs, Nodes, ProgramArgs};
+use super::{GradeArgs, GradeClassArgs, NewArgs, Nodes, ProgramArgs};
 use crate::config::{parse_listen, parse_node};
 use crate::discovery::{DEFAULT_NODES, NODES};
 
@@ -183,6 +183,13 @@ The exit code is 1 if a stage failed, and 2 if the program does not start or doe
 The program runs with your permissions: this is no sandbox."
     )]
     Grade(GradeArgs),
+    /// Grade a folder of submissions, and write a table of the scores
+    #[command(
+        after_help = "Examples:\n  tercet lab grade-class submissions\n  tercet lab grade-class submissions --build make -- ./node\n\n\
+The exit code is 1 if a submission could not be graded. \
+The programs run with your permissions: this is no sandbox."
+    )]
+    GradeClass(GradeClassArgs),
     /// Run nodes on this machine for scripts that use several machines
     #[command(
         after_help = "Example, on each of the machines:\n  TERCET_LAB_TOKEN=… tercet lab agent --listen 10.0.0.1:7300 --dir ./lab"

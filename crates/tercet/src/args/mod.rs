@@ -29,7 +29,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 pub(crate) use backup::{BackupArgs, RestoreArgs};
 pub(crate) use bench::{BenchArgs, BenchTarget, BenchWhat};
-pub(crate) use class::{GradeArgs, NewArgs, ProgramArgs};
+pub(crate) use class::{GradeArgs, GradeClassArgs, NewArgs, ProgramArgs, StageArgs};
 pub(crate) use client::{Nodes, ReadArgs, SubmitArgs, TailArgs};
 pub(crate) use command::Command;
 pub(crate) use groups::{DeleteGroupsArgs, GroupCommand, GroupsArgs};

@@ -124,9 +124,10 @@ pub(super) fn load(name: &str) -> anyhow::Result<NamedScript> {
 fn list(json: bool) -> anyhow::Result<u8> {
     for scenarios in library::chapters() {
         let library::Scenario { chapter, theme, teaches, .. } = scenarios[0];
-        if !json {
+        // A program that reads the list expects a scenario in each line.
+        if !json && output::goes_to_a_terminal() {
             let gap = if chapter == 1 { "" } else { "\n" };
-            line(format!("{gap}# {chapter}. {theme}\n# {teaches}"))?;
+            line(format!("{gap}{chapter}. {theme}: {teaches}"))?;
         }
         for scenario in scenarios {
             line(listed(scenario, json)?)?;
@@ -639,7 +640,8 @@ fn tell_failure(job: &Job<'_>, failure: &Failure) -> anyhow::Result<()> {
     for event in &failure.events {
         output::text(format!("    {:>9} {} {}", millis(event.at), event.node, event.text))?;
     }
-    let program = job.program.map_or_else(String::new, |program| format!(" {}", program.arguments()));
+    let program =
+        job.program.map_or_else(String::new, |program| format!(" {}", program.arguments()));
     let (name, seed) = (tercet_class::shell_word(name), job.seed);
     output::text(format!(
         "  again: tercet lab run {name} --seeds {seed}..{seed} --watch{program}"

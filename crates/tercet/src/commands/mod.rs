@@ -56,7 +56,12 @@ pub(crate) fn run(args: Args) -> anyhow::Result<u8> {
     if matches!(
         args.command,
         Command::Lab {
-            command: Some(LabCommand::Run(_) | LabCommand::Check { .. } | LabCommand::Grade(_)),
+            command: Some(
+                LabCommand::Run(_)
+                    | LabCommand::Check { .. }
+                    | LabCommand::Grade(_)
+                    | LabCommand::GradeClass(_)
+            ),
             ..
         } | Command::Sim(_)
             | Command::Verify { .. }

@@ -77,12 +77,30 @@ fn scenarios_on_real_processes() {
 }
 
 #[test]
+fn a_terminal_shows_the_chapters_of_the_list_and_the_progress_of_a_grade() -> anyhow::Result<()> {
+    if !has("script") {
+        not_run(
+            "a_terminal_shows_the_chapters_of_the_list_and_the_progress_of_a_grade",
+            "script is not installed",
+        );
+        return Ok(());
+    }
+    let mut list = Terminal::open(&["lab list".to_owned()])?;
+    list.await_text("2. The lab sheet: Items A to F")?;
+    list.end()?;
+    let mut grade = Terminal::open(&["lab grade --timeout 0 -- sleep 600".to_owned()])?;
+    grade.await_text("election")?;
+    grade.await_text("0%")?;
+    grade.press("\x03")?;
+    ensure!(grade.child.wait()?.code() == Some(130));
+    Ok(())
+}
+
+#[test]
 fn the_list_has_the_chapters_of_the_course() {
     let said = text(&lab(&["list"]).stdout);
-    assert!(said.starts_with("# 1. Start here\n# Three nodes keep one log"), "{said}");
-    let sheet = said.split("\n\n").nth(1).expect("there is a second chapter");
-    assert!(sheet.starts_with("# 2. The lab sheet\n"), "{sheet}");
-    assert!(sheet.contains("\nbest-log-wins                    F. Which log wins"), "{sheet}");
+    assert_eq!(said.lines().count(), tercet_lab::library::SCENARIOS.len());
+    assert!(said.contains("\nbest-log-wins                    F. Which log wins"), "{said}");
     let json = text(&lab(&["list", "--json"]).stdout);
     let parse = |line| serde_json::from_str(line).expect("each line is JSON");
     let listed: Vec<serde_json::Value> = json.lines().map(parse).collect();

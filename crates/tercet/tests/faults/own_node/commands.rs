@@ -7,11 +7,8 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use tercet_class::skeleton::SKELETONS;
 
-use super::Student;
+use super::{OLD_TERMS, Student};
 use crate::{has, not_run};
-
-/// The mistake of Figure 8.
-const OLD_TERMS: (&str, &str) = (" or self.term_at(stored) != self.term", "");
 
 #[test]
 #[ignore = "run by cargo xtask test"]

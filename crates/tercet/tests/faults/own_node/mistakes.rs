@@ -15,6 +15,8 @@ struct Mistake {
     /// The first stage that fails.
     stage: String,
     rule: String,
+    /// The gravest weight in that stage.
+    weight: String,
     variants: Vec<String>,
     edits: Vec<(String, String)>,
 }
@@ -26,11 +28,13 @@ fn mistakes() -> Vec<Mistake> {
 
 /// Returns the number of lines in the script of a mistake.
 fn check(mistake: &Mistake) -> usize {
-    let Mistake { name, stage, rule, variants, edits } = mistake;
+    let Mistake { name, stage, rule, weight, variants, edits } = mistake;
     let edits: Vec<_> = edits.iter().map(|(old, new)| (old.as_str(), new.as_str())).collect();
     let (student, program) = (Student::with(&edits), format!("PY {}", variants.join(" ")));
     let grade = student.lab(&format!("grade --json --stage {stage} -- {program}"));
-    let failure = &grade.expect(1, &[]).json()["stages"][0]["failure"];
+    let report = grade.expect(1, &[]).json();
+    assert_eq!(report["weight"], *weight, "{name}: {report}");
+    let failure = &report["stages"][0]["failure"];
     assert_eq!(failure["rule"], *rule, "{name}: {failure}");
     let again = format!("run failures/{stage}.lab -- {program}");
     let what = failure["what"].as_str().unwrap();
@@ -71,7 +75,8 @@ fn each_rule_of_raft_has_a_mistake_and_a_row_in_the_manual() {
         let (name, source) = (rule.name(), rule.source());
         // The other rules imply safety, so no mistake gets that far.
         assert!(broken.contains(name) || source == "protocol" || *rule == Rule::Safety, "{name}");
-        let row = format!("| `{name}` | {source} | {} |", rule.sentence());
+        let weights: Vec<_> = rule.weights().iter().map(|weight| weight.name()).collect();
+        let row = format!("| `{name}` | {} | {source} | {} |", weights.join(", "), rule.sentence());
         assert!(manual.contains(&row), "docs/teach/grading.md lacks\n{row}");
     }
 }

@@ -2,10 +2,12 @@
 //! `crates/tercet-class/tests/nodes/`.
 #![allow(clippy::unwrap_used, reason = "a helper that fails ends its test")]
 
+mod class;
 mod commands;
 mod correct;
 mod mistakes;
 mod protocol;
+mod weights;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -22,6 +24,15 @@ static PYTHON: LazyLock<String> = LazyLock::new(|| {
     let asked = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output();
     text(&asked.unwrap().stdout).trim().to_owned()
 });
+
+/// The mistake of Figure 8.
+const OLD_TERMS: (&str, &str) = (" or self.term_at(stored) != self.term", "");
+
+/// A node that resets its timer whenever it adopts a higher term, as etcd does.
+const ETCDS_TIMER: (&str, &str) = (
+    "self.save(\"term\", \"voted\")\n            self.follow(None)",
+    "self.save(\"term\", \"voted\")\n            self.follow(None); self.reset_timer()",
+);
 
 fn class_file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tercet-class").join(path)

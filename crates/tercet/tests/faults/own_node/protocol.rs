@@ -57,9 +57,55 @@ fn three_kinds_of_silence_are_told_apart() {
     ];
     std::thread::scope(|scope| {
         for (student, code, words) in &cases {
-            scope.spawn(move || _ = grade(student).expect(*code, &[words, "not run  replication"]));
+            let grade = || student.lab("grade --stage election,replication --timeout 2s -- PY");
+            scope.spawn(move || {
+                _ = grade().expect(*code, &[words, "set --timeout", "not run  replication"])
+            });
         }
     });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_timeout_counts_only_if_a_new_process_repeats_it() {
+    if !has("python3") {
+        return not_run(
+            "a_timeout_counts_only_if_a_new_process_repeats_it",
+            "python3 is not installed",
+        );
+    }
+    let once = |condition: &str| {
+        format!(
+            "if {condition} and not __import__('os').path.exists('stalled'): \
+             open('stalled', 'w').close(); print(end='{{', flush=True); __import__('time').sleep(600)"
+        )
+    };
+    // The second node has led and voted by then, so its new process must get those inputs again.
+    let conditions = ["True", "event['type'] == 'Append' and event['term'] > 2 and node.log"];
+    let grade = "grade --stage leader-change --seeds 1..1 --timeout 2s -- PY";
+    std::thread::scope(|scope| {
+        for condition in conditions {
+            let student =
+                Student::with(&[(ANSWER, &format!("{}\n        {ANSWER}", once(condition)))]);
+            scope.spawn(move || {
+                student.lab(grade).expect(0, &["score 100"]);
+                assert!(student.0.path().join("stalled").exists());
+            });
+        }
+        // A bug that needs a second `start` is no stall of the machine.
+        let ignores = "if event['type'] == 'start' and 'node' in locals(): continue\n        if event[\"type\"] == \"start\":";
+        let student = Student::with(&[("if event[\"type\"] == \"start\":", ignores)]);
+        student.lab(grade).expect(2, &["Rule one-answer"]);
+    });
+}
+
+#[test]
+fn a_start_has_three_times_as_long() {
+    let student = Student::new();
+    student.write("node.sh", "echo started >> starts; sleep 600");
+    let said = student.lab("grade --timeout 400ms -- sh node.sh");
+    said.expect(2, &["no answer in 1s 200ms after its start"]);
+    assert_eq!(student.read("starts"), "started\nstarted\n");
 }
 
 #[test]
