@@ -39,7 +39,7 @@ pub use allowed::Allowed;
 pub use answer::check_answer;
 pub use finding::Finding;
 pub use process::end_all;
-pub use program::{Expectations, Program, scenarios, shell_word, supports};
+pub use program::{Expectations, Program, Unrunnable, scenarios, shell_word, supports};
 pub use rule::{Rule, Weight};
 pub use score::Score;
 pub use stages::{STAGES, Stage};

@@ -27,6 +27,8 @@ use crate::stderr::Stderr;
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// How long a program gets to end after its input or its output has ended.
 const ENDING: Duration = Duration::from_secs(1);
+const SIGKILL: i32 = Signal::KILL.as_raw();
+const EXIT_BY_SIGKILL: i32 = 128 + SIGKILL;
 
 /// The process groups of all programs. A signal handler has no other access to them.
 static RUNNING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
@@ -60,7 +62,8 @@ pub(crate) struct Process {
     output: Vec<u8>,
     errors: Stderr,
     has_answered: bool,
-    has_timed_out: bool,
+    /// Whether it has failed in a way that the machine can cause: a timeout, or SIGKILL.
+    needs_retry: bool,
     /// The inputs since the previous `start`, and since the last one. Those of the previous one show
     /// a bug that needs a second `start`.
     inputs: [Vec<String>; 2],
@@ -86,7 +89,7 @@ impl Process {
         })
     }
 
-    fn try_spawn(command: &[OsString], dir: &Path) -> io::Result<Self> {
+    pub(crate) fn try_spawn(command: &[OsString], dir: &Path) -> io::Result<Self> {
         let mut running = running();
         let mut child = Command::new(&command[0])
             .args(&command[1..])
@@ -101,7 +104,7 @@ impl Process {
         drop(running);
         let (stdin, stdout, stderr) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
-        let (unsent, output, errors, inputs, has_answered, has_timed_out) = Default::default();
+        let (unsent, output, errors, inputs, has_answered, needs_retry) = Default::default();
         let process = Self {
             child,
             stdin,
@@ -111,7 +114,7 @@ impl Process {
             output,
             errors,
             has_answered,
-            has_timed_out,
+            needs_retry,
             inputs,
         };
         rustix::io::ioctl_fionbio(process.stdin.as_ref().expect("it is piped"), true)?;
@@ -155,8 +158,8 @@ impl Process {
         self.has_answered
     }
 
-    pub(crate) const fn has_timed_out(&self) -> bool {
-        self.has_timed_out
+    pub(crate) const fn needs_retry(&self) -> bool {
+        self.needs_retry
     }
 
     /// Returns the inputs that bring a new process to the same point, and whether each is a `start`.
@@ -165,8 +168,8 @@ impl Process {
         lines.map(|(place, line)| (line.as_str(), place == 0))
     }
 
-    /// Waits for the end of a command that reads no input. Returns whether its exit code is 0.
-    pub(crate) fn succeeds(&mut self, timeout: Option<Duration>) -> bool {
+    /// Waits for the end of a command that reads no input. Returns its exit code, if it has one.
+    pub(crate) fn finish(&mut self, timeout: Option<Duration>) -> Option<i32> {
         let begun = Instant::now();
         self.stdin = None;
         // The pipes do not tell: a build tool may leave a daemon that keeps them open.
@@ -179,7 +182,7 @@ impl Process {
         }
         let status = self.kill();
         self.end_input();
-        status.is_some_and(|status| status.success())
+        status?.code()
     }
 
     /// Returns the lines of standard error since the last call.
@@ -200,7 +203,11 @@ impl Process {
 
     fn explain_end(&mut self) -> Breach {
         self.end_input();
-        let how = match self.kill().map(|status| (status.code(), status.signal())) {
+        let status = self.kill().map(|status| (status.code(), status.signal()));
+        // The kernel kills a process if memory runs out. A shell reports that as an exit code.
+        self.needs_retry = self.stderr.is_none()
+            && matches!(status, Some((None, Some(SIGKILL)) | (Some(EXIT_BY_SIGKILL), None)));
+        let how = match status {
             Some((Some(code), _)) => format!("ended with exit code {code}"),
             Some((None, Some(signal))) if self.stderr.is_none() => {
                 format!("died of signal {signal}")
@@ -221,7 +228,7 @@ impl Process {
     fn explain_silence(&mut self, timeout: Duration) -> Breach {
         let (waited, had_written) = (show_duration(timeout), !self.output.is_empty());
         self.end_input();
-        self.has_timed_out = true;
+        self.needs_retry = true;
         let (rule, fact) = if had_written {
             (Rule::MissingFlush, format!("began a line, and did not end it within {waited}"))
         } else if !self.output.is_empty() {

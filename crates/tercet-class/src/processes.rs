@@ -10,6 +10,8 @@ use crate::rule::Rule;
 
 /// The first answer of a process has this many times the usual time: an interpreter must load first.
 const START_FACTOR: u32 = 3;
+/// The most new processes for one input.
+const RETRIES_MAX: usize = 4;
 
 /// Where a cluster gets its processes. Starting one takes longer than most scripts.
 #[derive(Debug)]
@@ -48,29 +50,33 @@ impl<'a> Processes<'a> {
 
     /// Gives a process an input, and returns its answer.
     ///
-    /// A timeout may be the fault of the machine. So a new process takes over, gets the earlier inputs
-    /// again, and has a second try.
+    /// A timeout or a kill may be the fault of the machine. So a new process takes over, and gets the
+    /// earlier inputs again. The failure counts if two in a row have it at the same input.
     pub(crate) fn ask(
         &self,
         process: &mut Process,
         line: &str,
         is_start: bool,
     ) -> Result<Vec<u8>, Breach> {
-        let answer = self.ask_once(process, line, is_start);
-        if !process.has_timed_out() {
+        let mut answer = self.ask_once(process, line, is_start);
+        if !process.needs_retry() {
             return answer;
         }
-        let mut second = self.spawn()?;
-        let mut last = answer;
-        for (input, is_start) in process.inputs() {
-            second.take_stderr();
-            last = self.ask_once(&mut second, input, is_start);
-            if last.is_err() {
-                break;
+        let inputs: Vec<_> = process.inputs().map(|(line, it)| (line.to_owned(), it)).collect();
+        let mut failed_at = inputs.len() - 1;
+        for _ in 0..RETRIES_MAX {
+            *process = self.spawn()?;
+            let failure = inputs.iter().position(|(line, is_start)| {
+                process.take_stderr();
+                answer = self.ask_once(process, line, *is_start);
+                answer.is_err()
+            });
+            match failure {
+                Some(place) if place != failed_at && process.needs_retry() => failed_at = place,
+                Some(_) | None => break,
             }
         }
-        *process = second;
-        last
+        answer
     }
 
     fn ask_once(

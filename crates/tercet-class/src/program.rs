@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::ffi::OsString;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tercet_lab::ast::{DiskState, Recovery, Script, Step, StepKind};
@@ -20,6 +20,9 @@ use crate::processes::Processes;
 use crate::record::Record;
 use crate::rule::Rule;
 
+/// The exit code of a shell that does not find a command.
+const COMMAND_NOT_FOUND: i32 = 127;
+
 /// The command that runs one node.
 #[derive(Clone, Debug)]
 pub struct Program {
@@ -30,6 +33,15 @@ pub struct Program {
     pub(crate) dir: Option<PathBuf>,
     /// When all its runs must have ended.
     deadline: Option<Instant>,
+}
+
+/// Why a program cannot run.
+#[derive(Clone, Debug)]
+pub enum Unrunnable {
+    /// Its build has failed.
+    BuildFailed(Box<Finding>),
+    /// A command is missing, which need not be the student's fault. The text says which.
+    NoCommand(String),
 }
 
 /// The effect of an expectation that does not come true. A broken rule fails unless it is allowed.
@@ -82,22 +94,44 @@ impl Program {
         }
     }
 
-    /// Runs a line of the shell that builds the program.
+    /// Runs a line of the shell that builds the program, and checks that its command exists then.
     ///
     /// # Errors
-    /// The finding, if the line fails.
-    pub fn build(&self, line: &str) -> Result<(), Box<Finding>> {
-        let command = ["sh", "-c", &format!("exec >&2\n{line}")].map(OsString::from);
-        let first = NodeId::new(1).expect("1 is a slot");
-        let finding = |breach| Box::new(Finding::new(first, breach));
-        let mut process = Process::spawn(&command, self.dir.as_deref()).map_err(finding)?;
-        if process.succeeds(self.time_left()) {
-            return Ok(());
+    /// The reason why it cannot run.
+    pub fn prepare(&self, build: Option<&str>) -> Result<(), Unrunnable> {
+        if let Some(line) = build {
+            self.build(line)?;
         }
-        let mut finding = finding(breach(Rule::Starts, ""));
-        (finding.what, finding.stderr) =
-            (format!("The build {} failed.", quoted(line)), process.take_stderr());
-        Err(finding)
+        self.spawn(&self.command).map(drop)
+    }
+
+    fn build(&self, line: &str) -> Result<(), Unrunnable> {
+        let mut process =
+            self.spawn(&["sh", "-c", &format!("exec >&2\n{line}")].map(OsString::from))?;
+        let (code, stderr) = (process.finish(self.time_left()), process.take_stderr());
+        let what = format!("The build {} failed.", quoted(line));
+        match code {
+            Some(0) => Ok(()),
+            Some(COMMAND_NOT_FOUND) => Err(Unrunnable::NoCommand(format!(
+                "the build lacks a command: {}; install it, or correct --build",
+                quoted(stderr.last().map_or(line, String::as_str))
+            ))),
+            Some(_) | None => {
+                let finding =
+                    Finding::new(NodeId::new(1).expect("1 is a slot"), breach(Rule::Starts, ""));
+                Err(Unrunnable::BuildFailed(Box::new(Finding { what, stderr, ..finding })))
+            }
+        }
+    }
+
+    fn spawn(&self, command: &[OsString]) -> Result<Process, Unrunnable> {
+        let dir = self.dir.as_deref().unwrap_or_else(|| Path::new("."));
+        Process::try_spawn(command, dir).map_err(|error| {
+            Unrunnable::NoCommand(format!(
+                "{} cannot be started: {error}; install it, or correct the command",
+                quoted(&command[0].to_string_lossy())
+            ))
+        })
     }
 
     /// Runs a script that [`supports`] accepts, with new processes. Returns the report, and the first

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use crate::allowed::word;
 use crate::rule::{Rule, Weight};
 use crate::verdict::Verdict;
 
@@ -59,9 +60,9 @@ impl Score {
         self.broken.iter().filter(move |(it, _)| *it == weight).map(|(_, rule)| *rule)
     }
 
-    /// Returns the rules that were broken, and are allowed.
-    pub fn allowed(&self) -> BTreeSet<Rule> {
-        self.allowed.iter().map(|(_, rule)| *rule).collect()
+    /// Returns the breaches that were allowed, in the words of `--allow`.
+    pub fn allowed(&self) -> impl Iterator<Item = String> {
+        self.allowed.iter().map(|(weight, rule)| word(*rule, *weight))
     }
 
     /// Returns the result in a few words.
@@ -86,9 +87,12 @@ impl fmt::Display for Score {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "score {} of {}: {}", self.points(), Self::MAX, self.summary())?;
         let weights = [Weight::Safety, Weight::Progress, Weight::Deviation];
-        let lists = weights.map(|weight| (weight.name(), self.broken(weight).collect()));
-        for (label, rules) in lists.into_iter().chain([("allowed", self.allowed())]) {
-            let names: Vec<_> = rules.iter().map(|rule| rule.name()).collect();
+        let broken = |weight| self.broken(weight).map(|rule| rule.name().to_owned()).collect();
+        let allowed =
+            |(weight, rule): &(Weight, Rule)| format!("{} ({})", rule.name(), weight.name());
+        let allowed: Vec<_> = self.allowed.iter().map(allowed).collect();
+        let lists = weights.map(|weight| (weight.name(), broken(weight)));
+        for (label, names) in lists.into_iter().chain([("allowed", allowed)]) {
             if !names.is_empty() {
                 write!(f, "\n  {:<10} {}", format!("{label}:"), names.join(", "))?;
             }

@@ -335,6 +335,9 @@ impl<'a> Cluster<'a> {
     }
 
     fn send(&mut self, exchange: &Exchange) {
+        if self.referee.cuts_chain(exchange) {
+            return;
+        }
         let mut origin = Origin { sent_in: exchange.number, ..Origin::default() };
         if let Input::Message(_, cause) = &exchange.input {
             (origin.cause, origin.depth) = (cause.sent_in, cause.depth + 1);

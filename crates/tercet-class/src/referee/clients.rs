@@ -18,6 +18,8 @@ pub(crate) struct Request {
     node: NodeId,
     /// The term in which the node got it.
     term: u64,
+    /// Whether the node led then.
+    found_leader: bool,
     value: Rc<str>,
     /// The term and the index of its entry, once it has one.
     pub(crate) entry: Option<(u64, usize)>,
@@ -42,7 +44,9 @@ impl Referee {
     pub(super) fn note_submit(&mut self, exchange: &Exchange) {
         let Input::Submit { id, value } = &exchange.input else { return };
         let (node, term, value) = (exchange.node, exchange.before.term, Rc::clone(value));
-        let request = Request { node, term, value, entry: None, is_answered: false, heartbeats: 0 };
+        let found_leader = exchange.before.leads();
+        let (entry, is_answered, heartbeats) = Default::default();
+        let request = Request { node, term, found_leader, value, entry, is_answered, heartbeats };
         self.requests.insert(*id, request);
     }
 
@@ -52,15 +56,24 @@ impl Referee {
         waiting.map(|request| Rc::clone(&request.value)).collect()
     }
 
-    /// Gives each new entry of a leader to a request with its value: the oldest of this term, if any.
+    /// Gives each new entry of a leader to a request with its value. Of several, that is the oldest
+    /// that the node has not ignored: its true answer to a later one must not count as false.
     pub(super) fn note_appended(&mut self, exchange: &Exchange) {
         let new = exchange.after().log.iter().zip(1..).skip(exchange.before.log.len());
+        let submit = if let Input::Submit { id, .. } = exchange.input { Some(id) } else { None };
+        let is_single = new.clone().count() == 1;
+        let preferred = submit.filter(|_| self.appends_at_once && is_single);
         for (entry, index) in new {
-            let waiting = self.requests.values_mut().filter(|request| {
+            let waiting = self.requests.iter_mut().filter(|(_, request)| {
                 request.waits_at(exchange.node) && entry.value.as_ref() == Some(&request.value)
             });
-            if let Some(request) = waiting.min_by_key(|request| request.term != entry.term) {
+            let best = waiting.min_by_key(|(id, request)| {
+                let is_ignored = !request.found_leader || request.heartbeats >= HEARTBEATS;
+                (preferred != Some(**id), request.term != entry.term, is_ignored)
+            });
+            if let Some((id, request)) = best {
                 (request.entry, request.heartbeats) = (Some((entry.term, index)), 0);
+                self.appends_at_once |= submit == Some(*id);
             }
         }
     }
@@ -144,7 +157,7 @@ impl Referee {
             let value = quoted(&request.value);
             note_unless!(
                 notes,
-                index.is_some(),
+                index.is_some() || !request.found_leader,
                 AppendSubmitted as Progress,
                 "got the submit of {value} {HEARTBEATS} heartbeats ago, and has not appended it"
             );

@@ -91,6 +91,10 @@ pub(crate) struct Referee {
     requests: BTreeMap<u64, Request>,
     /// The first time that each node relied on something that it had not saved.
     unsaved: BTreeMap<NodeId, Finding>,
+    /// Whether a leader has appended a value in its answer to the submit.
+    appends_at_once: bool,
+    /// Whether a leader has answered replies with Appends without an end.
+    has_endless_chains: bool,
     /// Whether a disk has lost something. Raft promises nothing then, so no rule is checked.
     pub(crate) has_lost_state: bool,
 }
@@ -126,7 +130,8 @@ impl Referee {
             self.check_replies(exchange, notes)?;
             self.check_progress(exchange, notes);
         }
-        progress::check_chain(exchange)
+        self.check_chain(exchange, notes);
+        Ok(())
     }
 
     fn check_rules(&mut self, exchange: &Exchange, saved: &Saved, notes: &mut Notes) -> Checked {

@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use super::{Checked, Knowledge, Notes, Referee, names, note_unless, require};
-use crate::protocol::{Body, Exchange, Input};
+use super::{Knowledge, Notes, Referee, names, note_unless};
+use crate::protocol::{Body, Exchange, Input, Message};
 
 /// The number of heartbeats for which a leader may put something off.
 const HEARTBEATS: u32 = 3;
@@ -124,19 +124,27 @@ impl Referee {
             );
         }
     }
-}
 
-/// Checks that messages do not cause each other for ever. The longest chain of a correct node walks
-/// back and forth through the log.
-pub(super) fn check_chain(exchange: &Exchange) -> Checked {
-    let Input::Message(message, origin) = &exchange.input else { return Ok(()) };
-    let is_endless = origin.depth > 50 + 8 * exchange.after().log.len();
-    let goes_on = exchange.after().leads() && !exchange.answer.send.is_empty();
-    require!(
-        !(is_endless && goes_on),
-        ComeToRest,
-        "answers each reply of {} with another Append, without an end",
-        message.from
-    );
-    Ok(())
+    /// Checks that messages do not cause each other for ever. The longest chain of a correct node
+    /// walks back and forth through the log.
+    pub(super) fn check_chain(&mut self, exchange: &Exchange, notes: &mut Notes) {
+        let Input::Message(message, origin) = &exchange.input else { return };
+        let is_long = origin.depth > 50 + 8 * exchange.after().log.len();
+        let is_endless = is_long && exchange.after().leads() && !exchange.answer.send.is_empty();
+        self.has_endless_chains |= is_endless;
+        note_unless!(
+            notes,
+            !is_endless,
+            ComeToRest as Progress,
+            "answers each reply of {} with another Append, without an end",
+            message.from
+        );
+    }
+
+    /// Returns whether the network loses what a node has sent. After an endless chain, only
+    /// heartbeats and submits begin a round trip, so that the script can go on.
+    pub(crate) fn cuts_chain(&self, exchange: &Exchange) -> bool {
+        let is_reply = |message: &Message| matches!(message.body, Body::AppendReply { .. });
+        self.has_endless_chains && exchange.input.message().is_some_and(is_reply)
+    }
 }

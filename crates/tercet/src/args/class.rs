@@ -18,7 +18,8 @@ pub(crate) struct ProgramArgs {
     /// turns it off, for a debugger
     #[arg(long, default_value = "5s", requires = "program", value_name = "TIME", value_parser = parse_duration)]
     timeout: Duration,
-    /// With PROGRAM: rules that it may break, or `deviations` for all harmless breaches
+    /// With PROGRAM: rules that it may break, or `deviations` for all harmless breaches; RULE:progress
+    /// or RULE:safety allows more than a rule's mildest weight
     #[arg(
         long,
         requires = "program",
@@ -89,7 +90,8 @@ pub(crate) struct GradeArgs {
         "Time limit for each answer of a node, and three times that for its start"
     )),
     mut_arg("allow", |arg| arg.requires(Resettable::Reset).help(
-        "Rules that nodes may break, or `deviations` for all harmless breaches"
+        "Rules that nodes may break, or `deviations` for all harmless breaches; RULE:progress or \
+         RULE:safety allows more than a rule's mildest weight"
     ))
 )]
 pub(crate) struct GradeClassArgs {

@@ -32,7 +32,7 @@ pub(crate) struct DevArgs {
     #[arg(long, value_name = "PORT")]
     pub(crate) kafka_port: Option<u16>,
     /// Run on free ports, in a temporary directory that is deleted at the end. With --json, the first line
-    /// of output has the addresses, and each line of input gets one line in return
+    /// of output has the addresses, and each line of input gets one line in return. Not with --lab
     #[arg(long, conflicts_with_all = ["dir", "client_port", "peer_port", "kafka_port", "lab"])]
     pub(crate) temp: bool,
     /// Open the web UI in the browser

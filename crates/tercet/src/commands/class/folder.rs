@@ -1,6 +1,5 @@
 //! `tercet lab grade-class`: grades a folder of submissions, each with processes of its own.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::num::NonZero;
@@ -10,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 
 use serde_json::json;
-use tercet_class::Verdict;
+use tercet_class::{Unrunnable, Verdict};
 use tercet_text::{show_duration, visible};
 
 use super::grade::Plan;
@@ -32,8 +31,10 @@ pub(crate) fn grade_class(args: &GradeClassArgs, json: bool) -> anyhow::Result<u
         return Err(usage("--reports: name a directory other than that of the submissions"));
     }
     make_dir(&args.reports).map_err(|error| usage(format!("--reports: {error:#}")))?;
-    let mut rows: BTreeMap<usize, Row> = BTreeMap::new();
-    write(&args.csv, &csv(&plan.stages, rows.values()))
+    // After an interrupt, the table still has every name.
+    let waiting = || Err("grading has not got this far".to_owned());
+    let mut rows: Vec<Row> = all.iter().map(|it| (it.label(), waiting())).collect();
+    write(&args.csv, &csv(&plan.stages, &rows))
         .map_err(|error| usage(format!("--csv: {error:#}")))?;
     end_programs_on_signal()?;
 
@@ -62,18 +63,16 @@ pub(crate) fn grade_class(args: &GradeClassArgs, json: bool) -> anyhow::Result<u
         }
         drop(sender);
         for (place, result) in results {
-            let row = (all[place].name.to_string_lossy().into_owned(), result);
-            bar.suspend(|| tell(&row, json))?;
+            rows[place].1 = result;
+            write(&args.csv, &csv(&plan.stages, &rows))?;
+            bar.suspend(|| tell(&rows[place], json))?;
             bar.inc(1);
-            rows.insert(place, row);
-            // An interrupt keeps the rows that are done.
-            write(&args.csv, &csv(&plan.stages, rows.values()))?;
         }
         Ok(())
     })?;
     bar.finish_and_clear();
 
-    let graded = rows.values().filter(|(_, result)| result.is_ok()).count();
+    let graded = rows.iter().filter(|(_, result)| result.is_ok()).count();
     if !json {
         let (csv, reports) = (args.csv.display(), args.reports.display());
         note(&format!(
@@ -108,9 +107,10 @@ fn grade_one(
         (program, args.build.as_deref().or(skeleton.build), dir)
     };
     let program = program.within(dir, Some(args.limit).filter(|limit| !limit.is_zero()));
-    let report = match build.map_or(Ok(()), |line| program.build(line)) {
+    let report = match program.prepare(build) {
         Ok(()) => plan.run(&program, &out, &mut |_, _, _| {}),
-        Err(finding) => {
+        Err(Unrunnable::NoCommand(reason)) => return Err(reason),
+        Err(Unrunnable::BuildFailed(finding)) => {
             let mut verdict = Some(Verdict::unrunnable(*finding));
             let stages = plan.stages.iter().map(|stage| Graded::new(*stage, verdict.take()));
             Report::new(program.clone(), stages.collect())

@@ -187,7 +187,7 @@ impl Report {
                 "safety": broken(Weight::Safety),
                 "progress": broken(Weight::Progress),
                 "deviation": broken(Weight::Deviation),
-                "allowed": names(&mut self.score.allowed().into_iter()),
+                "allowed": self.score.allowed().collect::<Vec<_>>(),
             },
             "program": self.program.to_string(),
             "passed": self.passed(),

@@ -50,6 +50,12 @@ fn entries(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
 }
 
 impl Submission {
+    /// Returns the name as text. Bytes that are not UTF-8 are escaped, so that names stay distinct.
+    pub(super) fn label(&self) -> String {
+        let chunks = self.name.as_encoded_bytes().utf8_chunks();
+        chunks.map(|it| it.valid().to_owned() + &it.invalid().escape_ascii().to_string()).collect()
+    }
+
     /// Returns the skeleton whose main file the submission has, with the directory of that file.
     pub(super) fn skeleton(&self) -> Result<(&'static Skeleton, PathBuf), String> {
         let mut dir = self.path.clone();

@@ -13,7 +13,7 @@ const COLUMNS: [&str; 8] =
 pub(super) type Row = (String, Result<Report, String>);
 
 /// Returns the table. It begins with a byte order mark, without which Excel does not read UTF-8.
-pub(super) fn csv<'a>(stages: &[Stage], rows: impl Iterator<Item = &'a Row>) -> String {
+pub(super) fn csv(stages: &[Stage], rows: &[Row]) -> String {
     let head: Vec<_> = COLUMNS.into_iter().chain(stages.iter().map(|stage| stage.name)).collect();
     let mut table = format!("\u{feff}{},remark\r\n", head.join(","));
     for (name, result) in rows {
@@ -42,7 +42,7 @@ fn cells_of(report: &Report) -> Vec<String> {
     let mut cells =
         vec![score.points().to_string(), text(score.summary()), report.passed().to_string()];
     cells.extend(weights.map(|weight| list(score.broken(weight).collect())));
-    cells.push(list(score.allowed().into_iter().collect()));
+    cells.push(text(&score.allowed().collect::<Vec<_>>().join(" ")));
     cells.extend(report.stages.iter().map(|graded| text(graded.outcome())));
     cells
 }

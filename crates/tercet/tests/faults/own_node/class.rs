@@ -91,3 +91,28 @@ fn a_wrong_folder_or_file_is_named_before_anything_runs() {
     teacher.lab("grade-class class --csv no/such.csv").expect(2, &["--csv: no/such.csv"]);
     teacher.lab("grade-class class --reports class").expect(2, &["--reports"]);
 }
+
+#[test]
+fn a_missing_tool_gives_no_grade() {
+    let teacher = Student::new();
+    hand_in(&teacher, "ada/node.py", "");
+    for arguments in ["-- no-such-tool node.py", "--build no-such-tool"] {
+        let said = teacher.lab(&format!("grade-class class {arguments}"));
+        said.expect(1, &["not graded", "no-such-tool", "install it"]);
+    }
+}
+
+// Other systems refuse such names.
+#[cfg(target_os = "linux")]
+#[test]
+fn the_table_has_each_name_from_the_start_and_tells_them_apart() {
+    let teacher = Student::new();
+    teacher.shell(r#"mkdir -p "class/$(printf 'a\351')" "class/$(printf 'a\350')""#);
+    let mut command = teacher.command("grade-class class --jobs 1 --build");
+    let output = command.args(["kill $PPID; sleep 600", "--", "true"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(143));
+    let table = teacher.read("grades.csv");
+    for name in [r"a\xe8", r"a\xe9"] {
+        assert!(table.contains(&format!(r#""{name}",,"not graded""#)), "{table}");
+    }
+}

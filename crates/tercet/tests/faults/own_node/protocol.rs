@@ -59,7 +59,7 @@ fn three_kinds_of_silence_are_told_apart() {
         for (student, code, words) in &cases {
             let grade = || student.lab("grade --stage election,replication --timeout 2s -- PY");
             scope.spawn(move || {
-                _ = grade().expect(*code, &[words, "set --timeout", "not run  replication"])
+                _ = grade().expect(*code, &[words, "set --timeout", "not run  replication"]);
             });
         }
     });
@@ -97,6 +97,29 @@ fn a_timeout_counts_only_if_a_new_process_repeats_it() {
         let student = Student::with(&[("if event[\"type\"] == \"start\":", ignores)]);
         student.lab(grade).expect(2, &["Rule one-answer"]);
     });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_kill_or_two_stalls_at_different_inputs_blame_nobody() {
+    if !has("python3") {
+        return not_run(
+            "a_kill_or_two_stalls_at_different_inputs_blame_nobody",
+            "python3 is not installed",
+        );
+    }
+    let stall = "__import__('time').sleep(600)";
+    for (fault, times) in [("os.kill(os.getpid(), 9)", 1), (stall, 2)] {
+        // The second stall is at the `start` of the process that takes over.
+        let lines = format!(
+            "import glob, os; seen = len(glob.glob('seen*'))\n        \
+             if seen < {times} and (seen or event['type'] == 'Append'): \
+             open(f'seen{{seen}}', 'w').close(); {fault}\n        {ANSWER}"
+        );
+        let student = Student::with(&[(ANSWER, &lines)]);
+        student.lab("grade --stage election --seeds 1..1 --timeout 1s -- PY").expect(0, &[]);
+        assert!(student.0.path().join(format!("seen{}", times - 1)).exists());
+    }
 }
 
 #[test]

@@ -70,12 +70,13 @@ fn milder_breaches_hide_no_unsafe_one() {
         student.lab(&again).expect(1, &[failure["failure"]["what"].as_str().unwrap()]);
     }
     student.lab("show failures/leader-change-safety.trace").expect(0, &["election-restriction"]);
-    let text = student.lab("grade --seeds 1..10 --stage leader-change --allow reset-timer -- PY");
+    let text =
+        student.lab("grade --seeds 1..10 --stage leader-change --allow reset-timer:progress -- PY");
     assert!(text.1.starts_with("score 0 of 100: unsafe\n"), "{}", text.1);
-    text.expect(1, &["Deviation: n", "Unsafe: n", "allowed:   reset-timer"]);
+    text.expect(1, &["Deviation: n", "Unsafe: n", "reset-timer (progress)"]);
 
     let allowed = student.lab(&format!(
-        "{GRADE} --allow election-restriction,grant-vote,reset-timer,deviations -- PY"
+        "{GRADE} --allow election-restriction,grant-vote,reset-timer:progress,deviations -- PY"
     ));
     assert_eq!(allowed.expect(0, &[]).json()["rules"]["safety"], json!([]));
 }
@@ -92,11 +93,43 @@ fn a_node_that_could_stall_has_half_the_points_unless_it_does() {
     let no_hint = ("self.redirect(request, self.leader)", "self.redirect(request, self.id)");
     let no_election = ("self.on_election_timeout()", "pass");
     let no_commit = ("commit=self.commit", "commit=0");
-    for (edit, stage, score) in
-        [(no_hint, "replication", 50), (no_commit, "replication", 0), (no_election, "election", 0)]
-    {
+    let no_rest =
+        ("        # A late or doubled reply says nothing new.", "        self.hurry([peer])");
+    for (edit, stage, score) in [
+        (no_hint, "replication", 50),
+        (no_rest, "replication", 50),
+        (no_commit, "replication", 0),
+        (no_election, "election", 0),
+    ] {
         let said = Student::with(&[edit]).lab(&format!("grade --json --stage {stage} -- PY"));
         let report = said.expect(1, &[]).json();
         assert_eq!((&report["score"], &report["weight"]), (&json!(score), &json!("progress")));
+    }
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn an_ignored_submit_does_not_make_the_answer_to_an_equal_one_false() {
+    if !has("python3") {
+        return not_run(
+            "an_ignored_submit_does_not_make_the_answer_to_an_equal_one_false",
+            "python3 is not installed",
+        );
+    }
+    let by_a_candidate = ("self.redirect(request, self.leader)", "pass");
+    let by_a_busy_leader = (
+        "        self.waiting[len(self.log) + 1] = request",
+        "        if self.waiting: return\n        self.waiting[len(self.log) + 1] = request",
+    );
+    for (edit, before) in [
+        (by_a_candidate, "elect n1\nsubmit a via=n1 nowait"),
+        (by_a_busy_leader, "elect n1 win\nsubmit b via=n1 nowait\nsubmit a via=n1 nowait"),
+    ] {
+        let student = Student::with(&[edit]);
+        let script = format!(
+            "cluster n1 n2 n3 timers=manual\n{before}\nrun 20ms\nsubmit a via=n1 -> ok\nend as-is\n"
+        );
+        student.write("twice.lab", &script);
+        student.lab("run twice.lab --allow answer-clients,append-submitted -- PY").expect(0, &[]);
     }
 }
