@@ -492,6 +492,17 @@ pub enum StepKind {
         /// The step.
         step: Box<Step>,
     },
+    /// `background submit a b`: goes on with the next line at once, while a client submits.
+    Background {
+        /// The values, in order.
+        values: Vec<String>,
+        /// The node that is asked, if not the leader.
+        via: Option<NodeRef>,
+        /// The name of the requests.
+        name: Option<String>,
+        /// Whether a value is sent before the one before it is answered.
+        nowait: bool,
+    },
     /// `settle`: waits until the cluster is at rest, which means that nothing changes any more.
     Settle,
     /// `wait PRED [within 5s]`: waits until a predicate is true, and fails if it takes too long.

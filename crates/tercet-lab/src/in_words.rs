@@ -32,7 +32,7 @@ pub fn in_words(step: &StepKind, name: &dyn Fn(&NodeRef) -> String) -> Option<St
     };
     let sentence = match step {
         StepKind::First { step, .. } => return in_words(&step.kind, name),
-        StepKind::Submit { values, via, .. } => {
+        StepKind::Submit { values, via, .. } | StepKind::Background { values, via, .. } => {
             format!("a client submits {}{}.", list(values), to(via))
         }
         StepKind::Retry { via, .. } => format!("the client sends its request again{}.", to(via)),

@@ -133,6 +133,7 @@ fn predicate(step: &StepKind) -> Option<&Pred> {
         | StepKind::Transfer(_)
         | StepKind::Run(_)
         | StepKind::First { .. }
+        | StepKind::Background { .. }
         | StepKind::Settle
         | StepKind::Freeze(_)
         | StepKind::Thaw(_)

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails loudly")]
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "a test reports to people")]
 
+mod background;
 mod language;
 mod library;
 mod members;

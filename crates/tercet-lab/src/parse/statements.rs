@@ -70,6 +70,7 @@ impl Statement<'_> {
             "branch" => return self.branch(),
             "end" => return self.end(),
             "submit" => self.submit()?,
+            "background" => self.background()?,
             "retry" => self.retry()?,
             "read" => self.read_values()?,
             "trim" => self.trim()?,
@@ -108,6 +109,27 @@ impl Statement<'_> {
     // --- clients ---
 
     fn submit(&mut self) -> Result<StepKind> {
+        let (values, Options { via, name, nowait, .. }) = self.submission()?;
+        let (name, expect) = (name.map(|word| word.text), self.outcomes(nowait)?);
+        Ok(StepKind::Submit { values, via, name, nowait, expect })
+    }
+
+    fn background(&mut self) -> Result<StepKind> {
+        if !self.cursor.optional("submit")? {
+            return Err(self.cursor.expected("\"submit\""));
+        }
+        let (values, Options { via, name, nowait, .. }) = self.submission()?;
+        if self.cursor.sees("->") {
+            let message = "the script does not wait for this answer: name it with as=W and expect \
+                           W.client later";
+            let column = self.cursor.column();
+            return Err(self.cursor.error(column, "->", message.to_owned().into()));
+        }
+        Ok(StepKind::Background { values, via, name: name.map(|word| word.text), nowait })
+    }
+
+    /// Reads the values and options of a `submit`.
+    fn submission(&mut self) -> Result<(Vec<String>, Options)> {
         let mut values = Vec::new();
         let mut options = Options::default();
         while !self.cursor.at_end() && !self.cursor.sees("->") {
@@ -119,10 +141,7 @@ impl Statement<'_> {
             return Err(self.cursor.expected("a value"));
         }
         self.name_request(&options, RequestKind::Submit)?;
-        let expect = self.outcomes(options.nowait)?;
-        let Options { via, name, nowait, .. } = options;
-        let name = name.map(|word| word.text);
-        Ok(StepKind::Submit { values, via, name, nowait, expect })
+        Ok((values, options))
     }
 
     fn retry(&mut self) -> Result<StepKind> {

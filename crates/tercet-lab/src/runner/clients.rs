@@ -12,7 +12,7 @@ use tercet_raft::NodeId;
 /// A submit of a client, with one value.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
-    value: String,
+    pub(super) value: String,
     /// The ids under which it was sent. There is only one, unless the mutant `no-request-ids` is
     /// on.
     pub(super) ids: Vec<u128>,
@@ -127,6 +127,26 @@ impl DynRunner<'_, '_> {
         self.wait_for(LIMIT, |runner| Ok(runner.scene(|scene| scene.node(&NodeRef::Leader))))
     }
 
+    /// Notes a request that is not sent yet, and returns its position.
+    pub(super) fn new_request(&mut self, value: &str, name: Option<&str>, awaited: bool) -> usize {
+        let (ids, position) = (vec![self.fresh_id()], self.requests.len());
+        let (value, state) = (value.to_owned(), ClientState::Waiting);
+        self.requests.push(Request { value, ids, ticket: None, awaited, state });
+        if let Some(name) = name {
+            self.named.entry(name.to_owned()).or_default().push(position);
+        }
+        position
+    }
+
+    /// Sends a request to a node.
+    pub(super) fn ask(&mut self, position: usize, at: NodeId) -> Stepped<Ticket> {
+        let request = &mut self.requests[position];
+        let id = *request.ids.last().expect("it has one");
+        let ticket = self.backend.submit(at, id, &request.value)?;
+        request.ticket = Some(ticket);
+        Ok(ticket)
+    }
+
     pub(super) fn submit(
         &mut self,
         values: &[String],
@@ -136,19 +156,7 @@ impl DynRunner<'_, '_> {
         expect: &[Outcome],
     ) -> Stepped {
         for value in values {
-            let id = self.fresh_id();
-            let position = self.requests.len();
-            let request = Request {
-                value: value.clone(),
-                ids: vec![id],
-                ticket: None,
-                awaited: !nowait,
-                state: ClientState::Waiting,
-            };
-            self.requests.push(request);
-            if let Some(name) = name {
-                self.named.entry(name.to_owned()).or_default().push(position);
-            }
+            let position = self.new_request(value, name, !nowait);
             self.send(position, via, nowait, expect)?;
         }
         Ok(())
@@ -200,12 +208,8 @@ impl DynRunner<'_, '_> {
         let mut next = expected.next();
         let end = self.backend.elapsed() + LIMIT;
         loop {
-            let (id, value) = {
-                let request = &self.requests[position];
-                (*request.ids.last().expect("it has one"), request.value.clone())
-            };
-            let ticket = self.backend.submit(at, id, &value)?;
-            self.requests[position].ticket = Some(ticket);
+            let value = self.requests[position].value.clone();
+            let ticket = self.ask(position, at)?;
             if nowait {
                 return self.observe();
             }

@@ -4,6 +4,7 @@
 //! This file has the runner's state and its public interface. `script` runs whole scripts, and
 //! `steps` passes each step to the file that executes it.
 
+mod background;
 mod clients;
 mod end;
 mod expect;
@@ -52,6 +53,7 @@ pub struct Runner<'a, B: ?Sized> {
     marks: BTreeMap<String, usize>,
     variables: BTreeMap<String, NodeId>,
     requests: Vec<Request>,
+    background: Vec<background::Client>,
     /// For each name, the indices of its requests. `submit a b as=W` makes two.
     named: BTreeMap<String, Vec<usize>>,
     reads: Vec<ReadRequest>,
@@ -92,6 +94,7 @@ impl<'a, B: Backend> Runner<'a, B> {
             marks: BTreeMap::new(),
             variables: BTreeMap::new(),
             requests: Vec::new(),
+            background: Vec::new(),
             named: BTreeMap::new(),
             reads: Vec::new(),
             named_reads: BTreeMap::new(),

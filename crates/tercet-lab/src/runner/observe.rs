@@ -11,6 +11,15 @@ use crate::judge::Scene;
 impl DynRunner<'_, '_> {
     /// Observes all nodes, and checks what must always hold.
     pub(super) fn observe(&mut self) -> Stepped {
+        loop {
+            self.observe_once()?;
+            if !self.serve_background()? {
+                return Ok(());
+            }
+        }
+    }
+
+    fn observe_once(&mut self) -> Stepped {
         interrupt::check()?;
         let events = self.backend.take_events()?;
         let views = self.backend.views()?;

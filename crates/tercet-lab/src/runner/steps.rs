@@ -41,6 +41,9 @@ impl DynRunner<'_, '_> {
             StepKind::Submit { values, via, name, nowait, expect } => {
                 self.submit(values, via.as_ref(), name.as_deref(), *nowait, expect)
             }
+            StepKind::Background { values, via, name, nowait } => {
+                self.submit_in_background(values, via.as_ref(), name.as_deref(), *nowait)
+            }
             StepKind::Retry { name, via, nowait, expect } => {
                 self.retry(name, via.as_ref(), *nowait, expect)
             }

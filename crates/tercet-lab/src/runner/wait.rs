@@ -17,7 +17,7 @@ type NodeState = (NodeId, bool, RoleKind, u64, u64, u64, u64);
 impl DynRunner<'_, '_> {
     /// Lets time pass until something may have changed, and observes it.
     pub(super) fn wait_a_little(&mut self, at_most: Duration) -> Stepped {
-        let mut left = at_most;
+        let mut left = at_most.min(self.until_background_is_due());
         if let Some(end) = self.interrupt_at {
             left = left.min(end.saturating_sub(self.backend.elapsed()));
             if left.is_zero() {
@@ -97,7 +97,9 @@ impl DynRunner<'_, '_> {
         self.interrupt_at = Some(self.backend.elapsed() + self.backend.scale(time));
         let result = self.act(step);
         self.interrupt_at = None;
-        self.requests.iter_mut().for_each(|request| request.awaited = false);
+        for (position, request) in self.requests.iter_mut().enumerate() {
+            request.awaited &= self.background.iter().any(|it| it.request() == Some(position));
+        }
         self.reads.iter_mut().for_each(|read| read.awaited = false);
         match result {
             Err(StepError::Interrupted) => self.observe(),
