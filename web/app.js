@@ -9,9 +9,9 @@ import { findings, verdict } from './health.js'
 import { keyAction, wordAction } from './keys.js'
 import { legend } from './legend.js'
 import { fromFragment, toFragment } from './link.js'
-import { clusterAt, effectOf } from './play.js'
+import { clusterAt } from './play.js'
 import { Player, blankPlayer, waysOf } from './player.js'
-import { continued, hasFuture, prolonged, repeated, submission } from './script.js'
+import { continued, hasFuture, prolonged, repeated, resumption, submission } from './script.js'
 import { Screen, closeDialog, element, hasDialog, showDialog } from './screen.js'
 import { sentence } from './sentence.js'
 import { findSource, module } from './source.js'
@@ -21,7 +21,7 @@ import { Visit } from './visit.js'
 import { shortLine } from './words.js'
 /** @import { Way } from './player.js' */
 /** @import { Actions, PageState } from './screen.js' */
-/** @import { Point } from './script.js' */
+/** @import { Fault } from './script.js' */
 /** @import { Source } from './source.js' */
 /** @import { StreamsView } from './streams/view.js' */
 /** @import { ScriptError, Trace } from './trace.js' */
@@ -203,20 +203,22 @@ async function playFile(file) {
 /**
  * Goes on from this moment with other lines. A way that is left stays as a branch.
  * @param {string[]} lines
- * @param {Point} [from] an earlier place to go on from
+ * @param {Fault} [fault] what these lines do to a message
  */
-async function run(lines, from) {
+async function run(lines, fault) {
   const { player } = state
   const { way, moment, current } = player
-  const script = continued(way.head, way.play, from ?? moment, lines)
+  const script = continued(way.head, way.play, fault?.from ?? moment, lines)
   const trace = await load(script, way.seed)
   if (trace.errors.length > 0) return change({ errors: trace.errors, line: lines.join('; ') })
   past.push({ ways: player.ways, current, moment })
   const stays = !way.isOwn || hasFuture(way.play, moment)
-  const next = { ...waysOf(trace, script, true)[0], name: stays ? shortLine(lines[0]) : way.name }
+  const name = stays ? (fault?.way ?? shortLine(lines[0])) : way.name
+  const hasLines = !fault || way.hasLines
+  const next = { ...waysOf(trace, script, true)[0], name, hasLines }
   player.ways = player.ways.toSpliced(stays ? current + 1 : current, stays ? 0 : 1, next)
   player.current = player.ways.indexOf(next)
-  player.seek(effectOf(next.play, lines[0]) ?? moment)
+  player.seek(resumption(next.play, lines, fault) ?? moment)
   player.isPlaying = true
   screen.follow()
   change({ errors: [], line: '', hand: EMPTY_HAND })
@@ -227,7 +229,7 @@ async function runAgain() {
   const { ways: old, way: shown } = state.player
   /** @type {Way[]} */
   const ways = []
-  for (const { script, seed, isOwn, name } of old) {
+  for (const { script, seed, isOwn, name, hasLines } of old) {
     if (!isOwn && ways.some(way => way.script === script)) continue
     const trace = await load(script, seed)
     const { errors } = trace
@@ -235,7 +237,7 @@ async function runAgain() {
       return change({
         problem: { heading: 'The script cannot be run again.', errors, retry: actions.runAgain },
       })
-    ways.push(...waysOf(trace, script, isOwn).map(way => (isOwn ? { ...way, name } : way)))
+    ways.push(...waysOf(trace, script, isOwn).map(way => (isOwn ? { ...way, name, hasLines } : way)))
   }
   const player = new Player(ways)
   player.current = Math.max(
@@ -259,7 +261,7 @@ async function prolong(way) {
   if (script === null || way.play.steps.at(-1)?.item.ok === false) return
   const trace = await load(script, way.seed)
   if (trace.errors.length > 0) return change({ errors: trace.errors })
-  const longer = { ...waysOf(trace, script, true)[0], name: way.name }
+  const longer = { ...way, script, play: waysOf(trace, script, true)[0].play }
   const { player } = state
   player.ways = player.ways.map(old => (old === way ? longer : old))
   change({})
@@ -294,9 +296,9 @@ const actions = {
     closeDialog()
     enqueue(() => playFile(file))
   },
-  run(lines, from) {
+  run(lines, fault) {
     if (state.visit) command(state.visit, lines).catch(({ message }) => fail(message))
-    else enqueue(() => run(lines, from))
+    else enqueue(() => run(lines, fault))
   },
   runAgain() {
     change({ isRunning: true })

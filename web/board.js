@@ -308,7 +308,7 @@ function remark(said, place, member, next) {
     return text(x, y + place.small * 0.35, size, fitted(said.short, size, room, true), { class: 'remark' })
   }
   const size = place.small + (place.size === 'hall' ? 5 : place.rowHeight > 90 ? 2 : 0.5)
-  const below = place.small * (place.rowHeight > 90 ? 1.55 : 1.1)
+  const below = place.small * (place.rowHeight > (place.size === 'hall' ? 125 : 90) ? 1.55 : 1.1)
   const end = place.width - place.padding
   const free =
     next === null

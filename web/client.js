@@ -27,7 +27,8 @@ export const CALL = 0.6
  * @param {Map<string, string[]>} named the values of earlier steps, by their `as=`
  */
 function asked(step, named) {
-  const [, verb, rest] = /^\s*(?:first .*? of )*(submit|retry|read)\b(.*)/.exec(step.text) ?? []
+  const [, background, verb, rest] =
+    /^\s*(?:first .*? of )*(background +)?(submit|retry|read)\b(.*)/.exec(step.text) ?? []
   if (!verb) return null
   const { values, options } = wordsOf(rest)
   const option = (/** @type {string} */ key) => options.find(word => word.startsWith(key))?.slice(key.length)
@@ -37,6 +38,7 @@ function asked(step, named) {
       verb === 'read' ? [undefined] : verb === 'retry' ? [...(named.get(values[0]) ?? [])] : [...values],
     via: Number(/^n(\d)$/.exec(option('via=') ?? '')?.[1]),
     waits: !options.includes('nowait'),
+    goesOn: background !== undefined,
   }
 }
 
@@ -49,23 +51,26 @@ export function requestsOf({ items, moments, states }) {
   /** @type {Request[]} */
   const requests = []
   const named = new Map()
-  /** @type {ReturnType<typeof asked>} */
-  let step = null
+  /** @type {(NonNullable<ReturnType<typeof asked>> & {last?: Request})[]} */
+  let clients = []
   items.forEach((item, i) => {
-    const send = (/** @type {number} */ moment) => {
-      if (!step?.values.length) return
-      const to = step.via || (leaderOf(states[i]) ?? states.slice(i).map(leaderOf).find(Boolean))
-      const now = step.values.splice(0, step.waits ? 1 : Infinity)
-      if (to) requests.push(...now.map(value => ({ moment, at: item.at, to, value })))
-    }
-    if (item.kind === 'step') {
-      step = asked(item, named)
-      send(moments[i])
-    } else if (item.kind === 'answer') {
+    let moment = moments[i]
+    if (item.kind === 'step')
+      clients = clients
+        .filter(client => client.goesOn && client.values.length > 0)
+        .concat(asked(item, named) ?? [])
+    else if (item.kind === 'answer') {
       const request = requests.findLast(({ value, answer }) => value === item.value && !answer)
-      if (!request) return
-      request.answer = { moment: moments[i], item }
-      if (request === requests.at(-1)) send((moments[i] + (moments[i + 1] ?? moments[i])) / 2)
+      if (request) request.answer = { moment, item }
+      // The client has found no leader to ask.
+      else clients.find(({ values }) => values[0] === item.value)?.values.shift()
+      moment = (moment + (moments[i + 1] ?? moment)) / 2
+    }
+    for (const client of clients) {
+      const to = client.via || leaderOf(states[i])
+      if (!to || (client.last && !client.last.answer)) continue
+      for (const value of client.values.splice(0, client.waits ? 1 : Infinity))
+        requests.push((client.last = { moment, at: item.at, to, value }))
     }
   })
   return requests

@@ -5,7 +5,7 @@
  * Live nodes and the simulator differ only in where the items come from.
  */
 import { Log } from './log.js'
-/** @import { BrokenItem, Entry, EventItem, Item, LinkItem, Progress, Role, StateItem, Table } from './trace.js' */
+/** @import { BrokenItem, Entry, EventItem, Item, LinkItem, Progress, Role, StateItem, StepItem, Table } from './trace.js' */
 
 /**
  * A node. While it is down, its fields are those that were last known.
@@ -84,6 +84,8 @@ export function reduce(cluster, item) {
   switch (item.kind) {
     case 'state':
       return { ...withMember(cluster, item.node, old => changed(old, item)), silentSince: null }
+    case 'step':
+      return wiped(cluster, item)
     case 'link':
       return { ...cluster, cut: cutBy(cluster.cut, item) }
     case 'broken':
@@ -102,6 +104,20 @@ export function reduce(cluster, item) {
     default:
       return cluster
   }
+}
+
+/**
+ * A simulated node that is down cannot report that a line has deleted its log.
+ * @param {Cluster} cluster
+ * @param {StepItem} step
+ */
+function wiped(cluster, { text, ok }) {
+  const names = /^wipe((?: n\d)+)(?: log| all)?$/.exec(text.trim())?.[1]
+  if (!ok || !names) return cluster
+  const members = cluster.members.map(m =>
+    m.up || m.away || !names.includes(`n${m.id}`) ? m : { ...m, log: new Log(), commit: 0, durable: 0 },
+  )
+  return { ...cluster, members }
 }
 
 /**

@@ -67,7 +67,8 @@ const plain = text => text.toLowerCase().replaceAll('-', '')
  * @param {string} query
  */
 export function search(lessons, query) {
-  const words = plain(query).split(/\s+/)
+  // The letter of an item would be found in any text.
+  const words = plain(query).split(/(?<!\bitem)\s+|\s+(?![a-f]\b)/)
   const count = (/** @type {string} */ text) => words.filter(word => plain(text).includes(word)).length
   const hits = lessons.map(lesson => {
     const { title, name, theme, text } = lesson

@@ -48,9 +48,15 @@ export function hiddenDetails(state) {
   const { player, chosen } = state
   const past = player.play.steps.slice(0, stepAt(player.play, player.moment) + 1)
   return EXPLAINED.filter(([detail, lesson, word]) => {
-    // Who acts sees the line that the action has become.
-    if (detail === 'script' && player.way.isOwn) return false
+    // Who acts sees the line that the action has become. What is done to a message has a sentence.
+    if (detail === 'script' && player.way.hasLines) return false
     if (lesson === chosen) return !past.some(({ say }) => say?.includes(word))
     return FIRST_LESSONS.indexOf(lesson) > FIRST_LESSONS.indexOf(chosen)
   }).map(([detail]) => detail)
 }
+
+/**
+ * Returns the detail that a lesson explains. A board without room for all numbers still shows its own.
+ * @param {DetailState} state
+ */
+export const taughtDetail = ({ chosen }) => EXPLAINED.find(([, lesson]) => lesson === chosen)?.[0]

@@ -3,6 +3,7 @@ import { CLIENT, answerWords, requestWords } from './client.js'
 import { face } from './layout.js'
 import { clusterAt } from './play.js'
 import { isHeld } from './stops.js'
+import { messageTitle } from './wording.js'
 import { quoted } from './words.js'
 /** @import { Flight } from './messages.js' */
 /** @import { Play } from './play.js' */
@@ -11,12 +12,14 @@ import { quoted } from './words.js'
 /** How many entries of a message are named. */
 const NAMED = 4
 
-/** @type {Record<string, string>} */
-const PAPER_NAMES = {
-  Vote: 'RequestVote',
-  VoteReply: 'RequestVote reply',
-  Append: 'AppendEntries',
-  AppendReply: 'AppendEntries reply',
+/** What the fields mean whose names do not say it. @type {Record<string, string>} */
+export const GLOSSES = {
+  prevLogIndex: 'the entry before the new ones',
+  prevLogTerm: 'its term',
+  leaderCommit: 'committed up to here',
+  lastLogIndex: 'the candidate’s last entry',
+  lastLogTerm: 'its term',
+  matchIndex: 'the logs agree up to here',
 }
 
 /** @type {Record<string, string>} */
@@ -36,18 +39,15 @@ const LOSSES = {
   reset: 'there is no connection',
 }
 
-/** @param {number} id */
-const nameOf = id => (id === CLIENT ? 'the client' : `n${id}`)
-
 /**
  * Returns the kind of a message, its way, and whether it is held or lost.
  * @param {Flight} flight
  * @param {number} moment
  */
 export function messageName(flight, moment) {
-  const { type, from, to, lost } = flight.message
+  const { lost } = flight.message
   const fate = isHeld(flight, moment) ? ', held' : lost === undefined ? '' : ', lost'
-  return `${PAPER_NAMES[type] ?? type} from ${nameOf(from)} to ${nameOf(to)}${fate}`
+  return messageTitle(flight.message) + fate
 }
 
 /**

@@ -15,10 +15,13 @@ import { clusterAt } from './play.js'
 /** @import { Play } from './play.js' */
 /** @import { MessageItem } from './trace.js' */
 
-/** How far messages get that are lost, held, or sent to a node that is down, as parts of the way. */
-const LOST_AT = 0.42
+/** How far messages get that are held, or stopped by a partition, as parts of the way. */
 const HELD_AT = 0.2
-const DOWN_AT = 0.85
+const CUT_AT = 0.42
+
+/** How many rows before its receiver a message is lost, so that it is not taken for another node's. */
+const LOST_BEFORE = 0.5
+const DOWN_BEFORE = 0.15
 
 /**
  * Where a message is. `part` is the part of its way, `x` the distance from its column, and
@@ -91,8 +94,11 @@ function timer({ disc: x, radius }, y, left) {
 function position(flight, moment, place) {
   const { message, leaves, lands, waits } = flight
   const isLost = message.lost !== undefined
-  const lostAt = message.why === 'down' ? DOWN_AT : LOST_AT
   const [from, to] = [place.rows[message.from], place.rows[message.to]]
+  const rows = Math.abs(from - to) / place.rowHeight
+  const wall = isLost ? place.walls.find(y => (y - from) * (y - to) < 0) : undefined
+  const before = message.why === 'down' ? DOWN_BEFORE : LOST_BEFORE
+  const lostAt = wall === undefined ? 1 - before / Math.max(1, rows) : CUT_AT
   const begins = leaves + waits
   const time = (moment - begins) / (lands - begins)
   let part = eased(between(0, time, 1))
@@ -101,8 +107,6 @@ function position(flight, moment, place) {
       moment < begins ? HELD_AT * eased(Math.min(1, (moment - leaves) / 0.3)) : HELD_AT + (1 - HELD_AT) * part
   if (isLost) part = lostAt * Math.min(1, part * 1.4)
   const shade = isLost ? between(0, (1 - time) / 0.13, 1) : 1
-  const rows = Math.abs(from - to) / place.rowHeight
-  const wall = isLost ? place.walls.find(y => (y - from) * (y - to) < 0) : undefined
   if (wall === undefined)
     return {
       y: from + (to - from) * part,

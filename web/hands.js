@@ -9,7 +9,7 @@ import { h } from './vendor/preact.js'
 /** @import { Layout } from './layout.js' */
 /** @import { Flight } from './messages.js' */
 /** @import { Spot } from './paused.js' */
-/** @import { Point } from './script.js' */
+/** @import { Fault } from './script.js' */
 
 /**
  * What the hand holds: the selected node, a value that is being written for it, or a message at a moment.
@@ -20,7 +20,7 @@ import { h } from './vendor/preact.js'
  * `run` goes on with lines of the lab's language, `submit` with a value for a node. `write` opens the
  * field for a value: for this node if it leads, else for the leader. `inspect` pauses, and shows a message.
  * @typedef {{
- *   run(lines: string[], from?: Point): void, submit(value: string, node: number): void, hold(hand: Hand): void,
+ *   run(lines: string[], fault?: Fault): void, submit(value: string, node: number): void, hold(hand: Hand): void,
  *   write(node: number | null): void, inspect(flight: Flight): void,
  * }} HandActions
  */

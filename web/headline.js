@@ -1,19 +1,20 @@
 /** What stands above the board: the sentence, or the narrator, a question, its answer, a message, or a failure. */
 import { failure, scriptError, withCode } from './errors.js'
-import { fieldsOf, meaning, messageName } from './fields.js'
+import { GLOSSES, fieldsOf, meaning, messageName } from './fields.js'
 import { EMPTY_HAND } from './hands.js'
 import { findings } from './health.js'
 import { clusterAt, isBusy, lacksStates, stepAt } from './play.js'
 import { messageGestures } from './script.js'
 import { sentence, whoLeads } from './sentence.js'
 import { nextFlight } from './stops.js'
-import { followingOf } from './story.js'
+import { followingOf, withTitles } from './story.js'
 import { choice, command, isBookkeeping, stepText } from './words.js'
 import { h } from './vendor/preact.js'
 /** @import { ComponentChildren } from 'preact' */
 /** @import { Hand, HandActions } from './hands.js' */
 /** @import { Flight } from './messages.js' */
 /** @import { Player } from './player.js' */
+/** @import { Scenario } from './source.js' */
 /** @import { StoryState } from './story.js' */
 /** @import { AskItem, ScriptError, StepItem } from './trace.js' */
 
@@ -67,18 +68,12 @@ export function headline(state, actions) {
 }
 
 /**
- * Makes links of the names of scenarios. A name without a hyphen may be a plain word, so it needs "open".
+ * Makes links of the names of scenarios.
  * @param {string} text
- * @param {{name: string}[]} scenarios
+ * @param {Scenario[]} scenarios
  */
 export const linked = (text, scenarios) =>
-  text
-    .split(/(\w+(?:-\w+)+|(?<=\b[Oo]pen )\w+)/)
-    .map((part, i) =>
-      i % 2 && scenarios.some(({ name }) => name === part)
-        ? h('a', { href: `#scenario=${part}` }, part)
-        : part,
-    )
+  withTitles(text, scenarios, (title, name) => h('a', { href: `#scenario=${name}` }, title))
 
 /**
  * Returns whether the last step before a question runs. The sentence would often answer that question.
@@ -150,7 +145,12 @@ function message({ player, isLab }, flight, actions) {
   const [first, second] = meaning(flight, moment)
   const next = nextFlight(player, flight)
   const field = (/** @type {string[]} */ [name, value]) =>
-    h('div', { key: name }, h('dt', null, name), h('dd', null, value))
+    h(
+      'div',
+      { key: name },
+      h('dt', null, name),
+      h('dd', null, value, GLOSSES[name] && h('small', null, ` ${GLOSSES[name]}`)),
+    )
   return block(
     'message',
     [
@@ -159,8 +159,8 @@ function message({ player, isLab }, flight, actions) {
       h('dl', null, fieldsOf(play, flight).map(field)),
     ],
     [
-      (isLab ? messageGestures(play, flight, moment) : []).map(({ name, lines, from }) =>
-        button(name, () => actions.run(lines, from)),
+      (isLab ? messageGestures(play, flight, moment) : []).map(fault =>
+        button(fault.name, () => actions.run(fault.lines, fault)),
       ),
       next && next !== flight && button('Next message', () => actions.inspect(next), 'plain'),
       button('Close', () => actions.hold(EMPTY_HAND), 'plain'),

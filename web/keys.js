@@ -22,7 +22,7 @@ export function keyAction(key, state, actions) {
     hand.flight &&
     state.isLab &&
     messageGestures(player.play, hand.flight, player.moment).find(one => one.key === key)
-  if (gesture) return () => actions.run(gesture.lines, gesture.from)
+  if (gesture) return () => actions.run(gesture.lines, gesture)
   const options = player.question()?.item.options
   const chosen = options && choiceOf(key, options)
   if (chosen) return () => player.answer(chosen)
@@ -87,7 +87,7 @@ const OF_THE_PROMPT = /^(watch|record|save|profile|export|fork|switch|branches|q
  * @param {Actions} actions
  * @returns {(() => unknown) | undefined}
  */
-export function wordAction(line, { player, scenarios }, actions) {
+export function wordAction(line, { player, scenarios, visit }, actions) {
   const [word, name] = line.split(/\s+/)
   if (word === 'help' || word === '?') return actions.help
   if (word === 'legend') return actions.legend
@@ -97,6 +97,14 @@ export function wordAction(line, { player, scenarios }, actions) {
   const opens = word === 'play' || word === 'open'
   if (opens && scenarios.some(scenario => scenario.name === name)) return () => actions.open(name)
   if (word === 'menu' || opens) return actions.menu
+  const item = /^(?:do +)?([a-f])$/i.exec(line)?.[1].toUpperCase()
+  if (item) {
+    const lesson = scenarios.find(({ title }) => title.startsWith(`${item}. `))
+    if (lesson && !visit) return () => actions.open(lesson.name)
+    const simulated = lesson ? ` Here, “open ${lesson.name}” plays it in the simulator.` : ''
+    return () =>
+      actions.fail(`To run item ${item} on these nodes, enter “tercet do ${item}” in a terminal.${simulated}`)
+  }
   if (!OF_THE_PROMPT.test(word)) return undefined
   return () => actions.fail(`“${word}” works only at the prompt in a terminal. “help” lists what works here.`)
 }

@@ -53,6 +53,9 @@ export const LOWEST_ROW = 40
 /** The least width of a board with columns of numbers. */
 const WITH_NUMBERS = 820
 
+/** The columns are as wide as their labels need. */
+const COLUMN_SCALE = { desk: 1, hall: 1.2, phone: 0.72 }
+
 /** The radius of a vote that flies at the left of the discs, where there is no column for votes. */
 export const BESIDE_DISC = 10
 
@@ -83,8 +86,8 @@ const SCALES = [500, 1000, 2000, 5000, 10_000, 20_000, 50_000]
 export const ROWS_MOVE = 0.6
 
 /**
- * `still`: rows jump. `hidden`: what is left out.
- * @typedef {{size: Size, width: number, height: number, still: boolean, hidden?: Detail[]}} View
+ * `still`: rows jump. `hidden`: what is left out. `taught`: what is shown even without room for all numbers.
+ * @typedef {{size: Size, width: number, height: number, still: boolean, hidden?: Detail[], taught?: Detail}} View
  */
 
 /**
@@ -95,7 +98,7 @@ export const ROWS_MOVE = 0.6
  * @returns {Layout}
  */
 export function layout(play, cluster, moment, view) {
-  const { size, width, height, hidden = [] } = view
+  const { size, width, height, hidden = [], taught } = view
   const ids = shownIds(cluster)
   const nodes = ids.length
   const { padding, text, small } = ROOM[size]
@@ -105,15 +108,17 @@ export function layout(play, cluster, moment, view) {
   rows.rows[CLIENT] = rows.settled[CLIENT] = above * 0.42
   const { rowHeight } = rows
   const nodePlace = nodePlaces(nodes, rowHeight, size)
-  const columnsOf = (/** @type {Column[]} */ list) =>
-    size !== 'desk' || width < WITH_NUMBERS
-      ? []
-      : [
-          ...list.filter(([label]) => !hidden.includes(DETAIL_OF[label])),
-          ...(cluster.members.some(m => m.sync > 0) ? [SYNC] : []),
-        ]
+  /** @type {(list: Column[]) => Column[]} */
+  const columnsOf = list => {
+    const known = list.filter(([label]) => !hidden.includes(DETAIL_OF[label]))
+    if (size === 'desk' && width >= WITH_NUMBERS)
+      return cluster.members.some(m => m.sync > 0) ? [...known, SYNC] : known
+    return known
+      .filter(([label]) => taught && DETAIL_OF[label] === taught && label !== 'on disk')
+      .map(([label, wide]) => [label, wide * COLUMN_SCALE[size]])
+  }
   const roomFor = (/** @type {Column[]} */ list) =>
-    width - padding - nodePlace.log - (list.length > 0 ? widthOf(list) + 18 : 0)
+    width - padding - nodePlace.log - (list.length > 0 ? widthOf(list) + (size === 'phone' ? 4 : 18) : 0)
   let columns = columnsOf(
     cluster.members.some(m => m.log.length >= 1000) ? LONG_NUMBERS.slice(0, 4) : NUMBERS,
   )
@@ -188,7 +193,8 @@ function rowsOf(ids, cut, { size, height, top }) {
   const gap = gapOf(ids.length, size)
   const groups = sides(ids, cut)
   const rowHeight = Math.min(row, (height - top - bottom - gap * (groups.length - 1)) / ids.length)
-  const centre = size !== 'desk' ? 0.5 : rowHeight > 110 ? 0.48 : rowHeight < 66 ? 0.4 : 0.46
+  const centre =
+    size === 'phone' ? 0.5 : size === 'hall' ? 0.44 : rowHeight > 110 ? 0.48 : rowHeight < 66 ? 0.4 : 0.46
   const rows = [0]
   const walls = []
   let y = top

@@ -3,7 +3,7 @@ import { CALL } from './client.js'
 import { Clock } from './clock.js'
 import { command } from './words.js'
 /** @import { Cluster } from './cluster.js' */
-/** @import { EventItem, Item } from './trace.js' */
+/** @import { EventItem, Item, StepItem } from './trace.js' */
 
 /** How many seconds the stage rests after an event. @type {Record<string, number>} */
 const REST_AFTER_EVENT = {
@@ -21,12 +21,12 @@ const REST_AFTER_EVENT = {
   became_candidate: 0.3,
 }
 
-/** How many seconds one has to read a line of the script. @type {Record<string, number>} */
+/** The client's request flies before its effect is shown. */
+const OF_THE_CLIENT = /^(submit|background|retry|read)$/
+
+/** How many seconds one has to read another line, together with its effect. @type {Record<string, number>} */
 const REST_AFTER_STEP = {
   wipe: 0.9,
-  submit: CALL,
-  retry: CALL,
-  read: CALL,
   elect: 0.4,
   cut: 0.2,
   isolate: 0.2,
@@ -47,6 +47,7 @@ export class Pace {
   moment = 0
   #time = 0
   #stepBegan = 0
+  #owed = 0
 
   /** A long step is played faster and faster: fifty refusals are one movement, not fifty stories. */
   #haste() {
@@ -62,16 +63,25 @@ export class Pace {
     return time - this.#time
   }
 
-  /** @param {number} time */
-  beginStep(time) {
-    this.advance(time)
+  /** @param {StepItem} step */
+  beginStep(step) {
+    this.#restForStep()
+    this.advance(step.at)
     this.#stepBegan = this.moment
+    this.#owed = REST_AFTER_STEP[command(step)] ?? 0
+  }
+
+  /** The rest for a line follows what it does at once, or the board would contradict it meanwhile. */
+  #restForStep() {
+    this.rest(this.#owed)
+    this.#owed = 0
   }
 
   /** @param {number} time in microseconds */
   advance(time) {
     const gap = time - this.#time
     if (gap <= 0) return
+    this.#restForStep()
     this.#time = time
     this.rest(gap <= 600 ? gap * 0.0021 : Math.min(1.25, 0.55 + 0.1 * Math.log2(gap / 600)))
   }
@@ -98,7 +108,7 @@ export class Pace {
 export function restAfter(item, cluster) {
   switch (item.kind) {
     case 'step':
-      return REST_AFTER_STEP[command(item)] ?? 0
+      return OF_THE_CLIENT.test(command(item)) ? CALL : 0
     case 'say':
       return Math.max(2, Math.min(8, item.text.length / 20))
     case 'ask':

@@ -53,7 +53,8 @@ export function spotsOf(flights, place, chosen) {
     at.x > radius + 1 &&
     discs.every(disc => distance(disc, at) >= disc.reach + radius + (disc.id === to ? HEAD : CLEAR)) &&
     spots.every(({ x, y }) => Math.max(Math.abs(x - at.x), Math.abs(y - at.y)) >= 2 * radius + CLEAR)
-  const rank = (/** @type {Flight} */ flight) => (flight === chosen ? 0 : flight.matters ? 1 : 2)
+  const rank = (/** @type {Flight} */ flight) =>
+    flight === chosen ? 0 : flight.message.why === 'dropped' ? 1 : flight.matters ? 2 : 3
   const span = (/** @type {Flight} */ { message }) =>
     Math.abs(place.rows[message.from] - place.rows[message.to])
   /** @type {(from: number, to: number) => Flight[]} */

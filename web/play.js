@@ -11,7 +11,7 @@ import { Air, flightOf } from './messages.js'
 import { Pace, isLeadersCommit, restAfter } from './pace.js'
 import { reasonOf } from './reasons.js'
 import { addSpans } from './spans.js'
-import { wording } from './wording.js'
+import { messageTitle, wording } from './wording.js'
 /** @import { Request } from './client.js' */
 /** @import { Clock } from './clock.js' */
 /** @import { Cluster } from './cluster.js' */
@@ -62,7 +62,7 @@ export function stage(branch, { everySecond = false } = {}) {
     const before = cluster
     cluster = reduce(cluster, item)
     states.push(cluster)
-    if (item.kind === 'step') pace.beginStep(item.at)
+    if (item.kind === 'step') pace.beginStep(item)
     else if (changesPicture(item, before, cluster) || (everySecond && pace.idleTime(item.at) >= SECOND))
       pace.advance(item.at)
     else {
@@ -76,15 +76,33 @@ export function stage(branch, { everySecond = false } = {}) {
   const air = new Air()
   const play = newPlay(branch.nodes, pace.clock, air)
   const moments = withGapsFilled(shown, items, pace)
+  /** @type {Flight[]} */
+  const dropped = []
   items.forEach((item, i) => {
     put(play, item, moments[i], states[i])
-    if (item.kind === 'message') air.add({ ...flightOf(item, states[i], pace), step: play.steps.length - 1 })
+    if (item.kind !== 'message') return
+    const flight = { ...flightOf(item, states[i], pace), step: play.steps.length - 1 }
+    air.add(flight)
+    if (item.why === 'dropped') dropped.push(flight)
   })
+  for (const flight of dropped) tellLoss(play, flight)
   play.requests = requestsOf({ items, moments, states })
   const nextAfter = (/** @type {number} */ moment) => moments[lastUpTo(moments, moment) + 1] ?? pace.moment
   for (const request of play.requests)
     for (const call of callsOf(request, moment => clusterAt(play, moment), nextAfter)) air.add(call)
   return Object.assign(play, { name: branch.name, items, time: branch.time, end: pace.moment })
+}
+
+/**
+ * Tells of a message that a line has dropped. No node reports that.
+ * @param {Play} play
+ * @param {Flight} flight
+ */
+function tellLoss(play, { message, ends: moment }) {
+  const { effects } = play.steps[stepAt(play, moment)]
+  const text = `The ${messageTitle(message)} is lost.`
+  const after = effects.findLastIndex(effect => effect.moment <= moment)
+  effects.splice(after + 1, 0, { moment, item: { kind: 'told', at: message.lost ?? message.at, text } })
 }
 
 /**

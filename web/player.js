@@ -9,8 +9,9 @@ import { stopsOf } from './stops.js'
 
 /**
  * One way that things went: a branch of a scenario, or one that began with a gesture (`isOwn`).
+ * `hasLines` says that the user has done more than drop, delay or deliver messages.
  * @typedef {{
- *   name: string, script: string, head: string, seed: number, isOwn: boolean, play: Play,
+ *   name: string, script: string, head: string, seed: number, isOwn: boolean, play: Play, hasLines?: boolean,
  * }} Way
  */
 

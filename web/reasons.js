@@ -51,8 +51,8 @@ export function reasonOf(item, cluster) {
     case 'state_lost':
       if (isNew(cluster, Number(String(fields.peer).slice(1)))) return null
       return {
-        long: `${fields.peer} comes with another disk: what it had confirmed does not count.`,
-        short: `${fields.peer} has another disk`,
+        long: `${fields.peer} has lost data: what it had confirmed does not count.`,
+        short: `${fields.peer} has lost data`,
       }
     default:
       return null

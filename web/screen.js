@@ -5,7 +5,7 @@
 import { board } from './board.js'
 import { CLIENT } from './client.js'
 import { lastUpTo } from './clock.js'
-import { hiddenDetails, isFirstLesson } from './details.js'
+import { hiddenDetails, isFirstLesson, taughtDetail } from './details.js'
 import { dialog } from './dialogs.js'
 import { flights, timers } from './flights.js'
 import { banner, bar, clock, controls } from './frame.js'
@@ -133,6 +133,7 @@ export class Screen {
     const { play, moment } = player
     const still = this.#reducedMotion.matches || !player.isPlaying || player.isHalted
     const hidden = hiddenDetails(state)
+    /** @type {Size} */
     const size = this.#width < WITH_VOTES ? 'phone' : state.isHall ? 'hall' : 'desk'
     const isAsking = (player.question() ?? player.answered()) !== undefined
     const cluster = clusterAt(play, moment)
@@ -166,7 +167,8 @@ export class Screen {
       element('sheet').style.height = `${height}px`
       element('board').classList.toggle('scrolls', height > this.#height && !this.#uprightPhone.matches)
       element('sheet').hidden = lacksStates(play, moment)
-      this.#place = layout(play, cluster, moment, { size, width: this.#width, height, still, hidden })
+      const view = { size, width: this.#width, height, still, hidden, taught: taughtDetail(state) }
+      this.#place = layout(play, cluster, moment, view)
       this.#drawStill(state, actions, this.#place, isAsking)
     }
     this.#drawLanes(player, this.#low.matches ? 'phone' : size, !hidden.includes('script'))

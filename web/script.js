@@ -1,7 +1,8 @@
 /** What the hand does becomes lines of the lab's language, and a script that can be run again. */
 import { isMember, leaders, roleOf, shownIds } from './cluster.js'
-import { stepAt } from './play.js'
+import { effectOf, stepAt } from './play.js'
 import { isHeld } from './stops.js'
+import { messageTitle } from './wording.js'
 import { command, wordsOf } from './words.js'
 /** @import { Cluster } from './cluster.js' */
 /** @import { Flight } from './messages.js' */
@@ -41,17 +42,27 @@ export function continued(head, play, until, lines) {
     return isOver ? item.text.trim() : begun(item, timeUntil(play, item.at, now))
   })
   const kept = past.filter(line => !/^(always|never)\b/.test(line))
-  return [head.trimEnd(), ...kept, ...lines, `run ${FIRST_RUN}ms`, 'end as-is', ''].join('\n')
+  // The delay of one message must end, even if the line that ends it has not run yet.
+  const ended = play.steps
+    .slice(current + 1)
+    .map(({ item }) => item.text.trim())
+    .filter(line => /^delay \S+ 0ms$/.test(line) && kept.includes(line.replace(/0ms$/, `${DELAY}ms`)))
+  return [head.trimEnd(), ...kept, ...lines, ...ended, `run ${FIRST_RUN}ms`, 'end as-is', ''].join('\n')
 }
 
 /**
- * Returns the line that does the first part of a step.
+ * Returns the lines that do the first part of a step. A client goes on with its other values.
  * @param {StepItem} step
  * @param {string} time
  */
 function begun(step, time) {
-  const onlyWaits = /^(run|settle|wait)$/.test(command(step))
-  return onlyWaits ? `run ${time}` : `first ${time} of ${step.text.trim()}`
+  const [verb, line] = [command(step), step.text.trim()]
+  if (verb === 'background') return [line]
+  if (/^(run|settle|wait)$/.test(verb)) return [`run ${time}`]
+  if (verb !== 'submit') return [`first ${time} of ${line}`]
+  const { values, options } = wordsOf(line.slice(verb.length))
+  const unchecked = options.filter(option => /^(via=|as=|nowait$)/.test(option))
+  return [['background submit', ...values.map(word), ...unchecked].join(' '), `run ${time}`]
 }
 
 /**
@@ -176,21 +187,28 @@ const NAMEABLE = /^((PreVote|Vote|Append|Heartbeat|ReadIndex)(Reply)?|LearnerRep
 const DELAY = 100
 
 /**
- * What one can do to a message, with the key of each. Faults apply when a message is sent, so the run goes
- * back to just before that (`from`).
+ * What is done to a message. It applies when that is sent, so the run goes back to just before (`from`).
+ * `way` names the branch that it begins.
+ * @typedef {{name: string, key: string, lines: string[], way: string, from?: Point & {sent: number}}} Fault
+ */
+
+/**
+ * What one can do to a message, with the key of each.
  * @param {Play} play
  * @param {Flight} flight
  * @param {number} moment
- * @returns {{name: string, key: string, lines: string[], from?: Point}[]}
+ * @returns {Fault[]}
  */
 export function messageGestures(play, flight, moment) {
   const { message, step: current } = flight
   const { at, from, to, type, held } = message
   if (current === undefined) return []
+  const title = messageTitle(message)
+  const dropping = { name: 'Drop', key: 'x', way: `${title} lost` }
   if (isHeld(flight, moment))
     return [
-      { name: 'Drop', key: 'x', lines: [`discard #${held}`] },
-      { name: 'Deliver', key: 'l', lines: [`deliver #${held}`] },
+      { ...dropping, lines: [`discard #${held}`] },
+      { name: 'Deliver', key: 'l', way: `${title} delivered`, lines: [`deliver #${held}`] },
     ]
   if (current < 0 || message.lost !== undefined || held !== undefined || !NAMEABLE.test(type)) return []
   const link = `n${from}->n${to}`
@@ -217,11 +235,12 @@ export function messageGestures(play, flight, moment) {
       earlier.filter(other => other.at < at),
     )
   const offers = [
-    drop && { ...drop, name: 'Drop', key: 'x', lines: [`drop next ${type} ${link}`, ...drop.lines] },
+    drop && { ...drop, ...dropping, lines: [`drop next ${type} ${link}`, ...drop.lines] },
     delay && {
       ...delay,
       name: `Delay ${DELAY} ms`,
       key: 'l',
+      way: `${title} delayed`,
       lines: [`delay ${link} ${DELAY}ms`, ...delay.lines, `delay ${link} 0ms`],
     },
   ]
@@ -235,23 +254,34 @@ export function messageGestures(play, flight, moment) {
  * @param {number} current the number of the step that sends it
  * @param {MessageItem} message
  * @param {MessageItem[]} spared earlier messages of that step
- * @returns {{from: Point, lines: string[]} | null}
+ * @returns {Pick<Fault, 'from' | 'lines'> | null}
  */
-function resending({ steps, requests }, current, { at, from, type }, spared) {
+function resending({ steps }, current, { at, from, type }, spared) {
   const step = steps[current].item
   if (spared.length === 0)
-    return { from: { now: step.at, current: current - 1 }, lines: [begun(step, `${at - step.at + 1}us`)] }
+    return {
+      from: { now: step.at, current: current - 1, sent: at },
+      lines: begun(step, `${at - step.at + 1}us`),
+    }
   // A restart cannot be cut short.
   if (spared.at(-1)?.at === at || command(step) === 'restart') return null
-  // A step that is cut short submits no more values, and fires no more timers.
-  const { value, to = from } = requests.findLast(request => request.at === at) ?? {}
-  const rest =
-    value !== undefined
-      ? [submission(value, to)]
-      : type === 'PreVote' && command(step) === 'elect'
-        ? [`elect n${from}`]
-        : []
-  return { from: { now: at - 1, current }, lines: ['run 1us', ...rest] }
+  // A step that is cut short fires no more timers.
+  const rest = type === 'PreVote' && command(step) === 'elect' ? [`elect n${from}`] : []
+  return { from: { now: at - 1, current, sent: at }, lines: ['run 1us', ...rest] }
+}
+
+/** How long before a message is sent the play goes on, in seconds. */
+const LEAD_IN = 0.4
+
+/**
+ * Returns the moment from which a play is shown that goes on with these lines.
+ * @param {Play} play
+ * @param {string[]} lines
+ * @param {Fault} [fault]
+ */
+export function resumption(play, lines, fault) {
+  const effect = effectOf(play, lines[0])
+  return fault?.from ? Math.max(effect ?? 0, play.clock.whenLeaving(fault.from.sent) - LEAD_IN) : effect
 }
 
 /** The most nodes that the lab has. */
@@ -278,7 +308,7 @@ export const submission = (value, node) => `submit ${word(value)} via=n${node} n
  * @param {string} value
  */
 export const word = value =>
-  /^[\w.]+$/.test(value) && value !== 'nowait' ? value : `"${value.replace(/[\\"]/g, '\\$&')}"`
+  /^(?!nowait$|via=|as=)[\w.]+(=[\w.]+)?$/.test(value) ? value : `"${value.replace(/[\\"]/g, '\\$&')}"`
 
 /**
  * Returns the values of a `submit` as the lab's language reads them, or null if there is more in it.

@@ -36,7 +36,7 @@ export function sentence(cluster, isBusy = false) {
   const why = outage(cluster)
   if (why) return ['Nothing can be committed.', why]
   const [leader, ...others] = leaders(cluster)
-  const asking = candidates(cluster).filter(candidate => !leader || candidate.term > leader.term)
+  const asking = candidates(cluster)
   if (asking.length > 0) return election(cluster, asking)
   if (!leader) return ['Nobody leads.', whyNobody(cluster)]
   const leads = `n${leader.id} leads term ${leader.term}.`
@@ -45,12 +45,14 @@ export function sentence(cluster, isBusy = false) {
 }
 
 /**
- * Returns a sentence that says who leads, and judges nothing.
+ * Returns a sentence that says who leads or wants to, and judges nothing.
  * @param {Cluster} cluster
  * @returns {[string, string]}
  */
 export function whoLeads(cluster) {
   const [leader] = leaders(cluster)
+  const asking = candidates(cluster)
+  if (asking.length > 0) return [whoAsks(asking), '']
   return [leader ? `n${leader.id} leads term ${leader.term}.` : 'Nobody leads.', '']
 }
 
@@ -109,13 +111,21 @@ function vacancy(cluster) {
 }
 
 /**
- * Returns the nodes that ask for votes in the highest term in which one does.
+ * Returns the nodes that ask for votes in the highest term in which one does, unless that has a leader.
  * @param {Cluster} cluster
  */
 function candidates(cluster) {
   const all = cluster.members.filter(m => runs(m) && (m.role === 'candidate' || m.role === 'pre-candidate'))
   const term = Math.max(...all.map(m => m.term))
-  return all.filter(m => m.term === term)
+  return leaders(cluster)[0]?.term >= term ? [] : all.filter(m => m.term === term)
+}
+
+/** @param {Member[]} asking */
+function whoAsks(asking) {
+  const real = asking.filter(m => m.role === 'candidate')
+  return real.length > 0
+    ? `${subject(real, 'asks', 'ask')} for votes in term ${real[0].term}.`
+    : `${subject(asking, 'asks whether it', 'ask whether they')} could win.`
 }
 
 /**
@@ -130,14 +140,11 @@ function election(cluster, asking) {
   const real = asking.filter(m => m.role === 'candidate')
   if (real.length === 0 && leaders(cluster).length === 0 && voters(cluster).filter(runs).length < needed)
     return ['Nobody leads.', whyNobody(cluster)]
-  if (real.length === 0)
-    return [
-      `${subject(asking, 'asks whether it', 'ask whether they')} could win.`,
-      `${needed} of ${nodes} are needed.`,
-    ]
-  const first = `${subject(real, 'asks', 'ask')} for votes in term ${real[0].term}.`
-  if (real.length > 1) return [first, `${needed} of ${nodes} are needed.`]
+  const first = whoAsks(asking)
+  if (real.length !== 1) return [first, `${needed} of ${nodes} are needed.`]
   const yes = votes(cluster, real[0])
+  // A vote counts only when the candidate has received it.
+  if (yes >= needed && yes > 1) return [first, `${yes} of ${nodes} say yes, but it has yet to hear that.`]
   return [first, `${yes} of ${nodes} ${yes === 1 ? 'says' : 'say'} yes; ${needed} are needed.`]
 }
 
@@ -167,6 +174,11 @@ function quarantine(cluster) {
 function repair(cluster, leader) {
   const differ = voters(cluster).filter(m => isRepaired(leader, m))
   if (differ.length === 0) return null
+  const isShort = (/** @type {Member} */ { log }) =>
+    log.length < leader.log.length &&
+    (log.length === 0 || log.at(log.length)?.term === leader.log.at(log.length)?.term)
+  if (differ.every(isShort))
+    return `${subject(differ, 'lacks', 'lack')} entries: the leader goes back to the first of them.`
   const who =
     differ.length > 2
       ? `${capital(WORDS[differ.length])} logs differ`

@@ -78,6 +78,8 @@ export function ownFlights({ play, moment, isHalted }, chosen) {
   return flying(play, moment).filter(flight => {
     if (flight === chosen || isHeld(flight, moment)) return true
     if (isHalted) return false
+    // The stop that tells of the loss may be a blink later.
+    if (flight.message.why === 'dropped') return event === events.find(one => one >= flight.ends)
     if (flight.matters && flight.message.lost === undefined) return moment < flight.ends
     return event <= flight.leaves + flight.waits && (flight.waits > 0 || (flight.step ?? step) === step)
   })

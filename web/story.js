@@ -140,6 +140,18 @@ export function followingOf({ scenarios, chosen, visit }) {
 }
 
 /**
+ * Calls scenarios by their titles, as the menu does. A name without a hyphen may be a plain word, so it needs "open".
+ * @param {string} text
+ * @param {Scenario[]} scenarios
+ * @param {(title: string, name: string) => ComponentChildren} [mark]
+ */
+export const withTitles = (text, scenarios, mark = title => title) =>
+  text.split(/(\w+(?:-\w+)+|(?<=\b[Oo]pen )\w+)/).map((part, i) => {
+    const named = i % 2 === 1 && scenarios.find(({ name }) => name === part)
+    return named ? mark(`“${named.title || part}”`, part) : part
+  })
+
+/**
  * @param {StoryState} state
  * @param {StoryActions} actions
  * @param {Size} size
@@ -174,8 +186,8 @@ export function story(state, actions, size) {
       visit && link,
       ways(player, actions),
       visit && filterField(state.filter, actions),
-      steps(player, size, actions.seek, visit ? state.filter.trim().toLowerCase() : '', hasScript),
-      !visit && !player.pending() && (hasScript || player.isOver) && link,
+      steps(state, size, actions.seek, visit ? state.filter.trim().toLowerCase() : '', hasScript),
+      !visit && !player.pending() && (hasScript || player.isOver || player.way.isOwn) && link,
     ),
     state.takesLines && inputLine(state, actions, hasScript),
   ]
@@ -296,13 +308,14 @@ const FOLDED = 1000
 
 /**
  * Draws the lines of the script around the player's moment.
- * @param {Player} player
+ * @param {StoryState} state
  * @param {Size} size
  * @param {(moment: number) => void} seek
  * @param {string} filter in lower case
  * @param {boolean} hasScript without it, the story has only sentences, and only of what has happened
  */
-function steps(player, size, seek, filter, hasScript) {
+function steps(state, size, seek, filter, hasScript) {
+  const { player } = state
   const pending = player.pending()?.item
   const last = pending ? player.play.steps.findIndex(step => step.ask === pending) : Infinity
   // What follows a question would give its answer away.
@@ -337,7 +350,7 @@ function steps(player, size, seek, filter, hasScript) {
           onClick: () => seek(passage.steps[0].moment),
         },
         passage.kind === 'line'
-          ? line(player, step, current >= passage.first, EFFECTS[size], hasScript)
+          ? line(state, step, current >= passage.first, EFFECTS[size], hasScript)
           : failed
             ? h('code', null, stepText(failed))
             : checks(passage, current),
@@ -358,13 +371,13 @@ function checks({ first, steps: list }, current) {
 }
 
 /**
- * @param {Player} player
+ * @param {StoryState} state
  * @param {Step} step
  * @param {boolean} begun
  * @param {number} most how many effects are drawn
  * @param {boolean} hasScript
  */
-function line(player, step, begun, most, hasScript) {
+function line({ player, scenarios }, step, begun, most, hasScript) {
   const all = unquoted(step)
   const later = all.findIndex(effect => effect.moment > player.moment + 1e-6)
   const end = later < 0 ? all.length : later
@@ -374,7 +387,7 @@ function line(player, step, begun, most, hasScript) {
     ? h('code', null, stepText(step.item))
     : h('span', { class: 'deed' }, deedOf(step.item))
   return [
-    step.say ?? (step.ask ? question(player, step, begun) : deed),
+    step.say ? withTitles(step.say, scenarios) : step.ask ? question(player, step, begun) : deed,
     end > 0 &&
       h(
         'span',

@@ -1,14 +1,33 @@
 /** What nodes report and scripts do, in sentences that need no knowledge of their logs' notation. */
+import { CLIENT } from './client.js'
 import { tableOf } from './cluster.js'
 import { quoted, wordsOf } from './words.js'
 /** @import { Cluster } from './cluster.js' */
-/** @import { EventItem, StepItem } from './trace.js' */
+/** @import { EventItem, MessageItem, StepItem } from './trace.js' */
 
 /**
  * Writes `4@2` as "entry 4 of term 2".
  * @param {string} text
  */
 export const spelledOut = text => text.replace(/(?:entry )?\b(\d+)@(\d+)\b/g, 'entry $1 of term $2')
+
+/** @type {Record<string, string>} */
+const PAPER_NAMES = {
+  Vote: 'RequestVote',
+  VoteReply: 'RequestVote reply',
+  Append: 'AppendEntries',
+  AppendReply: 'AppendEntries reply',
+}
+
+/** @param {number} id */
+const nameOf = id => (id === CLIENT ? 'the client' : `n${id}`)
+
+/**
+ * Returns the kind of a message, and its way.
+ * @param {MessageItem} message
+ */
+export const messageTitle = ({ type, from, to }) =>
+  `${PAPER_NAMES[type] ?? type} from ${nameOf(from)} to ${nameOf(to)}`
 
 /**
  * Returns whether a node has never had a vote with its disk.
@@ -58,6 +77,7 @@ const REWORDED = [
   [/^heartbeat interval is now ([\d.]+)/, 'now sends a heartbeat every $1 '],
   [/^heartbeat interval is as usual/, 'has the usual heartbeat interval again'],
   [/^((?:re)?admitted): this disk fills the node's slot now/, 'is $1 with its new disk'],
+  [/it had acknowledged up to/, 'it had confirmed the log up to entry'],
   [/^this node /, ''],
   [/this node has/, 'it has'],
   [
@@ -82,7 +102,9 @@ export function wording({ event, node, fields, text }, cluster) {
     .replace(/ \(was \d+\)| as [\da-f]{8}$| \([\da-f]{8}\)/, '')
     .replace(new RegExp(`^n${node} `), '')
   const plain = REWORDED.reduce((words, [from, to]) => words.replace(from, to), line)
-  return isNew(cluster, about) ? plain.replace(/readmi(?=tted|ssion)/g, 'admi') : plain
+  if (isNew(cluster, about)) return plain.replace(/readmi(?=tted|ssion)/g, 'admi')
+  // To the leader, a disk that has lost any file is another disk.
+  return plain.replace('comes with another disk', 'has lost data')
 }
 
 /** What the steps of the first lessons do. The others only wait or check. @type {[RegExp, string][]} */
@@ -93,8 +115,10 @@ const DEEDS = [
   [/^wipe (n\d) log.*/, 'The log of $1 is deleted.'],
   [/^cut (n\d) \|.*/, '$1 is cut off from the others.'],
   [/^heal.*/, 'The network works again.'],
-  [/^hold (n\d)->(n\d).*/, 'The messages from $1 to $2 are held.'],
-  [/^release.*/, 'The held messages go on.'],
+  [/^hold (n\d)->(n\d).*/, 'The network holds back the messages from $1 to $2.'],
+  [/^release.*/, 'The network delivers the messages that it has held back.'],
+  [/^deliver .*/, 'The network delivers one message that it has held back.'],
+  [/^delay (n\d)->(n\d) ([1-9]\d*)ms$/, 'A message from $1 to $2 will take $3 ms longer.'],
 ]
 
 /**
@@ -102,7 +126,7 @@ const DEEDS = [
  * @param {StepItem} step
  */
 export function deedOf({ text }) {
-  const line = text.trim()
+  const line = text.trim().replace(/^(first \S+ of |background )+/, '')
   if (line.startsWith('submit '))
     return `The client submits ${wordsOf(line.slice('submit '.length)).values.map(quoted).join(', ')}.`
   const rule = DEEDS.find(([pattern]) => pattern.test(line))

@@ -28,6 +28,13 @@ test('a lesson is found by its title, name, chapter, citation and words', () => 
   for (const query of ['paxos election', '.*', '(((', '\\']) assert.deepEqual(found(query), [], query)
 })
 
+test('the items of the lab sheet are found by their letters, and partitions as split brain', () => {
+  for (const letter of 'ABCDEF')
+    assert.ok(search(scenarios, `item ${letter}`)[0].lesson.title.startsWith(`${letter}. `), letter)
+  for (const query of ['split brain', 'split-brain'])
+    assert.deepEqual(found(query), ['zombie-leader', 'both-sides-of-a-partition'])
+})
+
 test('titles come first, and other matches have an excerpt', () => {
   assert.deepEqual(found('figure 8').slice(0, 3), ['figure-8', 'figure-8-e', 'figure-8-without-the-rule'])
   const text =

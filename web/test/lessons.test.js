@@ -1,14 +1,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { FIRST_LESSONS, hiddenDetails } from '../details.js'
+import { board } from '../board.js'
+import { FIRST_LESSONS, hiddenDetails, taughtDetail } from '../details.js'
 import { headline } from '../headline.js'
-import { choiceOf } from '../keys.js'
+import { choiceOf, wordAction } from '../keys.js'
 import { lanePlace, lanes, xAt } from '../lanes.js'
+import { layout } from '../layout.js'
+import { clusterAt, stepAt } from '../play.js'
 import { Player, waysOf } from '../player.js'
 import { sentence } from '../sentence.js'
 import { simulator } from '../simulator.js'
-import { folded, story } from '../story.js'
+import { stopsOf } from '../stops.js'
+import { folded, story, withTitles } from '../story.js'
 import { simulatorBytes } from './module.js'
+import { crowded } from './room.js'
 
 const source = await simulator(await simulatorBytes())
 const scenarios = await source.scenarios()
@@ -56,7 +61,23 @@ for (const { name } of scenarios) {
         assert.ok(textOf(story(state, {}, 'desk')).includes(item.because))
       }
       player.seek(play.end)
-      assert.ok(textOf(headline(state, {})).startsWith(play.steps.at(-1).say))
+      assert.ok(textOf(headline(state, {})).startsWith(withTitles(play.steps.at(-1).say, scenarios).join('')))
+    }
+  })
+
+  test(`in ${name}, a stop shows what its line has done, and who asks for votes`, async () => {
+    const player = await playerOf(name)
+    const { play } = player
+    for (const moment of stopsOf(play)) {
+      const { members } = clusterAt(play, moment)
+      const [, verb, id] =
+        /^(crash|restart|wipe) n(\d)(?: log)?$/.exec(play.steps[stepAt(play, moment)].item.text.trim()) ?? []
+      const member = members[id - 1]
+      if (verb === 'wipe') assert.ok(member.up || member.log.length === 0)
+      else if (verb) assert.equal(member.up, verb === 'restart')
+      player.seek(moment)
+      if (members.some(({ up, paused, role }) => up && !paused && role === 'candidate'))
+        assert.doesNotMatch(textOf(headline({ player, scenarios }, {})), /^Nobody leads/)
     }
   })
 
@@ -137,4 +158,54 @@ test('a key stands for a choice only if it is clear which', () => {
   assert.equal(choiceOf('2', ['n1', 'n2', 'nobody']), 'n2')
   assert.equal(choiceOf('n', ['yes', 'no']), 'no')
   assert.equal(choiceOf('n', ['n1', 'n2', 'nobody']), undefined)
+})
+
+test('a narrow board shows the numbers that its lesson explains', async () => {
+  for (const [chosen, labels] of [
+    ['leader-crash-divergent-logs', ['commit']],
+    ['log-deleted-trust', ['match', 'next']],
+  ]) {
+    const player = await playerOf(chosen)
+    const { play } = player
+    const { moment } = play.questions[0]
+    player.seek(moment)
+    for (const [size, width] of [
+      ['phone', 390],
+      ['phone', 320],
+      ['desk', 700],
+      ['hall', 1024],
+    ]) {
+      const details = { hidden: hiddenDetails({ player, chosen }), taught: taughtDetail({ chosen }) }
+      const place = layout(play, clusterAt(play, moment), moment, { size, width, height: 420, ...details })
+      assert.deepEqual(
+        place.columns.map(([label]) => label),
+        labels,
+      )
+      assert.ok(!place.isBar && place.first === 1, `all entries fit ${width} pixels`)
+      assert.deepEqual(crowded(board(play, moment, place), width, 420), [])
+    }
+  }
+})
+
+test('votes that are cast have not won yet, and a log that is short does not differ', async () => {
+  const said = async name =>
+    (await playerOf(name)).play.states.map(cluster => sentence(cluster)[1]).join('\n')
+  assert.match(await said('first-steps'), /3 of 3 say yes, but it has yet to hear that/)
+  assert.doesNotMatch(await said('first-steps'), /[23] of 3 say yes;/)
+  assert.match(await said('log-deleted-trust'), /n2 lacks entries/)
+  assert.doesNotMatch(await said('log-deleted-trust'), /another log/)
+})
+
+test('a lesson calls another by its title, and a deleted log is no other disk', async () => {
+  const player = await playerOf('log-deleted-trust')
+  player.seek(player.play.end)
+  const told = textOf(story({ player, scenarios, errors: [] }, {}, 'desk'))
+  assert.match(told, /n2 has lost data.*Open “One wiped, one down/)
+})
+
+test('the letter of an item opens its lesson, or says how to run it on live nodes', () => {
+  const enter = (line, state) => wordAction(line, state, { open: name => name, fail: text => text })()
+  assert.equal(enter('B', { scenarios }), 'leader-change')
+  assert.match(enter('b', { scenarios, visit: {} }), /“tercet do B”.*“open leader-change”/)
+  assert.match(enter('do F', { scenarios: [], visit: {} }), /“tercet do F” in a terminal\.$/)
 })

@@ -2,11 +2,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { answerWords, requestAt, requestWords } from '../client.js'
 import { fieldsOf, meaning, messageName } from '../fields.js'
+import { flights } from '../flights.js'
 import { boardHeight, layout } from '../layout.js'
 import { spotsOf } from '../paused.js'
 import { clusterAt, stepAt } from '../play.js'
 import { Player, waysOf } from '../player.js'
-import { continued, messageGestures } from '../script.js'
+import { continued, messageGestures, resumption } from '../script.js'
 import { simulator } from '../simulator.js'
 import { ownFlights, stopsOf } from '../stops.js'
 import { simulatorBytes } from './module.js'
@@ -55,6 +56,95 @@ for (const name of ['first-steps', 'leader-change', 'read-index'])
       for (const other of slow) assert.deepEqual([other.from, other.to], [message.from, message.to])
     }
   })
+
+const OWN = 'cluster n1 n2 n3 timers=auto\n'
+const valuesIn = (play, id) => {
+  const { log } = clusterAt(play, play.end).members[id - 1]
+  return Array.from({ length: log.length }, (_, i) => log.at(i + 1).value ?? '').join('')
+}
+const faulty = ({ way, play }, { from, lines }) => playerOf(continued(way.head, play, from, lines))
+const outcomes = ({ requests }) => requests.map(({ value, answer }) => `${value} ${answer?.item.state}`)
+
+for (const before of ['', 'wait leader != none\nrun 100ms\n'])
+  test(`a submit goes on after a fault of any message, ${before ? 'under' : 'before'} a leader`, async () => {
+    const player = await playerOf(`${OWN}${before}submit a b c -> ok\nend as-is`)
+    const faults = flightsOf(player.play)
+      .filter(({ step }) => step === player.play.steps.length - 1)
+      .flatMap(flight => messageGestures(player.play, flight, flight.leaves).map(fault => [flight, fault]))
+    assert.ok(faults.length > 20)
+    for (const [{ message }, fault] of faults) {
+      const { play } = await faulty(player, fault)
+      assert.deepEqual(
+        [1, 2, 3].map(id => valuesIn(play, id)),
+        ['abc', 'abc', 'abc'],
+        fault.way,
+      )
+      assert.deepEqual(outcomes(play), ['a ok', 'b ok', 'c ok'], fault.way)
+      const hit = flightsOf(play).filter(one => one.message.why === 'dropped')
+      if (fault.name === 'Drop')
+        assert.deepEqual(
+          hit.map(one => isSame(message)(one.message)),
+          [true],
+        )
+      const lead = play.clock.whenLeaving(message.at) - resumption(play, fault.lines, fault)
+      assert.ok(lead >= 0 && lead < 0.5, `it goes on ${lead} s before the message is sent`)
+    }
+  })
+
+test('a second delay ends the first, too, and the submit still goes on', async () => {
+  let player = await playerOf(`${HEAD}settle\nsubmit a b\nend as-is`)
+  for (const to of [2, 3]) {
+    const flight = flightsOf(player.play).find(({ message }) => message.entries && message.to === to)
+    player = await faulty(player, messageGestures(player.play, flight, flight.leaves)[1])
+  }
+  assert.deepEqual(outcomes(player.play), ['a ok', 'b ok'])
+  for (const { at, arrives } of player.play.items.filter(item => item.arrives).slice(-8))
+    assert.ok(arrives - at < 1000)
+})
+
+test('a submit goes on after a crash of its leader', async () => {
+  const { way, play } = await playerOf(`${OWN}elect n1 win\nsubmit a b\nend as-is`)
+  const crashed = await playerOf(continued(way.head, play, play.requests[0].moment + 0.1, ['crash n1']))
+  assert.deepEqual(outcomes(crashed.play), ['a unknown', 'b ok'])
+})
+
+test('the client asks no node before there is a leader', async () => {
+  const { play } = await playerOf(`${OWN}first 1ms of submit a\nrun 1s\nend as-is`)
+  assert.deepEqual(play.requests, [])
+})
+
+test('a dropped message has a stop and a sentence, and is lost next to its receiver', async () => {
+  const player = await scenario('first-steps')
+  const crosses = drawn =>
+    Array.isArray(drawn)
+      ? drawn.flatMap(crosses)
+      : drawn?.props?.class === 'cross'
+        ? [drawn]
+        : drawn?.props
+          ? crosses(drawn.props.children)
+          : []
+  for (const flight of flightsOf(player.play).filter((one, i) => one.matters || i % 10 === 0)) {
+    const [drop] = messageGestures(player.play, flight, flight.leaves)
+    if (drop?.name !== 'Drop') continue
+    const { play } = await faulty(player, drop)
+    const lost = flightsOf(play).find(({ message }) => message.why === 'dropped')
+    const stop = stopsOf(play).find(moment => ownFlights({ play, moment }).includes(lost))
+    const told = play.steps.flatMap(step => step.effects).filter(({ item }) => item.kind === 'told')
+    assert.deepEqual(
+      told.map(({ item }) => item.text),
+      [`The ${messageName(flight, flight.leaves)} is lost.`],
+    )
+    assert.ok(told[0].moment <= stop, drop.way)
+    const { from, to, entries } = lost.message
+    if (!entries) continue
+    const moment = lost.lands - 0.15
+    const place = layout(play, clusterAt(play, moment), moment, { size: 'desk', width: 1092, height: 540 })
+    const [cross] = crosses(flights(play, moment, place, [lost]))
+    const y = Number(/^M\S+ ([\d.]+)/.exec(cross.props.d)[1])
+    const rows = ((place.rows[to] - y) * Math.sign(to - from)) / place.rowHeight
+    assert.ok(rows > 0.4 && rows < 0.6, `${drop.way}: ${rows} rows before it`)
+  }
+})
 
 test('a held message is dropped or delivered, and a lost one is only read', async () => {
   const player = await playerOf(

@@ -24,7 +24,7 @@ test('a gesture goes on from the moment at which it is made', () => {
   const at = (/** @type {number} */ time) =>
     continued(head, play, play.clock.whenLeaving(time), ['crash n1']).split('\n').slice(2, -3)
   assert.deepEqual(at(300), ['first 300us of elect n1 win', 'crash n1'])
-  assert.deepEqual(at(1000), ['elect n1 win', 'first 200us of submit a', 'crash n1'])
+  assert.deepEqual(at(1000), ['elect n1 win', 'background submit a', 'run 200us', 'crash n1'])
   assert.deepEqual(at(2500), ['elect n1 win', 'submit a', 'run 1ms', 'crash n1'])
   assert.deepEqual(
     at(2800),

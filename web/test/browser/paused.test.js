@@ -39,7 +39,7 @@ async function stepThrough(name) {
   const all = selector => [...document.querySelectorAll(selector)]
   const press = key => {
     document.body.dispatchEvent(new KeyboardEvent('keydown', { key, bubbles: true }))
-    drawFrame()
+    window.drawFrame()
   }
   const measured = selector => all(selector).map(mark => ({ mark, box: mark.getBoundingClientRect() }))
   const depth = (a, b) =>
@@ -80,7 +80,7 @@ async function stepThrough(name) {
   location.hash = `scenario=${name}`
   while (heading() === before) {
     await new Promise(resolve => setTimeout(resolve))
-    drawFrame()
+    window.drawFrame()
   }
   const lanes = document.getElementById('lanes')
   const result = { found: [], steps: 0, messages: 0 }
@@ -109,7 +109,7 @@ describe('at no step does a message or a sentence cover anything', { concurrency
       const { page, close } = await open(`${address}#scenario=own`, viewport)
       await page.addInitScript(takeFrames)
       await page.reload()
-      await page.waitForFunction(() => drawFrame(), null, { polling: 50 })
+      await page.waitForFunction(() => window.drawFrame(), null, { polling: 50 })
       await page.evaluate(() => document.fonts.ready)
       // They cannot move anything on the board, and their layout takes time.
       await page.$$eval('.steps, #table', all => all.forEach(part => (part.style.display = 'none')))
