@@ -37,7 +37,7 @@ const KEYS = [
   ['1 – 7', 'choose a node; then:', LAB],
   ['c r p i w l', 'crash, restart, pause or resume, isolate, wipe, lead', LAB],
   ['a e x', 'add again or promote, replace, remove', BOTH],
-  ['m', 'read a message, or the next one; then:', ALWAYS],
+  ['m', 'show a message, or the next one; then:', ALWAYS],
   ['x l', 'drop it; delay it, or deliver it if it is held', LAB],
   ['h', 'heal all links', LAB],
   ['s', 'submit a value', ALWAYS],

@@ -146,6 +146,8 @@ export class Screen {
       play.moments[0],
       isFast ? Math.floor(moment * FAST_FRAMES) : lastUpTo(play.moments, moment),
       rowsMove,
+      // The client sends its next value between two items.
+      play.requests.findLastIndex(request => request.moment <= moment),
       ...cluster.members.map(({ id }) => remarkAt(play, id, moment)?.moment),
       size,
       player.isPlaying,

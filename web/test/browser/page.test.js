@@ -57,12 +57,16 @@ for (const way of ['clicks', 'keys']) {
 
 test('back and forth in time give the same picture', async () => {
   const { page, close } = await open('#scenario=leader-crash-divergent-logs')
-  for (let i = 0; i < 12; i++) await page.keyboard.press('ArrowRight')
-  const first = await picture(page)
-  for (let i = 0; i < 5; i++) await page.keyboard.press('ArrowRight')
-  assert.ok((await picture(page)) !== first)
-  for (let i = 0; i < 5; i++) await page.keyboard.press('ArrowLeft')
-  assert.ok((await picture(page)) === first)
+  const pictures = []
+  for (let i = 0; i < 17; i++) {
+    await page.keyboard.press('ArrowRight')
+    pictures.push(await picture(page))
+  }
+  assert.ok(pictures.pop() !== pictures[0])
+  while (pictures.length > 0) {
+    await page.keyboard.press('ArrowLeft')
+    assert.ok((await picture(page)) === pictures.pop(), `step ${pictures.length}`)
+  }
   await close()
 })
 

@@ -112,7 +112,8 @@ test('the console is loaded when it is opened, changes nothing by itself, and sh
   await has(page, '.rows td', 'first')
   await choose(page, 'leader-change')
   await page.waitForSelector('#board')
-  assert.equal(await page.locator('#bar .views, #streams *').count(), 0, 'a simulation has no such view')
+  assert.equal(await page.locator('#streams *').count(), 0, 'a simulation has no such view')
+  assert.equal(await page.locator('#bar .views').count(), 1, 'the console of the live cluster stays in reach')
   await close()
 })
 
