@@ -20,6 +20,8 @@ const KEYS: u64 = 1200;
 const VALUE_BYTES: usize = 10_000;
 /// Free space that is enough for requests, and too little for a pass.
 const SPARE_BYTES: u64 = 10 << 20;
+/// More than a log with one copy of the records, and less than one with two.
+const CLEAN_LOG_BYTES: u64 = 20 << 20;
 
 /// A compacted stream, and the map of all that was acknowledged.
 struct Written {
@@ -165,9 +167,9 @@ fn a_pass_waits_for_room_on_full_disks() {
             let is_during = run.begun % 2 == 0;
             if is_during {
                 written.begin_pass(cluster, 3)?;
-            }
-            fill(&fillers, if is_during { 0 } else { SPARE_BYTES })?;
-            if !is_during {
+                fill(&fillers, 0)?;
+            } else {
+                leave_no_room_for_a_pass(cluster, &fillers)?;
                 let says =
                     "[...]The stream t is not being compacted, because a pass needs about[...]";
                 expect_of(
@@ -202,7 +204,7 @@ fn a_pass_waits_for_room_on_full_disks() {
             expect_of(cluster, &[("tercet stream set t --compact >/dev/null", "")])?;
             written.check(cluster)?;
             written.write(cluster, (0..KEYS).step_by(9))?;
-            fill(&fillers, SPARE_BYTES)?;
+            leave_no_room_for_a_pass(cluster, &fillers)?;
             let line = format!(
                 "'{TERCET}' stream compact t & until tercet streams t | grep -q requested; do kill -0 $!; \
                  sleep 0.05; done; kill -STOP $!; ({change}) >/dev/null || true; kill -CONT $!; wait $!"
@@ -212,6 +214,18 @@ fn a_pass_waits_for_room_on_full_disks() {
         }
         cluster.stop_all()
     });
+}
+
+/// Fills the disks up to [`SPARE_BYTES`], and waits until the nodes have noticed.
+fn leave_no_room_for_a_pass(cluster: &Cluster, fillers: &[PathBuf]) -> anyhow::Result<()> {
+    // Deleting them later would make room again.
+    cluster.await_statuses("the segments before the last pass are deleted", |all| {
+        all.iter().flatten().all(|it| it.log_bytes < CLEAN_LOG_BYTES)
+    })?;
+    fill(fillers, SPARE_BYTES)?;
+    cluster.await_statuses("the nodes see their free space", |all| {
+        all.iter().flatten().all(|it| it.free_bytes.is_some_and(|free| free < 2 * SPARE_BYTES))
+    })
 }
 
 /// Makes each of these files so large that its disk has only so many bytes left.
