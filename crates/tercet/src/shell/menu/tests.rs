@@ -348,7 +348,7 @@ fn a_predicate_is_no_error_message() {
 fn the_sheet_the_menus_and_the_scenarios_name_the_items_alike() {
     const SHEET: &str = include_str!("../../../../../docs/teach/lab-sheet.md");
     const SHELL: &str = include_str!("../../../../../docs/teach/lab-shell.md");
-    const CLIENT: &str = include_str!("../../../../../examples/client.py");
+    const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/client.py");
     let is_lettered = |text: &&str| matches!(text.as_bytes(), [b'A'..=b'Z', b'.', b' ', ..]);
     let scenarios = library::SCENARIOS.iter().filter(|it| it.theme == "The lab sheet");
     let titles: Vec<String> =
@@ -370,7 +370,8 @@ fn the_sheet_the_menus_and_the_scenarios_name_the_items_alike() {
         assert!(SHELL.contains(&format!("| {title} |")), "{title}");
     }
     // The Python client has the items B to D.
-    let in_python: Vec<&str> = CLIENT.lines().map(str::trim).filter(is_lettered).collect();
+    let client = std::fs::read_to_string(CLIENT).unwrap();
+    let in_python: Vec<&str> = client.lines().map(str::trim).filter(is_lettered).collect();
     assert_eq!(in_python, items[1..4]);
 }
 
