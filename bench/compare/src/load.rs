@@ -42,6 +42,14 @@ pub(crate) enum Kind {
     LargeNamed,
     /// One client reads a long log.
     Scan,
+    /// One client follows a stream, to which values come at half the rate of `Append`.
+    Follow,
+    /// A producer of Kafka writes batches.
+    Produce,
+    /// As `Produce`, with idempotence.
+    ProduceOnce,
+    /// A consumer of Kafka reads what a producer has written.
+    Consume,
 }
 
 /// A load: a number of requests in flight, on a number of connections.
@@ -75,11 +83,18 @@ impl Load {
             vec![load(Kind::Large, 16, 4)],
             vec![load(Kind::LargeNamed, 16, 4)],
             vec![load(Kind::Scan, 1, 1)],
+            vec![load(Kind::Follow, 256, 8)],
+            vec![load(Kind::Produce, 1, 1), load(Kind::Consume, 1, 1)],
+            vec![load(Kind::ProduceOnce, 1, 1)],
         ]
     }
 
     pub(crate) const fn is_large(self) -> bool {
         matches!(self.kind, Kind::Large | Kind::LargeNamed)
+    }
+
+    pub(crate) const fn is_kafka(self) -> bool {
+        matches!(self.kind, Kind::Produce | Kind::ProduceOnce | Kind::Consume)
     }
 
     pub(crate) fn value(self) -> Bytes {
@@ -107,6 +122,10 @@ impl fmt::Display for Load {
             Kind::Large => write!(f, "values of 64 KiB, {clients}"),
             Kind::LargeNamed => write!(f, "values of 64 KiB to a named stream, {clients}"),
             Kind::Scan => write!(f, "`tercet read` of {} million records", LONG_LOG as f64 / 1e6),
+            Kind::Follow => write!(f, "from a submit to a reader, at half the greatest rate"),
+            Kind::Produce => write!(f, "Kafka's producer"),
+            Kind::ProduceOnce => write!(f, "Kafka's idempotent producer"),
+            Kind::Consume => write!(f, "Kafka's consumer"),
         }
     }
 }
@@ -137,7 +156,7 @@ pub(crate) struct Sample {
 
 impl fmt::Display for Sample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:<50} {:>8.0}/s", self.load.to_string(), self.per_second)?;
+        write!(f, "{:<55} {:>8.0}/s", self.load.to_string(), self.per_second)?;
         if let Some((p50, p99)) = self.latency_us {
             write!(f, "   p50 {:>7.2} ms   p99 {:>7.2} ms", p50 / 1e3, p99 / 1e3)?;
         }
@@ -160,6 +179,20 @@ impl Sample {
             errors: seen.errors.values().sum(),
             amplification: None,
         }
+    }
+
+    /// Lets the clients on these threads warm up, and measures them.
+    pub(crate) fn of_run(system: &'static str, load: Load, run: Run<'_>, on: &Threads) -> Self {
+        std::thread::sleep(run.warm_up);
+        on.take();
+        let begun = Instant::now();
+        std::thread::sleep(run.length);
+        Self::new(system, load, &on.take(), begun.elapsed())
+    }
+
+    /// Returns the result of a load that has no latencies.
+    pub(crate) const fn of_rate(system: &'static str, load: Load, per_second: f64) -> Self {
+        Self { system, load, per_second, latency_us: None, errors: 0, amplification: None }
     }
 }
 
@@ -189,11 +222,7 @@ where
             runtime.spawn(ask_again(ask, load, sink.clone(), Arc::clone(&answered)));
         }
     }
-    std::thread::sleep(run.warm_up);
-    threads.take();
-    let begun = Instant::now();
-    std::thread::sleep(run.length);
-    let mut sample = Sample::new(system, load, &threads.take(), begun.elapsed());
+    let mut sample = Sample::of_run(system, load, run, &threads);
     drop(threads);
     let bytes = 3 * answered.load(Ordering::Relaxed) * LARGE_VALUE as u64;
     sample.amplification =

@@ -5,10 +5,13 @@ use std::fs;
 
 use anyhow::Context as _;
 use async_nats::jetstream;
+use async_nats::jetstream::consumer::{DeliverPolicy, push};
 use async_nats::jetstream::stream::{Config, StorageType};
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 
 use crate::System;
+use crate::follow::{self, Followed};
 use crate::life::Restartable;
 use crate::load::{Kind, Load, Run, Sample, closed_loop};
 use crate::peers::{Cluster, Node, Peer, until};
@@ -27,7 +30,10 @@ impl System for Nats {
     }
 
     fn knows(&self, load: &Load) -> bool {
-        matches!(load.kind, Kind::Append | Kind::Batch | Kind::Large)
+        matches!(
+            load.kind,
+            Kind::Append | Kind::Batch | Kind::Large | Kind::LargeNamed | Kind::Follow
+        )
     }
 
     fn measure(&self, loads: &[Load], run: Run<'_>) -> anyhow::Result<Vec<Sample>> {
@@ -71,6 +77,26 @@ routes: [{}]\n}}\n",
     async fn append(context: jetstream::Context, _count: u64, value: Bytes) -> anyhow::Result<()> {
         context.publish("compare.life", value).await?.await?;
         Ok(())
+    }
+}
+
+impl Followed for jetstream::Context {
+    async fn submit(self, value: Bytes) -> bool {
+        publish(&self, 0, value, 1).await.is_ok()
+    }
+
+    /// An ordered push consumer is the cheapest reader: it has no replicas, and sends no acknowledgements.
+    async fn read(self, mut arrived: impl FnMut(&[u8]) + Send) -> anyhow::Result<()> {
+        let config = push::OrderedConfig {
+            deliver_subject: "follower".into(),
+            deliver_policy: DeliverPolicy::New,
+            ..Default::default()
+        };
+        let consumer = self.get_stream("compare").await?.create_consumer(config).await?;
+        let mut messages = consumer.messages().await?;
+        loop {
+            arrived(&messages.next().await.context("the consumer has ended")??.payload);
+        }
     }
 }
 
@@ -120,6 +146,9 @@ async fn make_stream(ports: &[u16]) -> anyhow::Result<usize> {
 impl Nats {
     fn one(&self, leader: u16, load: Load, run: Run<'_>) -> anyhow::Result<Sample> {
         let connect = async || Self::connect(leader).await;
+        if load.kind == Kind::Follow {
+            return follow::measure(self.name(), load, run, connect);
+        }
         let client = |context: jetstream::Context, number: usize| {
             let value = load.value();
             move |_count: u64| {

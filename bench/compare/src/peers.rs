@@ -157,7 +157,7 @@ impl Peer {
 /// Returns free ports, and each of them only once. They lie below those that the kernel assigns to
 /// outgoing connections. Otherwise a connection attempt to a node that is down could take the
 /// node's port.
-fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
+pub(crate) fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     // Two comparisons at the same time begin at different ports.
     let first = 10_000 + u16::try_from(std::process::id() % 20_000)?;

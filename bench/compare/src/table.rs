@@ -6,7 +6,7 @@ use comfy_table::{Table as Grid, presets};
 
 use crate::System;
 use crate::life::Figure;
-use crate::load::{Load, Sample};
+use crate::load::{Kind, Load, Sample};
 
 /// The median, the lowest and the highest result of the runs.
 #[derive(Clone, Copy)]
@@ -134,6 +134,10 @@ fn rate_cell(samples: &[Sample], system: &str, load: Load) -> Option<String> {
     if let Some(us) = figure(samples, system, load, |sample| Some(sample.latency_us?.0)) {
         let _ = write!(cell, ", {:.1} ms", us.median / 1e3);
     }
+    let p99 = figure(samples, system, load, |sample| Some(sample.latency_us?.1));
+    if let Some(us) = p99.filter(|_| load.kind == Kind::Follow) {
+        let _ = write!(cell, ", p99 {:.1} ms", us.median / 1e3);
+    }
     let errors = figure(samples, system, load, |sample| Some(sample.errors as f64))?.high;
     if errors > 0.0 {
         let _ = write!(cell, ", up to {errors} errors");
@@ -163,15 +167,7 @@ mod tests {
     fn a_regression_is_judged_by_the_medians_of_a_load_that_both_ran() {
         let loads = Load::groups().concat();
         let runs = |system, load: usize, rates: [f64; 3]| {
-            let (load, latency_us, amplification) = (loads[load], None, None);
-            rates.map(|per_second| Sample {
-                system,
-                load,
-                per_second,
-                latency_us,
-                errors: 0,
-                amplification,
-            })
+            rates.map(|rate| Sample::of_rate(system, loads[load], rate))
         };
         let samples = [
             runs("tercet", 0, [1.0, 81.0, 82.0]),

@@ -7,14 +7,16 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use tercet_client::{Start, StreamHandle};
 use tokio::task::JoinSet;
 
-use crate::System;
+use crate::follow::{self, Followed};
 use crate::grpc::Client;
 use crate::http::Posts;
 use crate::life::Restartable;
 use crate::load::{BATCH, Kind, LONG_LOG, Load, Run, Sample, VALUE, closed_loop};
-use crate::peers::{Cluster, Peer, until};
+use crate::peers::{Cluster, Node, Peer, free_ports, until};
+use crate::{System, kafka};
 
 /// The number of clients that fill a long log.
 const WRITERS: usize = 16;
@@ -63,12 +65,16 @@ impl System for Tercet {
 
     fn knows(&self, load: &Load) -> bool {
         let has_streams = || self.peer.output(&["help", "stream"], &self.peer.dir).is_ok();
-        load.kind != Kind::LargeNamed || has_streams()
+        let needs_streams = matches!(load.kind, Kind::LargeNamed | Kind::Follow) || load.is_kafka();
+        !needs_streams || has_streams()
     }
 
     fn measure(&self, loads: &[Load], run: Run<'_>) -> anyhow::Result<Vec<Sample>> {
         if let [load @ Load { kind: Kind::Tls, .. }] = loads {
             return Ok(vec![self.with_tls(*load, run)?]);
+        }
+        if loads.iter().any(|load| load.is_kafka()) {
+            return self.with_kafka(loads);
         }
         let (cluster, leader) = self.start_with_leader()?;
         let one = |load: &Load| match load.kind {
@@ -83,6 +89,10 @@ impl System for Tercet {
             }
             Kind::Batch | Kind::Large | Kind::LargeNamed => self.bulk(leader, *load, run),
             Kind::Scan => self.scan(leader, *load),
+            Kind::Follow => {
+                let connect = async || Ok(client_of(leader)?.stream("compare"));
+                follow::measure(self.name(), *load, run, connect)
+            }
             _ => self.bench(&cluster, None, *load, run),
         };
         loads.iter().map(one).collect()
@@ -96,16 +106,7 @@ impl Restartable for Tercet {
 
     fn start(&self, more: &[&str]) -> anyhow::Result<Cluster> {
         self.peer.start(self.name(), |command, node| {
-            let cluster: Vec<String> = (1..)
-                .zip(node.peer_ports)
-                .map(|(id, port)| format!("{id}=127.0.0.1:{port}"))
-                .collect();
-            command
-                .args(["serve", "--id", &node.id.to_string(), "--cluster", &cluster.join(",")])
-                .args(["--listen", &format!("127.0.0.1:{}", node.client_port)])
-                .arg("--data")
-                .arg(&node.data)
-                .args(more);
+            serve(command, node).args(more);
             Ok(())
         })
     }
@@ -122,6 +123,31 @@ impl Restartable for Tercet {
         let submit = Submit { records: vec![value] };
         client.call::<_, SubmitDone>("/tercet.v1.Log/Submit", submit).await.map(drop)
     }
+}
+
+impl Followed for StreamHandle {
+    async fn submit(self, value: Bytes) -> bool {
+        self.append([value]).await.is_ok()
+    }
+
+    async fn read(self, mut arrived: impl FnMut(&[u8]) + Send) -> anyhow::Result<()> {
+        let mut reader = self.follow(Start::End).await?;
+        loop {
+            let record = reader.next().await?.context("the read has ended")?;
+            arrived(&record.value.unwrap_or_default());
+        }
+    }
+}
+
+/// Adds the arguments that every node has.
+fn serve<'a>(command: &'a mut Command, node: &Node<'_>) -> &'a mut Command {
+    let cluster: Vec<String> =
+        (1..).zip(node.peer_ports).map(|(id, port)| format!("{id}=127.0.0.1:{port}")).collect();
+    command
+        .args(["serve", "--id", &node.id.to_string(), "--cluster", &cluster.join(",")])
+        .args(["--listen", &format!("127.0.0.1:{}", node.client_port)])
+        .arg("--data")
+        .arg(&node.data)
 }
 
 /// Returns the node that leads.
@@ -208,8 +234,43 @@ impl Tercet {
         }
         ensure!(reader.wait()?.success(), "tercet read failed");
         ensure!(bytes == LONG_LOG * (VALUE + 1), "tercet read printed {bytes} bytes");
-        let (system, per_second) = (self.name(), LONG_LOG as f64 / begun.elapsed().as_secs_f64());
-        Ok(Sample { system, load, per_second, latency_us: None, errors: 0, amplification: None })
+        Ok(Sample::of_rate(self.name(), load, LONG_LOG as f64 / begun.elapsed().as_secs_f64()))
+    }
+
+    /// Runs loads of librdkafka on one topic.
+    fn with_kafka(&self, loads: &[Load]) -> anyhow::Result<Vec<Sample>> {
+        let brokers: Vec<_> = free_ports(3)?.iter().map(|it| format!("127.0.0.1:{it}")).collect();
+        let cluster = self.peer.start(self.name(), |command, node| {
+            serve(command, node).args(["--kafka-listen", &brokers[node.id - 1]]);
+            Ok(())
+        })?;
+        let runtime = tokio::runtime::Runtime::new()?;
+        let topic = runtime.block_on(async {
+            let leader = Self::leader(&cluster.ports).await?;
+            let topic = client_of(cluster.ports[leader])?.stream(kafka::TOPIC);
+            topic.create(Default::default()).await?;
+            anyhow::Ok(topic)
+        })?;
+        let produce = |is_idempotent| {
+            let rate = kafka::produce(&brokers[0], is_idempotent)?;
+            let count = runtime.block_on(topic.info())?.record_count();
+            ensure!(count == kafka::RECORDS, "librdkafka has written {count} records");
+            Ok(rate)
+        };
+        let one = |load: &Load| {
+            let rate = if load.kind == Kind::Consume {
+                // `--rows` may have left the producer out.
+                if loads.len() == 1 {
+                    produce(false)?;
+                }
+                rustix::fs::sync();
+                kafka::consume(&brokers[0])?
+            } else {
+                produce(load.kind == Kind::ProduceOnce)?
+            };
+            Ok(Sample::of_rate(self.name(), *load, rate))
+        };
+        loads.iter().map(one).collect()
     }
 
     /// Runs `tercet bench`. `url` is the access to a cluster with a secret.
