@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use axum::Router;
-use axum::middleware::from_fn;
 use tercet_client::v1::append_many_response::Result as Answer;
 use tercet_client::v1::read_records_request::Start as WantedStart;
 use tercet_client::{ApiError, to_detail, v1};
@@ -14,7 +13,6 @@ use super::pipeline::{pipeline, request_of, take_key};
 use crate::command::steps::{header_message, operations_of_change, stream_name};
 use crate::command::{Page, Source, Submission, memory_of_operations};
 use crate::config::Limits;
-use crate::net::response::with_warnings;
 use crate::security::Right;
 use crate::service::intake::{is_linearizable, known};
 use crate::service::operations::{operations_of, warn_of_units};
@@ -38,7 +36,6 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Streams/Append", method(context, append))
         .route("/tercet.v1.Streams/ChangeStream", method(context, change_stream))
         // The layer covers only the routes above it.
-        .route_layer(from_fn(with_warnings))
         .route("/tercet.v1.Streams/AppendMany", method(context, append_many))
         .route("/tercet.v1.Streams/ReadRecords", method(context, read_records))
         .route("/tercet.v1.Streams/ListStreams", method(context, list_streams))

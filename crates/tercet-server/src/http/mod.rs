@@ -21,13 +21,8 @@ pub(crate) mod topics;
 pub(crate) mod web_ui;
 
 use axum::Router;
-use axum::extract::Request;
-use axum::middleware::{Next, from_fn};
-use axum::response::Response;
 use axum::routing::{MethodRouter, get, post};
 
-use crate::net::problem;
-use crate::net::response::with_warnings;
 use crate::service::Context;
 
 /// Returns all routes. `xmlrpc` takes the posts to `/` and `/RPC2`.
@@ -62,7 +57,6 @@ pub(crate) fn router(context: Context, xmlrpc: MethodRouter<Context>) -> Router 
         .route("/v1/revoke", post(cluster::revoke))
         .route("/v1/watch", get(cluster::watch_all))
         .route("/v1/events", get(compat::events))
-        .route_layer(from_fn(complete))
         .with_state(context.clone())
         .merge(router_for_operators(context))
 }
@@ -75,12 +69,5 @@ pub(crate) fn router_for_operators(context: Context) -> Router {
         .route("/metrics", get(cluster::metrics))
         .route("/v1/status", get(cluster::status))
         .route("/v1/explain", get(cluster::explain))
-        .route_layer(from_fn(with_warnings))
         .with_state(context)
-}
-
-/// Runs a handler, and adds the warnings and the target of a redirect to its answer.
-async fn complete(request: Request, handler: Next) -> Response {
-    let uri = request.uri().clone();
-    problem::locate(&uri, with_warnings(request, handler).await)
 }

@@ -75,7 +75,7 @@ pub(crate) async fn whole_body(
 fn decoded_max(body: &[u8]) -> usize {
     // Each operation, record and header has one of these bytes. A long body is not searched.
     let parts = if body.len() <= SMALL_BYTES / 8 {
-        1 + body.iter().filter(|byte| matches!(byte, b'{' | b'\n')).count()
+        1 + memchr::memchr2_iter(b'{', b'\n', body).count()
     } else {
         body.len() / r#"{"name":""},"#.len()
     };

@@ -88,7 +88,8 @@ impl ContentType {
                 return None;
             }
             let charset = kind.get_param(CHARSET).map(|name| name.unquoted_str().into_owned());
-            Some(Self { essence: kind.essence().to_string().to_ascii_lowercase(), charset })
+            let essence = text.split(';').next()?.trim_end().to_ascii_lowercase();
+            Some(Self { essence, charset })
         };
         let what = "a media type such as application/json";
         Ok(parsed(headers, "Content-Type", what, parse)?.unwrap_or_default())

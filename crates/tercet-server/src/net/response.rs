@@ -6,16 +6,13 @@
 use std::convert::Infallible;
 
 use axum::body::{Body, to_bytes};
-use axum::extract::Request;
 use axum::http::{HeaderValue, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use tercet_client::{ApiError, Outcome, Reason};
 
 use super::Problem;
-use crate::service::warnings;
 
 /// Returns an answer that goes on for as long as its body does.
 pub(crate) fn streamed(content_type: &'static str, body: Body) -> Response {
@@ -31,13 +28,8 @@ pub(crate) fn streamed(content_type: &'static str, body: Body) -> Response {
 /// The longest header of a warning. By default, nginx refuses more than 4 KiB of headers.
 const HEADER_BYTES_MAX: usize = 400;
 
-/// Runs a handler, and adds its warnings to its answer.
-pub(crate) async fn with_warnings(request: Request, handler: Next) -> Response {
-    let (response, warnings) = warnings::of(handler.run(request)).await;
-    if warnings.is_empty() { response } else { attach(response, &warnings).await }
-}
-
-async fn attach(response: Response, warnings: &[String]) -> Response {
+/// Adds the warnings of a handler to its answer.
+pub(crate) async fn with_warnings(response: Response, warnings: &[String]) -> Response {
     let (mut head, body) = response.into_parts();
     for warning in warnings {
         let mut ascii = utf8_percent_encode(warning, CONTROLS).to_string();
@@ -81,7 +73,7 @@ mod tests {
             ("text/plain", "{}", "{}"),
         ] {
             let response = ([(header::CONTENT_TYPE, kind)], body).into_response();
-            let response = attach(response, &["ü\n".to_owned()]).await;
+            let response = with_warnings(response, &["ü\n".to_owned()]).await;
             assert_eq!(response.headers()["tercet-warning"], "%C3%BC%0A");
             assert_eq!(to_bytes(response.into_body(), 100).await.unwrap(), expected);
         }

@@ -137,7 +137,10 @@ const ROUTES: [(&str, &str, Need); 74] = [
 /// Returns what a request needs, or `None` if it has no handler.
 pub(super) fn need_of(method: &Method, path: &str) -> Option<Need> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
-    let listed = ROUTES.iter().find(|(of, at, _)| *of == method && path::fits(at, path));
+    // Most paths are listed as they are, and to compare them is much faster than to match patterns.
+    let listed = ROUTES.iter().find(|(of, at, _)| *at == path && *of == method);
+    let listed =
+        listed.or_else(|| ROUTES.iter().find(|(of, at, _)| *of == method && path::fits(at, path)));
     let is_file = || method == "GET" && web_ui::find(path).is_some();
     listed.map(|(.., need)| *need).or_else(|| is_file().then_some(READ))
 }

@@ -7,7 +7,6 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
-use futures_util::FutureExt as _;
 use tercet_client::{ApiError, Reason};
 use tower::Service as _;
 
@@ -15,9 +14,10 @@ use super::origin::{self, Origins};
 use super::{access, pin};
 use crate::command::invalid;
 use crate::http::{self, web_ui};
-use crate::net::Problem;
 use crate::net::headers::is_grpc;
-use crate::service::{Context, NodeHandle};
+use crate::net::response::with_warnings;
+use crate::net::{Problem, problem};
+use crate::service::{Context, NodeHandle, warnings};
 use crate::{grpc, xmlrpc};
 
 /// The handlers of the client port, behind their checks.
@@ -34,9 +34,8 @@ impl Routes {
         let all = (http::router(context.clone(), post(xmlrpc::call)), all.fallback(file));
         let few = (http::router_for_operators(context.clone()), few.fallback(full));
         Ok([all, few].map(|(http, grpc)| {
-            let grpc = tower::util::MapResponse::new(grpc, grpc::explain_refusal);
             // Without its state, a router prepares a handler anew for each request.
-            let router = http.fallback_service(grpc).with_state(());
+            let router = http.merge(grpc).with_state(());
             Arc::new(Self { node: context.node.clone(), origins: Arc::clone(&origins), router })
         }))
     }
@@ -44,10 +43,22 @@ impl Routes {
     /// Checks whether a foreign web page makes the request, then whether the client may, and then whether it
     /// means this cluster. As layers, the checks would be cloned and boxed for each request.
     pub(crate) async fn call(self: Arc<Self>, request: Request) -> Response {
-        let Self { node, origins, router } = &*self;
-        let handle = |request: Request| router.clone().call(request).map(|Ok(response)| response);
-        let pinned = |request| pin::check(node, request, handle);
+        let Self { node, origins, .. } = &*self;
+        let pinned = |request| pin::check(node, request, |request| self.handle(request));
         origin::check(node, origins, request, |request| access::check(node, request, pinned)).await
+    }
+
+    /// Runs the handler, and adds its warnings and the target of a redirect to its answer.
+    async fn handle(&self, request: Request) -> Response {
+        let uri = request.uri().clone();
+        let (Ok(response), warnings) = warnings::of(self.router.clone().call(request)).await;
+        let response = problem::locate(&uri, grpc::explain_refusal(response));
+        // Boxed, because this case would make the future of every request larger.
+        if warnings.is_empty() {
+            response
+        } else {
+            Box::pin(with_warnings(response, &warnings)).await
+        }
     }
 }
 

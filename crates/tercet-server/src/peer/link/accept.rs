@@ -120,7 +120,7 @@ pub(super) async fn receive(
             Ok(met) => met,
             Err(why) => return why.map(refused),
         };
-    let (peer, channel) = (remote.node, remote.channel);
+    let (peer, channel, remote) = (remote.node, remote.channel, Rc::new(remote));
     let sender = match channel {
         Channel::Control => &inbox.control,
         Channel::Bulk => {
@@ -190,7 +190,7 @@ async fn end_early(place: &AcceptedLink) -> &'static str {
 /// if the other side closed it.
 async fn hand_on<S: AsyncRead + Unpin>(
     reader: &mut FrameReader<S>,
-    remote: &Remote,
+    remote: &Rc<Remote>,
     sender: &mpsc::Sender<ReceivedMessage>,
 ) -> Option<String> {
     loop {
@@ -215,7 +215,7 @@ async fn hand_on<S: AsyncRead + Unpin>(
             return Some("it speaks for another node".to_owned());
         }
         // If the driver is gone, nobody needs a reason.
-        sender.send(ReceivedMessage { from: remote.clone(), body }).await.ok()?;
+        sender.send(ReceivedMessage { from: Rc::clone(remote), body }).await.ok()?;
     }
 }
 

@@ -65,7 +65,7 @@ pub(crate) enum LinkEvent {
 /// A message that arrived on an accepted link.
 #[derive(Debug)]
 pub(crate) struct ReceivedMessage {
-    pub(crate) from: Remote,
+    pub(crate) from: Rc<Remote>,
     pub(crate) body: Body,
 }
 
