@@ -70,7 +70,10 @@ impl Shared {
 
 /// The number of zeros that are written between two syncs. It is small because the syncs of the log
 /// wait for these writes.
-const ZEROS_BYTES: usize = 256 << 10;
+const ZEROS_BYTES: u64 = 256 << 10;
+/// The number of zeros in one write. Linux caches each write as one unit (a folio), and every later
+/// write and sync of a frame goes through all blocks of its unit.
+const ZEROS_WRITE_BYTES: usize = 16 << 10;
 
 impl Drop for Shared {
     /// Waits for the files that are being created in the background. Their threads must not write
@@ -228,15 +231,15 @@ fn make_file(path: &Path, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Res
 /// Fills a file with zeros. Once the log waits for the file, there are no syncs of the log to make way
 /// for, and one sync is enough.
 fn write_zeros(file: &File, bytes: u64, is_awaited: &AtomicBool) -> io::Result<()> {
-    let zeros = vec![0; ZEROS_BYTES];
+    let zeros = vec![0; ZEROS_WRITE_BYTES];
     let mut at = 0;
     while at < bytes {
-        let length = (bytes - at).min(ZEROS_BYTES as u64);
-        file.write_all_at(&zeros[..usize::try_from(length).expect("256 KiB")], at)?;
-        if !is_awaited.load(Ordering::Relaxed) {
+        let length = (bytes - at).min(ZEROS_WRITE_BYTES as u64);
+        file.write_all_at(&zeros[..usize::try_from(length).expect("16 KiB")], at)?;
+        at += length;
+        if at.is_multiple_of(ZEROS_BYTES) && !is_awaited.load(Ordering::Relaxed) {
             file.sync_data()?;
         }
-        at += length;
     }
     Ok(())
 }
