@@ -30,6 +30,9 @@ const RECORD_BYTES: usize = 1_000_000;
 const RECORDS: u64 = 84;
 /// How often a client is refused before the run fails.
 const REFUSALS_MAX: usize = 1000;
+/// Kafka's codes for the refusals of a leader with too much in flight.
+const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+const REQUEST_TIMED_OUT: i16 = 7;
 
 /// The request of each client in a crowd.
 #[derive(Clone)]
@@ -221,13 +224,16 @@ fn may_pass(error: &anyhow::Error) -> bool {
         || error.downcast_ref().is_some_and(|status| from_status(status).is_retryable())
 }
 
-/// Returns the length of the response, whose topics begin at `topics_at`.
+/// Returns the length of the response, whose topics begin at `topics_at`, or 0 if the client must try again.
 async fn kafka(address: &str, request: &[u8], topics_at: usize) -> anyhow::Result<usize> {
     let mut socket = TcpStream::connect(address).await?;
     socket.write_all(&[&u32::try_from(request.len())?.to_be_bytes(), request].concat()).await?;
     let mut response = vec![0; socket.read_u32().await? as usize];
     socket.read_exact(&mut response).await?;
     let code = (&response[topics_at + PARTITION.len()..]).get_i16();
-    ensure!(code == 0, "Kafka's error code {code}");
-    Ok(response.len())
+    match code {
+        0 => Ok(response.len()),
+        NOT_LEADER_OR_FOLLOWER | REQUEST_TIMED_OUT => Ok(0),
+        _ => bail!("Kafka's error code {code}"),
+    }
 }

@@ -24,6 +24,7 @@ mod reads;
 mod rooms;
 mod stalls;
 mod stopwatch;
+mod submits;
 mod syncer;
 mod transfers;
 mod version;
@@ -72,10 +73,6 @@ const DRAIN_MAX: usize = 1024;
 /// No further inputs are taken once this many bytes are staged for the disk. This bounds the size
 /// of a write, and so the time that every submit in it waits.
 const DRAIN_BYTES: usize = 1 << 20;
-/// A leader takes no more submits once this many bytes are staged. If its followers are faster,
-/// they commit entries that its disk does not have yet. Without this limit, clients would continue
-/// until the staged entries fill the memory.
-const STAGED_BYTES_MAX: usize = 4 << 20;
 /// How long a leader that is asked to stop waits for another node to take over.
 const HANDOVER: Duration = Duration::from_millis(1500);
 
@@ -180,7 +177,7 @@ struct Driver<'a> {
     forwarded_transfers: BTreeMap<u64, (NodeId, oneshot::Sender<Result<u8, ApiError>>)>,
     /// The submits that were forwarded to peers and are not answered yet, by id.
     forwarded: BTreeMap<u64, Forwarded>,
-    /// The submits that arrived in this turn. They are appended together at its end.
+    /// The submits that have arrived. They are appended together at the end of a turn.
     submits: Vec<(u64, Request)>,
     stopwatch: Stopwatch,
     /// When `values.log` is written next; `None` if there is nothing to write.
@@ -364,7 +361,7 @@ impl Driver<'_> {
         loop {
             // Let the links read what has arrived, so that it joins this turn's batch.
             tokio::task::yield_now().await;
-            if self.syncer.is_busy() || !self.replica.needs_flush() {
+            if (self.syncer.is_busy() || !self.replica.needs_flush()) && !self.has_submits() {
                 let due = self.due(stop_at).into();
                 if due < timer.deadline() || timer.is_elapsed() {
                     timer.as_mut().reset(due);
@@ -494,16 +491,7 @@ impl Driver<'_> {
         while let Some((reading, reply)) = self.record_reader.take() {
             self.go_on_reading(reading, reply);
         }
-        let is_outrun = self.syncer.is_busy()
-            && self.leads()
-            && self.replica.staged_bytes() >= STAGED_BYTES_MAX;
-        if !self.submits.is_empty() && !is_outrun {
-            let submits = std::mem::take(&mut self.submits);
-            self.stopwatch.taken(&self.desk.metrics);
-            let now = self.now();
-            let wall_ms = self.wall_ms();
-            self.replica.request(now, wall_ms, submits)?;
-        }
+        self.append_submits()?;
         let now = self.now();
         if now >= self.replica.poll_timeout() {
             self.replica.tick(now)?;

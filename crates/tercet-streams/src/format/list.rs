@@ -73,15 +73,27 @@ impl Headers {
 impl FromIterator<Header> for Headers {
     fn from_iter<I: IntoIterator<Item = Header>>(headers: I) -> Self {
         let mut out = Vec::new();
-        let put = &mut |piece: &[u8]| out.extend_from_slice(piece);
         for Header { name, value } in headers {
-            put_bytes(put, name.as_bytes());
-            match value {
-                Some(value) => put_bytes(put, &value),
-                None => put(&ABSENT.to_le_bytes()),
-            }
+            put_header(&mut out, (&name, value.as_deref()));
         }
         Self(Bytes::from(out.into_boxed_slice()))
+    }
+}
+
+impl From<HeaderBytes<'_>> for Headers {
+    fn from(headers: HeaderBytes<'_>) -> Self {
+        let mut out = Vec::new();
+        headers.for_each(|header| put_header(&mut out, header));
+        Self(Bytes::from(out.into_boxed_slice()))
+    }
+}
+
+fn put_header(out: &mut Vec<u8>, (name, value): (&str, Option<&[u8]>)) {
+    let put = &mut |piece: &[u8]| out.extend_from_slice(piece);
+    put_bytes(put, name.as_bytes());
+    match value {
+        Some(value) => put_bytes(put, value),
+        None => put(&ABSENT.to_le_bytes()),
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{APPEND_TIME, BatchWriter, CODEC, HEAD_BYTES, Head, Record, TRANSACTIONAL, get_header};
+use crate::format::records::HeaderBytes;
 use crate::{Header, NewRecord, ProducerEpoch};
 
 /// Most records take less than so many times their compressed size.
@@ -174,12 +175,10 @@ impl RecordBatch {
         let (plain, _) = self.head.records(&self.bytes, sizes).expect("the batch was checked");
         let mut rest = &plain[..];
         let slice = |bytes: Option<&[u8]>| bytes.map(|bytes| plain.slice_ref(bytes));
-        let new = |Record { delta_ms, key, value, mut headers, .. }| NewRecord {
+        let new = |Record { delta_ms, key, value, headers, .. }| NewRecord {
             value: slice(value),
             key: slice(key),
-            headers: std::iter::from_fn(|| get_header(&mut headers))
-                .map(|(name, value)| Header { name: name.to_owned(), value: slice(value) })
-                .collect(),
+            headers: HeaderBytes::Kafka(headers).into(),
             time_ms: (self.head.first_ms + delta_ms).try_into().ok(),
         };
         std::iter::from_fn(|| Record::decode(&mut rest)).map(new).collect()
