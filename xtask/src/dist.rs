@@ -52,12 +52,13 @@ pub(crate) fn build() -> anyhow::Result<()> {
     for (target, system) in TARGETS {
         let mut maturin = Command::new(tools.join("maturin"));
         maturin.env("PATH", &path);
-        maturin.args(["build", "--release", "--zig", "--target", target, "--out", DIST]);
+        maturin.args(["build", "--profile=dist", "--features=s3,mimalloc", "--zig"]);
+        maturin.args(["--target", target, "--out", DIST]);
         if target.contains("linux") {
             maturin.args(["--compatibility", "manylinux2014", "musllinux_1_1"]);
         }
         step(target, &mut maturin)?;
-        fs::copy(Path::new("target").join(target).join("release/tercet"), program(system))?;
+        fs::copy(Path::new("target").join(target).join("dist/tercet"), program(system))?;
     }
     let sums = "sha256sum * > SHA256SUMS";
     step("checksums", Command::new("sh").args(["-c", sums]).current_dir(DIST))
@@ -130,4 +131,18 @@ fn try_out(program: &Path) -> anyhow::Result<()> {
     }
     println!("{name}: passed");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_packages_inherit_no_exception_of_the_tests() {
+        let manifest: toml::Table = include_str!("../../Cargo.toml").parse().unwrap();
+        let (dev, dist) = (&manifest["profile"]["dev"], &manifest["profile"]["dist"]);
+        for name in dev["package"].as_table().unwrap().keys() {
+            let level = dist["package"].get(name).map(|package| &package["opt-level"]);
+            assert_eq!(level, Some(&dist["opt-level"]), "{name}");
+        }
+        assert_eq!(dev["overflow-checks"], true.into());
+    }
 }

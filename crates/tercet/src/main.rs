@@ -17,6 +17,10 @@ use std::process::ExitCode;
 
 use crate::output::Failure;
 
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
     let args = args::Args::read(&words).unwrap_or_else(|error| error.exit());
