@@ -64,8 +64,8 @@ pub(crate) struct Process {
     has_answered: bool,
     /// Whether it has failed in a way that the machine can cause: a timeout, or SIGKILL.
     needs_retry: bool,
-    /// The inputs since the previous `start`, and since the last one. Those of the previous one show
-    /// a bug that needs a second `start`.
+    /// The inputs from each of the last two `start` commands on. A bug that needs a second `start`
+    /// can only be repeated with both.
     inputs: [Vec<String>; 2],
 }
 

@@ -9,7 +9,7 @@ pub struct Scenario {
     pub chapter: u8,
     /// The title of that chapter.
     pub theme: &'static str,
-    /// What that chapter teaches, in one sentence.
+    /// One sentence that says what the chapter teaches.
     pub teaches: &'static str,
     /// The text of the script.
     pub text: &'static str,

@@ -56,8 +56,8 @@ impl Referee {
         waiting.map(|request| Rc::clone(&request.value)).collect()
     }
 
-    /// Gives each new entry of a leader to a request with its value. Of several, that is the oldest
-    /// that the node has not ignored: its true answer to a later one must not count as false.
+    /// Gives each new entry of a leader to a request with its value. It takes the oldest request
+    /// that the node has not ignored, so that a true answer to a later one does not count as false.
     pub(super) fn note_appended(&mut self, exchange: &Exchange) {
         let new = exchange.after().log.iter().zip(1..).skip(exchange.before.log.len());
         let submit = if let Input::Submit { id, .. } = exchange.input { Some(id) } else { None };
