@@ -1,4 +1,4 @@
-//! Generates the published comparison from `bench/results/compare.json`: the tables of
+//! Generates the published comparison from `bench/results/compare.json`: the table of
 //! docs/reference/performance.md, its chart, and the headline table of the README.
 
 use std::fs;
@@ -11,6 +11,7 @@ const UPDATE: &str = "TERCET_UPDATE=1 cargo test -p xtask figures";
 /// A system's name in the results, and its name in the documents.
 type System = (&'static str, &'static str);
 const TERCET: System = ("tercet", "Tercet");
+const FROM_SOURCE: System = ("other", "Tercet, `--release`");
 const ETCD: System = ("etcd", "etcd 3.5");
 const NATS: System = ("nats", "NATS JetStream 2.15");
 const BASELINE: System = ("floor", "baseline");
@@ -18,8 +19,7 @@ const BASELINE: System = ("floor", "baseline");
 /// A load's kind in the results, and its number of requests in flight.
 type Load = (&'static str, u32);
 
-/// The loads that were also measured on another system.
-const COMPARED: [(&str, Load); 11] = [
+const LOADS: [(&str, Load); 19] = [
     ("submits, 1 client", ("Append", 1)),
     ("submits, 16 clients", ("Append", 16)),
     ("submits, 64 clients", ("Append", 64)),
@@ -27,18 +27,18 @@ const COMPARED: [(&str, Load); 11] = [
     ("submits, 64 pipelined", ("Stream", 64)),
     ("submits, 256 pipelined", ("Stream", 256)),
     ("submits over HTTP/1.1, 64 clients", ("Http", 64)),
+    ("submits with TLS, 64 clients", ("Tls", 64)),
     ("batches of 100, 16 clients", ("Batch", 16)),
     ("64 KiB values, 16 clients", ("Large", 16)),
+    ("the same to a named stream", ("LargeNamed", 16)),
     ("linearizable reads, 1 client", ("Read", 1)),
     ("linearizable reads, 64 clients", ("Read", 64)),
-];
-
-/// The loads that were measured on Tercet alone.
-const UNCOMPARED: [(&str, Load); 4] = [
-    ("submits with TLS, 64 clients", ("Tls", 64)),
-    ("64 KiB values to a named stream, 16 clients", ("LargeNamed", 16)),
     ("linearizable reads, 64 pipelined", ("ReadStream", 64)),
     ("`tercet read` of 5.6 million records", ("Scan", 1)),
+    ("Kafka's producer", ("Produce", 1)),
+    ("Kafka's idempotent producer", ("ProduceOnce", 1)),
+    ("Kafka's consumer", ("Consume", 1)),
+    ("from a submit to a reader", ("Follow", 256)),
 ];
 
 #[test]
@@ -56,7 +56,7 @@ fn the_published_figures_are_current() {
     };
     let mut stale = Vec::new();
     for (name, current) in [
-        page("docs/reference/performance.md", &performance_tables(&results)),
+        page("docs/reference/performance.md", &[("comparison", performance_table(&results))]),
         page("README.md", &[("figures", headline_table(&results))]),
         ("docs/images/latency.svg", chart(&results)),
     ] {
@@ -105,6 +105,9 @@ struct RoundLoad {
 enum Metric {
     PerSecond,
     LatencyMs,
+    /// Both, in one cell.
+    PerSecondAndLatency,
+    P99Ms,
     /// Bytes written to disk for each byte submitted.
     Amplification,
 }
@@ -124,7 +127,8 @@ impl Results {
         });
         let mut values: Vec<f64> = rounds
             .filter_map(|round| match metric {
-                Metric::PerSecond => Some(round.per_second),
+                Metric::PerSecond | Metric::PerSecondAndLatency => Some(round.per_second),
+                Metric::P99Ms => Some(round.latency_us?.1 / 1e3),
                 Metric::LatencyMs => Some(round.latency_us?.0 / 1e3),
                 Metric::Amplification => round.amplification,
             })
@@ -141,7 +145,11 @@ impl Results {
         };
         match metric {
             Metric::PerSecond => three_digits(median),
-            Metric::LatencyMs => format!("{median:.1} ms"),
+            Metric::LatencyMs | Metric::P99Ms => format!("{median:.1} ms"),
+            Metric::PerSecondAndLatency => match self.spread(system, load, Metric::LatencyMs) {
+                Some(latency) => format!("{} ({:.1} ms)", three_digits(median), latency.median),
+                None => three_digits(median),
+            },
             Metric::Amplification => format!("{median:.2}"),
         }
     }
@@ -185,27 +193,16 @@ fn headline_table(results: &Results) -> String {
     results.table("submits of 256 bytes", &[TERCET, ETCD, NATS], &rows)
 }
 
-/// Returns each table with its marker.
-fn performance_tables(results: &Results) -> [(&'static str, String); 4] {
-    let compared = |corner, metric| {
-        let rows = COMPARED.map(|(label, load)| (label, load, metric));
-        results.table(corner, &[TERCET, ETCD, NATS, BASELINE], &rows)
-    };
-    let mut uncompared = header("load", ["values per second", "median latency"].into_iter());
-    for (label, load) in UNCOMPARED {
-        let metrics = [Metric::PerSecond, Metric::LatencyMs].into_iter();
-        uncompared += &row(label, metrics.map(|metric| results.cell(TERCET, load, metric)));
-    }
-    let written = [
-        ("64 KiB values", ("Large", 16), Metric::Amplification),
+fn performance_table(results: &Results) -> String {
+    let loads = LOADS.into_iter().map(|(label, load)| (label, load, Metric::PerSecondAndLatency));
+    let others = [
+        ("the same, 99th percentile", ("Follow", 256), Metric::P99Ms),
+        ("bytes written per byte of 64 KiB values", ("Large", 16), Metric::Amplification),
         ("the same to a named stream", ("LargeNamed", 16), Metric::Amplification),
     ];
-    [
-        ("throughput", compared("values per second", Metric::PerSecond)),
-        ("latency", compared("median latency", Metric::LatencyMs)),
-        ("uncompared", uncompared),
-        ("written", results.table("bytes written per byte", &[TERCET, ETCD, NATS], &written)),
-    ]
+    let rows: Vec<_> = loads.chain(others).collect();
+    let systems = [TERCET, FROM_SOURCE, ETCD, NATS, BASELINE];
+    results.table("values per second (median latency)", &systems, &rows)
 }
 
 /// A logarithmic axis, which maps a range of values to a range of pixels.

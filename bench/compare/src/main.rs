@@ -28,6 +28,10 @@ use clap::{Parser, Subcommand};
 use load::{Load, Run, Sample};
 use peers::{Peer, find};
 
+/// The allocator of Tercet's packages, so that the clients of all systems have the same.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// No load may be slower than this share of the last release.
 const SHARE_OF_RELEASE_MIN: f64 = 0.8;
 
@@ -52,6 +56,9 @@ struct Args {
     /// The `tercet` program of the last release. The comparison fails if a load is below 0.8 of its rate
     #[arg(long, value_name = "FILE")]
     release: Option<PathBuf>,
+    /// Another build of `tercet`, which is measured beside the first
+    #[arg(long, value_name = "FILE")]
+    other: Option<PathBuf>,
     /// The server program of etcd
     #[arg(long, global = true, value_name = "FILE")]
     etcd: Option<PathBuf>,
@@ -71,7 +78,7 @@ struct Args {
     /// discards deleted blocks is slow meanwhile
     #[arg(long, global = true, default_value_t = 15, value_name = "SECONDS")]
     rest: u64,
-    /// Measure only these systems: tercet, release, etcd, nats, floor
+    /// Measure only these systems: tercet, release, other, etcd, nats, floor
     #[arg(long, global = true, value_delimiter = ',')]
     only: Vec<String>,
     /// Measure only the loads whose names contain this text; may be given several times
@@ -197,13 +204,16 @@ fn main() -> anyhow::Result<()> {
     let program = program.canonicalize()?;
     let load = args.load.unwrap_or_else(|| program.clone());
     let peer = |program| Peer { program, dir: dir.clone() };
-    let tercet = tercet::Tercet { peer: peer(program), load, is_release: false };
-    let release = args.release.map(|given| find("tercet", Some(given))).transpose();
-    let release = release.map_err(anyhow::Error::msg)?.map(|load| tercet::Tercet {
-        peer: peer(load.clone()),
-        load,
-        is_release: true,
-    });
+    let tercet = tercet::Tercet { peer: peer(program), load, name: "tercet", title: "Tercet" };
+    let mut builds = Vec::new();
+    for (given, name, title) in
+        [(args.release, "release", "the last release"), (args.other, "other", "the other build")]
+    {
+        if given.is_some() {
+            let load = find("tercet", given).map_err(anyhow::Error::msg)?;
+            builds.push(tercet::Tercet { peer: peer(load.clone()), load, name, title });
+        }
+    }
     let etcd = find("etcd", args.etcd).map(|program| etcd::Etcd { peer: peer(program) });
     let nats = find("nats-server", args.nats).map(|program| nats::Nats { peer: peer(program) });
     let kcat = find("kcat", None);
@@ -241,7 +251,7 @@ fn main() -> anyhow::Result<()> {
     } else {
         let floor = floor::Floor { peer: peer(std::env::current_exe()?) };
         let mut systems: Vec<&dyn System> = vec![&tercet];
-        systems.extend(release.iter().map(|release| release as &dyn System));
+        systems.extend(builds.iter().map(|build| build as &dyn System));
         systems.extend(etcd.iter().map(|etcd| etcd as &dyn System));
         systems.extend(nats.iter().map(|nats| nats as &dyn System));
         systems.push(&floor);

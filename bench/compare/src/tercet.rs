@@ -50,17 +50,18 @@ pub(crate) struct Tercet {
     pub(crate) peer: Peer,
     /// The program whose `bench` is the load.
     pub(crate) load: PathBuf,
-    /// Whether this is the last release, and not the program under test.
-    pub(crate) is_release: bool,
+    /// The name of this build in the results, and the heading of its column.
+    pub(crate) name: &'static str,
+    pub(crate) title: &'static str,
 }
 
 impl System for Tercet {
     fn name(&self) -> &'static str {
-        if self.is_release { "release" } else { "tercet" }
+        self.name
     }
 
     fn title(&self) -> anyhow::Result<String> {
-        Ok(if self.is_release { "the last release" } else { "Tercet" }.to_owned())
+        Ok(self.title.to_owned())
     }
 
     fn knows(&self, load: &Load) -> bool {
