@@ -56,7 +56,7 @@ struct Args {
     /// The `tercet` program of the last release. The comparison fails if a load is below 0.8 of its rate
     #[arg(long, value_name = "FILE")]
     release: Option<PathBuf>,
-    /// Another build of `tercet`, which is measured beside the first
+    /// Another build of `tercet`, which is measured in the same run
     #[arg(long, value_name = "FILE")]
     other: Option<PathBuf>,
     /// The server program of etcd

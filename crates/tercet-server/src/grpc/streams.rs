@@ -35,7 +35,6 @@ pub(super) fn routes(context: &Context) -> Router {
     Router::new()
         .route("/tercet.v1.Streams/Append", method(context, append))
         .route("/tercet.v1.Streams/ChangeStream", method(context, change_stream))
-        // The layer covers only the routes above it.
         .route("/tercet.v1.Streams/AppendMany", method(context, append_many))
         .route("/tercet.v1.Streams/ReadRecords", method(context, read_records))
         .route("/tercet.v1.Streams/ListStreams", method(context, list_streams))
