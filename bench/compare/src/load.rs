@@ -82,10 +82,11 @@ impl Load {
             vec![load(Kind::Batch, 16, 4)],
             vec![load(Kind::Large, 16, 4)],
             vec![load(Kind::LargeNamed, 16, 4)],
-            vec![load(Kind::Scan, 1, 1)],
             vec![load(Kind::Follow, 256, 8)],
             vec![load(Kind::Produce, 1, 1), load(Kind::Consume, 1, 1)],
             vec![load(Kind::ProduceOnce, 1, 1)],
+            // Last, because the disk is slow for a while after its 10 GB are deleted.
+            vec![load(Kind::Scan, 1, 1)],
         ]
     }
 

@@ -128,7 +128,7 @@ impl Rest {
     }
 }
 
-/// Runs each group of loads on all systems in turn, and repeats that `runs` times.
+/// Runs a group of loads `runs` times on all systems in turn, and then the next group.
 fn measure(
     systems: &[&dyn System],
     groups: &[Vec<Load>],
@@ -137,10 +137,8 @@ fn measure(
     rest: &Rest,
 ) -> anyhow::Result<Vec<Sample>> {
     let (mut systems, mut samples) = (systems.to_vec(), Vec::new());
-    for round in 1..=runs {
-        for (group, system) in
-            groups.iter().flat_map(|group| systems.iter().map(move |it| (group, it)))
-        {
+    for (group, round) in groups.iter().flat_map(|group| (1..=runs).map(move |it| (group, it))) {
+        for system in &systems {
             let loads: Vec<Load> =
                 group.iter().copied().filter(|load| system.knows(load)).collect();
             if loads.is_empty() {
