@@ -21,6 +21,7 @@ const TARGETS: [(&str, &str); 4] = [
     ("x86_64-apple-darwin", "Darwin-x86_64"),
     ("aarch64-apple-darwin", "Darwin-arm64"),
 ];
+/// No profile may have this name, because Cargo would build in the same directory.
 const DIST: &str = "target/dist";
 /// The virtual environments: one with the tools, and one in which packages are tried.
 const TOOLS: &str = "target/dist-tools";
@@ -52,13 +53,13 @@ pub(crate) fn build() -> anyhow::Result<()> {
     for (target, system) in TARGETS {
         let mut maturin = Command::new(tools.join("maturin"));
         maturin.env("PATH", &path);
-        maturin.args(["build", "--profile=dist", "--features=s3,mimalloc", "--zig"]);
+        maturin.args(["build", "--profile=packaged", "--features=s3,mimalloc", "--zig"]);
         maturin.args(["--target", target, "--out", DIST]);
         if target.contains("linux") {
             maturin.args(["--compatibility", "manylinux2014", "musllinux_1_1"]);
         }
         step(target, &mut maturin)?;
-        fs::copy(Path::new("target").join(target).join("dist/tercet"), program(system))?;
+        fs::copy(Path::new("target").join(target).join("packaged/tercet"), program(system))?;
     }
     let sums = "sha256sum * > SHA256SUMS";
     step("checksums", Command::new("sh").args(["-c", sums]).current_dir(DIST))
@@ -138,10 +139,10 @@ mod tests {
     #[test]
     fn the_packages_inherit_no_exception_of_the_tests() {
         let manifest: toml::Table = include_str!("../../Cargo.toml").parse().unwrap();
-        let (dev, dist) = (&manifest["profile"]["dev"], &manifest["profile"]["dist"]);
+        let (dev, packaged) = (&manifest["profile"]["dev"], &manifest["profile"]["packaged"]);
         for name in dev["package"].as_table().unwrap().keys() {
-            let level = dist["package"].get(name).map(|package| &package["opt-level"]);
-            assert_eq!(level, Some(&dist["opt-level"]), "{name}");
+            let level = packaged["package"].get(name).map(|package| &package["opt-level"]);
+            assert_eq!(level, Some(&packaged["opt-level"]), "{name}");
         }
         assert_eq!(dev["overflow-checks"], true.into());
     }
