@@ -149,7 +149,12 @@ def pytest(directory, paths, variables, scenario="default"):
 def kafka_python():
     def variables(brokers):
         uri = f"kafka://{brokers.split(',')[0]}"
-        return {"KAFKA_URI": uri, "KAFKA_VERSION": KAFKA, "KAFKA_ROOT": str(ADAPTERS)}
+        return {
+            "KAFKA_URI": uri,
+            "KAFKA_VERSION": KAFKA,
+            "KAFKA_ROOT": str(ADAPTERS),
+            "PYTEST_PLUGINS": "late_topics",
+        }
 
     return pytest(install.kafka_python(), ["test/integration"], variables)
 
