@@ -245,6 +245,9 @@ const CHECK_BYTES: usize = 512 << 10;
 /// The number of unconfirmed bytes in which lines are counted. A line has at most about 4 MiB, if a
 /// value has at most 1 MiB.
 const COUNTED_BYTES: u64 = 8 << 20;
+/// New lines go to the disk in parts of this size. Left alone, Linux collects hundreds of megabytes and
+/// writes them at once, and the syncs of the log wait a second or more.
+const WRITE_BACK_BYTES: u64 = 256 << 10;
 
 impl<F: DiskFile> ValuesFile<F> {
     /// Opens the file, or creates it. All bytes in it are unconfirmed. `log_end` is the last index
@@ -526,7 +529,10 @@ impl<F: DiskFile> ValuesFile<F> {
         if !self.buffer.is_empty() {
             self.was_cut |= self.file.len()? < self.bytes;
             self.file.write_at(&self.buffer, self.bytes)?;
+            let before = self.bytes;
             self.bytes += self.buffer.len() as u64;
+            let [start, end] = [before, self.bytes].map(|at| at - at % WRITE_BACK_BYTES);
+            self.file.write_back(start..end);
             self.buffer.clear();
             self.note_point();
         }

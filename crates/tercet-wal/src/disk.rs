@@ -30,6 +30,8 @@ pub trait DiskFile: fmt::Debug {
     /// again: the operating system may have marked the failed pages as clean, and a second sync
     /// would succeed without writing them.
     fn sync(&self) -> io::Result<()>;
+    /// Begins to write these bytes to the disk, and does not wait for it. This makes nothing durable.
+    fn write_back(&self, _bytes: Range<u64>) {}
     /// Returns the length in bytes.
     ///
     /// # Errors

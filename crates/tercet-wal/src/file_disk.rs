@@ -408,6 +408,10 @@ impl DiskFile for File {
         self.sync_data()
     }
 
+    fn write_back(&self, bytes: Range<u64>) {
+        page_cache::write_back(self, &bytes);
+    }
+
     fn len(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }

@@ -19,6 +19,13 @@ pub(crate) fn evict(file: &File, bytes: &Range<u64>) {
     }
 }
 
+/// Begins to write the dirty pages among these bytes. Linux does so when it is asked to drop them.
+pub(crate) fn write_back(file: &File, bytes: &Range<u64>) {
+    if !bytes.is_empty() {
+        drop_pages(file, bytes.start, NonZeroU64::new(bytes.end - bytes.start));
+    }
+}
+
 /// Compares these bytes with the disk, and evicts the file only if they differ. Without direct I/O, it
 /// evicts the bytes in any case.
 pub(crate) fn validate(file: &File, bytes: &Range<u64>) {

@@ -10,7 +10,8 @@ use tercet_client::{Reason, SubmitOptions};
 use tercet_testkit::{History, Load, LoadOptions, StartOptions};
 
 use crate::{
-    PATIENCE, TERCET, await_metric, has, metric, not_run, on_disk, on_three, on_three_with,
+    PATIENCE, TERCET, await_metric, eventually, has, metric, not_run, on_disk, on_three,
+    on_three_with,
 };
 
 /// Lets a sync fail. The node must stop at once, report the reason, and acknowledge nothing after
@@ -230,6 +231,37 @@ fn slow_a_disk() {
         cluster.kill(1)?;
         cluster.start(1)?;
         cluster.check_history(&load.finish())
+    });
+}
+
+/// The kernel must be asked to write `values.log` as it grows. Otherwise it writes much at once, and the
+/// syncs of the log stall.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn the_file_of_values_is_written_back_as_it_grows() {
+    if !has("strace") {
+        return not_run("write_back", "strace is not installed");
+    }
+    on_three("write_back", 1, |cluster, _| {
+        let calls = cluster.dir().join("calls").display().to_string();
+        let through = ["strace", "-D", "-fqqy", "--seccomp-bpf", "-e", "fadvise64", "-o", &calls];
+        let through = through.iter().map(ToString::to_string).collect();
+        cluster.start_with(1, &StartOptions { through, ..StartOptions::default() })?;
+        cluster.start(2)?;
+        cluster.start(3)?;
+        for _ in 0..11 {
+            cluster.run(cluster.client().submit([vec![b'v'; 100_000]]))?;
+        }
+        eventually(|| {
+            let (text, mut end) = (fs::read_to_string(&calls)?, 0);
+            for (_, call) in text.lines().filter_map(|line| line.split_once("/values.log>, ")) {
+                let range: Vec<u64> = call.split(", ").map_while(|it| it.parse().ok()).collect();
+                ensure!(range.len() == 2 && range[0] == end, "not the next part: {call}");
+                end += range[1];
+            }
+            ensure!(end == 1 << 20, "{end} bytes are written back:\n{text}");
+            Ok(())
+        })
     });
 }
 
