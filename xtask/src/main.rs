@@ -255,7 +255,7 @@ fn comparisons() -> anyhow::Result<()> {
 }
 
 fn swarm_command() -> Command {
-    cargo(&["run", "--release", "--locked", "--quiet", "--", "sim"])
+    cargo(&["run", "--profile=bench", "--locked", "--quiet", "--", "sim"])
 }
 
 /// The arguments that follow are those of the test program. It is the one that `cargo test` builds: for
@@ -288,7 +288,7 @@ fn model_command() -> Command {
 
 fn tables_command() -> Command {
     let mut command =
-        cargo(&["run", "--release", "--locked", "--quiet", "--package", "tercet-sim"]);
+        cargo(&["run", "--profile=bench", "--locked", "--quiet", "--package", "tercet-sim"]);
     command.args(["--example", "tables", "--"]);
     command
 }
