@@ -10,6 +10,7 @@ use crate::retry::Repeatable;
 use crate::status::{from_status, to_status};
 use crate::v1;
 use crate::v1::admin_client::AdminClient;
+use crate::v1::transactions_client::TransactionsClient;
 
 /// The length of the longest message of entries. It must fit into one file of a backup.
 const MESSAGE_BYTES_MAX: usize = 112 << 20;
@@ -76,7 +77,7 @@ impl Client {
     /// [`ApiError::reason`] is the reason of the failure.
     pub async fn transactions(&self) -> Result<Vec<v1::Transaction>, ApiError> {
         let listed = self.call(v1::ListTransactionsRequest {}, |node, call| async move {
-            AdminClient::new(node.channel).list_transactions(call).await.map_err(|status| {
+            TransactionsClient::new(node.channel).list_transactions(call).await.map_err(|status| {
                 let why = format!(
                     "the program at {} has no transactions: install a newer one",
                     node.address
@@ -96,7 +97,7 @@ impl Client {
         let v1::Transaction { id, client, producer_id, epoch, .. } = open.clone();
         let request = v1::AbortTransactionRequest { id, client, producer_id, epoch };
         let abort = self.call(request, |node, call| async move {
-            AdminClient::new(node.channel).abort_transaction(call).await
+            TransactionsClient::new(node.channel).abort_transaction(call).await
         });
         abort.await.map(drop)
     }

@@ -61,6 +61,18 @@ fn what_was_released_is_still_there() {
     assert!(problems.is_empty(), "see released/README.md\n{}", problems.join("\n"));
 }
 
+/// The client crate has a trait for each service, and another method would break those who implement it.
+#[test]
+fn a_released_service_gets_no_further_method() {
+    let released: Facts =
+        include_str!("../../../released/75e7340/proto.txt").lines().map(str::to_owned).collect();
+    for fact in proto().difference(&released).filter(|fact| fact.starts_with("rpc ")) {
+        let service = fact.split_inclusive('.').next().unwrap();
+        let is_released = released.iter().any(|old| old.starts_with(service));
+        assert!(!is_released, "`{fact}` belongs in a new service");
+    }
+}
+
 /// Compares the facts that a release had and this source lacks with the known conflicts. These stand in
 /// paragraphs, each of which begins with its reason.
 fn judge(mut lost: Facts, conflicts: &str) -> Vec<String> {

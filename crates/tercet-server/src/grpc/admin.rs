@@ -14,7 +14,6 @@ use tercet_wal::StoredEntries;
 
 use super::calls::{Call, Reply, answer, answers, method};
 use super::status;
-use crate::command::transactions::open_transactions;
 use crate::command::{Command, EntriesPage, lost_state, read_error, stopping};
 use crate::service::{Context, NodeHandle};
 
@@ -27,8 +26,6 @@ pub(super) fn routes(context: &Context) -> Router {
     Router::new()
         .route("/tercet.v1.Admin/ReadEntries", method(context, read_entries))
         .route("/tercet.v1.Admin/Upgrade", method(context, upgrade))
-        .route("/tercet.v1.Admin/ListTransactions", method(context, list_transactions))
-        .route("/tercet.v1.Admin/AbortTransaction", method(context, abort_transaction))
 }
 
 async fn read_entries(mut call: Call) -> Reply {
@@ -44,18 +41,6 @@ async fn read_entries(mut call: Call) -> Reply {
 async fn upgrade(mut call: Call) -> Reply {
     let _: v1::UpgradeRequest = call.request().await?;
     answer(call.context.node.upgrade(call.deadline()).await?)
-}
-
-async fn list_transactions(mut call: Call) -> Reply {
-    let _: v1::ListTransactionsRequest = call.request().await?;
-    let open = call.context.node.inspect_with_time(true, call.deadline(), open_transactions);
-    answer(v1::ListTransactionsResponse { transactions: open.await? })
-}
-
-async fn abort_transaction(mut call: Call) -> Reply {
-    let request = call.request().await?;
-    call.context.node.abort_transaction(request, call.deadline()).await?;
-    answer(v1::AbortTransactionResponse {})
 }
 
 struct Reader {

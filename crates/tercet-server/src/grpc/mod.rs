@@ -3,8 +3,8 @@
 //! ```text
 //!  Log.Submit ─► calls.rs decodes ─► Request ─► service ─► Submitted or ApiError ─► response or Status
 //! ```
-//! `Log`, `Streams`, `Groups` and `Admin` carry records or long lists, so they are framed within the memory budget (`calls.rs`).
-//! The others use tonic's generated servers.
+//! `Log`, `Streams`, `Groups`, `Admin` and `Transactions` carry records or long lists, so they are framed within
+//! the memory budget (`calls.rs`). The others use tonic's generated servers.
 
 mod admin;
 mod calls;
@@ -16,6 +16,7 @@ mod lab;
 mod log;
 mod pipeline;
 mod streams;
+mod transactions;
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -76,12 +77,13 @@ pub(crate) fn explain_refusal(response: axum::response::Response) -> axum::respo
 }
 
 /// The gRPC services of every node, besides reflection.
-const SERVICES: [&str; 6] = [
+const SERVICES: [&str; 7] = [
     "tercet.v1.Log",
     "tercet.v1.Streams",
     "tercet.v1.Groups",
     "tercet.v1.Cluster",
     "tercet.v1.Admin",
+    "tercet.v1.Transactions",
     "grpc.health.v1.Health",
 ];
 
@@ -117,6 +119,7 @@ pub(crate) fn routers(context: &Context) -> std::io::Result<[axum::Router; 2]> {
         .merge(log::routes(context))
         .merge(streams::routes(context))
         .merge(groups::routes(context))
-        .merge(admin::routes(context));
+        .merge(admin::routes(context))
+        .merge(transactions::routes(context));
     Ok([for_all, for_operators.into_axum_router()])
 }
