@@ -64,8 +64,8 @@ fn what_was_released_is_still_there() {
 /// The client crate has a trait for each service, and another method would break those who implement it.
 #[test]
 fn a_released_service_gets_no_further_method() {
-    let released: Facts =
-        include_str!("../../../released/75e7340/proto.txt").lines().map(str::to_owned).collect();
+    let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../released/75e7340/proto.txt");
+    let released: Facts = fs::read_to_string(list).unwrap().lines().map(str::to_owned).collect();
     for fact in proto().difference(&released).filter(|fact| fact.starts_with("rpc ")) {
         let service = fact.split_inclusive('.').next().unwrap();
         let is_released = released.iter().any(|old| old.starts_with(service));
