@@ -14,6 +14,7 @@ pub mod corpus;
 mod history;
 mod targets;
 
+use std::cell::Cell;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -63,12 +64,21 @@ pub fn target(name: &str) -> Option<&'static Target> {
 /// A lock that lets one input run at a time, because memory is counted for the whole process.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
+thread_local! {
+    /// The name of the target that this thread ran last.
+    static LAST_TARGET: Cell<&'static str> = const { Cell::new("") };
+}
+
 /// Runs a target with an input, and returns the cost.
 ///
 /// # Panics
 /// If a promise is broken, which includes the limit of memory.
 pub fn measure(target: &Target, input: &[u8]) -> Cost {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    // A target may set itself up at its first input, which is not the cost of that input.
+    if LAST_TARGET.replace(target.name) != target.name {
+        (target.run)(&[]);
+    }
     MEMORY.reset_peak_usage();
     let before = MEMORY.current_usage();
     let begun = processor_time();
