@@ -1,38 +1,9 @@
-//! The `tercet` program: the node, the client commands, the lab and the simulator in one binary.
-
-mod args;
-mod commands;
-mod compat;
-mod config;
-mod dev;
-mod discovery;
-mod output;
-mod own_address;
-#[cfg(test)]
-mod released;
-mod shell;
-mod toml_file;
-
-use std::process::ExitCode;
-
-use crate::output::Failure;
+//! The entry point of the `tercet` program.
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn main() -> ExitCode {
-    let words: Vec<_> = std::env::args_os().collect();
-    let args = args::Args::read(&words).unwrap_or_else(|error| error.exit());
-    let result = commands::run(args);
-    dev::give_way_to_signal();
-    match result {
-        Ok(code) => ExitCode::from(code),
-        Err(error) if output::is_broken_pipe(&error) => ExitCode::SUCCESS,
-        Err(error) => {
-            let code = error.downcast_ref::<Failure>().map_or(1, |failure| failure.code);
-            output::error(&format!("{error:#}"));
-            ExitCode::from(code)
-        }
-    }
+fn main() -> std::process::ExitCode {
+    tercet::main()
 }

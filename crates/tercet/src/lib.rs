@@ -1,0 +1,38 @@
+//! The `tercet` program: the node, the client commands, the lab and the simulator in one binary.
+//!
+//! This is a library only to shorten the build: Cargo compiles a library while its dependencies are still
+//! being optimised, and a binary only afterwards.
+
+mod args;
+mod commands;
+mod compat;
+mod config;
+mod dev;
+mod discovery;
+mod output;
+mod own_address;
+#[cfg(test)]
+mod released;
+mod shell;
+mod toml_file;
+
+use std::process::ExitCode;
+
+use crate::output::Failure;
+
+/// Runs the command in the arguments of this process.
+pub fn main() -> ExitCode {
+    let words: Vec<_> = std::env::args_os().collect();
+    let args = args::Args::read(&words).unwrap_or_else(|error| error.exit());
+    let result = commands::run(args);
+    dev::give_way_to_signal();
+    match result {
+        Ok(code) => ExitCode::from(code),
+        Err(error) if output::is_broken_pipe(&error) => ExitCode::SUCCESS,
+        Err(error) => {
+            let code = error.downcast_ref::<Failure>().map_or(1, |failure| failure.code);
+            output::error(&format!("{error:#}"));
+            ExitCode::from(code)
+        }
+    }
+}
