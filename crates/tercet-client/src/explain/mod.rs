@@ -154,7 +154,8 @@ impl<'a> Cluster<'a> {
     /// Returns whether an address that does not answer can be no member's.
     fn is_surplus(&self, address: &str) -> bool {
         let mut missing = self.view.peers.iter().filter(|peer| self.status_of(peer.id).is_none());
-        self.leads() && missing.all(|peer| peer.reachable && peer.client_address != address)
+        self.leads()
+            && missing.all(|peer| peer.reachable && !peer.silent && peer.client_address != address)
     }
 
     /// Returns the diagnosis if the nodes belong to more than one cluster.

@@ -228,6 +228,18 @@ fn a_removed_machine_is_not_missed() {
 }
 
 #[test]
+fn a_paused_member_under_another_name_is_missed() {
+    let mut statuses = led(&["voter"; 3]);
+    statuses.pop();
+    statuses[0].peers[1].silent = true;
+    let mut reports: Vec<Report> = statuses.into_iter().map(up).collect();
+    reports.push(("localhost:7103".to_owned(), Err("no answer".to_owned())));
+    let said = format!("{:?}", explain(&reports));
+    assert!(said.contains("localhost:7103 does not answer"), "{said}");
+    assert!(!said.contains("no member"), "{said}");
+}
+
+#[test]
 fn refused_records_are_not_healthy() {
     let mut statuses = led(&["voter"; 3]);
     statuses[0].refuses_records = true;
