@@ -545,9 +545,10 @@ impl<F: DiskFile> ValuesFile<F> {
     }
 
     /// Returns whether the path still leads to the open file, and the file still has the expected
-    /// length.
+    /// length. After a failed write, the length is unknown.
     pub(crate) fn is_intact<D: Disk<File = F>>(&self, disk: &D) -> io::Result<bool> {
-        let is_whole = !self.was_cut && self.file.len()? == self.bytes.max(self.found);
+        let is_whole = !self.buffer.is_empty()
+            || !self.was_cut && self.file.len()? == self.bytes.max(self.found);
         Ok(is_whole && disk.same_file(&self.file, FILE)?)
     }
 }

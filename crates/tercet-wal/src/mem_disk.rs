@@ -258,7 +258,7 @@ impl MemDisk {
     }
 
     /// Makes the disk so small that this many bytes are free now. Files that grow take them, and files
-    /// that are removed give them back, until the next [`Self::set_free_bytes`].
+    /// that are removed give them back, until the next [`Self::set_free_bytes`]. A write that needs more fails.
     pub fn limit_free_bytes(&self, bytes: u64) {
         let mut state = self.state();
         state.capacity = Some(state.used() + bytes);
@@ -488,8 +488,12 @@ impl DiskFile for MemFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.state();
         state.step()?;
-        let MemContent { cache, dirty, failed, unreadable, .. } = state.content(self.id);
         let written = offset..offset + bytes.len() as u64;
+        let growth = written.end.saturating_sub(state.content(self.id).cache.len() as u64);
+        if growth > 0 && state.capacity.is_some() && growth > state.free() {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let MemContent { cache, dirty, failed, unreadable, .. } = state.content(self.id);
         let first = written.start - written.start % BLOCK..written.start;
         let end = written.end.next_multiple_of(BLOCK).min(cache.len() as u64);
         for beside in [first, written.end..end].into_iter().filter(|part| !part.is_empty()) {

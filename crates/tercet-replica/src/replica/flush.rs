@@ -84,12 +84,16 @@ impl<D: Disk> Replica<D> {
         match log.wal.end_write(completed).map_err(fatal)? {
             Written::Frame => {
                 log.note_write(true, host.effects);
+                log.resume_values();
                 let write = log.unsynced.take().expect("a flush that ends was begun");
                 log.step(&mut host, Input::Durable { write })
             }
             Written::Trim => log.end_trim(&mut host),
             Written::NoSpace => {
                 log.note_write(false, host.effects);
+                if log.awaits_trim() {
+                    log.values.make_room_for_trim();
+                }
                 Ok(())
             }
             Written::NoSpaceToTrim => {

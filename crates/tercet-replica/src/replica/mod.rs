@@ -417,6 +417,7 @@ impl<D: Disk> Replica<D> {
                 if matches!(envelope.message, Message::Append { .. })
                     && !log.has_space_for(&entries)
                 {
+                    log.note_ignored(&entries);
                     return Ok(());
                 }
                 if let (Message::Head { .. }, [entry]) = (&envelope.message, &entries[..]) {

@@ -13,11 +13,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tercet_raft::{Index, Input, NodeId, NodeSet, RoleKind, Time};
+use tercet_raft::{Index, Input, NodeId, NodeSet, RoleKind, Term, Time};
 use tercet_streams::format::has_new_records;
 use tercet_wal::{Disk, Entry, EntryHeader, KIND_APPEND, KIND_RELOCATE, Room};
 
 use super::{Host, Log, Replica};
+use crate::content::KIND_TRIM;
 use crate::error::Fatal;
 use crate::io::Effect;
 
@@ -121,6 +122,20 @@ impl<D: Disk> Log<D> {
         let bytes = entries.iter().map(|entry| entry.frame.len()).sum();
         let has_records = entries.iter().any(has_new_records);
         self.wal.has_space_for(entries.len(), bytes, has_records)
+    }
+
+    /// Records that there is no space for these entries. The entry of a trim names all requests, so it can
+    /// need a new segment.
+    pub(super) fn note_ignored(&mut self, entries: &[Entry]) {
+        let is_new_trim = |entry: &Entry| {
+            let (index, term) = (Index(entry.header.index), Term(entry.header.term));
+            entry.header.kind == KIND_TRIM
+                && index.0 > self.applied
+                && self.raft.term_at(index) != Some(term)
+        };
+        if entries.iter().any(is_new_trim) {
+            self.values.make_room_for_trim();
+        }
     }
 
     /// Returns the voters that answer this leader and have space.

@@ -126,8 +126,16 @@ impl<D: Disk> Log<D> {
                 break;
             }
             self.derived.trims.remove(&at);
+            self.resume_values();
         }
         Ok(())
+    }
+
+    /// Lets `values.log` grow again if the trim for which it made room was dropped.
+    pub(super) fn resume_values(&mut self) {
+        if !self.awaits_trim() && self.offered_head.is_none() {
+            self.values.resume();
+        }
     }
 
     fn request_trim(&mut self, to: LogPos, entry: Entry) {

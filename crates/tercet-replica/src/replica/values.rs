@@ -33,7 +33,7 @@ impl<D: Disk> Replica<D> {
         self.log().is_some_and(|log| log.values.is_behind(&log.wal, log.applied))
     }
 
-    /// Returns whether the disk had no space to store the last trim. The node keeps trying.
+    /// Returns whether the disk had no space for the last trim, or for its entry. The node keeps trying.
     pub fn cannot_trim(&self) -> bool {
         self.log().is_some_and(|log| log.values.awaits_trim)
     }
@@ -156,11 +156,16 @@ impl<D: Disk> ValuesWriter<D> {
         self.catch_up();
     }
 
-    /// Deletes the lines until the next trim is stored. They can be written again, and the head is small.
+    /// Deletes the lines until the next trim is stored or dropped. They can be written again.
     pub(super) fn make_room_for_trim(&mut self) {
         if !std::mem::replace(&mut self.awaits_trim, true) {
             self.rebuild();
         }
+    }
+
+    /// Records that no trim needs the file's space.
+    pub(super) const fn resume(&mut self) {
+        self.awaits_trim = false;
     }
 
     /// Lets the next job delete the file, and begin it again.
@@ -184,7 +189,7 @@ impl<D: Disk> ValuesWriter<D> {
     pub(super) fn check(&mut self, disk: &mut D, effects: &mut VecDeque<Effect>) {
         (self.is_check_due, self.is_stalled) = (self.file.is_none(), false);
         let Some(file) = self.file.as_ref().filter(|_| !self.rebuilds) else { return };
-        if !file.is_intact(disk).unwrap_or(false) && file.pending_bytes() == 0 {
+        if !file.is_intact(disk).unwrap_or(false) {
             let text = "values.log was deleted, replaced or edited: it is made again from the log";
             effects.push_back(Effect::notice(Level::Warning, NoticeKind::ValuesRepaired, text));
             self.rebuild();
@@ -273,6 +278,7 @@ impl<D: Disk> ValuesWriter<D> {
     ) -> Result<(), ValuesFailure> {
         let ValuesJob { file, rebuilds, kept, notices, failure, .. } = job;
         (self.seen, self.file) = (Seen::of(&file), Some(file));
+        let was_given_up = self.rebuilds;
         self.rebuilds |= rebuilds;
         self.kept = kept.unwrap_or_else(|| std::mem::take(&mut self.kept));
         effects.extend(notices);
@@ -281,6 +287,8 @@ impl<D: Disk> ValuesWriter<D> {
             self.check(disk, effects);
         }
         match failure {
+            // An error would hold back the deletion of the file, which frees the disk.
+            Some(ValuesFailure::File(_)) if was_given_up => Ok(()),
             // The node goes on. The file is only a copy of the log, and can be written later.
             Some(ValuesFailure::File(error)) => {
                 // The write is tried again twenty times a second.

@@ -66,6 +66,56 @@ fn a_burst_leaves_space_for_the_trim() {
     }
 }
 
+/// The entry that trims names all requests, so it can need a new segment.
+#[test]
+fn values_log_makes_room_for_the_entry_that_trims() {
+    for (nodes, is_leader_full) in [(1, true), (3, true), (3, false)] {
+        let mut cluster = Cluster::new(WorldConfig { nodes, ..config(26) });
+        cluster.write("default", 40, LARGE);
+        let leader = await_leader(&mut cluster.world);
+        let small = |key: u128| World::request(((1 << 64) + key).into(), vec![Bytes::from("s")]);
+        cluster.world.submit_all(leader, (0..4_000).map(small).collect());
+        cluster.written.get_mut("default").unwrap().extend(vec![Bytes::from("s"); 4_000]);
+        cluster.settle();
+        for id in cluster.world.node_ids().into_iter().filter(|id| is_leader_full || *id != leader)
+        {
+            cluster.world.disk(id).limit_free_bytes(0);
+        }
+        run_ms(&mut cluster.world, 200);
+        cluster.send(&World::request(RequestId::Trim { before: 4_031 }, Vec::new())).unwrap();
+        cluster.settle();
+        cluster.check("default", 4_031);
+    }
+}
+
+#[test]
+fn values_log_makes_room_for_a_trim_while_its_last_write_fails() {
+    let job = Duration::from_millis(200);
+    let mut cluster = Cluster::new(WorldConfig { nodes: 1, job, ..config(27) });
+    cluster.write("default", 40, LARGE);
+    cluster.settle();
+    cluster.world.disk(node(1)).limit_free_bytes(0);
+    cluster.write("default", 1, 10);
+    cluster.send(&World::request(RequestId::Trim { before: 40 }, Vec::new())).unwrap();
+    cluster.settle();
+    cluster.check("default", 40);
+}
+
+/// An open file keeps its space after it is deleted.
+#[test]
+fn a_deleted_values_log_is_closed_although_its_last_write_failed() {
+    let mut cluster = Cluster::new(WorldConfig { nodes: 1, ..config(28) });
+    cluster.write("default", 5, LARGE);
+    cluster.settle();
+    cluster.world.disk(node(1)).limit_free_bytes(0);
+    cluster.write("default", 1, 10);
+    run_ms(&mut cluster.world, 200);
+    cluster.world.disk(node(1)).remove("values.log").unwrap();
+    cluster.world.disk(node(1)).limit_free_bytes(0);
+    run_ms(&mut cluster.world, 2_000);
+    assert_eq!(cluster.world.disk(node(1)).contents("values.log"), Some(Vec::new()));
+}
+
 #[test]
 fn the_advised_deletion_is_enough_beside_small_records() {
     for nodes in [1, 3] {
