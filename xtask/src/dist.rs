@@ -53,7 +53,10 @@ pub(crate) fn build() -> anyhow::Result<()> {
     for (target, system) in TARGETS {
         let mut maturin = Command::new(tools.join("maturin"));
         maturin.env("PATH", &path);
-        maturin.args(["build", "--profile=packaged", "--features=s3,mimalloc", "--zig"]);
+        // On macOS, the client for S3 verifies certificates with frameworks that only Apple's SDK has.
+        let has_s3 = target.contains("linux") || cfg!(target_os = "macos");
+        let features = if has_s3 { "--features=s3,mimalloc" } else { "--features=mimalloc" };
+        maturin.args(["build", "--profile=packaged", features, "--zig"]);
         maturin.args(["--target", target, "--out", DIST]);
         if target.contains("linux") {
             maturin.args(["--compatibility", "manylinux2014", "musllinux_1_1"]);

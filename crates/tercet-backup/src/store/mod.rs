@@ -66,7 +66,7 @@ pub(crate) fn open(location: &Path) -> Result<Arc<dyn Store>, Error> {
         return Ok(Arc::new(s3::Bucket::open(&text)?));
         #[cfg(not(feature = "s3"))]
         return Err(Error::Usage(format!(
-            "{text}: this program was built without S3: use a packaged one, or build it with \
+            "{text}: this program was built without S3: use a package for Linux, or build it with \
              `cargo build --release --features s3`"
         )));
     }
