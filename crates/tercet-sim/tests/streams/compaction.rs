@@ -184,6 +184,32 @@ fn a_tombstone_stays_for_its_retention_and_then_goes_by_itself() {
 }
 
 #[test]
+fn the_retention_of_a_tombstone_begins_at_the_end_of_a_slow_pass() {
+    let mut cluster =
+        Cluster::with_table(config(47), &[(Compaction::TOMBSTONE_RETENTION, "640000")]);
+    cluster.set(0..1).unwrap();
+    let records = vec![NewRecord { key: Some("0".into()), ..NewRecord::default() }];
+    cluster.ask(vec![on("t", Action::Append { records, expect_next: None })]).unwrap();
+    cluster.set(1..2).unwrap();
+    cluster.settle();
+    cluster.world.reconfigure(|config| config.job = Duration::from_secs(2));
+    cluster.ask(vec![on("t", Action::Compact)]).unwrap();
+    let has_switched = (0..600).any(|_| {
+        run_ms(&mut cluster.world, 100);
+        cluster.page(node(1)).records.len() == 2
+    });
+    assert!(has_switched);
+    cluster.world.reconfigure(|config| config.job = Duration::ZERO);
+    run_ms(&mut cluster.world, 639_000);
+    cluster.ask(vec![on("t", Action::Compact)]).unwrap();
+    run_ms(&mut cluster.world, 500);
+    cluster.holds(2..=3);
+    run_ms(&mut cluster.world, 1_000);
+    cluster.compact();
+    cluster.holds(3..=3);
+}
+
+#[test]
 fn a_pass_without_room_does_not_begin_and_says_so() {
     let mut cluster = Cluster::with_table(config(43), &[]);
     cluster.set(0..1_000).unwrap();
