@@ -1,4 +1,4 @@
-//! Counts the bytes that a block device writes, whoever causes them: the journal counts, too.
+//! The writes to a block device, whoever causes them: the journal counts, too.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
@@ -11,6 +11,21 @@ use rustix::fs::{major, minor, syncfs};
 const CATCH_UP: Duration = Duration::from_secs(2);
 /// The unit of the kernel's statistics, in bytes.
 const SECTOR: u64 = 512;
+/// The time between two syncs of [`keep_syncing`].
+const SYNC_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Syncs the file system of a directory from now on. Otherwise a short run does not pay for what it leaves in
+/// the page cache, because its files are deleted before Linux writes them.
+pub(crate) fn keep_syncing(dir: &Path) -> std::io::Result<()> {
+    let dir = File::open(dir)?;
+    std::thread::spawn(move || {
+        loop {
+            syncfs(&dir).expect("the disk of the comparison works");
+            std::thread::sleep(SYNC_INTERVAL);
+        }
+    });
+    Ok(())
+}
 
 /// A count that has begun.
 pub(crate) struct WriteCounter {

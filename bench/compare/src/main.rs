@@ -190,6 +190,9 @@ fn main() -> anyhow::Result<()> {
         return floor::run(&floor);
     }
     let dir = args.dir.canonicalize()?;
+    if args.release.is_some() {
+        disk::keep_syncing(&dir)?;
+    }
     let program = match args.tercet {
         Some(program) => program,
         None => PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/tercet")),
