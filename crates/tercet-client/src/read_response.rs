@@ -40,7 +40,11 @@ impl ReadResponse {
 /// Splits off a record that has just a sequence number and a value. Returns these, and the rest.
 fn split_usual(message: &[u8]) -> Option<(u64, &[u8], &[u8])> {
     fn number(key: u8, bytes: &[u8]) -> Option<(u64, &[u8])> {
-        let mut rest = bytes.strip_prefix(&[key])?;
+        // This crate is optimised for size, so `strip_prefix` would be three nested calls.
+        let mut rest = match bytes {
+            [first, rest @ ..] if *first == key => rest,
+            _ => return None,
+        };
         Some((encoding::decode_varint(&mut rest).ok()?, rest))
     }
     let (length, rest) = number(KEYS[0], message)?;
