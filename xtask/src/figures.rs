@@ -225,7 +225,7 @@ const Y: Axis = Axis { values: (0.2, 50.0), pixels: (404.0, 72.0) };
 /// Each line's system and colour, and the offset of its label from its last point.
 const LINES: [(System, &str, (f64, f64)); 4] = [
     (BASELINE, "#6b6b6b", (-4.0, 44.0)),
-    (ETCD, "#b84a00", (12.0, 4.0)),
+    (ETCD, "#b84a00", (8.0, -8.0)),
     (NATS, "#007a5a", (-30.0, -14.0)),
     (TERCET, "#0b57c2", (-24.0, -16.0)),
 ];
