@@ -6,15 +6,20 @@ use std::process::Command;
 
 use crate::{cargo, output, skipped, step, target};
 
-/// The last release, 0.2.0.
-pub(crate) const RELEASE: &str = "75e7340";
-/// The releases from which a cluster is upgraded one node at a time, oldest first.
-const ROLLING: [&str; 2] = ["7b2ceea", RELEASE];
+/// The last release, 0.3.0.
+pub(crate) const RELEASE: &str = "3bf37908";
+/// The releases from which a cluster is upgraded one node at a time, oldest first, each with the tests that
+/// do not apply to it. 0.2.0 brought named streams and Kafka's groups, and 0.3.0 compaction.
+const ROLLING: [(&str, &[&str]); 3] = [
+    ("7b2ceea", &["rolling_group", "rolling_holes", "rolling_compaction"]),
+    ("75e7340", &["rolling_compaction"]),
+    (RELEASE, &["rolling_holes"]),
+];
 
 /// Returns why the releases cannot be had here, if there is a reason.
 pub(crate) fn obstacle() -> Option<String> {
     let mut find = Command::new("git");
-    let oldest = ROLLING[0];
+    let (oldest, _) = ROLLING[0];
     find.args(["cat-file", "-e", oldest]);
     output(find).err().map(|_| format!("it needs git, and a clone with the revision {oldest}"))
 }
@@ -42,12 +47,10 @@ pub(crate) fn rolling() -> anyhow::Result<()> {
     if let Some(why) = obstacle() {
         return skipped::add("the rolling upgrade", &why);
     }
-    ROLLING.into_iter().try_for_each(|release| {
+    ROLLING.into_iter().try_for_each(|(release, left_out)| {
         let mut test =
             cargo(&["test", "--release", "--locked", "--test=rolling", "--", "--nocapture"]);
-        // Earlier releases have no Kafka port, and no named streams.
-        let newer = ["--skip=rolling_group", "--skip=rolling_holes"];
-        test.arg("--test-threads=1").args(newer.iter().filter(|_| release != RELEASE));
+        test.arg("--test-threads=1").args(left_out.iter().map(|name| format!("--skip={name}")));
         step(
             &format!("the rolling upgrade from {release}"),
             test.env("TERCET_RELEASE", program(release)?),

@@ -18,13 +18,17 @@ use crate::config::server_config;
 
 type Facts = BTreeSet<String>;
 
+/// The releases that were recorded without a `kafka.txt`.
+const WITHOUT_KAFKA: [&str; 3] = ["71271f5", "7b2ceea", "75e7340"];
+
 /// Returns the lists of this source, by the names of their files.
-fn lists() -> [(&'static str, Facts); 6] {
+fn lists() -> [(&'static str, Facts); 7] {
     let mut program = Args::command().disable_help_subcommand(true);
     program.build();
     [
         ("commands.txt", commands("tercet", &program)),
         ("configuration.txt", keys("")),
+        ("kafka.txt", kafka()),
         ("metrics.txt", metrics()),
         ("proto.txt", proto()),
         ("routes.txt", routes()),
@@ -44,13 +48,16 @@ fn what_was_released_is_still_there() {
     }
     let entries = fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path());
     let releases: BTreeSet<PathBuf> = entries.filter(|path| path.is_dir()).collect();
-    assert!(releases.len() >= 3, "released/ lacks releases");
+    assert!(releases.len() >= 4, "released/ lacks releases");
     let mut problems = Vec::new();
     for release in releases {
         let name = release.file_name().unwrap().display();
         let read = |file: &str| fs::read_to_string(release.join(file));
         let mut lost = Facts::new();
         for (file, today) in &lists {
+            if *file == "kafka.txt" && WITHOUT_KAFKA.iter().any(|it| release.ends_with(it)) {
+                continue;
+            }
             let released = read(file).unwrap_or_default();
             assert!(!released.is_empty(), "released/{name}/{file} is missing or empty");
             lost.extend(released.lines().filter(|fact| !today.contains(*fact)).map(str::to_owned));
@@ -64,7 +71,7 @@ fn what_was_released_is_still_there() {
 /// The client crate has a trait for each service, and another method would break those who implement it.
 #[test]
 fn a_released_service_gets_no_further_method() {
-    let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../released/75e7340/proto.txt");
+    let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../released/3bf37908/proto.txt");
     let released: Facts = fs::read_to_string(list).unwrap().lines().map(str::to_owned).collect();
     for fact in proto().difference(&released).filter(|fact| fact.starts_with("rpc ")) {
         let service = fact.split_inclusive('.').next().unwrap();
@@ -185,6 +192,14 @@ fn routes() -> Facts {
         }
     }
     facts
+}
+
+/// Lists each version of each request of Kafka's protocol.
+fn kafka() -> Facts {
+    let each = tercet_kafka::Api::ALL.into_iter().flat_map(|(api, versions)| {
+        versions.map(move |version| format!("{api:?} = {} version {version}", api as i16))
+    });
+    each.collect()
 }
 
 fn xml_rpc() -> Facts {

@@ -2,6 +2,7 @@
 //! load. `cargo xtask rolling` builds that release, and names it in `TERCET_RELEASE`.
 #![allow(clippy::print_stdout, reason = "tests talk to people")]
 
+mod rolling_compaction;
 mod rolling_group;
 mod rolling_holes;
 
@@ -11,6 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use tercet_replica::{VERSION_MAX, VERSION_STREAMS};
 use tercet_testkit::{Cluster, Load, LoadOptions, Options, Outcome, StartOptions};
 
 const TERCET: &str = env!("CARGO_BIN_EXE_tercet");
@@ -85,7 +87,7 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
     cluster.start(1)?;
     (2..=3).try_for_each(|id| cluster.start_with(id, &with(old)))?;
     cluster.await_healed()?;
-    let has_streams = cluster.status(2).context("n2 is down")?.cluster_version_max >= 3;
+    let old_version = cluster.status(2).context("n2 is down")?.cluster_version_max;
     let access = cluster.client().access().cloned();
     let load = Load::start_with(
         cluster.addresses(),
@@ -104,7 +106,7 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
             // The node that leads is the hardest one to replace.
             cluster.run(cluster.client().transfer(Some(u32::try_from(id)?))).ok();
             replace(cluster, &load, id, program)?;
-            if has_streams {
+            if old_version >= VERSION_STREAMS {
                 appended += 1;
                 let stream = cluster.client().stream("orders");
                 cluster.run(stream.append(["paid"]))?;
@@ -117,8 +119,13 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
         }
     }
     let (code, said) = operate(cluster, config, &["upgrade"])?;
-    ensure!(code == 0 && said.contains("version 4"), "{said}");
-    check_is_refused(cluster, &load, old)?;
+    ensure!(code == 0 && said.contains(&format!("version {VERSION_MAX}")), "{said}");
+    if old_version < VERSION_MAX {
+        check_is_refused(cluster, &load, old)?;
+    } else {
+        // The version has stayed, so the way back is still open.
+        replace(cluster, &load, 3, old)?;
+    }
 
     let (failed, history) = (load.failed(), load.finish());
     let acknowledged =

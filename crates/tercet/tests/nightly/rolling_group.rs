@@ -1,5 +1,5 @@
-//! A cluster of the last release is upgraded under a running group of kcat. Until its version is raised, a change
-//! of the leader costs the group a rebalance. From then on it costs none.
+//! A cluster of an earlier release is upgraded under a running group of kcat. Below cluster version 4, a change
+//! of the leader costs the group a rebalance. From then on it costs none, whichever program leads.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 use anyhow::{Context as _, ensure};
+use tercet_replica::VERSION_GROUPS;
 use tercet_testkit::{Cluster, Options};
 
 use super::{TERCET, with};
@@ -74,7 +75,13 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
         anyhow::Ok(Member(child.context("this test needs kcat")?))
     };
     let (_members, count) = ([member(0)?, member(1)?], &mut 0);
-    for program in [TERCET, old, TERCET] {
+    let stores_groups = cluster.status(1).context("n1 is down")?.cluster_version >= VERSION_GROUPS;
+    let (with_rebalances, without): (&[&str], &[&str]) = if stores_groups {
+        (&[], &[TERCET, old, TERCET])
+    } else {
+        (&[TERCET, old, TERCET], &[TERCET])
+    };
+    for program in with_rebalances {
         roll(cluster, program, count)?;
     }
     let assignments = |cluster: &Cluster| {
@@ -91,7 +98,9 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
     let mut raise = Command::new(TERCET);
     ensure!(raise.args(["upgrade", "--node", &cluster.addresses().join(",")]).status()?.success());
     pass_records(cluster, count)?;
-    roll(cluster, TERCET, count)?;
+    for program in without {
+        roll(cluster, program, count)?;
+    }
     ensure!(assignments(cluster) == assigned, "a rebalance: {:#?}", lines(cluster, "said"));
     let all = lines(cluster, "read").concat();
     ensure!((all.len() - read) as u64 == 2 * (*count - passed), "a record came twice: {all:?}");

@@ -1,4 +1,4 @@
-//! The client of an earlier release meets a compacted stream, and its nodes meet a request for one.
+//! The client of release 0.2.0 meets a compacted stream, and its nodes meet a request for one.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,11 @@ use tercet_testkit::{Cluster, Options};
 use crate::TERCET;
 
 /// Returns whether a command succeeds, and what it prints to its output and as errors.
-fn run(program: &str, cluster: &Cluster, words: &str) -> anyhow::Result<(bool, String, String)> {
+pub(crate) fn run(
+    program: &str,
+    cluster: &Cluster,
+    words: &str,
+) -> anyhow::Result<(bool, String, String)> {
     let mut command = Command::new(program);
     let output = command
         .args(words.split(' '))

@@ -1,0 +1,72 @@
+"""All that a release of the package had is still there (released/README.md)."""
+
+import inspect
+import os
+import re
+from pathlib import Path
+from typing import Any, Iterator
+
+import tercet
+from tercet import pytest_plugin, testing
+
+RELEASED = Path(__file__).parents[2] / "released"
+PROTOCOLS = {"__enter__", "__exit__", "__iter__", "__next__"}
+
+
+def call_facts(path: str, function: Any) -> Iterator[str]:
+    """Lists the ways to call it. A new optional parameter at the end changes no fact."""
+    parameters = [it for it in inspect.signature(function).parameters.values() if it.name != "self"]
+    required = [it.name for it in parameters if it.default is it.empty]
+    yield f"{path} requires ({', '.join(required)})"
+    for position, it in enumerate(parameters, 1):
+        if it.kind is not it.KEYWORD_ONLY:
+            yield f"{path} position {position} {it.name}"
+        if it.kind is not it.POSITIONAL_ONLY:
+            yield f"{path} keyword {it.name}"
+        if it.default is not it.empty:
+            yield f"{path} default {it.name}={it.default!r}"
+
+
+def class_facts(path: str, of: Any) -> Iterator[str]:
+    yield path
+    bases = (Exception, tercet.Error, tuple)
+    yield from (f"{path} is {it.__name__}" for it in bases if it in of.__mro__[1:])
+    if issubclass(of, tuple):
+        # Programs unpack these, so even a further field would break them.
+        yield f"{path} unpacks to {', '.join(vars(of)['_fields'])}"
+    has_constructor = "__init__" in vars(of) or "__new__" in vars(of)
+    # Only the package itself has a transport to pass.
+    if has_constructor and "transport" not in inspect.signature(of).parameters:
+        yield from call_facts(path, of)
+    assigned = re.findall(r"self\.(\w+)(?::.*)? = ", inspect.getsource(of))
+    for name in {*vars(of), *getattr(of, "__dataclass_fields__", ()), *assigned}:
+        if name in PROTOCOLS:
+            yield f"{path}.{name}"
+        elif not name.startswith("_"):
+            member = getattr(of, name, None)
+            if inspect.isfunction(member):
+                yield from call_facts(f"{path}.{name}", member)
+            else:
+                yield f"{path}.{name} attribute"
+
+
+def facts() -> Iterator[str]:
+    for module, names in [(tercet, tercet.__all__), (testing, ["Cluster", "ClusterError"])]:
+        for name in names:
+            yield from class_facts(f"{module.__name__}.{name}", getattr(module, name))
+    yield from (f"fixture {name}" for name in vars(pytest_plugin) if name.startswith("tercet_"))
+
+
+# The fixtures remove this variable before a test runs.
+NEW_RELEASE = os.getenv("TERCET_RELEASE")
+
+
+def test_what_was_released_is_still_there() -> None:
+    today = set(facts())
+    if NEW_RELEASE:
+        with (RELEASED / NEW_RELEASE / "python.txt").open("x") as file:
+            file.writelines(f"{fact}\n" for fact in sorted(today))
+    lists = RELEASED.glob("*/python.txt")
+    released = {fact for path in lists for fact in path.read_text().splitlines()}
+    assert released, "released/ has no list of the package"
+    assert sorted(released - today) == [], "these are gone or changed: restore them"
