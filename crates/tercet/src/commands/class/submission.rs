@@ -10,6 +10,8 @@ use crate::commands::lab::usage;
 
 /// How many directories around a submission's files are entered, as an archive may have them.
 const WRAPPERS_MAX: usize = 5;
+/// The directories of installed libraries, many of which have a `node.py` or `node.js`.
+const LIBRARIES: [&str; 2] = ["node_modules", "site-packages"];
 
 /// An entry of the class's folder.
 pub(super) struct Submission {
@@ -58,36 +60,82 @@ impl Submission {
 
     /// Returns the skeleton whose main file the submission has, with the directory of that file.
     pub(super) fn skeleton(&self) -> Result<(&'static Skeleton, PathBuf), String> {
-        let mut dir = self.path.clone();
-        for _ in 0..=WRAPPERS_MAX {
-            let found: Vec<_> =
-                SKELETONS.iter().filter(|it| dir.join(main_file(it)).is_file()).collect();
-            match found[..] {
-                [skeleton] => return Ok((skeleton, dir)),
-                [one, other, ..] => {
-                    return Err(format!(
-                        "it has both {} and {}: remove one",
-                        main_file(one),
-                        main_file(other)
-                    ));
-                }
-                [] => {}
+        let mut found = Vec::new();
+        find_programs(&self.path, WRAPPERS_MAX, &mut found)?;
+        let shown = |(skeleton, dir): &(&Skeleton, PathBuf)| {
+            dir.strip_prefix(&self.path)
+                .unwrap_or(dir)
+                .join(main_file(skeleton))
+                .display()
+                .to_string()
+        };
+        match &found[..] {
+            [only] => Ok(only.clone()),
+            [one, other, ..] => {
+                Err(format!("it has both {} and {}: remove one", shown(one), shown(other)))
             }
-            let mut inner = entries(&dir).map_err(|error| format!("it cannot be read: {error}"))?;
-            inner.retain(|path| path.is_dir());
-            match &inner[..] {
-                [only] => dir.clone_from(only),
-                _ => break,
-            }
+            [] => Err(format!(
+                "it has none of {}, down to {WRAPPERS_MAX} directories deep: rename or move its file, or \
+                 name the command after `--`",
+                Vec::from_iter(SKELETONS.iter().map(main_file)).join(", ")
+            )),
         }
-        let names: Vec<_> = SKELETONS.iter().map(main_file).collect();
-        Err(format!(
-            "it has none of {}: rename its file, or name the command after `--`",
-            names.join(", ")
-        ))
     }
+}
+
+/// Collects the main files in a directory, or else those up to `depth` levels below it.
+fn find_programs(
+    dir: &Path,
+    depth: usize,
+    found: &mut Vec<(&'static Skeleton, PathBuf)>,
+) -> Result<(), String> {
+    let before = found.len();
+    let here = SKELETONS.iter().filter(|it| dir.join(main_file(it)).is_file());
+    found.extend(here.map(|skeleton| (skeleton, dir.to_owned())));
+    if found.len() > before || depth == 0 {
+        return Ok(());
+    }
+    let mut inner =
+        entries(dir).map_err(|error| format!("{} cannot be read: {error}", dir.display()))?;
+    inner.retain(|path| path.is_dir() && !LIBRARIES.iter().any(|name| path.ends_with(name)));
+    if inner.len() > 1 {
+        // Links could show a file twice, or multiply the search.
+        inner.retain(|path| !path.is_symlink());
+    }
+    inner.iter().try_for_each(|dir| find_programs(dir, depth - 1, found))
 }
 
 const fn main_file(skeleton: &Skeleton) -> &'static str {
     skeleton.files[0].0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_only_program_is_found_among_other_directories() {
+        for (files, expected) in [
+            (["lab/node.py", "report/a.pdf"], Ok("lab")),
+            (["a/src/node.py", "a/venv/Lib/site-packages/node.py"], Ok("a/src")),
+            (["src/node.js", "node_modules/debug/node.js"], Ok("src")),
+            (["lab/node.py", "lab/old/node.py"], Ok("lab")),
+            (["lab/src/node.py", "old/node.py"], Err("both lab/src/node.py and old/node.py")),
+            (["node.py", "node.js"], Err("both node.py and node.js")),
+            (["lab/raft.py", "report/a.pdf"], Err("none of node.py")),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            for path in files.map(|file| root.path().join(file)) {
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, "").unwrap();
+            }
+            std::os::unix::fs::symlink(".", root.path().join("loop")).unwrap();
+            let submission = Submission { name: "ada".into(), path: root.path().to_owned() };
+            match (submission.skeleton().map(|(_, dir)| dir), expected) {
+                (Ok(dir), Ok(expected)) => assert_eq!(dir, root.path().join(expected)),
+                (Err(why), Err(expected)) => assert!(why.contains(expected), "{why}"),
+                (found, _) => panic!("{files:?}: {found:?}"),
+            }
+        }
+    }
 }
