@@ -52,6 +52,9 @@ export const resetGroup = group => ({
       change: { method: 'POST', path, params },
       question: [
         moves(offsets),
+        'since' in params &&
+          Date.parse(params.since) > Date.now() &&
+          h('p', null, 'That time is in the future: all records from before it are skipped.'),
         to === 'end' &&
           h(
             'p',

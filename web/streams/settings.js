@@ -76,22 +76,33 @@ function valuesOf(topic) {
 }
 
 /**
- * @param {Fields} fields
- * @param {number} fewest partitions
+ * Reads a positive number. Spaces may group its digits, and a point or a comma may begin a fraction.
+ * @param {string} label
+ * @param {string} text
+ * @param {boolean} isWhole
  */
-const settingFields = (fields, fewest) => [
-  labelled(
-    'Partitions',
-    fields.input('partitions', { type: 'number', required: true, min: fewest, max: PARTITIONS_MAX }),
-  ),
+function numberOf(label, text, isWhole) {
+  const plain = text.trim().replace(/\s(?=\d{3}\b)/g, '')
+  const wrong = (/** @type {string} */ why) => new Failure(`${label}: “${text}” ${why}`)
+  if (/^[1-9]\d{0,2}([.,]\d{3})+$/.test(plain))
+    throw wrong(
+      `is ambiguous: write ${plain.replace(/\D/g, '')} for thousands${isWhole ? '' : ', or a fraction with more or fewer digits'}`,
+    )
+  const number = /^[\d.,]+(e\d+)?$/i.test(plain) ? Number(plain.replace(',', '.')) : NaN
+  if (!(number > 0) || (isWhole && !Number.isInteger(number)))
+    throw wrong(`is not a ${isWhole ? 'whole ' : ''}number above 0`)
+  return number
+}
+
+/**
+ * The fields are text: a browser's number field reinterprets points and commas, each in its own way.
+ * @param {Fields} fields
+ */
+const settingFields = fields => [
+  labelled('Partitions', fields.input('partitions', { inputMode: 'numeric', required: true })),
   LIMITS.map(({ field, label, units }) => {
     const hasUnits = units.length > 1
-    const amount = {
-      type: 'number',
-      min: hasUnits ? 0 : 1,
-      step: hasUnits ? 'any' : 1,
-      placeholder: 'unlimited',
-    }
+    const amount = { inputMode: hasUnits ? 'decimal' : 'numeric', placeholder: 'unlimited' }
     const unit = hasUnits && fields.select(`${field} unit`, units, { 'aria-label': `Unit of: ${label}` })
     return h('div', { class: 'group' }, labelled(label, fields.input(field, amount)), unit)
   }),
@@ -107,11 +118,15 @@ export function difference(old, values) {
   /** @type {Params} */
   const params = {}
   const warnings = []
-  for (const { field, param, suffix, label, write } of LIMITS) {
+  for (const { field, param, suffix, label, write, units } of LIMITS) {
     const [before, limit] = [old, values].map(of =>
-      of[field] ? Math.round(Number(of[field]) * Number(of[`${field} unit`])) : Infinity,
+      of[field]
+        ? Math.round(numberOf(label, of[field], units.length === 1) * Number(of[`${field} unit`]))
+        : Infinity,
     )
     if (limit === before) continue
+    if (values[field] && !(limit >= 1 && limit < 2 ** 64))
+      throw new Failure(`${label}: “${values[field]}” is too ${limit < 1 ? 'small' : 'large'}`)
     params[param] = limit === Infinity ? 'none' : `${limit}${suffix}`
 
     if (limit < before)
@@ -122,7 +137,9 @@ export function difference(old, values) {
     warnings.push(
       'Compaction deletes all but the latest record of each key, and refuses records without a key.',
     )
-  const partitions = Number(values.partitions)
+  const partitions = numberOf('Partitions', values.partitions, true)
+  if (partitions < Number(old.partitions) || partitions > PARTITIONS_MAX)
+    throw new Failure(`Partitions: enter ${old.partitions} to ${PARTITIONS_MAX}`)
   if (partitions !== Number(old.partitions)) {
     params.partitions = partitions
     warnings.push(
@@ -148,7 +165,7 @@ export const createTopic = () => ({
         title: 'Letters, digits, and . _ -',
       }),
     ),
-    settingFields(fields, 1),
+    settingFields(fields),
   ],
   async plan(values, nodes, signal) {
     const { name } = values
@@ -170,7 +187,7 @@ export const configureTopic = topic => ({
   title: `Configure ${topic.name}`,
   submit: 'Save',
   values: valuesOf(topic),
-  fields: fields => settingFields(fields, topic.partitions.length),
+  fields: settingFields,
   plan(values) {
     const { params, warnings } = difference(valuesOf(topic), values)
     if (Object.keys(params).length === 0) throw new Failure('these are the settings of the topic')

@@ -2,11 +2,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { newCluster, reduce } from '../cluster.js'
-import { hexDump, localTime, retention, size, visible } from '../streams/format.js'
+import { grouped, hexDump, localTime, retention, size, visible } from '../streams/format.js'
 import { ceiling, stretches } from '../streams/graph.js'
 import { indented, pieces } from '../streams/json.js'
 import { Rates, parseMetrics, pointOf } from '../streams/metrics.js'
-import { Nodes } from '../streams/nodes.js'
+import { Failure, Nodes } from '../streams/nodes.js'
+import { resetGroup } from '../streams/offsets.js'
 import { partly } from '../streams/parts.js'
 import { fromAddress, jumpOf, toAddress } from '../streams/place.js'
 import { difference } from '../streams/settings.js'
@@ -90,6 +91,21 @@ test('only changed settings are sent, and only those that cannot be undone ask f
     assert.deepEqual([found.params, found.warnings.length], [params, warnings])
   }
   assert.deepEqual(difference({ ...old, compact: 'on' }, old), { params: { compact: false }, warnings: [] })
+})
+
+test('a number in a field is read exactly, or refused', () => {
+  const old = { partitions: '2', 'age_ms unit': '1000', 'bytes unit': '1024', 'records unit': '1' }
+  const read = (field, text) => Object.values(difference(old, { ...old, [field]: text }).params)[0]
+  for (const field of ['partitions', 'age_ms', 'bytes', 'records'])
+    for (const text of ['1.000', '10,000', '2.500', '1.000.000', '1 0', '0', '-3', '0x10', 'many', '1e99'])
+      assert.throws(() => read(field, text), Failure, `${field}: ${text}`)
+  for (const text of ['', '1', '2.5', '101']) assert.throws(() => read('partitions', text), /Partitions/)
+  assert.throws(() => read('records', '1.5'), /whole number/)
+  assert.throws(() => read('age_ms', '0.0001'), /Retention time/)
+  for (const text of ['0.5', '0,5', '.5', '0.500', ' 0.5 ']) assert.equal(read('bytes', text), '512B')
+  assert.equal(read('records', '1e6'), '1000000')
+  for (const number of range(0, 18).map(power => 7 ** power))
+    assert.equal(read('records', grouped(number)), String(number))
 })
 
 test('sizes, limits, times and bytes are written for people', () => {
@@ -293,4 +309,15 @@ test('a lag says so if it leaves out a partition with records', () => {
   }
   assert.equal(partly(group).props.children, ' (in 2 of 4 partitions)')
   assert.equal(partly(group, 'a'), false)
+})
+
+test('the preview of a reset says that its time is in the future', async () => {
+  const nodes = { ask: async () => ({ body: { offsets: [] } }) }
+  for (const [time, isNoted] of [
+    ['2962-12-30', true],
+    ['5m', false],
+  ]) {
+    const { question } = await resetGroup({ name: 'g' }).plan({ to: 'time', time }, nodes)
+    assert.equal(JSON.stringify(question).includes('in the future'), isNoted)
+  }
 })

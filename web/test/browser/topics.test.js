@@ -120,6 +120,12 @@ test('topics and groups', async context => {
         await has(page, '.notice', 'Nothing was changed: the topic payments exists.')
         await field(page, 'Name').fill('made')
         await field(page, 'Partitions').fill('4')
+        // A number field of the browser would drop the comma, or pass the text as 1.
+        for (const text of ['1.000', '1,000']) {
+          await field(page, 'Retention time').fill(text)
+          await submit(page, 'Create')
+          await has(page, '.notice', /Nothing was changed: Retention time: .* is ambiguous/)
+        }
         await field(page, 'Retention time').fill('7')
         await isAccessible(page, 'create')
         await submit(page, 'Create')
