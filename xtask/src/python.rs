@@ -10,9 +10,9 @@ const CHECK: &str = "tests of the Python package";
 /// Runs the tests, or lists them as skipped if this machine lacks their tools.
 pub(crate) fn check() -> anyhow::Result<()> {
     let mut imports = Command::new(interpreter());
-    imports.args(["-c", "import pytest, confluent_kafka"]);
+    imports.args(["-c", "import pytest, confluent_kafka, maturin"]);
     if output(imports).is_err() {
-        return skipped::add(CHECK, "they need Python with pytest and confluent-kafka");
+        return skipped::add(CHECK, "they need Python with pytest, confluent-kafka and maturin");
     }
     if !skipped::has_tool(CHECK, "openssl")? || !skipped::has_tool(CHECK, "ps")? {
         return Ok(());
