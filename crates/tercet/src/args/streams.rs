@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args as ClapArgs, Subcommand};
 use tercet_client::v1;
-use tercet_text::{Time, interpret_time, parse_duration, parse_size, suspect_size};
+use tercet_text::{Time, interpret_time, parse_duration, parse_size, show_time, suspect_size};
 
 use super::Nodes;
 
@@ -181,7 +181,7 @@ pub(crate) enum Place {
 
 /// Also takes the words of Kafka's tools.
 pub(super) fn parse_place(text: &str) -> Result<Place, String> {
-    match (text, text.parse()) {
+    match (text.trim().to_ascii_lowercase().as_str(), text.trim().parse()) {
         ("first" | "start" | "earliest", _) => Ok(Place::First),
         ("end" | "latest", _) => Ok(Place::End),
         (_, Ok(seq @ 1..)) => Ok(Place::Seq(seq)),
@@ -237,12 +237,26 @@ pub(super) fn parse_header(text: &str) -> Result<v1::Header, String> {
 
 /// Parses a time, or a duration before now.
 pub(super) fn parse_since(text: &str) -> Result<Time, String> {
-    interpret_time(text, SystemTime::now()).or_else(|why| {
-        let age = parse_duration(text).map_err(|_| format!("{why}, nor an age such as 15m"))?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let ms = u64::try_from(now.saturating_sub(age).as_millis()).unwrap_or(u64::MAX);
-        Ok(Time { ms, note: None })
-    })
+    let now = SystemTime::now();
+    let ago = |age| {
+        let time = now.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(age);
+        u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+    };
+    match interpret_time(text, now) {
+        Ok(Time { ms, note }) if ms > ago(Duration::ZERO) => {
+            let taken = note.map_or(String::new(), |note| format!("{note}\n"));
+            let note = format!(
+                "{taken}{} is in the future: all records from before it are skipped",
+                show_time(ms)
+            );
+            Ok(Time { ms, note: Some(note) })
+        }
+        Ok(time) => Ok(time),
+        Err(why) => {
+            let age = parse_duration(text).map_err(|_| format!("{why}, nor an age such as 15m"))?;
+            Ok(Time { ms: ago(age), note: None })
+        }
+    }
 }
 
 #[cfg(test)]
@@ -268,6 +282,22 @@ mod tests {
         assert_eq!((header.name.as_str(), header.value()), ("query", "a=ü".as_bytes()));
         assert_eq!(parse_header("empty=").unwrap().value.as_deref(), Some(&b""[..]));
         assert!(parse_header("plain").is_err() && parse_header("=value").is_err());
+    }
+
+    #[test]
+    fn the_word_for_a_place_may_have_any_case() {
+        for text in ["First", "EARLIEST", "start\r"] {
+            assert!(matches!(parse_place(text), Ok(Place::First)), "{text}");
+        }
+        assert!(matches!(parse_place("End"), Ok(Place::End)));
+    }
+
+    #[test]
+    fn a_time_in_the_future_gets_a_note() {
+        let is_noted =
+            |text| parse_since(text).unwrap().note.is_some_and(|it| it.contains("future"));
+        assert_eq!(["2962-12-30", "2962-12-30T00:00Z"].map(is_noted), [true; 2]);
+        assert_eq!(["2001-12-30", "today", "0s"].map(is_noted), [false; 3]);
     }
 
     #[test]

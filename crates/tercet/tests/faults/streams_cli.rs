@@ -40,7 +40,10 @@ fn streams_on_the_command_line() {
                 ("tercet read --stream s --last 2 --local", "19\n20\n"),
                 ("tercet tail --stream s -n 3", "18\n19\n20\n"),
                 ("tercet read --stream s --since 1h --limit 1", "a\n"),
-                ("tercet read --stream s --since 2200-01-01T00:00Z", ""),
+                (
+                    "tercet read --stream s --since 2200-01-01T00:00Z",
+                    "--since 2200-[..] is in the future[..]\n",
+                ),
                 (
                     "tercet read --stream s --since 2000-01-02 --limit 1",
                     "--since \"2000-01-02\" is taken as 2000-01-02T00:00:00.000Z (UTC)[..]\na\n",
