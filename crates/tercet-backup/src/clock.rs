@@ -1,13 +1,15 @@
-//! Finds the traces of wrong clocks. The time of a record is a label, and only its entry gives the order.
+//! Dates entries, and finds the traces of wrong clocks. The time of a request is a label, and only its entry
+//! gives the order.
 //!
-//! Each entry also has the log's own time, which no clock can set. So each record implies a time for every
-//! other one. That shows where two clocks disagree, but not which is right: the operator decides.
+//! Each entry also has log time, which no clock can set. So each request implies a time of day for every other
+//! entry. That shows where two clocks disagree, but not which is right: the operator decides.
 
 use std::fmt;
 
-use tercet_replica::time_of_day_ms;
+use tercet_replica::{RequestId, time_of_day_ms};
+use tercet_streams::format::Receipt;
 use tercet_text::show_time;
-use tercet_wal::Entry;
+use tercet_wal::{Entry, EntryHeader, KIND_APPEND};
 
 /// Clocks that differ by no more than this agree.
 const TOLERANCE_MS: u64 = 1000;
@@ -15,7 +17,7 @@ const TOLERANCE_MS: u64 = 1000;
 const ADVICE: &str =
     "`tercet inspect` lists the entries of a backup, and --until-entry ends at one";
 
-/// The times of an entry with records.
+/// The times of a client's request that changes the streams, with or without records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stamp {
     /// The index of the entry.
@@ -23,15 +25,22 @@ pub struct Stamp {
     /// Its leader's time of day, in milliseconds since 1970.
     pub time_ms: u64,
     log_ms: u64,
+    term: u64,
 }
 
 impl Stamp {
-    pub(crate) fn of(entry: &Entry) -> Option<Self> {
-        Some(Self {
-            index: entry.header.index,
-            time_ms: time_of_day_ms(entry)?,
-            log_ms: entry.header.time_ms,
-        })
+    /// Returns the times of an entry, if it has a reliable time of day.
+    pub fn of(entry: &Entry) -> Option<Self> {
+        let EntryHeader { index, term, time_ms: log_ms, .. } = entry.header;
+        let time_ms = time_of_day_ms(entry).or_else(|| time_of_change(entry))?;
+        Some(Self { index, time_ms, log_ms, term })
+    }
+
+    /// Returns the time of day of another entry of the same term. Between terms, log time may have paused,
+    /// or in a log of release 0.3.0 have jumped.
+    pub fn estimate(self, entry: &Entry) -> Option<u64> {
+        let EntryHeader { term, time_ms: log_ms, .. } = entry.header;
+        (term == self.term).then(|| Self { log_ms, ..self }.by_clock_of(self))
     }
 
     /// Returns the time that the clock of `other` would have given this entry.
@@ -40,13 +49,21 @@ impl Stamp {
     }
 }
 
+/// Returns the time of a request without records, such as a commit. A leader's own entries (retention,
+/// compaction, timeouts) do not count: they repeat the time of its last request, however old that is.
+fn time_of_change(entry: &Entry) -> Option<u64> {
+    let receipt = Receipt::of(entry).filter(|_| entry.header.kind == KIND_APPEND)?;
+    let is_own = *receipt.label == *RequestId::Trim { before: 0 }.to_bytes();
+    (!is_own).then_some(receipt.time_of_day_ms)
+}
+
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "entry {} ({})", self.index, show_time(self.time_ms))
     }
 }
 
-/// The places at which the time goes back from one record to the next.
+/// The places at which the time goes back from one request to the next.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StepsBack {
     /// Their number.
@@ -67,7 +84,7 @@ impl StepsBack {
     }
 }
 
-/// The evidence against ending a log before its first record that is later than some time.
+/// The evidence against ending a log before its first request that is later than some time.
 #[derive(Debug, Default)]
 pub(crate) struct Doubts {
     until_ms: u64,
@@ -114,7 +131,7 @@ impl Doubts {
         let first = self.first_dropped?;
         let why = if let Some(last) = self.last_wanted {
             format!(
-                "a clock was wrong, because later records up to {last} are from before that time. To get \
+                "a clock was wrong, because later requests up to {last} are from before that time. To get \
                  them, restore with --until-entry {}",
                 last.index
             )
@@ -160,7 +177,7 @@ mod tests {
         ] {
             let mut doubts = Doubts::new(135_000);
             for (index, time) in (1..).zip(seconds) {
-                doubts.note(Stamp { index, time_ms: time * 1000, log_ms: index * 10_000 });
+                doubts.note(Stamp { index, time_ms: time * 1000, log_ms: index * 10_000, term: 1 });
             }
             let said: String = doubts.warnings().collect();
             assert!(

@@ -7,7 +7,7 @@ use tercet_text::show_time;
 /// A part of the history of a log with streams, of which a backup has only the result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Jump {
-    /// The time of the last record before it, in milliseconds since 1970.
+    /// The time of the last request before it, in milliseconds since 1970.
     pub before_ms: Option<u64>,
     /// The first time after it with which a restore can end. Without one, only the whole backup is restored.
     pub after_ms: Option<u64>,

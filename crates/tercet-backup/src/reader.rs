@@ -4,7 +4,7 @@ use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
 
-use tercet_replica::{LogEnd, Replay, StreamInfo, first_seq_after};
+use tercet_replica::{LogEnd, Replay, StreamInfo, first_seq_after, has_new_records};
 use tercet_wal::Entry;
 
 use tokio::runtime::Runtime;
@@ -36,7 +36,9 @@ pub struct Contents {
     pub streams: Vec<StreamInfo>,
     /// The times of the first and the last record, in milliseconds since 1970.
     pub times: Option<(u64, u64)>,
-    /// The places at which the time of the records goes back.
+    /// The same of all requests, including those without records.
+    pub request_times: Option<(u64, u64)>,
+    /// The places at which the time of the requests goes back.
     pub steps_back: StepsBack,
     /// The indexes from the first entry to the last.
     pub entries: Range<u64>,
@@ -54,7 +56,7 @@ pub(crate) struct Reader {
     replay: Replay,
     /// The index of the catalog in the last head.
     head_catalog: Option<u64>,
-    /// The time of the last record with which a restore can end.
+    /// The time of the last request with which a restore can end.
     whole_until: Option<u64>,
     /// The last entry with which a restore can end.
     whole_index: u64,
@@ -189,13 +191,16 @@ impl Reader {
             self.replay.take(entry);
             let Some(stamp @ Stamp { time_ms: time, .. }) = Stamp::of(entry) else { continue };
             contents.steps_back.note(stamp);
-            contents.times.get_or_insert((time, time)).1 = time;
+            contents.request_times.get_or_insert((time, time)).1 = time;
+            if has_new_records(entry) {
+                contents.times.get_or_insert((time, time)).1 = time;
+            }
             if let Some((jump, catalog)) = contents.jumps.last_mut().zip(self.head_catalog) {
                 jump.note(time, entry.header.index <= catalog);
             }
         }
         if self.replay.is_complete() {
-            self.whole_until = contents.times.map(|(_, last)| last);
+            self.whole_until = contents.request_times.map(|(_, last)| last);
             self.whole_index = end.last.index.0;
         }
         (contents.files, contents.records.end, self.end) = (file.number, end.next_seq, end);

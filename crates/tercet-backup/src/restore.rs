@@ -27,7 +27,7 @@ use crate::{describe, describe_gaps};
 pub enum Until {
     /// The record with this sequence number.
     Record(u64),
-    /// The record before the first that is later than this, in milliseconds since 1970.
+    /// The last entry up to this time, in milliseconds since 1970.
     Time(u64),
     /// The entry with this index, whether it has records or not.
     Entry(u64),
@@ -131,11 +131,15 @@ struct Plan<'a> {
     log: Restoring<BulkDisk>,
     data: &'a Path,
     options: RestoreOptions,
-    /// The items after the last record. They count only if a wanted record follows.
+    /// The items since the last wanted one that do not show by themselves whether they are wanted.
     held: Option<Held>,
+    /// The last wanted request.
+    last_stamp: Option<Stamp>,
+    /// A warning about a deletion that may be on the wrong side of the end.
+    end_warning: Option<String>,
     /// The index of the last entry in the log.
     last_entry: u64,
-    /// Whether the last wanted record is in the log.
+    /// Whether the last wanted entry is in the log.
     is_done: bool,
     /// Whether an item was left out since, so that no later one fits.
     is_blocked: bool,
@@ -153,6 +157,8 @@ impl<'a> Plan<'a> {
             data,
             options,
             held: None,
+            last_stamp: None,
+            end_warning: None,
             last_entry: 0,
             is_done: false,
             is_blocked: false,
@@ -178,7 +184,7 @@ impl<'a> Plan<'a> {
                 None if self.options.until.is_none() => reader.check_end().map(|()| None),
                 file => Ok(file),
             });
-            // Only a later record ends a restore by time, and that one may be in the corrupt file.
+            // Only a later request ends a restore by time, and that one may be in the corrupt file.
             let has_all = self.is_done
                 || matches!(self.options.until, Some(Until::Time(time)) if reader.reaches(time));
             let BackupFile { number, history: of, head, entries, .. } = match next {
@@ -204,12 +210,17 @@ impl<'a> Plan<'a> {
             items.try_for_each(|item| self.take(item))?;
             progress(number, reader.count());
         }
+        if let Some(Until::Time(until)) = self.options.until
+            && !self.is_done
+        {
+            self.end_at(until, None)?;
+        }
         let (history, records) = (history.expect("a backup has a file"), self.log.records());
         let doubts = doubts.iter().flat_map(Doubts::warnings);
         if let Err(why) = self.check_until(reader) {
             return Err(Error::Usage(doubts.fold(why, |all, doubt| format!("{all}; {doubt}"))));
         }
-        warnings.extend(doubts);
+        warnings.extend(doubts.chain(self.end_warning.take()));
         if self.gap_count > 0 {
             let gaps = describe_gaps(&reader.contents.stream_gaps[..self.gap_count]);
             warnings.push(format!("the backup lacks {gaps}, which a trim deleted first"));
@@ -300,7 +311,9 @@ impl<'a> Plan<'a> {
         self.revoked.extend(revoked_in(entry));
         let (first, next, time) =
             (entry.header.first_seq, entry.header.next_seq(), time_of_day_ms(entry));
-        match (self.options.until, time) {
+        let is_by_time = matches!(self.options.until, Some(Until::Time(_)));
+        let stamp = Stamp::of(entry).filter(|_| is_by_time || time.is_some());
+        match (self.options.until, stamp) {
             (Some(Until::Entry(until)), _) => {
                 let index = end_of(&item);
                 self.is_done = index >= until;
@@ -310,18 +323,25 @@ impl<'a> Plan<'a> {
                 }
             }
             // The log cannot end before the copies that its head relies on.
-            (_, None)
+            (until, None)
                 if self.held.is_none() && !self.is_blocked && !self.log.streams().is_complete() =>
             {
+                let is_wanted = match until {
+                    Some(Until::Time(until)) => self.is_before(entry, until, None) == Some(true),
+                    until => until.is_none(),
+                };
+                if !is_wanted && let Some(deletion) = self.deletion_in(entry) {
+                    self.end_warning = Some(format!(
+                        "{deletion} may be later, but cannot be undone: the cluster had cleaned that \
+                         part of its log"
+                    ));
+                }
                 self.write(item)?;
             }
             _ if self.is_done => self.is_blocked = true,
-            (Some(_), None) => {
-                let held = self.held.get_or_insert_with(|| Held::new(self.data));
-                held.push(&item).map_err(at(self.data.display()))?;
-            }
-            (Some(Until::Time(until)), Some(time)) if time > until => {
-                (self.is_done, self.is_blocked) = (true, true);
+            (Some(_), None) => self.hold(&item)?,
+            (Some(Until::Time(until)), Some(stamp)) if stamp.time_ms > until => {
+                self.end_at(until, Some(stamp))?;
             }
             (Some(Until::Record(until)), _) if first > until => {
                 (self.is_done, self.is_blocked) = (true, true);
@@ -338,10 +358,61 @@ impl<'a> Plan<'a> {
                 self.write_held()?;
                 self.write(item)?;
                 self.last_time_ms = time.or(self.last_time_ms);
+                (self.last_stamp, self.end_warning) = (stamp, None);
                 self.is_done = until == Some(Until::Record(next - 1));
             }
         }
         Ok(())
+    }
+
+    /// Ends a restore by time with the last held item that is known to be from before `until`. `next` is the
+    /// request after the held items.
+    fn end_at(&mut self, until: u64, next: Option<Stamp>) -> Result<(), Error> {
+        (self.is_done, self.is_blocked) = (true, true);
+        let Some(held) = self.held.take() else { return Ok(()) };
+        let mut is_past_end = false;
+        for item in held.into_items().map_err(at(self.data.display()))? {
+            let item = item.map_err(at(self.data.display()))?;
+            let (Item::Head(entry, _) | Item::Entry(entry)) = &item;
+            let is_before = self.is_before(entry, until, next);
+            // A head is newer than the entries after it, so they cannot prove that it is wanted.
+            is_past_end |= !is_before.unwrap_or(matches!(item, Item::Entry(_)));
+            if is_past_end {
+                self.hold(&item)?;
+            } else if is_before.is_some() {
+                self.end_warning = None;
+                self.write_held()?;
+                self.write(item)?;
+            } else {
+                if let Some(deletion) = self.deletion_in(entry) {
+                    self.end_warning = Some(format!(
+                        "{deletion} is undone, because its time is unknown. To keep it, restore with \
+                         --until-entry {}",
+                        entry.header.index
+                    ));
+                }
+                self.hold(&item)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether an entry is from before a time, if the requests around it can tell. Where they
+    /// disagree, the later time counts, because undoing a deletion does less harm than keeping it.
+    fn is_before(&self, entry: &Entry, until: u64, next: Option<Stamp>) -> Option<bool> {
+        let times = self.last_stamp.into_iter().chain(next).filter_map(|it| it.estimate(entry));
+        times.max().map(|time| time < until)
+    }
+
+    /// Describes an entry, if it can remove records or offsets.
+    fn deletion_in(&self, entry: &Entry) -> Option<String> {
+        let actions = self.log.streams().effects(entry, false).actions;
+        actions.first().map(|action| format!("entry {} ({action})", entry.header.index))
+    }
+
+    fn hold(&mut self, item: &Item) -> Result<(), Error> {
+        let held = self.held.get_or_insert_with(|| Held::new(self.data));
+        held.push(item).map_err(at(self.data.display()))
     }
 
     fn write_held(&mut self) -> Result<(), Error> {
@@ -371,7 +442,7 @@ impl<'a> Plan<'a> {
 
     /// Returns the jump in which the log would have to end.
     fn jump_at<'b>(&self, until: Until, contents: &'b Contents) -> Option<&'b Jump> {
-        let is_exact = matches!(until, Until::Time(time) if self.last_time_ms == Some(time));
+        let is_exact = self.last_stamp.is_some_and(|last| until == Until::Time(last.time_ms));
         let is_inside = !self.log.streams().is_complete()
             || !is_exact && self.held.as_ref().is_some_and(|held| held.has_cleaning);
         let is_known = |seq| {
@@ -390,7 +461,7 @@ impl<'a> Plan<'a> {
     /// Checks that the backup had the last wanted record.
     fn check_until(&self, reader: &Reader) -> Result<(), String> {
         let contents = &reader.contents;
-        let why = match (self.options.until, self.last_time_ms) {
+        let why = match (self.options.until, self.last_stamp) {
             (Some(Until::Entry(until)), _) => return self.check_entry(until, &contents.entries),
             (Some(until), _) if let Some(jump) = self.jump_at(until, contents) => {
                 format!("the backup {jump}: give a time that it can restore, or leave the flag out")
@@ -411,9 +482,9 @@ impl<'a> Plan<'a> {
                     None => format!("the backup has {}", describe(&contents.records)),
                 }
             }
-            (Some(Until::Time(_)), None) => match contents.times {
+            (Some(Until::Time(_)), None) => match contents.request_times {
                 Some((first, _)) => {
-                    format!("the first record of the backup is of {}", show_time(first))
+                    format!("the first request of the backup is of {}", show_time(first))
                 }
                 None => "the backup has no records".to_owned(),
             },

@@ -36,7 +36,7 @@ pub(crate) struct RestoreArgs {
     /// Data directory of the node; it must be empty, or not exist
     #[arg(long, value_name = "NODE_DIR")]
     pub(crate) data: PathBuf,
-    /// Last record to restore: its number, or a time such as 2026-12-24T18:00:00Z. Later trims are
+    /// End of the log: the number of a record, or a time such as 2026-12-24T18:00:00Z. Later trims are
     /// undone; later revocations stay
     #[arg(long, value_name = "SEQ|TIME", value_parser = parse_until)]
     pub(crate) until: Option<GivenUntil>,

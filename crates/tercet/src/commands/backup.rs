@@ -11,7 +11,7 @@ use tercet_backup::{
     Until, default_interval, describe, describe_gaps,
 };
 use tercet_client::{ApiError, Reason};
-use tercet_text::{show_size, show_time};
+use tercet_text::{show_duration, show_size, show_time};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::stored_streams::{count, describe_named, describe_open, streams_json};
@@ -99,6 +99,13 @@ pub(crate) async fn backup(args: BackupArgs, json: bool) -> anyhow::Result<u8> {
     };
     let ended = if args.follow {
         let interval = args.interval.unwrap_or_else(|| default_interval(&args.location));
+        bar.suspend(|| {
+            output::note(&format!(
+                "copying every {0}: if the cluster is lost, so are about the last {0} of its writes. \
+                 --interval changes that",
+                show_duration(interval)
+            ));
+        });
         follow(&mut copier, &mut source, interval, &mut report).await?
     } else {
         copier.run(&mut source, None, &mut report).await
@@ -232,11 +239,13 @@ pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
         jumps,
         streams,
         times,
+        request_times,
         steps_back,
         entries,
     } = contents.map_err(failure)?;
     let (history, times) =
         (history.expect("a backup has a file"), times.map(|(a, b)| (show_time(a), show_time(b))));
+    let last_request = request_times.map(|(_, last)| show_time(last));
     if json {
         let value = json!({
             "backup": location.display().to_string(), "cluster_name": history.name,
@@ -245,13 +254,16 @@ pub(super) fn verify(location: &Path, json: bool) -> anyhow::Result<()> {
             "streams": streams_json(&streams), "stream_gaps": stream_gaps_json(&stream_gaps),
             "first_entry": entries.start, "last_entry": entries.end - 1, "clock_steps_back": steps_back.count,
             "first_time": times.as_ref().map(|times| &times.0), "last_time": times.as_ref().map(|times| &times.1),
+            "last_request_time": last_request,
         });
         return Ok(output::line(value.to_string())?);
     }
+    let later = last_request.filter(|time| times.as_ref().is_none_or(|(_, last)| last != time));
+    let later = later.map_or(String::new(), |time| format!("; the last request is of {time}"));
     let when = times.map_or(String::new(), |(first, last)| format!(", from {first} to {last}"));
     let (path, records, files) =
         (location.display(), describe_all(&records, &streams), count(files, "file"));
-    output::text(format!("{path}: a backup of {history}: {records} in {files}{when}"))?;
+    output::text(format!("{path}: a backup of {history}: {records} in {files}{when}{later}"))?;
     let of_streams = stream_gaps.into_iter().map(|gap| describe_gaps(&[gap]));
     for gap in gaps.iter().map(describe).chain(of_streams) {
         output::text(format!("{path}: it lacks {gap}, which a trim deleted first"))?;

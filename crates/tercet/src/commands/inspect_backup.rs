@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use serde_json::json;
-use tercet_backup::Contents;
+use tercet_backup::{Contents, Stamp};
 use tercet_replica::EntryEffects;
 use tercet_text::show_time;
 
@@ -14,12 +14,17 @@ use crate::output;
 
 /// Prints the entries that can remove records, or with `all` every one.
 pub(super) fn run(location: &Path, all: bool, json: bool) -> anyhow::Result<u8> {
+    let mut last = None;
     let listed = tercet_backup::list(location, &mut |entry, streams| {
+        let stamp = Stamp::of(entry);
+        last = stamp.or(last);
         let effects = streams.effects(entry, all);
         if !all && effects.actions.is_empty() {
             return ControlFlow::Continue(());
         }
-        print(entry.header.index, effects, json)
+        let time_ms = last.and_then(|last| last.estimate(entry));
+        let is_estimate = time_ms.is_some() && stamp.is_none();
+        print(entry.header.index, EntryEffects { time_ms, ..effects }, is_estimate, json)
             .map_or_else(ControlFlow::Break, ControlFlow::Continue)
     });
     let Contents { entries, gaps, jumps, .. } = match listed.map_err(failure)? {
@@ -42,14 +47,18 @@ pub(super) fn run(location: &Path, all: bool, json: bool) -> anyhow::Result<u8> 
     Ok(0)
 }
 
-fn print(index: u64, effects: EntryEffects, json: bool) -> io::Result<()> {
+fn print(index: u64, effects: EntryEffects, is_estimate: bool, json: bool) -> io::Result<()> {
     let EntryEffects { time_ms, client, actions } = effects;
     let time = time_ms.map(show_time);
     if json {
-        let value = json!({ "index": index, "time": time, "client": client, "actions": actions });
+        let value = json!({
+            "index": index, "time": time, "time_estimated": is_estimate, "client": client,
+            "actions": actions,
+        });
         return output::line(value.to_string());
     }
     let what = if actions.is_empty() { "changes no stream".to_owned() } else { actions.join(", ") };
     let by = client.map_or(String::new(), |name| format!(", by {name}"));
-    output::line(format!("{index:>8}  {:<24}  {what}{by}", time.as_deref().unwrap_or("-")))
+    let mark = if is_estimate { '~' } else { ' ' };
+    output::line(format!("{index:>8} {mark}{:<24}  {what}{by}", time.as_deref().unwrap_or("-")))
 }

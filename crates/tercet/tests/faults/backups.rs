@@ -48,6 +48,11 @@ fn a_restore_keeps_numbers_keys_and_revocations() {
             ),
             ("tercet backup b", "no new records: the next one will be 7\n"),
             ("tercet verify b", "b: [..]: records 1 to 6 in 2 files, [..]\nok: [..]\n"),
+            (
+                "tercet backup b --follow --interval 7s 2>said >/dev/null & \
+                 until grep -qs 'following\\|error' said; do sleep 0.05; done; kill $!; wait; cat said",
+                "copying every 7s: if the cluster is lost, [..]\n[..]; following the log\n",
+            ),
             ("tercet backup n1", "error: [..]into which the backup goes\n[exit 2]"),
             ("tercet restore b --data n1", "error: [..]move the directory away\n[exit 1]"),
             (
