@@ -12,6 +12,7 @@ use object_store::{
     BackoffConfig, ClientConfigKey, ObjectStore as _, ObjectStoreExt as _, PutMode, PutResult,
     RetryConfig,
 };
+use tercet_text::{BOM, parse_duration, show_duration};
 
 use super::{Fetched, S3, Store};
 use crate::error::Error;
@@ -39,10 +40,14 @@ pub(crate) struct Bucket {
 
 impl Bucket {
     pub(super) fn open(url: &str) -> Result<Self, Error> {
-        Self::with_settings(url, AmazonS3Builder::from_env())
+        let variables = Vec::from_iter(
+            std::env::vars_os()
+                .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())),
+        );
+        Self::with_variables(url, &variables)
     }
 
-    pub(crate) fn with_settings(url: &str, settings: AmazonS3Builder) -> Result<Self, Error> {
+    pub(crate) fn with_variables(url: &str, variables: &[(String, String)]) -> Result<Self, Error> {
         let usage = |why: &dyn std::fmt::Display| Error::Usage(format!("{url}: {why}"));
         let rest = &url[S3.len()..];
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -54,7 +59,13 @@ impl Bucket {
             ));
         }
         let prefix = Path::parse(prefix).map_err(|error| usage(&error))?;
-        let mut builder = settings.with_bucket_name(bucket);
+        let mut builder = AmazonS3Builder::new()
+            .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
+        for (name, value) in variables {
+            builder = with_variable(builder, name, value)
+                .map_err(|why| usage(&format!("{name}: {why}")))?;
+        }
+        builder = builder.with_bucket_name(bucket);
         let has = |keys: &[Key]| keys.iter().all(|key| builder.get_config_value(key).is_some());
         // The library would otherwise wait for a metadata service that most machines do not have.
         let has_credentials = has(&[Key::AccessKeyId, Key::SecretAccessKey])
@@ -68,14 +79,25 @@ impl Bucket {
             ));
         }
         let endpoint =
-            [Key::S3Endpoint, Key::Endpoint].iter().find_map(|key| builder.get_config_value(key));
-        match endpoint.as_deref().map(|endpoint| endpoint.split_once("://")) {
-            None | Some(Some(("https", _))) => {}
-            Some(Some(("http", _))) => builder = builder.with_allow_http(true),
-            Some(_) => return Err(usage(&"AWS_ENDPOINT_URL must begin with https:// or http://")),
-        }
-        if std::env::var_os("AWS_TIMEOUT").is_none() {
-            builder = builder.with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
+            [(Key::S3Endpoint, "AWS_ENDPOINT_URL_S3"), (Key::Endpoint, "AWS_ENDPOINT_URL")]
+                .into_iter()
+                .find_map(|(key, name)| Some((name, builder.get_config_value(&key)?)));
+        let region = builder.get_config_value(&Key::Region).unwrap_or_default();
+        match endpoint {
+            Some((name, endpoint)) if !is_url(&endpoint) => {
+                return Err(usage(&format!(
+                    "{name} must begin with https:// or http://, and be a URL such as http://127.0.0.1:8333"
+                )));
+            }
+            Some((_, endpoint)) if endpoint.starts_with("http://") => {
+                builder = builder.with_allow_http(true)
+            }
+            None if !region.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c)) => {
+                return Err(usage(
+                    &"AWS_REGION or AWS_DEFAULT_REGION must be a name such as eu-central-1",
+                ));
+            }
+            Some(_) | None => {}
         }
         // Another part of the program may have installed the same provider.
         let _ = rustls::crypto::CryptoProvider::install_default(
@@ -86,7 +108,10 @@ impl Bucket {
         let retry =
             RetryConfig { backoff, max_retries: 1000, retry_timeout: LIBRARY_RETRY_TIMEOUT };
         builder = builder.with_retry(retry);
-        let store = builder.clone().build().map_err(|error| usage(&error))?;
+        let store = builder
+            .clone()
+            .build()
+            .map_err(|error| usage(&with_cause(&error, bucket, variables)))?;
         if builder.get_config_value(&Key::Checksum).is_none() {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
@@ -124,6 +149,52 @@ impl Bucket {
         let cause = cause.map_or(String::new(), |cause| format!(": {cause}"));
         let text = format!("{}: {text}{cause}", self.path(name));
         if is_transient(error) { Error::Unavailable(text) } else { Error::Storage(text) }
+    }
+}
+
+/// Adds a variable to the settings, if it is one of them. An error does not quote a value that may be a secret.
+fn with_variable(
+    builder: AmazonS3Builder,
+    name: &str,
+    value: &str,
+) -> Result<AmazonS3Builder, String> {
+    let key = name.to_ascii_lowercase().parse::<Key>().ok().filter(|_| name.starts_with("AWS_"));
+    let Some(key) = key else { return Ok(builder) };
+    // A secret that `echo` or an editor wrote ends with a line break.
+    let value = value.trim_start_matches(BOM).trim();
+    if name.ends_with("_TIMEOUT") {
+        return Ok(builder.with_config(key, show_duration(parse_duration(value)?)));
+    }
+    // The library panics if one gets into a header. It checks the options of its HTTP client itself.
+    if value.contains(char::is_control) && !matches!(key, Key::Client(_)) {
+        return Err(
+            "it has a line break or another control character inside: set it again".to_owned()
+        );
+    }
+    Ok(builder.with_config(key, value))
+}
+
+/// The library parses an endpoint in both ways, and panics if one fails.
+fn is_url(text: &str) -> bool {
+    matches!(text.split_once("://"), Some(("http" | "https", _)))
+        && text.parse::<hyper::Uri>().is_ok()
+        && text.parse::<reqwest::Url>().is_ok()
+}
+
+/// Adds to an error of the settings the variable that causes it alone. The library names only the value.
+fn with_cause(error: &object_store::Error, bucket: &str, variables: &[(String, String)]) -> String {
+    let text = error.to_string();
+    let valid = AmazonS3Builder::new()
+        .with_bucket_name(bucket)
+        .with_access_key_id("-")
+        .with_secret_access_key("-");
+    let fails = |builder: AmazonS3Builder| builder.build().is_err_and(|it| it.to_string() == text);
+    let cause = variables
+        .iter()
+        .find(|(name, value)| with_variable(valid.clone(), name, value).is_ok_and(fails));
+    match cause {
+        Some((name, _)) if !fails(valid) => format!("{name}: {text}"),
+        Some(_) | None => text,
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use object_store::aws::AmazonS3Builder;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
@@ -94,24 +93,42 @@ async fn serve(stream: TcpStream, mock: Arc<Mutex<Mock>>) -> io::Result<()> {
     stream.write_all(&[head.as_bytes(), &body[..body.len() >> usize::from(is_cut)]].concat()).await
 }
 
+fn variables(endpoint: &str) -> [(String, String); 8] {
+    [
+        ("AWS_ENDPOINT_URL", endpoint),
+        // A proxy of the environment must not get the requests.
+        ("AWS_PROXY_URL", endpoint),
+        ("AWS_PROXY_EXCLUDES", "127.0.0.1"),
+        ("AWS_ACCESS_KEY_ID", "test"),
+        ("AWS_SECRET_ACCESS_KEY", "test"),
+        ("AWS_SESSION_TOKEN", "test"),
+        ("AWS_REGION", "test"),
+        ("AWS_TIMEOUT", "5min"),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+}
+
 /// The mock runs as long as the runtime. Its client has static keys, and knows no other endpoint.
 fn start(mock: Mock) -> (Runtime, Arc<Mutex<Mock>>, Arc<Bucket>) {
+    start_with(mock, str::to_owned)
+}
+
+/// `spell` changes the value of each variable.
+fn start_with(
+    mock: Mock,
+    spell: impl Fn(&str) -> String,
+) -> (Runtime, Arc<Mutex<Mock>>, Arc<Bucket>) {
     let (runtime, mock) = (Runtime::new().unwrap(), Arc::new(Mutex::new(mock)));
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-    let settings = AmazonS3Builder::new()
-        .with_endpoint(format!("http://{}", listener.local_addr().unwrap()))
-        // A proxy of the environment must not get the requests.
-        .with_proxy_url(format!("http://{}", listener.local_addr().unwrap()))
-        .with_proxy_excludes("127.0.0.1")
-        .with_access_key_id("test")
-        .with_secret_access_key("test");
+    let variables = variables(&format!("http://{}", listener.local_addr().unwrap()))
+        .map(|(name, value)| (name, spell(&value)));
     let shared = Arc::clone(&mock);
     runtime.spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(serve(stream, Arc::clone(&shared)));
         }
     });
-    (runtime, mock, Arc::new(Bucket::with_settings("s3://bucket/b", settings).unwrap()))
+    (runtime, mock, Arc::new(Bucket::with_variables("s3://bucket/b", &variables).unwrap()))
 }
 
 #[test]
@@ -150,4 +167,36 @@ fn a_reader_has_32_requests_in_flight() {
     fill(bucket.clone(), &["x"; 33]).unwrap();
     mock.lock().unwrap().barrier = Some(Arc::new(Barrier::new(32)));
     assert_eq!(read(bucket), 33);
+}
+
+#[test]
+fn line_ends_around_a_variable_are_ignored() {
+    for (before, after) in [("", "\n"), ("", "\r"), ("\u{feff}", "\r\n"), (" ", "\t")] {
+        let (_runtime, _, bucket) =
+            start_with(Mock::default(), |value| format!("{before}{value}{after}"));
+        fill(bucket.clone(), &["x"]).unwrap();
+        assert_eq!(read(bucket), 1);
+    }
+}
+
+/// Opening a bucket sends no request.
+#[test]
+fn a_wrong_variable_is_named() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    for (name, value, why) in [
+        ("AWS_SESSION_TOKEN", "secret\nwrapped", "line break"),
+        ("AWS_ENDPOINT_URL", &*format!("{endpoint} # local"), "a URL"),
+        ("AWS_ENDPOINT_URL_S3", &*format!("{endpoint}000"), "a URL"),
+        ("AWS_ENDPOINT_URL", "", "a URL"),
+        ("AWS_TIMEOUT", "30", "needs a unit"),
+        ("AWS_CONNECT_TIMEOUT", "soon", "not a duration"),
+        ("AWS_UNSIGNED_PAYLOAD", "maybe", "boolean"),
+    ] {
+        let all = [&variables(&endpoint)[..], &[(name.to_owned(), value.to_owned())]].concat();
+        let Err(Error::Usage(said)) = Bucket::with_variables("s3://bucket/b", &all) else {
+            panic!("{name}={value} passes")
+        };
+        assert!(said.contains(name) && said.contains(why) && !said.contains("secret"), "{said}");
+    }
 }
