@@ -1,6 +1,8 @@
 //! The data directories of earlier releases (`../directories/`) open, whole, and their backups and
 //! scripts work.
 
+mod version_4;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -271,7 +273,7 @@ fn a_migration_that_is_refused_changes_nothing() {
 #[test]
 fn only_golden_text_of_this_release_is_binding() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
-    for release in ["7b2ceea", "75e7340"] {
+    for release in ["7b2ceea", "75e7340", "3bf37908"] {
         fs::copy(folder_of(release).join("golden.lab"), dir.path().join(format!("{release}.lab")))?;
     }
     let old = fs::read_to_string(dir.path().join("7b2ceea.lab"))?;
@@ -291,6 +293,7 @@ fn only_golden_text_of_this_release_is_binding() -> anyhow::Result<()> {
                 "tercet lab run 7b2ceea.lab 75e7340.lab",
                 &format!("[...]ok    7b2ceea.lab (4 checks)\n{}", passed("75e7340")),
             ),
+            ("tercet lab run 3bf37908.lab", &format!("[...]{}", passed("3bf37908"))),
             ("tercet lab run 7b2ceea.lab", &warned("7b2ceea")),
             (
                 "sed 's/-> ok/-> refused/' a.lab >b.lab; tercet lab run b.lab",
