@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use tercet_client::{Client, v1};
-use tercet_testkit::Cluster;
+use tercet_testkit::{Cluster, documents};
 
 use crate::costs::started_with;
 use crate::load::Settings;
@@ -176,4 +176,37 @@ fn neighbours(cluster: &Cluster, settings: &Settings) -> anyhow::Result<()> {
 
 pub(crate) fn pass(program: &Path, settings: &Settings) -> anyhow::Result<()> {
     neighbours(&passes(program)?, settings)
+}
+
+/// Compacts similar documents from librdkafka: first with distinct keys, and then with each 20th one replaced, so
+/// that the batches are compressed again.
+pub(crate) fn codecs(program: &Path) -> anyhow::Result<()> {
+    let columns =
+        &["codec", "documents", "KiB", "after a pass that removes nothing", "a twentieth"];
+    let (mut table, mut is_within) = (Table::new("the size of a stream", columns), true);
+    let (cluster, brokers) = crate::kafka::started(program)?;
+    let stream = cluster.client().stream(TABLE);
+    for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
+        for (count, fields) in [(20_000, 4), (1_600, 200), (400, 800)] {
+            cluster.run(stream.create(v1::Retention::default()))?;
+            documents::produce((&brokers, TABLE), codec, (count, fields))?;
+            let compacted = || compact(&cluster, || Ok(())).and_then(|()| info(&cluster));
+            let (before, unchanged) = (info(&cluster)?.bytes, compacted()?.bytes);
+            let emptied = |key: usize| v1::NewRecord::new("").with_key(key.to_string());
+            cluster.run(stream.append((0..count).step_by(20).map(emptied)))?;
+            let (appended, changed) = (info(&cluster)?.bytes, compacted()?.bytes);
+            is_within &= unchanged * 10 <= before * 11;
+            table.row([
+                codec.into(),
+                format!("{count} of {fields} fields").into(),
+                (before >> 10).to_string().into(),
+                ratio(mib(unchanged), mib(before)),
+                ratio(mib(changed), mib(appended)),
+            ]);
+            cluster.run(stream.delete())?;
+        }
+    }
+    table.print();
+    ensure!(is_within, "a pass that removes nothing has left more than 1.1 times the bytes");
+    Ok(())
 }

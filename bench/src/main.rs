@@ -152,6 +152,8 @@ enum Figure {
     Compaction,
     /// The memory and the time of one pass of a compaction, and its effect on other submits
     CompactionPass,
+    /// The size of a stream after a pass that removes nothing or little, with each codec
+    CompactionCodecs,
     /// The size of a log with a quiet stream and a busy one, next to its bound
     Cleaning,
     /// Peak memory with 1,000 readers of large records, and with 48 writers of the most expensive requests
@@ -225,6 +227,7 @@ fn main() -> anyhow::Result<()> {
             Figure::KafkaAgainst => kafka::against(&program, &settings)?,
             Figure::KafkaCompressed => kafka_compressed::against(&program, &settings)?,
             Figure::Compaction => compaction::steady(&program, &settings)?,
+            Figure::CompactionCodecs => compaction::codecs(&program)?,
             Figure::CompactionPass => compaction::pass(&program, &settings)?,
             Figure::Cleaning => streams::cleaning(&program, &settings)?,
             Figure::Memory => crowds::memory(&program, &crowd)?,

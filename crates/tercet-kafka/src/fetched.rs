@@ -47,7 +47,7 @@ pub fn encode_marker(out: &mut Vec<u8>, seq: u64) {
     let (start, [key, value]) = (out.len(), [&[0; 4][..], &[0; 6]].map(Some));
     let mut writer = BatchWriter::begin(out, seq);
     writer.push(out, (seq, 0), [key, value], std::iter::empty());
-    writer.end(out, seq + 1, TRANSACTIONAL | CONTROL, false);
+    writer.end(out, seq + 1, TRANSACTIONAL | CONTROL);
     // Some clients look for a marker only in a batch that has a producer.
     let head = Head::of(&out[start..]).expect("it was just encoded");
     Head { producer: (0, 0, -1), ..head }.seal(&mut out[start..]);
@@ -59,7 +59,7 @@ fn put_batch(out: &mut Vec<u8>, records: &[StreamRecord], flags: i16) {
         let headers = headers.iter().map(|it| (it.name.as_str(), it.value.as_deref()));
         writer.push(out, (*seq, signed(*time_ms)), [key.as_deref(), value.as_deref()], headers);
     }
-    writer.end(out, records[records.len() - 1].seq + 1, flags, false);
+    writer.end(out, records[records.len() - 1].seq + 1, flags);
 }
 
 /// Removes records from the end of batches, until they take at most `bytes_max`. A compressed batch stays or goes

@@ -27,5 +27,7 @@ pub use api::{Api, DecodeError, Header, Request, Response, decode};
 pub use code::{Code, Refusal};
 pub use fetched::{cut_batches, encode_batch, encode_marker, encode_page};
 pub use records::{Batch, BatchLimits, RawBatch};
-pub use tercet_streams::format::kafka::{HEAD_BYTES as BATCH_HEAD_BYTES, RECORD_BYTES_MIN};
+pub use tercet_streams::format::kafka::{
+    HEAD_BYTES as BATCH_HEAD_BYTES, RECORD_BYTES_MIN, is_padded,
+};
 pub use wire::{ELEMENTS_MAX, Topic, TopicId, Topics};

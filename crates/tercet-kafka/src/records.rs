@@ -127,7 +127,7 @@ impl RawBatch {
     /// Checks the records. `may_stay_compressed` says whether the log can store the batch as it came.
     ///
     /// # Errors
-    /// Returns a refusal if they exceed the limits, or do not match their count, offsets or lengths.
+    /// Returns a refusal if they exceed the limits, or do not match their count or lengths.
     pub fn check(self, may_stay_compressed: bool) -> Result<Batch, Refusal> {
         let (bytes_max, plain_bytes_max) = (self.limits.bytes_max, self.plain_bytes_max());
         let records = RecordBatch::check(self.bytes, plain_bytes_max, may_stay_compressed);
@@ -136,7 +136,7 @@ impl RawBatch {
             BatchError::TooLarge => Code::MessageTooLarge.because(format!(
                 "without compression, the batch takes more than {bytes_max} bytes (limits.request)"
             )),
-            BatchError::Corrupt | BatchError::Malformed | BatchError::Offsets => {
+            BatchError::Corrupt | BatchError::Malformed | BatchError::Padded => {
                 invalid(why.to_string())
             }
         })?;
@@ -146,8 +146,7 @@ impl RawBatch {
                 format!("the batch has more than {headers_max} headers: send smaller batches");
             return Err(Code::MessageTooLarge.because(why));
         }
-        let is_unpacked = self.is_compressed && !records.is_compressed();
-        let memory = if is_unpacked { records.bytes() } else { 0 };
+        let memory = if records.is_rewritten { records.bytes() } else { 0 };
         Ok(Batch {
             sequence: self.sequence,
             is_transactional: self.is_transactional,

@@ -16,6 +16,7 @@ use tercet_streams::{Header, NewRecord, Sequence, StreamRecord};
 use crate::seeded;
 
 const LIMITS: BatchLimits = BatchLimits { bytes_max: 4096, records_max: 8 };
+const LARGE: BatchLimits = BatchLimits { bytes_max: 1 << 20, records_max: 1_000 };
 /// The places of fields in a batch.
 const VERSION: usize = 16;
 const ATTRIBUTES: usize = 21;
@@ -308,6 +309,8 @@ fn a_framing_that_some_consumers_cannot_read_is_stored_without_compression() {
         bytes
     };
     let size = u8::try_from(records.len()).unwrap();
+    let block = lz4_flex::block::compress(records);
+    let block_bytes = u8::try_from(block.len()).unwrap();
     let zstd_of_size = |stated| {
         [&[0x28, 0xb5, 0x2f, 0xfd, 0x20, stated, size << 3 | 1, size >> 5, 0], records].concat()
     };
@@ -318,7 +321,14 @@ fn a_framing_that_some_consumers_cannot_read_is_stored_without_compression() {
         ("linked blocks", 3, lz4_with(FrameInfo::new().block_mode(BlockMode::Linked)), false),
         ("all options", 3, lz4_with(checked.content_size(Some(size.into()))), true),
         ("two frames", 4, in_pieces(zstd), false),
-        ("a wrong checksum", 4, flipped(zstd(records), |length| length - 1), false),
+        ("two frames of LZ4", 3, in_pieces(lz4), false),
+        ("two streams of snappy", 2, in_pieces(xerial), false),
+        (
+            "the legacy frame",
+            3,
+            [&[2, 0x21, 0x4c, 0x18, block_bytes, 0, 0, 0], &block[..]].concat(),
+            false,
+        ),
         ("a wrong size", 4, zstd_of_size(size + 1), false),
         ("the right size", 4, zstd_of_size(size), true),
     ] {
@@ -385,14 +395,86 @@ fn the_number_of_records_is_limited_and_must_be_true() {
 }
 
 #[test]
-fn the_offsets_and_the_sizes_in_a_batch_must_be_true() {
-    let at = |seqs: [u64; 3]| encoded(&seqs.map(|seq| StreamRecord { seq, ..record("a") }));
-    let whole = at([1, 2, 3]);
+fn records_with_wrong_offsets_are_numbered_in_their_order() {
+    // From the 65th record on, the right offset takes a further byte.
+    let timed = |(time_ms, record)| StreamRecord { time_ms, ..record };
+    let records = Vec::from_iter((1..=70).rev().zip(sample().into_iter().cycle()).map(timed));
+    let right = encoded(&numbered(records.clone()));
+    for seq_at in [|_: u64| 1, |at: u64| 1 + 2 * at, |at: u64| 1 + (70 - at) % 70] {
+        let wrong =
+            (0..).zip(records.clone()).map(|(at, it)| StreamRecord { seq: seq_at(at), ..it });
+        let plain = patched(encoded(&Vec::from_iter(wrong)), LAST_DELTA, &69_i32.to_be_bytes());
+        let all = COMPRESSIONS.map(|(_, codec, with)| compressed(&plain, codec, with));
+        for batch in all.iter().chain([&plain]) {
+            let mut expected = decode_within(&right, LARGE).unwrap();
+            (expected.memory, expected.records.is_rewritten) = (right.len(), true);
+            assert_eq!(decode_within(batch, LARGE), Ok(expected));
+        }
+    }
+}
+
+#[test]
+fn a_wrong_checksum_of_zstd_is_refused() {
+    let mut batch = compressed(&encoded(&sample()), 4, zstd);
+    *batch.last_mut().unwrap() ^= 1;
+    assert_eq!(decode(&repaired(batch)), Err(Code::InvalidRecord));
+}
+
+#[test]
+fn much_padding_is_refused_and_a_little_is_not_stored() {
+    let plain = encoded(&sample());
+    let cases: [(u8, Compress, usize, &[u8]); 8] = [
+        // Empty blocks after the header.
+        (1, gzip, 10, &[2, 8, 0x20, 0x80, 0]),
+        (2, xerial, 16, &[0, 0, 0, 1, 0]),
+        (3, lz4, 15, &[1, 0, 0, 0, 0]),
+        (4, zstd, 6, &[0, 0, 0]),
+        // Empty frames.
+        (1, gzip, 0, &gzip(&[])),
+        (2, xerial, 0, &xerial(&[])),
+        (3, lz4, 0, &lz4(&[])),
+        (4, zstd, 0, &zstd(&[])),
+    ];
+    for (codec, compress, at, padding) in cases {
+        let whole = compress(&plain[RECORDS..]);
+        let with = |bytes: usize| {
+            let padding = padding.repeat(bytes / padding.len());
+            let batch =
+                compressed(&plain, codec, |_| [&whole[..at], &padding, &whole[at..]].concat());
+            RawBatch::new(&batch.into(), LARGE).unwrap().check(true)
+        };
+        let stored = with(1_000).unwrap().records;
+        assert_eq!((stored.bytes(), stored.to_records()), (plain.len(), as_new(&sample())));
+        let refusal = with(100_000).unwrap_err();
+        assert_eq!(refusal.code, Code::InvalidRecord);
+        assert!(refusal.to_string().contains("empty blocks"), "{padding:?}: {refusal}");
+    }
+}
+
+#[test]
+fn a_producer_may_flush_after_each_record_or_each_byte() {
+    let records = numbered(vec![record("the same line of a log, again and again"); 500]);
+    for (bytes, stays_compressed) in [(47, true), (1, false)] {
+        let batch = compressed(&encoded(&records), 1, |plain| {
+            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), Default::default());
+            for piece in plain.chunks(bytes) {
+                encoder.write_all(piece).and_then(|()| encoder.flush()).unwrap();
+            }
+            encoder.finish().unwrap()
+        });
+        let stored = decode_within(&batch, LARGE).unwrap().records;
+        assert_eq!(
+            (stored.is_compressed(), stored.to_records()),
+            (stays_compressed, as_new(&records))
+        );
+    }
+}
+
+#[test]
+fn the_sizes_in_a_batch_must_be_true() {
+    let whole = encoded(&numbered(vec![record("a"); 3]));
     let (first, size) = (RECORDS, whole.len());
     let lies = [
-        ("a hole", patched(at([1, 3, 4]), LAST_DELTA, &2_i32.to_be_bytes())),
-        ("a repetition", at([1, 1, 3])),
-        ("another order", patched(at([1, 3, 2]), LAST_DELTA, &2_i32.to_be_bytes())),
         ("a short record", patched(whole.clone(), first, &[whole[first] - 2])),
         ("a long record", patched(whole.clone(), first, &[whole[first] + 2])),
         ("a null of -2", patched(whole.clone(), first + 4, &[3])),

@@ -8,6 +8,7 @@
 #![allow(clippy::print_stderr, reason = "tests talk to people")]
 
 pub mod cluster;
+pub mod documents;
 pub mod load;
 mod random;
 pub mod timeline;

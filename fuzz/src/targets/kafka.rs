@@ -55,7 +55,7 @@ fn records_of(batch: &[u8]) -> Option<Vec<NewRecord>> {
     assert_eq!(stored.content_bytes, records.iter().map(NewRecord::bytes).sum::<usize>());
     let mut rest = if head.is_compressed() { &[] } else { &batch[RECORDS_AT..] };
     let offsets = std::iter::from_fn(|| Record::decode(&mut rest)).map(|it| it.offset_delta);
-    assert!(offsets.eq(0..head.count) || head.is_compressed());
+    assert!(offsets.eq(0..head.count) != stored.is_rewritten || head.is_compressed());
     Some(records)
 }
 

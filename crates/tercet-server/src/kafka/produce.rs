@@ -24,6 +24,7 @@ use super::transactions;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
 use crate::command::{Memory, Submission, of_stream};
+use crate::net::body::run_decompression;
 use crate::security::{Right, Scope};
 use crate::service::submit::Failure;
 use crate::service::{rights, submit};
@@ -183,7 +184,9 @@ impl Pipeline {
         }
         let before = taken.bytes();
         taken.make_room(before + raw.memory_max()).await;
-        let batch = raw.check(client.is_upgraded() && !stream.is_default());
+        let may_stay_compressed = client.is_upgraded() && !stream.is_default();
+        let input_bytes = if is_compressed { bytes.len() } else { 0 };
+        let batch = run_decompression(input_bytes, move || raw.check(may_stay_compressed)).await;
         taken.resize_anyway(before + batch.as_ref().map_or(0, |batch| batch.memory));
         // A bomb costs the time to decompress it, so the connection gets no second one.
         let mut batch = batch.map_err(refuse).inspect_err(|_| self.is_broken = is_compressed)?;

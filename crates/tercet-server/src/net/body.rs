@@ -10,6 +10,8 @@ use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use futures_util::StreamExt as _;
 use hyper::body::Body as _;
 use tercet_client::ApiError;
+use tercet_kafka::is_padded;
+use tokio::sync::Semaphore;
 
 use super::Problem;
 use super::headers::codings;
@@ -21,6 +23,31 @@ use crate::service::operations::ITEMS_MAX;
 
 /// The most bytes that one byte of gzip or deflate stands for.
 const INFLATION_MAX: usize = 1032;
+/// Longer input is not decompressed on a thread that serves clients.
+const INLINE_BYTES_MAX: usize = 256 << 10;
+
+/// Runs the decompression of so many bytes of input. Tiny blocks can make it take a hundred times the usual time,
+/// so long input goes to another thread.
+pub(crate) async fn run_decompression<T: Send + 'static>(
+    input_bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    static THREADS: Semaphore = Semaphore::const_new(2);
+    if input_bytes <= INLINE_BYTES_MAX {
+        return work();
+    }
+    let permit = THREADS.acquire().await;
+    let task = tokio::task::spawn_blocking(move || {
+        let _held = permit;
+        work()
+    });
+    match task.await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops the caller next.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
 
 /// Refuses a body of a kind that this node does not read.
 pub(crate) fn unsupported(why: impl Into<String>) -> Problem {
@@ -62,11 +89,12 @@ pub(crate) async fn whole_body(
         }
         whole.extend_from_slice(&piece);
     }
+    let mut body = Bytes::from(whole.into_boxed_slice());
     if !matches!(coding, Coding::None) {
-        let plain = whole.len().saturating_mul(INFLATION_MAX).min(bytes_max);
-        taken.prepare(whole.len() + plain, timeout).await?;
+        let plain = body.len().saturating_mul(INFLATION_MAX).min(bytes_max);
+        taken.prepare(body.len() + plain, timeout).await?;
+        body = run_decompression(body.len(), move || coding.decompress(body, bytes_max)).await?;
     }
-    let body = coding.decompress(whole.into_boxed_slice().into(), bytes_max)?;
     taken.prepare(decoded_max(&body), timeout).await?;
     Ok((body, taken))
 }
@@ -125,6 +153,14 @@ impl Coding {
         }
         if !rest.is_empty() {
             return Err(broken(&"bytes follow its end"));
+        }
+        if is_padded(body.len(), plain.len()) {
+            return Err(invalid(format!(
+                "the body has {} bytes, but only {} when it is decompressed: leave out the empty blocks, or \
+                 send it without compression",
+                body.len(),
+                plain.len()
+            )));
         }
         Ok(plain.into_boxed_slice().into())
     }

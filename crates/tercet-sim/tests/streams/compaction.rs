@@ -1,8 +1,8 @@
 //! Compaction in situations that the swarm reaches rarely or never: full disks, recoveries, and long runs.
 
-use tercet_replica::{
-    Compaction, FoundRecords, NewRecord, Obstacle, RecordBatch, RecordPage, StreamInfo,
-};
+mod sizes;
+
+use tercet_replica::{Compaction, FoundRecords, NewRecord, Obstacle, RecordPage, StreamInfo};
 
 use super::*;
 
@@ -82,35 +82,6 @@ fn a_pass_begins_when_the_tail_is_as_large_as_the_base() {
     let CleaningStatus { live_bytes, used_bytes, slack_bytes, .. } = cluster.cleaning();
     assert_eq!(live_bytes, cluster.table().bytes, "no other base is left");
     assert!(used_bytes < live_bytes * 5 / 2 + slack_bytes + 3 * SEGMENT_BYTES);
-}
-
-#[test]
-fn a_pass_does_not_enlarge_a_compressed_stream() {
-    let (mut cluster, mut random) = (
-        Cluster::with_table(WorldConfig { segment_bytes: 1 << 20, ..config(46) }, &[]),
-        Random::new(1),
-    );
-    let record = |key: u64| {
-        let value = format!(
-            r#"{{"id":{key},"cents":{},"user":"user{}"}}"#,
-            random.below(10_000),
-            random.below(1_000)
-        );
-        NewRecord {
-            key: Some(key.to_string().into()),
-            time_ms: Some(7),
-            ..Bytes::from(value).into()
-        }
-    };
-    for records in (0..20_000).map(record).collect::<Vec<_>>().chunks(5_000) {
-        let batch = Box::new(RecordBatch::of(records, true));
-        cluster.ask(vec![on("t", Action::Produce { batch, sent_bytes: 0 })]).unwrap();
-    }
-    cluster.settle();
-    let before = cluster.table().bytes;
-    cluster.compact();
-    cluster.holds(1..=20_000);
-    assert!(cluster.table().bytes < before * 11 / 10, "{before}: {:?}", cluster.table());
 }
 
 #[test]

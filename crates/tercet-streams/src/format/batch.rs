@@ -114,6 +114,15 @@ pub(crate) struct Survivors {
     pub(crate) bytes: Vec<u8>,
 }
 
+impl Survivors {
+    /// Returns the size that they add to their base.
+    pub(crate) fn size(&self) -> u64 {
+        let empty = Self { seqs: self.seqs.clone(), bytes: Vec::new(), ..*self };
+        let framing = Batch::length_of(&ClientName::ANONYMOUS, &Content::Survivors(empty));
+        (framing + self.bytes.len()) as u64 + OVERHEAD_BYTES
+    }
+}
+
 impl Content<'_> {
     /// Returns how many sequence numbers the records cover.
     pub(crate) fn count(&self) -> u32 {
@@ -298,7 +307,7 @@ impl<'a> Batch<'a> {
         let Some(Embedded { head, bytes, plain_bytes, .. }) = self.embedded() else {
             return self.record_bytes().map(|bytes| owner.slice_ref(bytes));
         };
-        head.records(&owner.slice_ref(bytes), (plain_bytes, plain_bytes)).ok().map(|it| it.0)
+        head.stored_records(&owner.slice_ref(bytes), plain_bytes)
     }
 
     /// Returns the records in what [`Self::unpack`] has returned.

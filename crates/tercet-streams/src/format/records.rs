@@ -45,6 +45,11 @@ impl HeaderBytes<'_> {
         matches!(self, Self::List([]) | Self::Kafka([]))
     }
 
+    pub(crate) const fn bytes(&self) -> usize {
+        let (Self::List(bytes) | Self::Kafka(bytes)) = self;
+        bytes.len()
+    }
+
     /// Returns headers whose values are slices of `owner`.
     pub(super) fn to_vec(&self, owner: &Bytes) -> Vec<Header> {
         let header = |(name, value): (&str, Option<&[u8]>)| Header {
@@ -85,7 +90,7 @@ pub(super) enum Encoding {
 }
 
 /// The records of a batch, in order. It ends early at one that is malformed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Records<'a> {
     /// The records that are left, without compression, and their number.
     pub(super) rest: &'a [u8],

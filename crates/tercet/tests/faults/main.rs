@@ -21,6 +21,7 @@ mod clients;
 mod compaction;
 mod compaction_faults;
 mod compat;
+mod compression;
 mod dev;
 mod diagnosis;
 mod dirs;

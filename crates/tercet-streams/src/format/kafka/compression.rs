@@ -1,19 +1,31 @@
-//! The four compressions of a batch. None makes much more than the allowed bytes before it fails.
+//! The four compressions of a batch. None makes much more than the allowed bytes before it fails, and the work of
+//! each is linear in its input and output.
 //!
 //! These decoders take more than those of some consumers, such as a second frame. So each says whether its input
 //! is *portable*: framed as Kafka's own producer does it. Any other batch is stored without compression.
 
-use std::io::{Read, Write as _};
+use std::io::{self, Read as _, Write as _};
 
 use bytes::Buf as _;
+use flate2::bufread::GzDecoder;
+use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
+use miniz_oxide::inflate::stream::{InflateState, inflate};
+use miniz_oxide::{DataFormat, MZFlush};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-use super::BatchError::{self, Corrupt, TooLarge, UnknownCodec};
+use super::BatchError::{self, Corrupt, Padded, TooLarge, UnknownCodec};
+use super::{GZIP, is_padded, lz4};
 
+const SNAPPY: i16 = 2;
+const LZ4: i16 = 3;
+const ZSTD: i16 = 4;
 /// The beginning of snappy in the framing of Java's library, and its two version numbers.
 const XERIAL: (&[u8], &[u8]) = (b"\x82SNAPPY\0", &[0, 0, 0, 1, 0, 0, 0, 1]);
-/// The beginning of a frame of LZ4.
-const LZ4: &[u8] = &[0x04, 0x22, 0x4d, 0x18];
+/// The most bytes that one byte of snappy stands for.
+const SNAPPY_RATIO_MAX: usize = 22;
+/// Each block of zstd may bring new tables, which every read would build. So a frame stays compressed only if its
+/// blocks have this many bytes on average.
+const ZSTD_BLOCK_BYTES_MIN: usize = 64;
 
 /// Decompresses the records of a batch into `out`, which is empty. `codec` is from its attributes, and not 0.
 /// Returns whether the input is portable.
@@ -23,88 +35,140 @@ pub(super) fn decompress(
     out: &mut Vec<u8>,
     bytes_max: usize,
 ) -> Result<bool, BatchError> {
-    let is_portable = match codec {
-        super::GZIP => gzip(input, out, bytes_max),
-        2 => snappy(input, out, bytes_max),
-        3 => read_all(&mut lz4_flex::frame::FrameDecoder::new(input), out, bytes_max)
-            .map(|()| after_lz4_frame(input) == Some(&[])),
-        4 => zstd(input, out, bytes_max),
-        _ => Err(UnknownCodec),
-    }?;
-    if out.len() > bytes_max { Err(TooLarge) } else { Ok(is_portable) }
-}
-
-/// Appends `plain` to `out` in gzip. A faster codec would let a compaction enlarge a stream of gzip or zstd.
-pub(super) fn put_gzip(out: &mut Vec<u8>, plain: &[u8]) {
-    let mut encoder = flate2::write::GzEncoder::new(out, flate2::Compression::default());
-    encoder.write_all(plain).and_then(|()| encoder.try_finish()).expect("memory takes all");
-}
-
-fn read_all(decoder: &mut dyn Read, out: &mut Vec<u8>, bytes_max: usize) -> Result<(), BatchError> {
-    decoder.take((bytes_max - out.len()) as u64 + 1).read_to_end(out).map(drop).map_err(|_| Corrupt)
-}
-
-fn gzip(mut input: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, BatchError> {
-    let mut members = 0;
-    while !input.is_empty() && out.len() <= bytes_max {
-        read_all(&mut flate2::bufread::GzDecoder::new(&mut input), out, bytes_max)?;
-        members += 1;
+    let frame = match codec {
+        GZIP => gzip,
+        SNAPPY => snappy,
+        LZ4 => lz4::frame,
+        ZSTD => zstd,
+        _ => return Err(UnknownCodec),
+    };
+    let (mut rest, mut is_portable) = (input, false);
+    while !rest.is_empty() {
+        let consumed = input.len() - rest.len();
+        // A stored batch has one frame, so this never refuses a read.
+        if is_padded(consumed, out.len()) {
+            return Err(Padded);
+        }
+        is_portable = frame(&mut rest, out, bytes_max)? && consumed == 0;
+        if out.len() > bytes_max {
+            return Err(TooLarge);
+        }
     }
-    Ok(members == 1)
+    Ok(is_portable)
 }
 
-fn snappy(input: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, BatchError> {
+/// Decompresses a stored batch that is invalid in a way that release 0.3.0 accepted: gzip that refers to bytes
+/// before its beginning, or LZ4 with corrupt bytes after an empty block.
+pub(super) fn decompress_leniently(
+    codec: i16,
+    input: &[u8],
+    plain_bytes: usize,
+) -> Option<Vec<u8>> {
+    let mut out = vec![0; plain_bytes];
+    let is_complete = match codec {
+        GZIP => {
+            let after_header = GzDecoder::new(input).into_inner();
+            let mut state = InflateState::new_boxed(DataFormat::Raw);
+            inflate(&mut state, after_header, &mut out, MZFlush::None).bytes_written == plain_bytes
+        }
+        LZ4 => lz4_flex::frame::FrameDecoder::new(input).read_exact(&mut out).is_ok(),
+        _ => false,
+    };
+    is_complete.then_some(out)
+}
+
+/// Appends `plain` to `out` as one portable frame, at the default level of the codec.
+pub(super) fn compress(codec: i16, plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
+    match codec {
+        GZIP => {
+            let mut encoder = flate2::write::GzEncoder::new(out, flate2::Compression::default());
+            encoder.write_all(plain)?;
+            encoder.try_finish()
+        }
+        SNAPPY => out.write_all(&snap::raw::Encoder::new().compress_vec(plain)?),
+        LZ4 => {
+            // Blocks share nothing, so larger ones are better for similar records.
+            let size = if plain.len() > 256 << 10 { BlockSize::Max4MB } else { BlockSize::Auto };
+            let mut encoder = FrameEncoder::with_frame_info(FrameInfo::new().block_size(size), out);
+            encoder.write_all(plain)?;
+            Ok(encoder.try_finish()?)
+        }
+        // The encoder of ruzstd finds no match across blocks of 128 KiB.
+        ZSTD => out.write_all(&zstd::bulk::compress(plain, zstd::DEFAULT_COMPRESSION_LEVEL)?),
+        _ => Err(io::Error::other(UnknownCodec)),
+    }
+}
+
+fn gzip(rest: &mut &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, BatchError> {
+    let room = (bytes_max - out.len()) as u64;
+    GzDecoder::new(rest).take(room + 1).read_to_end(out).map(|_| true).map_err(|_| Corrupt)
+}
+
+fn snappy(rest: &mut &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, BatchError> {
     let mut add = |block: &[u8]| {
         let (start, size) = (out.len(), snap::raw::decompress_len(block).map_err(|_| Corrupt)?);
         if size > bytes_max - start {
             return Err(TooLarge);
         }
-        out.resize(start + size, 0);
+        out.resize(start + size.min(SNAPPY_RATIO_MAX * block.len()), 0);
         let decompressed = snap::raw::Decoder::new().decompress(block, &mut out[start..]);
         decompressed.map(drop).map_err(|_| Corrupt)
     };
-    let Some(framed) = input.strip_prefix(XERIAL.0) else { return add(input).map(|()| true) };
-    let mut rest = framed.get(XERIAL.1.len()..).ok_or(Corrupt)?;
-    while !rest.is_empty() {
+    let Some(framed) = rest.strip_prefix(XERIAL.0) else {
+        return add(std::mem::take(rest)).map(|()| true);
+    };
+    *rest = framed.get(XERIAL.1.len()..).ok_or(Corrupt)?;
+    while !rest.is_empty() && !rest.starts_with(XERIAL.0) {
         let size = rest.try_get_u32().map_err(|_| Corrupt)?;
         add(rest.split_off(..size as usize).ok_or(Corrupt)?)?;
     }
     Ok(framed.starts_with(XERIAL.1))
 }
 
-/// Returns what follows a whole frame of LZ4. Java's client needs blocks that do not refer to each other.
-fn after_lz4_frame(input: &[u8]) -> Option<&[u8]> {
-    const INDEPENDENT: u8 = 0x20;
-    const BLOCK_CHECKSUMS: u8 = 0x10;
-    const CONTENT_SIZE: u8 = 0x08;
-    const CONTENT_CHECKSUM: u8 = 0x04;
-    let mut rest = input.strip_prefix(LZ4)?;
-    let flags = rest.try_get_u8().ok().filter(|flags| flags & INDEPENDENT != 0)?;
-    let bytes_if = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
-    rest = rest.get(2 + bytes_if(CONTENT_SIZE, 8)..)?;
-    while let size @ 1.. = rest.try_get_u32_le().ok()? {
-        // The highest bit says that the block is not compressed.
-        rest = rest.get((size & 0x7fff_ffff) as usize + bytes_if(BLOCK_CHECKSUMS, 4)..)?;
+/// The library's reader would first fill the window, whose size the client chooses.
+fn zstd(rest: &mut &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, BatchError> {
+    let mut decoder = FrameDecoder::new();
+    decoder.init(&mut *rest).map_err(|_| Corrupt)?;
+    let until = BlockDecodingStrategy::UptoBytes(bytes_max - out.len() + 1);
+    if !decoder.decode_blocks(rest, until).map_err(|_| Corrupt)? {
+        return Err(TooLarge);
     }
-    rest.get(bytes_if(CONTENT_CHECKSUM, 4)..)
+    let bytes = decoder.collect_to_writer(out).map_err(|_| Corrupt)?;
+    // The library leaves the checksum and the size to its caller. A size of 0 stands for none.
+    let checksum = decoder.get_checksum_from_data();
+    if checksum.is_some() && checksum != decoder.get_calculated_checksum() {
+        return Err(Corrupt);
+    }
+    Ok([0, bytes as u64].contains(&decoder.content_size())
+        && decoder.blocks_decoded() <= 2 + bytes / ZSTD_BLOCK_BYTES_MIN)
 }
 
-/// The library's reader would first fill the window, whose size the client chooses.
-fn zstd(mut input: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, BatchError> {
-    let (mut frames, mut is_true) = (0, false);
-    while !input.is_empty() && out.len() <= bytes_max {
-        let mut decoder = FrameDecoder::new();
-        decoder.init(&mut input).map_err(|_| Corrupt)?;
-        let until = BlockDecodingStrategy::UptoBytes(bytes_max - out.len() + 1);
-        if !decoder.decode_blocks(&mut input, until).map_err(|_| Corrupt)? {
-            return Err(TooLarge);
+#[cfg(test)]
+mod tests {
+    use super::super::{HEAD_BYTES, Head, VERSION};
+    use super::*;
+
+    #[test]
+    fn stored_batches_are_read_although_a_producer_could_not_send_them() {
+        let plain = [0; 3];
+        let [gzip, lz4] = [GZIP, LZ4].map(|codec| {
+            let mut out = Vec::new();
+            compress(codec, &plain, &mut out).map(|()| out).unwrap()
+        });
+        let (header, trailer) = (&gzip[..10], &gzip[gzip.len() - 8..]);
+        let (blocks, end) = lz4.split_at(lz4.len() - 4);
+        for (what, attributes, parts) in [
+            ("empty blocks", GZIP, [header, &[2, 8, 0x20, 0x80, 0].repeat(20_000), &gzip[10..]]),
+            ("a match before the beginning", GZIP, [header, &[3, 2, 0], trailer]),
+            (
+                "an empty and a corrupt block",
+                LZ4,
+                [blocks, &[1, 0, 0, 0, 0, 1, 0, 0, 0, 0xff], end],
+            ),
+        ] {
+            let batch = [vec![VERSION; HEAD_BYTES], parts.concat()].concat();
+            let head = Head { attributes, ..Head::of(&batch).unwrap() };
+            assert_eq!(head.stored_records(&batch.into(), plain.len()).expect(what), plain[..]);
         }
-        decoder.collect_to_writer(&mut *out).map_err(|_| Corrupt)?;
-        // The library leaves these two checks to its caller. A size of 0 stands for none.
-        let checksum = decoder.get_checksum_from_data();
-        is_true = (checksum.is_none() || checksum == decoder.get_calculated_checksum())
-            && [0, out.len() as u64].contains(&decoder.content_size());
-        frames += 1;
     }
-    Ok(frames == 1 && is_true)
 }

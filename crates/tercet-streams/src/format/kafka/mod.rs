@@ -13,6 +13,8 @@
 
 #[cfg(not(target_family = "wasm"))]
 mod compression;
+#[cfg(not(target_family = "wasm"))]
+mod lz4;
 mod sent;
 mod write;
 
@@ -36,7 +38,7 @@ pub const TRANSACTIONAL: i16 = 0x10;
 /// See [`TRANSACTIONAL`].
 pub const CONTROL: i16 = 0x20;
 /// The attributes that name the compression, and their value for gzip.
-const CODEC: i16 = 0x07;
+pub(crate) const CODEC: i16 = 0x07;
 const GZIP: i16 = 1;
 /// The first bytes that the length and the checksum cover.
 const AFTER_LENGTH: usize = 12;
@@ -144,6 +146,23 @@ impl Head {
             _ => Err(BatchError::UnknownCodec).inspect_err(|_| _ = (bytes_likely, bytes_max)),
         }
     }
+
+    /// Returns the records of a batch in the log, which take `plain_bytes` without their compression.
+    pub(crate) fn stored_records(&self, batch: &Bytes, plain_bytes: usize) -> Option<Bytes> {
+        let records = self.records(batch, (plain_bytes, plain_bytes));
+        #[cfg(not(target_family = "wasm"))]
+        if records.is_err() {
+            let (codec, input) = (self.attributes & CODEC, &batch[HEAD_BYTES..]);
+            return compression::decompress_leniently(codec, input, plain_bytes).map(Bytes::from);
+        }
+        records.ok().map(|(plain, _)| plain)
+    }
+}
+
+/// Returns whether compressed input is too long for what it yields. An encoder that flushes after each byte, or
+/// even begins a new frame, stays below that.
+pub const fn is_padded(compressed_bytes: usize, plain_bytes: usize) -> bool {
+    compressed_bytes.saturating_sub(64 << 10) > plain_bytes.saturating_mul(32)
 }
 
 /// Returns whether a batch with a complete head matches its checksum.

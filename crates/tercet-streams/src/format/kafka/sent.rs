@@ -4,12 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{APPEND_TIME, BatchWriter, CODEC, HEAD_BYTES, Head, Record, TRANSACTIONAL, get_header};
+use super::{
+    APPEND_TIME, BatchWriter, CODEC, GZIP, HEAD_BYTES, Head, Record, TRANSACTIONAL, get_header,
+    is_padded,
+};
 use crate::format::records::HeaderBytes;
 use crate::{Header, NewRecord, ProducerEpoch};
 
 /// Most records take less than so many times their compressed size.
 const RATIO_LIKELY: usize = 12;
+/// About the most that a codec adds to a small batch. It adds less than an eighth to a large one.
+const FRAME_BYTES: usize = 64;
 /// The most records that a refusal names.
 const KEYLESS_MAX: usize = 1_000;
 
@@ -22,15 +27,17 @@ pub enum BatchError {
     /// The compressed bytes are corrupt.
     #[error("the records cannot be decompressed")]
     Corrupt,
+    /// The compressed bytes are [far longer](is_padded) than the records.
+    #[error(
+        "the compressed records are over 32 times as long as their content: leave out the empty blocks or frames"
+    )]
+    Padded,
     /// They exceed the limit when they are decompressed.
     #[error("the records are too large")]
     TooLarge,
     /// The batch has another length or count than it states, or a record has other lengths.
     #[error("the records do not match their count and lengths, or a header's name is not UTF-8")]
     Malformed,
-    /// The records are not numbered as they come.
-    #[error("the offsets of the records do not count up from 0")]
-    Offsets,
 }
 
 /// A record batch of Kafka's protocol whose records are all well-formed, and numbered from 0.
@@ -48,6 +55,8 @@ pub struct RecordBatch {
     pub header_count: usize,
     /// The earliest and the latest of their times. Kafka has -1 for a record without a time.
     pub times_ms: (i64, i64),
+    /// Whether the batch was decompressed or renumbered, and so has memory of its own.
+    pub is_rewritten: bool,
     /// Whether each has a key.
     pub has_keys: bool,
     /// If only some have none: the positions of the first of these, for a refusal.
@@ -60,6 +69,7 @@ impl RecordBatch {
     /// Checks the records of a batch, which may take `plain_bytes_max` without compression. The result is
     /// compressed only if it `may_stay_compressed`, all consumers can decompress it, and it [has times](Self::has_times).
     /// Without times it is stored as a list, and the leader's thread must not decompress it for that.
+    /// Records with wrong offsets are numbered in their order, and lose their compression, too.
     ///
     /// # Errors
     /// Returns what is wrong with the records. The checksum is the caller's concern.
@@ -71,10 +81,16 @@ impl RecordBatch {
         let is_whole = |head: &Head| head.bytes == bytes.len() && head.count > 0;
         let head = Head::of(&bytes).filter(is_whole).ok_or(BatchError::Malformed)?;
         if head.last_delta != head.count - 1 {
-            return Err(BatchError::Offsets);
+            return Err(BatchError::Malformed);
         }
         let (plain, is_portable) =
             head.records(&bytes, (RATIO_LIKELY * bytes.len(), plain_bytes_max))?;
+        let sent_bytes = bytes.len() - HEAD_BYTES;
+        if is_padded(sent_bytes, plain.len()) {
+            return Err(BatchError::Padded);
+        }
+        // Otherwise each read would pay for the empty blocks again.
+        let is_dense = sent_bytes <= plain.len() + plain.len() / 8 + FRAME_BYTES;
         let mut batch = Self {
             bytes,
             head,
@@ -83,35 +99,50 @@ impl RecordBatch {
             largest_bytes: 0,
             header_count: 0,
             times_ms: (i64::MAX, i64::MIN),
+            is_rewritten: false,
             has_keys: true,
             keyless: Vec::new(),
             transaction: None,
         };
-        let (mut rest, mut has_some_key) = (&plain[..], false);
+        let (mut rest, mut has_some_key, mut is_numbered) = (&plain[..], false, true);
         for offset_delta in 0..head.count {
             let record = Record::decode(&mut rest).ok_or(BatchError::Malformed)?;
             batch.note(record).ok_or(BatchError::Malformed)?;
             has_some_key |= record.key.is_some();
-            if record.offset_delta != offset_delta {
-                return Err(BatchError::Offsets);
-            }
+            is_numbered &= record.offset_delta == offset_delta;
         }
         if !rest.is_empty() {
             return Err(BatchError::Malformed);
         }
+        let mut rest = &plain[..];
+        let records = (0_i32..).zip(std::iter::from_fn(move || Record::decode(&mut rest)));
         if has_some_key && !batch.has_keys {
-            let mut rest = &plain[..];
-            let records = std::iter::from_fn(|| Record::decode(&mut rest));
-            let keyless = records.filter(|record| record.key.is_none()).take(KEYLESS_MAX);
-            batch.keyless = keyless.map(|record| record.offset_delta).collect();
+            let keyless = records.clone().filter(|(_, record)| record.key.is_none());
+            batch.keyless = keyless.take(KEYLESS_MAX).map(|(at, _)| at).collect();
         }
-        if head.is_compressed() && !(may_stay_compressed && is_portable && batch.has_times()) {
-            let mut bytes = [&batch.bytes[..HEAD_BYTES], &plain].concat();
-            batch.head = Head { attributes: 0, bytes: bytes.len(), ..head };
-            batch.head.seal(&mut bytes);
-            batch.bytes = bytes.into();
+        let stays_compressed = may_stay_compressed && is_portable && is_dense && batch.has_times();
+        if !is_numbered {
+            let mut bytes = Vec::with_capacity(HEAD_BYTES + plain.len());
+            let mut writer = BatchWriter::begin(&mut bytes, 1);
+            for (at, Record { delta_ms, key, value, headers, .. }) in records {
+                let place = (1 + u64::from(at.cast_unsigned()), head.first_ms + delta_ms);
+                writer.push(&mut bytes, place, [key, value], HeaderBytes::Kafka(headers));
+            }
+            writer.end(&mut bytes, 1 + batch.count() as u64, 0);
+            batch.rewrite(bytes);
+        } else if head.is_compressed() && !stays_compressed {
+            batch.rewrite([&batch.bytes[..HEAD_BYTES], &plain].concat());
         }
         Ok(batch)
+    }
+
+    /// Replaces the batch by one with the same records, without compression.
+    fn rewrite(&mut self, mut bytes: Vec<u8>) {
+        let first_ms = Head::of(&bytes).expect("it has a head").first_ms;
+        self.head = Head { attributes: 0, bytes: bytes.len(), first_ms, ..self.head };
+        self.head.seal(&mut bytes);
+        (self.plain_bytes, self.is_rewritten) = (bytes.len() - HEAD_BYTES, true);
+        self.bytes = bytes.into_boxed_slice().into();
     }
 
     /// Checks the time and the headers of a record, and counts it.
@@ -145,7 +176,7 @@ impl RecordBatch {
                 headers.iter(),
             );
         }
-        writer.end(&mut bytes, 1 + records.len() as u64, 0, is_compressed);
+        writer.end(&mut bytes, 1 + records.len() as u64, if is_compressed { GZIP } else { 0 });
         Self::check(bytes.into(), usize::MAX / 2, true).expect("it was just encoded")
     }
 

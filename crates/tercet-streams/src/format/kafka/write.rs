@@ -24,16 +24,6 @@ impl BatchWriter {
         Self { start, first_seq, times_ms: (0, 0), count: 0 }
     }
 
-    /// Returns the number of records so far.
-    pub const fn count(&self) -> u32 {
-        self.count.cast_unsigned()
-    }
-
-    /// Returns the greatest time so far.
-    pub const fn greatest_ms(&self) -> u64 {
-        self.times_ms.1
-    }
-
     /// Adds a record with its sequence number, time, key and value.
     pub fn push<'a>(
         &mut self,
@@ -67,20 +57,20 @@ impl BatchWriter {
         i32::try_from(seq - self.first_seq).expect("a batch covers at most SEQS_MAX numbers")
     }
 
-    /// Ends the batch, which covers the numbers before `next_seq`. Returns the length of its records without
-    /// compression.
-    pub fn end(self, out: &mut Vec<u8>, next_seq: u64, flags: i16, compresses: bool) -> usize {
+    /// Ends the batch, which covers the numbers before `next_seq`, and compresses it as its attributes say.
+    /// Returns the length of its records without compression.
+    pub fn end(self, out: &mut Vec<u8>, next_seq: u64, attributes: i16) -> usize {
         let records_at = self.start + HEAD_BYTES;
         let plain_bytes = out.len() - records_at;
         #[cfg(not(target_family = "wasm"))]
-        if compresses {
+        if let codec @ 1.. = attributes & super::CODEC {
             let plain = out.split_off(records_at);
-            super::compression::put_gzip(out, &plain);
+            super::compression::compress(codec, &plain, out).expect("the codec is known");
         }
         let head = Head {
             first_offset: self.first_seq.cast_signed() - 1,
             bytes: out.len() - self.start,
-            attributes: flags | if compresses { super::GZIP } else { 0 },
+            attributes,
             last_delta: self.delta_of(next_seq - 1),
             first_ms: self.times_ms.0,
             greatest_ms: self.times_ms.1.cast_signed(),

@@ -99,8 +99,4 @@ impl Keys {
         let word = usize::try_from(offset / 64).ok().and_then(|word| self.replaced.get(word));
         word.is_some_and(|word| word >> (offset % 64) & 1 == 1)
     }
-
-    pub(super) fn len(&self) -> usize {
-        self.last.len()
-    }
 }

@@ -14,6 +14,7 @@
 //! 5. A pass belongs to a term and to its settings. The next leader deletes an unfinished base.
 //! 6. A pass needs room for a second base. It may borrow a little of the reserve, so that it can free a full disk.
 //! 7. The horizon never passes an open transaction. Aborted records neither stay nor replace others.
+//! 8. A batch keeps its codec.
 
 mod due;
 mod keys;
@@ -39,7 +40,8 @@ use crate::format::{Change, millis};
 use crate::index::{Bounds, Index};
 use crate::{Name, ReadError, TrimTo};
 
-/// The size of the survivors in one entry, or a quarter of a small segment. Requests of clients wait behind one at most.
+/// The size of the survivors in one entry, or a quarter of a small segment. A larger batch has an entry of its
+/// own. Requests of clients wait behind one at most.
 const ENTRY_BYTES: u64 = 256 << 10;
 /// The time between two searches for a stream that is due, and what each compacted stream adds to it.
 const INTERVAL: (Duration, Duration) = (Duration::from_millis(40), Duration::from_micros(50));
@@ -48,6 +50,8 @@ const REST_MIN: Duration = Duration::from_millis(250);
 /// A stream rests for so many times the duration of its pass: after one that failed, and before one that only
 /// time causes. Otherwise a short retention of tombstones would keep the leader copying.
 const REST_TIMES: u32 = 10;
+/// A pass measures its survivors first, unless the disk has room for so many times its stream.
+const AMPLE_TIMES: u64 = 4;
 /// The most unfinished bases that one entry deletes.
 const ABORTS_MAX: usize = 256;
 
@@ -168,7 +172,11 @@ impl<F: DiskFile> Compactor<F> {
         };
         let keys_max = node.keys_max.unwrap_or(KEYS_MAX);
         let entry_bytes = usize::try_from(ENTRY_BYTES.min(view.sizes.segment / 4)).expect("small");
-        let pass = Pass::new(subject, phase, (node.now, node.log_ms), (keys_max, entry_bytes));
+        let mut pass = Pass::new(subject, phase, (node.now, node.log_ms), (keys_max, entry_bytes));
+        let obstacle = self.rests.get(&subject.id).and_then(|rest| rest.obstacle);
+        pass.measures = matches!(obstacle, Some(Obstacle::Disk(_)))
+            || self.room(&view.sizes) / AMPLE_TIMES
+                < subject.base_bytes + subject.tail.live_bytes();
         self.pace = Pace::default();
         (self.last_id, self.stage) = (subject.id, Stage::Passing(Some(Box::new(pass))));
     }
@@ -261,8 +269,7 @@ impl<F: DiskFile> Compactor<F> {
             return Step::Switched;
         }
         let is_writing = matches!(pass.phase, Phase::Copying | Phase::Done);
-        let unwritten = pass.writer.outbox.iter().map(|it| it.bytes.len() as u64).sum();
-        let needed = pass.bytes_left.max(unwritten);
+        let left = pass.bytes_left();
         let step = match (&pass.phase, next) {
             _ if catalog.compaction_of(stream) != Some(pass.settings) => Step::Stopped(None),
             (Phase::Failed(_), _) => Step::Stopped(Some(Obstacle::Unreadable)),
@@ -280,7 +287,7 @@ impl<F: DiskFile> Compactor<F> {
                 );
                 Step::GoOn
             }
-            _ if needed > room => Step::Stopped(Some(Obstacle::Disk(needed))),
+            _ if left > room => Step::Stopped(Some(Obstacle::Disk(pass.written_bytes + left))),
             (_, None) => {
                 pass.begin_at(first_seq);
                 pass.next = draft.begin_pass(id);

@@ -6,6 +6,8 @@
 //!  that is too young or open there, or until the map   and packs the records that stay
 //!                            is full: the horizon
 //! ```
+//! Only packing shows how large the survivors are. So if space is short, *Measuring* comes before Copying: it does
+//! the same, but only adds up the sizes.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -15,7 +17,7 @@ use tercet_wal::DiskFile;
 use super::keys::Keys;
 use super::writer::BaseWriter;
 use crate::catalog::{Catalog, Cut, Extent, Outcome};
-use crate::format::{Batch, RecordRef};
+use crate::format::{Batch, RecordRef, Survivors};
 use crate::index::Lookup;
 use crate::{Compaction, Name, PendingRecords, ReadError, Reading, Start, StoredBatch, Undecoded};
 
@@ -31,6 +33,7 @@ pub(super) enum Phase<F> {
     /// The lookup, and the size that the tail must have before what it finds.
     Bounding(Lookup<F>, u64),
     Mapping,
+    Measuring,
     Copying,
     /// All survivors are in the outbox, or in the log.
     Done,
@@ -66,8 +69,8 @@ pub(crate) struct Pass<F> {
     /// The cut of the tail at the horizon, so far.
     pub(super) horizon: Cut,
     keys: Keys,
-    /// The mapped records that have no key, and so all stay.
-    keyless: u64,
+    /// Whether the survivors are measured before any is written.
+    pub(super) measures: bool,
     /// The tombstones before this number go.
     purge_before: u64,
     /// The id of the next base, once an entry creates it.
@@ -75,8 +78,10 @@ pub(crate) struct Pass<F> {
     pub(super) writer: BaseWriter,
     /// The size of the survivors in one entry.
     pub(super) entry_bytes: usize,
-    /// About the size that is still to be written.
-    pub(super) bytes_left: u64,
+    /// The size of the next base: the measured one, or else that of what it replaces.
+    expected_bytes: u64,
+    /// The part of it that is in the log.
+    pub(super) written_bytes: u64,
     /// The last outcome, with the tombstones that this pass has removed.
     outcome: Outcome,
     has_tombstones: bool,
@@ -128,12 +133,13 @@ impl<F: DiskFile> Pass<F> {
             left: tail.cut.first_seq..stable_seq,
             horizon: tail.cut,
             keys: Keys::new(&tail.seqs(), keys_max),
-            keyless: 0,
+            measures: false,
             purge_before: purge_before.unwrap_or(0),
             next: None,
             writer: BaseWriter::new(&tail.retention, log_ms, entry_bytes),
             entry_bytes,
-            bytes_left: base_bytes,
+            expected_bytes: base_bytes,
+            written_bytes: 0,
             outcome: Outcome { first_seq, tombstones, ..outcome },
             has_tombstones: false,
         }
@@ -142,7 +148,7 @@ impl<F: DiskFile> Pass<F> {
     /// Returns the read for the next job, if that needs one. The stream begins at `first_seq` by now.
     pub(crate) fn reading(&mut self, first_seq: u64) -> Option<Reading> {
         let is_reading = match self.phase {
-            Phase::Mapping => true,
+            Phase::Mapping | Phase::Measuring => true,
             Phase::Copying => self.next.is_some() && !self.has_entry(),
             Phase::Bounding(..) | Phase::Done | Phase::Needless | Phase::Failed(_) => false,
         };
@@ -181,9 +187,15 @@ impl<F: DiskFile> Pass<F> {
         let (next_seq, mut bytes) = (own.map_or(0, |id| tip.extent(id).next_seq), 0);
         while let Some(written) = self.writer.outbox.pop_front_if(|it| it.seqs.end <= next_seq) {
             bytes += written.bytes.len() as u64;
+            self.written_bytes += written.size();
         }
-        self.bytes_left = self.bytes_left.saturating_sub(bytes);
         bytes
+    }
+
+    /// Returns the size that is still to be written.
+    pub(super) fn bytes_left(&self) -> u64 {
+        let packed = self.writer.outbox.iter().map(Survivors::size).sum();
+        self.expected_bytes.saturating_sub(self.written_bytes).max(packed)
     }
 
     pub(crate) fn fail(&mut self, error: ReadError) {
@@ -210,15 +222,8 @@ impl<F: DiskFile> Pass<F> {
         }
         self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::Bounding(lookup, bytes_min) => self.bound(lookup, bytes_min),
-            Phase::Mapping if self.left.is_empty() => {
-                let records = self.horizon.first_seq - self.tail.cut.first_seq;
-                let bytes = self.horizon.dead_bytes.saturating_sub(self.tail.cut.dead_bytes);
-                let kept = u128::from(self.keys.len() as u64 + self.keyless) * u128::from(bytes);
-                let kept = kept.checked_div(records.into()).unwrap_or(0);
-                self.bytes_left += u64::try_from(kept).expect("no more than the tail");
-                self.left = self.outcome.first_seq..self.horizon.first_seq;
-                if self.left.is_empty() { Phase::Needless } else { Phase::Copying }
-            }
+            Phase::Mapping if self.left.is_empty() => self.end_mapping(),
+            Phase::Measuring => self.measure(),
             Phase::Copying if self.left.is_empty() && self.next.is_some() => {
                 self.writer.finish(self.horizon.first_seq);
                 Phase::Done
@@ -229,6 +234,28 @@ impl<F: DiskFile> Pass<F> {
             | Phase::Needless
             | Phase::Failed(_)) => phase,
         };
+    }
+
+    fn end_mapping(&mut self) -> Phase<F> {
+        self.left = self.outcome.first_seq..self.horizon.first_seq;
+        if self.left.is_empty() {
+            Phase::Needless
+        } else if self.measures {
+            self.expected_bytes = 0;
+            self.writer.begin_at(self.left.start);
+            Phase::Measuring
+        } else {
+            self.expected_bytes += self.horizon.dead_bytes.saturating_sub(self.tail.cut.dead_bytes);
+            Phase::Copying
+        }
+    }
+
+    fn measure(&mut self) -> Phase<F> {
+        if self.left.is_empty() {
+            self.writer.finish(self.horizon.first_seq);
+        }
+        self.expected_bytes += self.writer.outbox.drain(..).map(|it| it.size()).sum::<u64>();
+        if self.left.is_empty() { Phase::Copying } else { Phase::Measuring }
     }
 
     fn bound(&mut self, lookup: Lookup<F>, bytes_min: u64) -> Phase<F> {
@@ -268,17 +295,17 @@ impl<F: DiskFile> Pass<F> {
     fn take_records(&mut self, stored: &StoredBatch) -> Option<()> {
         let (batch, is_mapping) = (stored.batch(), matches!(self.phase, Phase::Mapping));
         let (unpacked, left) = (batch.unpack(&stored.bytes)?, self.left.clone());
-        let (mut records, is_compressed) =
-            (batch.records(&unpacked), batch.decompressed_bytes().is_some());
-        for record in records.by_ref().filter(|record| left.contains(&record.seq)) {
-            match record.key {
-                Some(key) if is_mapping => self.keys.insert(key, record.seq),
-                None if is_mapping => self.keyless += 1,
-                _ if self.keeps(&record) => {
-                    self.writer.push(record, batch.span.log_ms, is_compressed);
-                }
-                Some(_) | None => {}
+        let mut records = batch.records(&unpacked);
+        if is_mapping {
+            for record in records.by_ref().filter(|record| left.contains(&record.seq)) {
+                let Some(key) = record.key else { continue };
+                self.keys.insert(key, record.seq);
             }
+        } else {
+            let stay = records.by_ref().map(|it| left.contains(&it.seq) && self.keeps(&it));
+            let stay = Vec::from_iter(stay);
+            let all = batch.records(&unpacked).zip(&stay);
+            self.writer.add(&batch, all.filter_map(|(record, stays)| stays.then_some(record)));
         }
         records.is_complete().then_some(())
     }

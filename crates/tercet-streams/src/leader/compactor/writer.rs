@@ -1,17 +1,25 @@
 //! Packs the survivors of a pass into batches that cover all numbers of the base, without a gap.
 //!
-//! A trim by age or size removes whole batches. So a batch holds only records of about the same age, and a small
-//! part of what its stream may keep.
+//! A batch that loses no record is copied. The others are encoded again with their own codec, and in one piece,
+//! because similar records compress well only together.
+//!
+//! Small neighbours with the same codec are merged. A trim by age or size removes whole batches, so a merged one
+//! holds only records of about the same age, and a small part of what its stream may keep.
 
 use std::collections::VecDeque;
 
 use crate::Retention;
-use crate::format::kafka::BatchWriter;
-use crate::format::{RecordRef, Survivors, millis};
+use crate::format::kafka::{APPEND_TIME, BatchWriter, CODEC, Head};
+use crate::format::{Batch, RecordRef, Survivors, millis};
 
-/// An entry has at least so many batches. A read that begins among holes decodes one.
+/// A merged batch has at most this part of an entry. A read that begins among holes decodes one.
 const ENTRY_BATCHES: u64 = 4;
-/// A batch has at most this part of a limit of size, and spans at most this part of a limit of age.
+/// An unchanged batch is merged if it has at most these parts of a merged one, as it is stored and without
+/// compression: usually 1 KiB and 16 KiB. Its framing is then a large part of its size.
+const SMALL_PARTS: (usize, usize) = (64, 4);
+/// A larger batch is split, so that it fits into an entry however badly it compresses.
+const SPLIT_BYTES: usize = 15 << 20;
+/// A merged batch has at most this part of a limit of size, and spans at most this part of a limit of age.
 const PART: u64 = 8;
 /// Without a limit of age, it spans that part of its own age, or of this time in milliseconds.
 const AGE_MIN_MS: u64 = 60_000;
@@ -31,13 +39,19 @@ pub(super) struct BaseWriter {
     now_ms: u64,
 }
 
+/// The last batch. It may still have to cover the hole after it.
 #[derive(Debug)]
 struct Open {
-    writer: BatchWriter,
+    kind: Kind,
     bytes: Vec<u8>,
+    /// The number after its last record.
     next_seq: u64,
-    /// Whether a record of it came compressed, so that all are.
-    compresses: bool,
+}
+
+#[derive(Debug)]
+enum Kind {
+    Encoded { writer: BatchWriter, codec: i16 },
+    Copied { head: Head, plain_bytes: usize },
 }
 
 impl BaseWriter {
@@ -57,27 +71,68 @@ impl BaseWriter {
         }
     }
 
-    /// Sets the first number of the base.
+    /// Begins an empty base at this number.
     pub(super) fn begin_at(&mut self, first_seq: u64) {
-        assert!(self.open.is_none() && self.records == 0, "nothing is written yet");
-        self.next_seq = first_seq;
+        assert!(self.open.is_none() && self.outbox.is_empty(), "no batch is left");
+        (self.next_seq, self.records, self.log_ms) = (first_seq, 0, 0);
     }
 
-    /// Adds a record whose batch has this log time.
-    pub(super) fn push(&mut self, record: RecordRef<'_>, log_ms: u64, was_compressed: bool) {
-        let RecordRef { seq, time_ms, value, key, headers } = record;
-        let size = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
-        let is_full = |open: &Open| {
-            open.bytes.len() + size > self.bytes_max || seq - self.next_seq >= BatchWriter::SEQS_MAX
-        };
-        if self.open.as_ref().is_some_and(|open| is_full(open) || self.is_much_later(log_ms)) {
+    /// Adds the records that stay of a batch.
+    pub(super) fn add<'a>(
+        &mut self,
+        source: &Batch<'_>,
+        kept: impl Iterator<Item = RecordRef<'a>> + Clone,
+    ) {
+        let (count, bytes, next_seq) = kept.clone().fold((0, 0, 0), |(count, bytes, _), record| {
+            (count + 1, bytes + content_bytes(&record), record.seq + 1)
+        });
+        if count == 0 {
+            return;
+        }
+        let (embedded, span) = (source.embedded(), source.span);
+        let unchanged = embedded.filter(|it| {
+            let is_small = it.bytes.len() <= self.bytes_max / SMALL_PARTS.0
+                && it.plain_bytes <= self.bytes_max / SMALL_PARTS.1;
+            let is_whole = it.head.count == count && span.first_seq >= self.next_seq;
+            is_whole && !is_small && it.bytes.len() <= SPLIT_BYTES
+        });
+        if let Some(copy) = unchanged {
+            // The offsets of its records count from its first number, so another batch covers the hole before it.
+            self.close(Some(span.first_seq));
+            self.log_ms = self.log_ms.max(span.log_ms);
+            self.cover_up_to(span.first_seq, 0);
+            let kind = Kind::Copied { head: copy.head, plain_bytes: copy.plain_bytes };
+            self.open = Some(Open { kind, bytes: copy.bytes.to_vec(), next_seq });
+            return;
+        }
+        let codec = embedded.map_or(0, |it| it.head.attributes & CODEC);
+        let merges = self.open.as_ref().is_some_and(|open| {
+            matches!(open.kind, Kind::Encoded { codec: own, .. } if own == codec)
+                && open.bytes.len() + bytes <= self.bytes_max
+        });
+        if !merges || self.is_much_later(span.log_ms) {
             self.close(None);
         }
+        self.log_ms = self.log_ms.max(span.log_ms);
+        kept.for_each(|record| self.push(record, codec));
+    }
+
+    fn push(&mut self, record: RecordRef<'_>, codec: i16) {
+        let is_full = |open: &Open| {
+            open.bytes.len() + content_bytes(&record) > SPLIT_BYTES
+                || record.seq - self.next_seq >= BatchWriter::SEQS_MAX
+        };
+        if self.open.as_ref().is_some_and(is_full) {
+            self.close(None);
+        }
+        let RecordRef { seq, time_ms, value, key, headers } = record;
         self.cover_up_to(seq + 1, BatchWriter::SEQS_MAX);
-        self.log_ms = self.log_ms.max(log_ms);
-        let open = self.open.get_or_insert_with(|| Open::new(self.next_seq));
-        open.writer.push(&mut open.bytes, (seq, time_ms.cast_signed()), [key, value], headers);
-        (open.next_seq, open.compresses) = (seq + 1, open.compresses || was_compressed);
+        let open = self.open.get_or_insert_with(|| Open::new(self.next_seq, codec));
+        let Kind::Encoded { writer, .. } = &mut open.kind else {
+            unreachable!("a copy is not merged")
+        };
+        writer.push(&mut open.bytes, (seq, time_ms.cast_signed()), [key, value], headers);
+        open.next_seq = seq + 1;
     }
 
     /// Returns whether a log time is in another window than the last one. The windows are aligned powers of
@@ -90,33 +145,41 @@ impl BaseWriter {
 
     /// Ends the base before this number.
     pub(super) fn finish(&mut self, horizon: u64) {
-        self.close((horizon - self.next_seq <= BatchWriter::SEQS_MAX).then_some(horizon));
+        self.close(Some(horizon));
         self.cover_up_to(horizon, 0);
     }
 
     /// Adds empty batches until at most `left` numbers before `next_seq` are not covered.
     fn cover_up_to(&mut self, next_seq: u64, left: u64) {
         while next_seq - self.next_seq > left {
-            self.open = Some(Open::new(self.next_seq));
-            self.close(Some(next_seq.min(self.next_seq + BatchWriter::SEQS_MAX)));
+            self.open = Some(Open::new(self.next_seq, 0));
+            self.close(Some(next_seq));
         }
     }
 
-    /// Ends the open batch before `next_seq`, or else after its last record.
+    /// Ends the open batch as near to `next_seq` as it reaches, or else after its last record.
     fn close(&mut self, next_seq: Option<u64>) {
-        let Some(Open { writer, mut bytes, next_seq: own, compresses }) = self.open.take() else {
-            return;
+        let Some(Open { kind, mut bytes, next_seq: own }) = self.open.take() else { return };
+        let seqs =
+            self.next_seq..next_seq.unwrap_or(own).min(self.next_seq + BatchWriter::SEQS_MAX);
+        let plain_bytes = match kind {
+            Kind::Encoded { writer, codec } => writer.end(&mut bytes, seqs.end, codec),
+            Kind::Copied { head, plain_bytes } => {
+                let last_delta = i32::try_from(seqs.end - seqs.start - 1).expect("below SEQS_MAX");
+                let attributes = head.attributes & (CODEC | APPEND_TIME);
+                Head { attributes, last_delta, producer: (-1, -1, -1), ..head }.seal(&mut bytes);
+                plain_bytes
+            }
         };
-        let seqs = self.next_seq..next_seq.unwrap_or(own);
-        let (count, greatest_ms, records_before) =
-            (writer.count(), writer.greatest_ms(), self.records);
-        let plain_bytes = writer.end(&mut bytes, seqs.end, 0, compresses);
-        (self.next_seq, self.records) = (seqs.end, self.records + u64::from(count));
-        let log_ms = self.log_ms;
+        // The outbox is limited by the compressed sizes.
+        bytes.shrink_to_fit();
+        let (head, records_before) = (Head::of(&bytes).expect("it was just sealed"), self.records);
+        self.next_seq = seqs.end;
+        self.records += u64::from(head.count.cast_unsigned());
         self.outbox.push_back(Survivors {
             seqs,
-            log_ms,
-            greatest_ms,
+            log_ms: self.log_ms,
+            greatest_ms: head.greatest_ms.cast_unsigned(),
             records_before,
             plain_bytes,
             bytes,
@@ -125,9 +188,14 @@ impl BaseWriter {
 }
 
 impl Open {
-    fn new(first_seq: u64) -> Self {
+    fn new(first_seq: u64, codec: i16) -> Self {
         let mut bytes = Vec::new();
         let writer = BatchWriter::begin(&mut bytes, first_seq);
-        Self { writer, bytes, next_seq: first_seq, compresses: false }
+        Self { kind: Kind::Encoded { writer, codec }, bytes, next_seq: first_seq }
     }
+}
+
+/// Returns the size of a record's key, value and headers.
+fn content_bytes(RecordRef { key, value, headers, .. }: &RecordRef<'_>) -> usize {
+    key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) + headers.bytes()
 }
