@@ -10,8 +10,12 @@
 //! ```
 //! It needs them until one proves that all transactions have ended that began up to its position. After a
 //! stream's last marker it needs none.
+//!
+//! If there are too many, it drops the furthest, and searches for them again when it gets there. That search needs
+//! no proof: it looks only as far ahead as the longest of the dropped transactions reaches.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::format::{Batch, Marker};
 
@@ -24,42 +28,61 @@ const AHEAD_MAX: usize = 4096;
 pub(super) struct Aborts {
     /// The number of each marker, by the first number of its transaction.
     markers: BTreeMap<u64, u64>,
-    /// The numbers whose markers were seen or are not needed. The start is 0 before the first search.
-    seen: std::ops::Range<u64>,
-    /// The outcome of each batch before this number is known.
-    known_seq: u64,
-    /// The aborts from this number on may have been dropped.
+    /// How many of these were open at the read's position. They are never dropped, and the catalog limits them.
+    open_count: usize,
+    /// The numbers whose markers this search has seen or does not need. The start is 0 before it begins.
+    seen: Range<u64>,
+    /// The number after the last marker that any search has seen.
+    furthest_seq: u64,
+    /// Some search has seen the marker of each aborted batch before this number.
+    proven_seq: u64,
+    /// This search may have dropped the aborts from this number on.
     dropped_seq: u64,
+    /// The greatest distance from the first number of a dropped transaction to its marker.
+    dropped_length: u64,
     /// Whether the read needs markers before it can go on.
     pub(super) is_searching: bool,
 }
 
 impl Aborts {
     pub(super) const fn new() -> Self {
-        let markers = BTreeMap::new();
-        Self { markers, seen: 0..0, known_seq: 0, dropped_seq: u64::MAX, is_searching: false }
+        Self {
+            markers: BTreeMap::new(),
+            open_count: 0,
+            seen: 0..0,
+            furthest_seq: 0,
+            proven_seq: 0,
+            dropped_seq: u64::MAX,
+            dropped_length: 0,
+            is_searching: false,
+        }
     }
 
     /// Prepares for the record `seq`. The stream has no aborted records before `clean_seq`, its markers end
     /// before `aborted_seq`, and its stable end is `stable_seq`.
     pub(super) fn follow(&mut self, seq: u64, [clean_seq, aborted_seq, stable_seq]: [u64; 3]) {
         if seq >= self.dropped_seq {
-            *self = Self::new();
+            (self.seen, self.dropped_seq) = (0..0, u64::MAX);
         }
         let from = seq.max(clean_seq);
         self.seen =
             if self.seen.start == 0 { from } else { self.seen.start }..self.seen.end.max(from);
-        let known_seq = if self.seen.end >= aborted_seq { stable_seq } else { clean_seq };
-        self.known_seq = self.known_seq.max(known_seq);
-        self.is_searching = seq >= self.known_seq && seq < stable_seq;
+        let proven_seq = if self.seen.end >= aborted_seq { stable_seq } else { clean_seq };
+        self.proven_seq = self.proven_seq.max(proven_seq);
+        self.is_searching = seq >= self.known_seq() && seq < stable_seq;
         if self.is_searching {
             self.markers.retain(|_, marker_seq| *marker_seq > seq);
+            self.open_count = self.markers.range(..=seq).count();
         }
     }
 
     /// Returns the number before which the read may take batches.
     pub(super) fn known_seq(&self) -> u64 {
-        self.known_seq.min(self.dropped_seq)
+        let known_seq = self.proven_seq.min(self.dropped_seq);
+        if self.seen.end < self.furthest_seq {
+            return known_seq.min(self.seen.end.saturating_sub(self.dropped_length));
+        }
+        known_seq
     }
 
     /// Returns the number from which the next marker is needed, and how many numbers to search.
@@ -72,13 +95,22 @@ impl Aborts {
         let is_next =
             |it: &Marker| (it.after_previous..=batch.span.first_seq).contains(&self.seen.end);
         let Some(Marker { part, .. }) = batch.marker().filter(is_next) else { return };
-        self.markers.insert(part.first_seq, batch.span.first_seq);
-        (self.seen.end, self.known_seq) =
-            (batch.span.next_seq(), self.known_seq.max(part.stable_seq));
-        if self.markers.len() > AHEAD_MAX
+        self.add(part.first_seq, batch.span.seqs(), part.stable_seq, seq);
+    }
+
+    /// Notes the abort of the transaction that began at `first_seq`. Its marker has these numbers, and says that
+    /// all transactions before `stable_seq` have ended.
+    fn add(&mut self, first_seq: u64, marker: Range<u64>, stable_seq: u64, seq: u64) {
+        let is_new = self.markers.insert(first_seq, marker.start).is_none();
+        self.open_count += usize::from(is_new && first_seq <= seq);
+        (self.seen.end, self.furthest_seq) = (marker.end, self.furthest_seq.max(marker.end));
+        self.proven_seq = self.proven_seq.max(stable_seq);
+        if self.markers.len() > self.open_count + AHEAD_MAX
             && let Some(last) = self.markers.last_entry().filter(|last| *last.key() > seq)
         {
-            self.dropped_seq = self.dropped_seq.min(last.remove_entry().0);
+            let (first_seq, marker_seq) = last.remove_entry();
+            self.dropped_seq = self.dropped_seq.min(first_seq);
+            self.dropped_length = self.dropped_length.max(marker_seq.saturating_sub(first_seq));
         }
     }
 
@@ -87,5 +119,57 @@ impl Aborts {
         batch.transaction().is_some_and(|part| {
             self.markers.contains_key(&part.first_seq) || batch.marker().is_some()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Reads a stream of aborted transactions, each from its first number to its marker. Checks that each abort
+    /// is known at the first and the last number before its marker, and that no marker is read often.
+    fn read(transactions: impl Iterator<Item = Range<u64>>) {
+        let firsts = BTreeMap::from_iter(transactions.map(|it| (it.end, it.start)));
+        let begins = BTreeSet::from_iter(firsts.values().copied());
+        let (mut open, end) = (begins.clone(), firsts.last_key_value().unwrap().0 + 1);
+        let markers = BTreeMap::from_iter(firsts.iter().map(|(&at, &first)| {
+            open.remove(&first);
+            (at, (first, open.first().map_or(end, |it| *it).min(at + 1)))
+        }));
+        let (mut aborts, mut seq, mut taken) = (Aborts::new(), 1, 0);
+        while seq < end {
+            aborts.follow(seq, [0, end, end]);
+            if aborts.is_searching {
+                let (from, count) = aborts.wanted();
+                let next = *markers.range(from..).next().unwrap().0;
+                for (&at, &(first, stable)) in markers.range(next..next + count) {
+                    aborts.add(first, at..at + 1, stable, seq);
+                    taken += 1;
+                }
+                assert!(taken <= 4 * markers.len(), "{taken} markers up to {seq}");
+                assert!(aborts.markers.len() <= aborts.open_count + AHEAD_MAX);
+                continue;
+            }
+            for first in begins.get(&seq).into_iter().chain(firsts.get(&(seq + 1))) {
+                assert!(aborts.markers.contains_key(first), "{first} is visible at {seq}");
+            }
+            seq += 1;
+        }
+    }
+
+    #[test]
+    fn transactions_that_are_aborted_together_cost_a_few_searches() {
+        read((1..=6000).map(|seq| seq..6000 + seq));
+        read((1..=6000).map(|seq| seq..12_001 - seq));
+    }
+
+    #[test]
+    fn aborts_within_a_long_transaction_cost_a_few_searches() {
+        for length_max in [1, 300] {
+            let short = (1..50_000).map(|at| 2 * at..2 * (at + at * at % length_max) + 1);
+            read(short.chain(std::iter::once(1..101_000)));
+        }
     }
 }
