@@ -6,7 +6,8 @@
 //! ```
 //! One store is in flight at a time, and takes all changes up to its start.
 
-use std::collections::VecDeque;
+use std::cell::LazyCell;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::group::{Group, State};
@@ -272,10 +273,12 @@ impl<W> Durable<W> {
     /// Removes the members whose time is up.
     pub(super) fn expire(&mut self, step: &mut Step<'_, W>, is_gone: &impl Fn(&W) -> bool) {
         if let Some(group) = &mut self.group {
-            group.expire(step.shared.now, is_gone, |id| {
-                self.held.iter().any(|held| held.member.as_deref() == Some(id))
-                    || self.deferred.iter().any(|(_, call, _)| call.ask.member() == Some(id))
+            let owed = LazyCell::new(|| {
+                let held = self.held.iter().filter_map(|held| held.member.as_deref());
+                let deferred = self.deferred.iter().filter_map(|(_, call, _)| call.ask.member());
+                BTreeSet::from_iter(held.chain(deferred))
             });
+            group.expire(step.shared.now, is_gone, |id| owed.contains(id));
         }
         self.settle(step);
     }
@@ -305,10 +308,11 @@ impl<W> Durable<W> {
             self.fence = (group.fence(), revision);
         }
         if revision > self.committed {
-            group.check_invariants();
             if !step.lead.stores_groups {
+                group.check_invariants();
                 (self.committed, self.sent) = (revision, revision);
             } else if let Some(ticket) = self.attempts.begin(step.shared) {
+                group.check_invariants();
                 self.sent = revision;
                 step.shared.outputs.push_back(Output::Store {
                     ticket,

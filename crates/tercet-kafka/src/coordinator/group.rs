@@ -19,8 +19,13 @@ use bytes::Bytes;
 use super::io::{Answer, InLog, Rights, Stored};
 use super::memory::{Charge, Memory};
 use super::snapshot::{GROUP_BYTES_MAX, Phase, Profile, Snapshot};
+use super::totals::Totals;
 use crate::code::Code;
 use crate::groups::{Description, MemberDescription, MemberId, Membership, SyncRequest, Synced};
+
+/// A group that rebalances is stored when one in so many of its members has left, or after this delay.
+const DEPARTURE_SHARE: usize = 32;
+const DEPARTURE_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
@@ -48,6 +53,10 @@ pub(super) struct Group<W> {
     /// The name of the client that has joined last under this leader.
     pub(super) owner: String,
     pub(super) members: BTreeMap<String, Member<W>>,
+    pub(super) totals: Totals,
+    pub(super) next_rank: u64,
+    /// How many members have left without a new revision, and when that is due.
+    pub(super) departures: Option<(usize, Duration)>,
     /// The ids that were given to clients which have not joined with them yet, and when they expire. They are
     /// not stored: such a client just asks the next leader for another.
     pub(super) pending: BTreeMap<String, (Duration, Charge)>,
@@ -104,7 +113,7 @@ impl<W> Member<W> {
 }
 
 impl<W> Group<W> {
-    pub(super) const fn empty(generation: i32, protocol_type: String) -> Self {
+    pub(super) fn empty(generation: i32, protocol_type: String) -> Self {
         Self {
             state: State::Empty,
             generation,
@@ -113,6 +122,9 @@ impl<W> Group<W> {
             leader: String::new(),
             owner: String::new(),
             members: BTreeMap::new(),
+            totals: Totals::default(),
+            next_rank: 0,
+            departures: None,
             pending: BTreeMap::new(),
             assignments: None,
             revision: 0,
@@ -150,7 +162,7 @@ impl<W> Group<W> {
                 waiter: None,
                 profile,
             };
-            self.members.insert(id, member);
+            self.insert(id, member);
         }
         self.state = match phase {
             Phase::Preparing => State::Preparing { earliest: None, deadline: now + timeout },
@@ -180,11 +192,14 @@ impl<W> Group<W> {
 
     /// Returns the generation with which the log accepts commits once this group is stored.
     pub(super) fn fence(&self) -> Option<i32> {
-        self.members.values().any(|member| !member.is_newcomer).then_some(self.generation)
+        (self.members.len() > self.totals.newcomers).then_some(self.generation)
     }
 
     pub(super) fn check_invariants(&self) {
         assert_eq!(self.state == State::Empty, self.members.is_empty());
+        let mut totals = Totals::default();
+        self.members.iter().for_each(|(id, member)| totals.add(id, member));
+        assert_eq!(totals, self.totals);
         if matches!(self.state, State::Completing | State::Stable) {
             assert!(self.members.contains_key(&self.leader), "generation {}", self.generation);
             let may_wait = self.state == State::Completing;
@@ -206,12 +221,11 @@ impl<W> Group<W> {
     }
 
     pub(super) fn reads(&self, topic: &str) -> bool {
-        self.members.values().any(|member| member.profile.topics.contains_key(topic))
+        self.totals.topics.contains_key(topic)
     }
 
     pub(super) fn is_readable_by(&self, rights: &Rights) -> bool {
-        let mut topics = self.members.values().flat_map(|member| member.profile.topics.keys());
-        rights.may_read("") || topics.all(|topic| rights.may_read(topic))
+        rights.may_read("") || self.totals.topics.keys().all(|topic| rights.may_read(topic))
     }
 
     /// Returns whether a client that is no member may see and change the group.
@@ -225,8 +239,7 @@ impl<W> Group<W> {
     }
 
     pub(super) fn id_of_instance(&self, instance: Option<&String>) -> Option<&String> {
-        instance?;
-        self.members.iter().find(|(_, it)| it.profile.instance.as_ref() == instance).map(|it| it.0)
+        self.totals.instances.get(instance?)
     }
 
     /// Checks that these are the names of a member.
@@ -268,21 +281,23 @@ impl<W> Group<W> {
         waiter: W,
         memory: &mut Memory,
     ) {
-        let id = request.of.member.id.clone();
+        let (id, was_stable) = (request.of.member.id.clone(), self.state == State::Stable);
         if let Err(refusal) = self.accept_sync(now, request, memory) {
             return self.answers.push((waiter, Some(id), refusal));
         }
         self.answer(now, &id, Answer::Refused(Code::RebalanceInProgress));
-        let member = self.members.get_mut(&id).expect("it was heard");
-        (member.waiter, member.sync_deadline) = (Some(waiter), None);
-        if self.state == State::Stable {
-            self.answer_all(now, |group, _, member| {
-                Answer::Synced(Synced {
-                    protocol_type: group.protocol_type.clone(),
-                    protocol: group.protocol.clone(),
-                    assignment: member.assignment.clone(),
-                })
-            });
+        self.wait(&id, waiter);
+        let synced = |group: &Self, _: &str, member: &Member<W>| {
+            Answer::Synced(Synced {
+                protocol_type: group.protocol_type.clone(),
+                protocol: group.protocol.clone(),
+                assignment: member.assignment.clone(),
+            })
+        };
+        if was_stable {
+            self.answer(now, &id, synced(self, &id, &self.members[&id]));
+        } else if self.state == State::Stable {
+            self.answer_all(now, synced);
         }
     }
 
@@ -339,12 +354,29 @@ impl<W> Group<W> {
             } else {
                 self.check_member(leaver).map(|()| leaver.id.clone())?
             };
-            self.remove(now, &id);
+            self.depart(now, &id);
             Ok(())
         };
         Answer::Left(
             leavers.iter().map(leave).map(|left| left.err().unwrap_or(Code::None)).collect(),
         )
+    }
+
+    /// Removes a member that leaves. Each store has all members, so one for each departure would take quadratic
+    /// work. During a rebalance it is safe to put it off: a new leader would only wait for the member's session
+    /// to end, and no partition moves before the next generation is stored.
+    fn depart(&mut self, now: Duration, id: &str) {
+        let (count, due) = self.departures.unwrap_or((0, now + DEPARTURE_DELAY));
+        let stored = self.members.len() - self.totals.newcomers;
+        if self.members[id].is_newcomer {
+            self.remove(now, id);
+        } else if self.is_preparing() && (count + 1) * DEPARTURE_SHARE < stored {
+            self.take_out(now, id, Code::UnknownMemberId);
+            self.departures = Some((count + 1, due));
+        } else {
+            self.remove(now, id);
+            self.departures = None;
+        }
     }
 
     /// As in Kafka, only a stable group shows its protocol, its subscriptions and its assignments.
@@ -382,9 +414,11 @@ impl<W> Group<W> {
         is_held: impl Fn(&str) -> bool,
     ) {
         self.pending.retain(|_, (expires, _)| now < *expires);
+        self.revision += u64::from(self.departures.take_if(|(_, due)| now >= *due).is_some());
         let mut expired = Vec::new();
         for (id, member) in &mut self.members {
             if member.waiter.take_if(|waiter| is_gone(waiter)).is_some() {
+                self.totals.waiting -= 1;
                 member.expires = now;
                 member.renew(now);
             }
@@ -423,9 +457,30 @@ impl<W> Group<W> {
         self.revision += 1;
     }
 
-    pub(super) fn remove(&mut self, now: Duration, id: &str) {
-        self.answer(now, id, Answer::Refused(Code::UnknownMemberId));
+    pub(super) fn insert(&mut self, id: String, member: Member<W>) {
+        self.totals.add(&id, &member);
+        self.next_rank = self.next_rank.max(member.rank + 1);
+        assert!(self.members.insert(id, member).is_none(), "the ids of members are unique");
+    }
+
+    /// Takes a member out of the table. If it waits, it gets this code.
+    pub(super) fn take_out(&mut self, now: Duration, id: &str, code: Code) -> Member<W> {
+        self.answer(now, id, Answer::Refused(code));
         let member = self.members.remove(id).expect("only members are removed");
+        self.totals.subtract(id, &member);
+        member
+    }
+
+    /// Lets a member wait for an answer.
+    pub(super) fn wait(&mut self, id: &str, waiter: W) {
+        let member = self.members.get_mut(id).expect("only members wait");
+        assert!(member.waiter.replace(waiter).is_none(), "its last request was answered");
+        self.totals.waiting += 1;
+        member.sync_deadline = None;
+    }
+
+    pub(super) fn remove(&mut self, now: Duration, id: &str) {
+        let member = self.take_out(now, id, Code::UnknownMemberId);
         self.revision += u64::from(!member.is_newcomer);
         self.rebalance(now);
     }
@@ -434,6 +489,7 @@ impl<W> Group<W> {
     pub(super) fn answer(&mut self, now: Duration, id: &str, answer: Answer) {
         let member = self.members.get_mut(id).expect("only members are answered");
         if let Some(waiter) = member.waiter.take() {
+            self.totals.waiting -= 1;
             member.renew(now);
             self.answers.push((waiter, Some(id.to_owned()), answer));
         }

@@ -102,7 +102,7 @@ impl<W> Group<W> {
     ) {
         let id = applicant.id.clone();
         match self.admit(now, applicant, in_log, (memory, initial_delay)) {
-            Ok(()) => self.members.get_mut(&id).expect("it was admitted").waiter = Some(waiter),
+            Ok(()) => self.wait(&id, waiter),
             Err(answer) => self.answers.push((waiter, Some(id), answer)),
         }
     }
@@ -144,8 +144,8 @@ impl<W> Group<W> {
             self.members.entry(id.clone()).and_modify(|member| member.renew(now));
             return Err(Answer::Joined(self.joined(&id).into()));
         }
-        let others = self.members.iter().filter(|(id, _)| Some(*id) != old_id.as_ref());
-        let size = others.map(|(id, it)| it.profile.bytes(id)).sum::<usize>() + profile.bytes(&id);
+        let replaced = old.zip(old_id.as_ref()).map_or(0, |(old, id)| old.profile.bytes(id));
+        let size = self.totals.bytes - replaced + profile.bytes(&id);
         if size > GROUP_BYTES_MAX {
             return Err(Answer::Denied(Code::GroupMaxSizeReached.because(format!(
                 "its members would have {size} bytes, and the limit is {GROUP_BYTES_MAX}: divide the group"
@@ -167,7 +167,7 @@ impl<W> Group<W> {
             let member = Member {
                 profile,
                 charge,
-                rank: self.members.values().map(|it| it.rank + 1).max().unwrap_or(0),
+                rank: self.next_rank,
                 is_newcomer: true,
                 assignment: Bytes::new(),
                 expires: now + NEWCOMER_TIMEOUT,
@@ -178,15 +178,14 @@ impl<W> Group<W> {
             return Ok(());
         };
         let code = if is_known { Code::RebalanceInProgress } else { Code::FencedInstanceId };
-        self.answer(now, &old_id, Answer::Refused(code));
-        let old = self.members.remove(&old_id).expect("it was found");
+        let old = self.take_out(now, &old_id, code);
         let keeps_topics = is_same_type && reads_alike(&old.profile, &profile);
         let mut member = Member { profile, charge, sync_deadline: None, ..old };
         member.renew(now);
         // The stored member is good enough until the next generation, unless its id or its topics have changed.
         let has_changed = !is_known || !keeps_topics;
         self.revision += u64::from(has_changed && !member.is_newcomer);
-        self.members.insert(id.clone(), member);
+        self.insert(id.clone(), member);
         let old_leader = self.leader.clone();
         if old_leader == old_id {
             self.leader.clone_from(&id);
@@ -220,9 +219,13 @@ impl<W> Group<W> {
             return Err(not_authorized());
         }
         let old_id = found.map_err(Answer::Refused)?;
-        let others = || self.members.iter().filter(|(id, _)| Some(*id) != old_id).map(|it| it.1);
-        let is_common = |name: &str| others().all(|it| it.profile.subscription(name).is_some());
-        let agrees = (*protocol_type == self.protocol_type || others().next().is_none())
+        let old = old_id.map(|id| &self.members[id].profile);
+        let others = self.members.len() - usize::from(old.is_some());
+        let is_common = |name: &str| {
+            let own = usize::from(old.is_some_and(|old| old.subscription(name).is_some()));
+            self.totals.protocols.get(name).map_or(0, |count| count - own) == others
+        };
+        let agrees = (*protocol_type == self.protocol_type || others == 0)
             && profile.protocols.iter().any(|(name, _)| is_common(name));
         agrees.then(|| old_id.cloned()).ok_or(Answer::Refused(Code::InconsistentGroupProtocol))
     }
@@ -247,7 +250,7 @@ impl<W> Group<W> {
     fn add(&mut self, now: Duration, id: String, member: Member<W>, initial_delay: Duration) {
         let timeout = member.profile.rebalance_timeout.max(initial_delay);
         self.pending.remove(&id);
-        assert!(self.members.insert(id, member).is_none(), "the ids of members are unique");
+        self.insert(id, member);
         let earliest = Some(now + initial_delay);
         match self.state {
             State::Empty => self.state = State::Preparing { earliest, deadline: now + timeout },
@@ -262,7 +265,7 @@ impl<W> Group<W> {
     /// Begins the next generation if all members have joined it, or if the time is up.
     pub(super) fn advance(&mut self, now: Duration) {
         let State::Preparing { earliest, deadline } = self.state else { return };
-        let is_complete = self.members.values().all(|member| member.waiter.is_some())
+        let is_complete = self.totals.waiting == self.members.len()
             && earliest.map_or(self.pending.is_empty(), |earliest| now >= earliest);
         if now >= deadline {
             // A static member keeps its partitions until its session ends.
@@ -286,6 +289,7 @@ impl<W> Group<W> {
         self.leader = leader;
         (self.state, self.protocol) = (State::Completing, self.vote());
         self.raise_generation();
+        self.totals.newcomers = 0;
         for member in self.members.values_mut() {
             member.is_newcomer = false;
             member.sync_deadline = member.waiter.is_some().then_some(now + timeout);
@@ -295,6 +299,7 @@ impl<W> Group<W> {
 
     fn raise_generation(&mut self) {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
+        self.departures = None;
         self.revision += 1;
     }
 
@@ -304,11 +309,10 @@ impl<W> Group<W> {
         let mut joined: Vec<_> =
             self.members.iter().filter(|(_, it)| it.waiter.is_some()).collect();
         joined.sort_by_key(|(id, member)| (**id != self.leader, member.rank));
-        let topics: BTreeSet<_> =
-            self.members.values().flat_map(|it| it.profile.topics.keys()).collect();
-        let may_lead =
-            |it: &Member<W>| topics.iter().all(|topic| it.profile.rights.may_read(topic));
-        joined.into_iter().find(|(_, member)| may_lead(member)).map(|(id, _)| id.clone())
+        let mut tried = BTreeSet::new();
+        joined.retain(|&(_, member)| tried.insert(&member.profile.rights.prefixes));
+        let found = joined.into_iter().find(|(_, it)| self.is_readable_by(&it.profile.rights));
+        found.map(|(id, _)| id.clone())
     }
 
     /// Each member votes for its favourite among the protocols that all know. The leader breaks a tie.
@@ -326,7 +330,8 @@ impl<W> Group<W> {
     }
 
     fn joined(&self, id: &str) -> Joined {
-        let mut members: Vec<_> = self.members.iter().filter(|_| id == self.leader).collect();
+        let mut members =
+            if id == self.leader { Vec::from_iter(&self.members) } else { Vec::new() };
         members.sort_by_key(|(_, member)| member.rank);
         let member = |(id, member): (&String, &Member<W>)| {
             let subscription = member.profile.subscription(&self.protocol);

@@ -13,6 +13,8 @@
 //! deposed leader that has expired its members cannot tell them so, because it cannot store that.
 //!
 //! Heartbeats are not stored. Instead each member gets a whole session timeout when its group is loaded.
+//! The members that leave a large group during a rebalance are stored in batches, after their answers
+//! (`Group::depart`).
 
 mod durable;
 mod group;
@@ -21,6 +23,7 @@ mod join;
 mod memory;
 mod offsets;
 mod snapshot;
+mod totals;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -202,6 +205,14 @@ impl<W> Coordinator<W> {
     /// Returns the number of the groups in memory, and the bytes that their members are charged.
     pub fn usage(&self) -> (usize, usize) {
         (self.term.as_ref().map_or(0, |term| term.groups.len()), self.shared.memory.used())
+    }
+
+    /// Returns the size of a group's members and assignments, or 0 if it is not in memory.
+    pub fn bytes_of(&self, name: &str) -> usize {
+        let group = self.term.as_ref().and_then(|term| term.groups.get(name)?.group.as_ref());
+        group.map_or(0, |group| {
+            group.totals.bytes + group.members.values().map(|it| it.assignment.len()).sum::<usize>()
+        })
     }
 
     fn pass_time(&mut self, now: Duration) {

@@ -1,6 +1,7 @@
 //! Consumer groups, with a clock that the tests move and a log that they can hold up.
 
 mod durability;
+mod large;
 mod membership;
 mod neighbours;
 mod random;
