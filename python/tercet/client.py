@@ -277,6 +277,9 @@ def _send(
     has_seq = any(numbers & part.keys() for kind in parts.values() for part in kind)
     lists = (f'"{kind}":[{",".join(map(_dumps, parts[kind]))}]' for kind in parts)
     answer = transport.append(f"{{{','.join(lists)}}}".encode(), idempotency_key, has_seq=has_seq)
+    if parts.get("trims"):
+        for warning in answer.get("warnings", []):
+            warnings.warn(warning, stacklevel=3)
     return [
         Appended(part["stream"], part["first_seq"], part["last_seq"], answer["duplicate"])
         for part in answer["appends"]

@@ -145,6 +145,13 @@ def test_a_trim_fails_only_the_reader_that_it_overtakes(client, stream):
     assert caught.value.first_seq == 3
 
 
+def test_a_trim_of_a_compacted_stream_warns(shared, client, stream):
+    run("tercet", "stream", "create", stream.name, "--compact", url=shared.url)
+    stream.append("1.50", key="tea")
+    with pytest.warns(UserWarning, match="the latest record of a key"):
+        client.atomic().trim(stream, keep=0).send()
+
+
 def compact(cluster, stream, is_done):
     def has_effect():
         run("tercet", "stream", "compact", stream.name, url=cluster.url)

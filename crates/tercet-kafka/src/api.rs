@@ -421,8 +421,14 @@ impl Response {
     pub fn encode_in_pieces(&self, to: &Header) -> Vec<Bytes> {
         let Header { api, version, correlation_id, .. } = *to;
         let is_flexible = api.is_flexible(version);
-        let mut w =
-            Writer { api, version, is_flexible, out: Vec::with_capacity(128), shared: Vec::new() };
+        let mut w = Writer {
+            api,
+            version,
+            is_flexible,
+            out: Vec::with_capacity(128),
+            shared: Vec::new(),
+            message_bytes: 0,
+        };
         w.i32(0).i32(correlation_id);
         // A client reads this header before it knows which versions the node has.
         if api != Api::ApiVersions {
@@ -483,7 +489,7 @@ impl Response {
             Self::ElectLeaders(code, topics) => w
                 .throttle(0)
                 .since(1, |w| w.code(*code))
-                .topics(topics, |w, refusal| w.code(refusal.code).string(&refusal.message)),
+                .topics(topics, |w, refusal| w.code(refusal.code).message(Some(refusal))),
             Self::ListPartitionReassignments(result) => {
                 w.throttle(0).code_of(result).message_of(result).empty_array()
             }

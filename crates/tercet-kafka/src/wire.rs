@@ -17,6 +17,10 @@ pub type Topics<T, N = String> = Vec<(N, Vec<(i32, T)>)>;
 /// The longest string, in bytes.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
+/// A response has no further error messages after so many bytes of them. Each can be a hundred times as long
+/// as its part of the request.
+const MESSAGE_BYTES_MAX: usize = 256 << 10;
+
 /// From this size on, copying records costs more than a write of their own.
 const SHARED_BYTES_MIN: usize = 64 << 10;
 
@@ -199,6 +203,8 @@ pub(crate) struct Writer {
     pub(crate) out: Vec<u8>,
     /// The parts that are not copied, each with its place in `out`.
     pub(crate) shared: Vec<(usize, Bytes)>,
+    /// The size of the error messages so far.
+    pub(crate) message_bytes: usize,
 }
 
 impl Writer {
@@ -281,7 +287,14 @@ impl Writer {
 
     /// Appends the message of a result, or null.
     pub(crate) fn message_of<T>(&mut self, result: &Result<T, Refusal>) -> &mut Self {
-        self.nullable_string(result.as_ref().err().map(|refusal| refusal.message.as_str()))
+        self.message(result.as_ref().err())
+    }
+
+    pub(crate) fn message(&mut self, refusal: Option<&Refusal>) -> &mut Self {
+        let message = refusal.map(|refusal| refusal.message.as_str());
+        let message = message.filter(|it| !it.is_empty() && self.message_bytes < MESSAGE_BYTES_MAX);
+        self.message_bytes += message.map_or(0, str::len);
+        self.nullable_string(message)
     }
 
     pub(crate) fn string(&mut self, text: &str) -> &mut Self {

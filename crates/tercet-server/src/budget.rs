@@ -154,6 +154,11 @@ impl Budget {
         }
     }
 
+    /// Returns whether more is counted than the limit allows.
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.all.taken.get() > self.all.bytes_max
+    }
+
     fn overtake(&self, bytes: usize) -> Option<Reservation> {
         let permits = u32::try_from(bytes >> 10).ok()?;
         let permit = Arc::clone(&self.all.overtaking).try_acquire_many_owned(permits).ok()?;
@@ -304,6 +309,17 @@ impl Reservation {
         while !self.has_room(bytes) {
             let permit = tokio::time::timeout(PAUSE, &mut overdraft).await;
             self.overdraft = permit.ok().map(|permit| permit.expect("it is never closed"));
+        }
+    }
+
+    /// Waits for room, and grows to this size. The caller must keep the reservation until the memory is free,
+    /// because it may have the overdraft.
+    pub(crate) async fn grow(&mut self, bytes: usize) {
+        if self.bytes() > SMALL_BYTES || bytes <= SMALL_BYTES {
+            self.make_room(bytes).await;
+            self.resize_anyway(bytes);
+        } else {
+            *self = self.budget.reserve(bytes).await;
         }
     }
 

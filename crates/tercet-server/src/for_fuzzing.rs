@@ -195,11 +195,11 @@ pub(crate) fn answer(command: Command) {
         }
         Command::Describe { query, reply, .. } => {
             let name = match query {
-                Query::One(name) => name,
+                Query::One(name, _) => name,
                 Query::List { after, .. } if !after.is_empty() => {
                     return drop(reply.send(Ok(Vec::new())));
                 }
-                Query::List { .. } | Query::Named { .. } => Name::default_stream(),
+                Query::List { .. } | Query::Topic(..) | Query::Nothing => Name::default_stream(),
             };
             let position = Position { next_seq: 2, note: "\"ä\"\n".to_owned() };
             let _ = reply.send(Ok(vec![StreamInfo {

@@ -6,6 +6,7 @@
 //!          ◄── Progress, Condition: published to all, without a question
 //! ```
 
+mod claim;
 mod errors;
 pub(crate) mod forward;
 mod limits;
@@ -25,6 +26,7 @@ use tokio::sync::oneshot;
 
 use crate::config::KafkaAddresses;
 
+pub(crate) use self::claim::{Claim, Reserved, text_memory};
 pub(crate) use self::errors::{
     invalid, lost_state, of_stream, quoted, read_error, stopping, stream_error,
 };
@@ -32,7 +34,7 @@ pub(crate) use self::limits::{memory_of_operations, memory_of_values};
 pub(crate) use self::read::{
     Bounds, DescribeReply, EntriesPage, Found, Inspection, LIST_BYTES, Page, PartitionsQuery,
     PartitionsReply, Query, Range, ReadReply, Source, TopicBounds, TopicKey, TopicQuery,
-    listed_bytes,
+    described_memory, listed_bytes,
 };
 pub(crate) use self::state::Condition;
 pub use self::state::Progress;

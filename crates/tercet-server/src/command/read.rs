@@ -13,6 +13,7 @@ use tercet_replica::{
 };
 use tokio::sync::{oneshot, watch};
 
+use super::{Claim, text_memory};
 use crate::budget::Reservation;
 
 /// The stream that a read is for.
@@ -184,15 +185,14 @@ impl ReadReply {
     }
 }
 
-/// The streams to describe.
+/// The streams to describe. The driver adds their memory to the claim.
 #[derive(Clone, Debug)]
 pub(crate) enum Query {
-    One(Name),
-    /// The existing streams with these names, each perhaps followed by its further partitions.
-    Named {
-        names: Vec<Name>,
-        with_partitions: bool,
-    },
+    /// No stream. The caller only waits for the catalog.
+    Nothing,
+    One(Name, Claim),
+    /// The partitions of a topic, if it exists.
+    Topic(Name, Claim),
     /// The first `limit` streams after the name `after` that have one of the prefixes. These are
     /// sorted, and none begins with another. The list ends early beyond [`LIST_BYTES`]. With `by_topic`, only
     /// first partitions count, and each is followed by the further ones.
@@ -201,6 +201,7 @@ pub(crate) enum Query {
         after: String,
         limit: usize,
         by_topic: bool,
+        claim: Claim,
     },
 }
 
@@ -212,6 +213,32 @@ pub(crate) fn listed_bytes(stream: &StreamInfo) -> usize {
     let offsets =
         stream.consumers.iter().map(|(name, at)| 10 + name.as_str().len() + at.note.len());
     100 + stream.name.as_str().len() + offsets.sum::<usize>()
+}
+
+/// The memory of a stream and of an offset in a description, apart from their texts: the copy from the catalog,
+/// the message, and its JSON.
+const STREAM_MEMORY: usize = 1024;
+const OFFSET_MEMORY: usize = 224;
+/// The most memory for the offsets in one description. A full catalog with usual names fits. But it stores a
+/// consumer's name once, and a topic's description repeats it in each partition.
+const OFFSETS_MEMORY_MAX: usize = 256 << 20;
+
+/// Returns the memory for describing these streams, and how many of them have room for their offsets.
+pub(crate) fn described_memory(streams: &[StreamInfo]) -> (usize, usize) {
+    let (mut bytes, mut count) = (0, 0);
+    for stream in streams {
+        let offsets = stream
+            .consumers
+            .iter()
+            .map(|(name, at)| OFFSET_MEMORY + text_memory(name.as_str()) + text_memory(&at.note));
+        let total = bytes + offsets.sum::<usize>();
+        if total > OFFSETS_MEMORY_MAX {
+            break;
+        }
+        (bytes, count) = (total, count + 1);
+    }
+    let own = streams.iter().map(|stream| STREAM_MEMORY + 2 * stream.name.as_str().len());
+    (bytes + own.sum::<usize>(), count)
 }
 
 /// The channel on which a caller waits for the streams that it asked about.

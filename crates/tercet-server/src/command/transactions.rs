@@ -7,6 +7,13 @@ use tercet_replica::{Catalog, TransactionInfo};
 
 use super::steps::millis;
 
+/// Returns the most memory for describing all transactions. Their table has the id of a stream where a
+/// description has its name.
+pub(crate) fn transactions_memory(catalog: &Catalog) -> usize {
+    let [.., transactions] = catalog.rooms();
+    32 * transactions.used
+}
+
 /// Describes the open transactions at a log time, the oldest first.
 pub(crate) fn open_transactions(catalog: &Catalog, log_ms: u64) -> Vec<v1::Transaction> {
     let message = |it: TransactionInfo| v1::Transaction {

@@ -13,7 +13,7 @@ use super::Driver;
 use super::errors::upgrade_needed;
 use super::partitions::PartitionWaiters;
 use super::reads::BarrierWaiter;
-use crate::command::{Bounds, LIST_BYTES, Query, listed_bytes, read_error};
+use crate::command::{Bounds, LIST_BYTES, Query, described_memory, listed_bytes, read_error};
 
 type Published = watch::Sender<Range<u64>>;
 
@@ -121,20 +121,21 @@ impl Driver<'_> {
 
     pub(super) fn describe(&self, query: &Query) -> Result<Vec<StreamInfo>, ApiError> {
         let mut found = Vec::new();
-        match query {
-            Query::One(name) => {
+        let claim = match query {
+            Query::Nothing => return Ok(found),
+            Query::One(name, claim) => {
                 if !name.is_default() {
                     self.check_streams()?;
                 }
                 found.push(self.replica.stream(name).map_err(read_error)?);
+                claim
             }
-            Query::Named { names, with_partitions } => {
-                for name in names {
-                    found.extend(self.existing([name.clone()])?);
-                    found.extend(self.further_partitions(name, *with_partitions)?);
-                }
+            Query::Topic(name, claim) => {
+                found.extend(self.existing([name.clone()])?);
+                found.extend(self.further_partitions(name, true)?);
+                claim
             }
-            Query::List { prefixes, after, limit, by_topic } => {
+            Query::List { prefixes, after, limit, by_topic, claim } => {
                 let (mut count, mut bytes) = (0, 0);
                 for prefix in prefixes {
                     let streams = self.replica.streams(prefix.max(after)).map_err(read_error)?;
@@ -153,8 +154,11 @@ impl Driver<'_> {
                         found.extend(further);
                     }
                 }
+                claim
             }
-        }
+        };
+        // Only this thread has a copy that is not counted yet, so there is at most one.
+        claim.add(described_memory(&found).0)?;
         if let Some(default) = found.iter_mut().find(|stream| stream.name.is_default()) {
             default.retention = self.config.retention;
         }

@@ -24,8 +24,10 @@ use tonic::{Code, Status};
 
 use super::{BoxStream, status, timeout_of};
 use crate::budget::{Reservation, SMALL_BYTES};
+use crate::command::Reserved;
 use crate::config::Limits;
 use crate::net::connection::{Connection, PeerWait};
+use crate::net::response::holding;
 use crate::service::Context;
 use crate::service::intake::too_large;
 
@@ -204,6 +206,11 @@ impl Call {
 /// Returns the response with one answer.
 pub(super) fn answer<A: Message + 'static>(answer: A) -> Reply {
     answers(stream::iter([Ok(answer)]))
+}
+
+/// Returns the response with a list or a description.
+pub(super) fn description<A: Message + 'static>(Reserved(message, taken): Reserved<A>) -> Reply {
+    Ok(holding(answer(message)?, taken))
 }
 
 /// Returns the response with these answers, up to the first error.

@@ -3,7 +3,7 @@
 use axum::Router;
 use tercet_client::v1;
 
-use super::calls::{Call, Reply, answer, method};
+use super::calls::{Call, Reply, answer, description, method};
 use crate::command::steps::{group_name, name_of};
 use crate::service::Context;
 use crate::service::intake::is_linearizable;
@@ -19,13 +19,13 @@ pub(super) fn routes(context: &Context) -> Router {
 
 async fn list(mut call: Call) -> Reply {
     let request = call.request().await?;
-    answer(call.context.groups(request, call.deadline()).await?)
+    description(call.context.groups(request, call.deadline()).await?)
 }
 
 async fn describe(mut call: Call) -> Reply {
     let request: v1::GetGroupRequest = call.request().await?;
     let (name, linearizable) = (group_name(&request.group)?, is_linearizable(request.consistency)?);
-    answer(call.context.group(name, linearizable, call.deadline()).await?)
+    description(call.context.group(name, linearizable, call.deadline()).await?)
 }
 
 async fn reset(mut call: Call) -> Reply {

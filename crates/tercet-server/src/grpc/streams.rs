@@ -8,7 +8,7 @@ use tercet_client::v1::read_records_request::Start as WantedStart;
 use tercet_client::{ApiError, to_detail, v1};
 use tercet_replica::{Start, StreamRecord};
 
-use super::calls::{Call, Reply, answer, framed, method, pages};
+use super::calls::{Call, Reply, answer, description, framed, method, pages};
 use super::pipeline::{pipeline, request_of, take_key};
 use crate::command::steps::{header_message, operations_of_change, stream_name};
 use crate::command::{Page, Source, Submission, memory_of_operations};
@@ -84,14 +84,14 @@ async fn read_records(mut call: Call) -> Reply {
 
 async fn list_streams(mut call: Call) -> Reply {
     let request = call.request().await?;
-    answer(call.context.streams(request, call.deadline()).await?)
+    description(call.context.streams(request, call.deadline()).await?)
 }
 
 async fn get_stream(mut call: Call) -> Reply {
     let request: v1::GetStreamRequest = call.request().await?;
     let (name, linearizable) =
         (stream_name(&request.stream)?, is_linearizable(request.consistency)?);
-    answer(call.context.stream(name, linearizable, call.deadline()).await?)
+    description(call.context.stream(name, linearizable, call.deadline()).await?)
 }
 
 async fn change_stream(mut call: Call) -> Reply {

@@ -3,8 +3,9 @@
 use axum::Router;
 use tercet_client::v1;
 
-use super::calls::{Call, Reply, answer, method};
-use crate::command::transactions::open_transactions;
+use super::calls::{Call, Reply, answer, description, method};
+use crate::command::Claim;
+use crate::command::transactions::{open_transactions, transactions_memory};
 use crate::service::Context;
 
 pub(super) fn routes(context: &Context) -> Router {
@@ -15,8 +16,14 @@ pub(super) fn routes(context: &Context) -> Router {
 
 async fn list(mut call: Call) -> Reply {
     let _: v1::ListTransactionsRequest = call.request().await?;
-    let open = call.context.node.inspect_with_time(true, call.deadline(), open_transactions);
-    answer(v1::ListTransactionsResponse { transactions: open.await? })
+    let node = &call.context.node;
+    let list = |claim: Claim, deadline| async move {
+        let open = node.inspect_with_time(true, deadline, move |catalog, log_ms| {
+            claim.add(transactions_memory(catalog)).map(|()| open_transactions(catalog, log_ms))
+        });
+        Ok(v1::ListTransactionsResponse { transactions: open.await?? })
+    };
+    description(node.reserved(call.deadline(), list).await?)
 }
 
 async fn abort(mut call: Call) -> Reply {

@@ -15,9 +15,10 @@ use tercet_client::{ApiError, Outcome, Reason, v1};
 
 use super::params::{self, NoBody, NoParams, Params};
 use super::stream_metrics::StreamMetrics;
-use crate::command::{invalid, quoted};
+use crate::command::{Reserved, invalid, quoted};
 use crate::history::is_kind;
 use crate::metrics::Metrics;
+use crate::net::response::holding;
 use crate::net::{Problem, headers, watch};
 use crate::service::admin::{explained, member_request};
 use crate::service::rights::Permissions;
@@ -330,16 +331,20 @@ pub(crate) async fn metrics(context: Context, headers: HeaderMap) -> Result<Resp
     if is_stuck {
         metrics.note_health(NO_QUORUM, false);
     }
-    let mut text = metrics.encode();
+    let (mut text, mut taken) = (metrics.encode(), context.node.budget.nothing());
     // A node that cannot tell of its streams still has the other metrics.
-    if !is_stuck && let Ok(streams) = StreamMetrics::collect(&context.node).await {
+    if !is_stuck
+        && let Ok(Reserved(streams, reserved)) = StreamMetrics::collect(&context.node).await
+    {
         text = text.trim_end_matches("# EOF\n").to_owned() + &streams.encode();
+        taken = reserved;
     }
     let (kind, text) = match headers::negotiate(&headers, &[PROMETHEUS, OPEN_METRICS])? {
         Some(PROMETHEUS) => (PROMETHEUS, Metrics::for_prometheus(&text)),
         Some(_) | None => (OPEN_METRICS, text),
     };
-    Ok(([(header::CONTENT_TYPE, kind), (header::VARY, "Accept")], text).into_response())
+    let headers = [(header::CONTENT_TYPE, kind), (header::VARY, "Accept")];
+    Ok(holding((headers, text).into_response(), taken))
 }
 
 /// Get this document

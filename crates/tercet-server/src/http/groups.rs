@@ -11,8 +11,8 @@ use super::params::{self, NoBody, Params};
 use super::path::Named;
 use super::records::Consistency;
 use super::streams::GetParams;
-use crate::command::invalid;
 use crate::command::steps::group_name;
+use crate::command::{Reserved, invalid};
 use crate::net::Problem;
 use crate::service::Context;
 
@@ -50,7 +50,7 @@ pub(crate) async fn list(
     context: Context,
     Params(params): Params<ListParams>,
     _: NoBody,
-) -> Result<Json<v1::ListGroupsResponse>, Problem> {
+) -> Result<Reserved<v1::ListGroupsResponse>, Problem> {
     let request = v1::ListGroupsRequest {
         prefix: params.prefix.unwrap_or_default(),
         after: params.after,
@@ -58,7 +58,7 @@ pub(crate) async fn list(
         consistency: v1::Consistency::from(params.consistency).into(),
         topic: params.topic,
     };
-    Ok(Json(context.groups(request, context.deadline(None)).await?))
+    Ok(context.groups(request, context.deadline(None)).await?)
 }
 
 /// Describe a group
@@ -71,9 +71,9 @@ pub(crate) async fn describe(
     Named(name): Named,
     Params(params): Params<GetParams>,
     _: NoBody,
-) -> Result<Json<v1::GroupInfo>, Problem> {
+) -> Result<Reserved<v1::GroupInfo>, Problem> {
     let (name, deadline) = (group_name(&name)?, context.deadline(None));
-    Ok(Json(context.group(name, params.is_linearizable(), deadline).await?))
+    Ok(context.group(name, params.is_linearizable(), deadline).await?)
 }
 
 #[derive(Deserialize)]

@@ -8,8 +8,8 @@ use tercet_client::ApiError;
 use tercet_client::v1::{StreamInfo, Transaction};
 use tercet_replica::{Catalog, Room};
 
-use crate::command::Query;
-use crate::command::transactions::open_transactions;
+use crate::command::transactions::{open_transactions, transactions_memory};
+use crate::command::{Claim, Query, Reserved, text_memory};
 use crate::service::NodeHandle;
 use crate::service::counts::Counter;
 
@@ -17,8 +17,11 @@ use crate::service::counts::Counter;
 const SERIES_MAX: usize = 1000;
 /// How many streams the driver describes at a time.
 const PAGE: usize = 500;
-/// How long a scrape waits for all pages.
+/// How long a scrape waits for memory, and how long for all pages.
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The memory of a stream or a consumer with its series, apart from the names.
+const SERIES_MEMORY: usize = 512;
 
 /// The largest streams, the consumers with the greatest lag, and the totals of all.
 #[derive(Debug, Default)]
@@ -41,25 +44,42 @@ fn escaped(text: &str) -> String {
 
 impl StreamMetrics {
     /// Reads the catalog of this node.
-    pub(crate) async fn collect(node: &NodeHandle) -> Result<Self, ApiError> {
-        let (mut metrics, mut after, deadline) =
-            (Self::default(), String::new(), Instant::now() + TIMEOUT);
+    pub(crate) async fn collect(node: &NodeHandle) -> Result<Reserved<Self>, ApiError> {
+        let read = |claim, deadline| Self::read(node, claim, deadline);
+        Claim::run(&node.budget, TIMEOUT, Instant::now() + TIMEOUT, read).await
+    }
+
+    async fn read(node: &NodeHandle, claim: Claim, deadline: Instant) -> Result<Self, ApiError> {
+        let (mut metrics, mut after) = (Self::default(), String::new());
         let mut counter = Counter::new(node);
         loop {
-            let query =
-                Query::List { by_topic: false, prefixes: vec![String::new()], after, limit: PAGE };
+            let query = Query::List {
+                by_topic: false,
+                prefixes: vec![String::new()],
+                after,
+                limit: PAGE,
+                claim: claim.clone(),
+            };
             let page = node.describe(query, false, deadline).await?;
             let Some(last) = page.last() else { break };
             after = last.name.to_string();
-            let mut counted = Vec::new();
-            for info in page {
-                counted.push(counter.describe(info).await);
-            }
-            metrics.add(counted);
+            metrics.add(counter.describe_all(page).await);
+            claim.set(metrics.memory())?;
         }
         metrics.rooms = node.inspect(false, deadline, Catalog::rooms).await?.into();
-        metrics.transactions = node.inspect_with_time(false, deadline, open_transactions).await?;
+        let open = node.inspect_with_time(false, deadline, move |catalog, log_ms| {
+            claim.add(transactions_memory(catalog)).map(|()| open_transactions(catalog, log_ms))
+        });
+        metrics.transactions = open.await??;
         Ok(metrics)
+    }
+
+    /// Returns the memory of the streams, of which each has four series, and of the consumers.
+    fn memory(&self) -> usize {
+        let streams = self.streams.iter().map(|stream| 8 * stream.name.len());
+        let lags =
+            self.lags.iter().map(|(_, stream, name)| text_memory(stream) + text_memory(name));
+        streams.chain(lags).map(|names| SERIES_MEMORY + names).sum()
     }
 
     fn add(&mut self, page: Vec<StreamInfo>) {

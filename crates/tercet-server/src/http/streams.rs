@@ -13,8 +13,8 @@ use tercet_replica::{Name, Operation};
 use super::params::{self, NoBody, Params};
 use super::path::{ConsumerName, StreamName};
 use super::records::{Consistency, Wait, submission_of};
-use crate::command::invalid;
 use crate::command::steps::{Step, operations_of_change};
+use crate::command::{Reserved, invalid};
 use crate::net::{Problem, headers};
 use crate::service::Context;
 
@@ -69,8 +69,8 @@ pub(crate) async fn list(
     context: Context,
     Params(params): Params<ListParams>,
     _: NoBody,
-) -> Result<Json<v1::ListStreamsResponse>, Problem> {
-    Ok(Json(context.streams(params.into(), context.deadline(None)).await?))
+) -> Result<Reserved<v1::ListStreamsResponse>, Problem> {
+    Ok(context.streams(params.into(), context.deadline(None)).await?)
 }
 
 #[derive(Deserialize)]
@@ -99,9 +99,9 @@ pub(crate) async fn describe(
     StreamName(name): StreamName,
     Params(params): Params<GetParams>,
     _: NoBody,
-) -> Result<Json<v1::StreamInfo>, Problem> {
+) -> Result<Reserved<v1::StreamInfo>, Problem> {
     let deadline = context.deadline(None);
-    Ok(Json(context.stream(name, params.is_linearizable(), deadline).await?))
+    Ok(context.stream(name, params.is_linearizable(), deadline).await?)
 }
 
 #[derive(Deserialize)]
@@ -314,7 +314,7 @@ pub(crate) async fn position(
     params: Params<GetParams>,
     _: NoBody,
 ) -> Result<Json<Consumer>, Problem> {
-    let Json(stream) = describe(context, name, params, NoBody).await?;
+    let Reserved(stream, _taken) = describe(context, name, params, NoBody).await?;
     let found = stream.consumers.into_iter().find(|stored| stored.name == consumer.as_str());
     let position = found.ok_or_else(|| {
         let why = format!("stream {}: the consumer {consumer} has no position", stream.name);

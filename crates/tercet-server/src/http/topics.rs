@@ -1,10 +1,9 @@
 //! The handlers that show topics. A topic is changed through its first partition, in `streams`.
 
-use axum::Json;
-
 use super::params::{NoBody, Params};
 use super::path::Named;
 use super::streams::{GetParams, ListParams};
+use crate::command::Reserved;
 use crate::command::steps::name_of;
 use crate::net::Problem;
 use crate::service::Context;
@@ -22,8 +21,8 @@ pub(crate) async fn list(
     context: Context,
     Params(params): Params<ListParams>,
     _: NoBody,
-) -> Result<Json<Topics>, Problem> {
-    Ok(Json(context.topics(params.into(), context.deadline(None)).await?))
+) -> Result<Reserved<Topics>, Problem> {
+    Ok(context.topics(params.into(), context.deadline(None)).await?)
 }
 
 /// Describe a topic
@@ -36,7 +35,7 @@ pub(crate) async fn describe(
     Named(name): Named,
     Params(params): Params<GetParams>,
     _: NoBody,
-) -> Result<Json<Topic>, Problem> {
+) -> Result<Reserved<Topic>, Problem> {
     let (name, deadline) = (name_of("topic", &name)?, context.deadline(None));
-    Ok(Json(context.topic(name, params.is_linearizable(), deadline).await?))
+    Ok(context.topic(name, params.is_linearizable(), deadline).await?)
 }

@@ -10,10 +10,13 @@ use tercet_kafka::{Code, Refusal, TopicId, Topics};
 use tercet_replica::{Action, Name, Operation, PARTITIONS_MAX, Request, TopicInfo, TrimTo};
 
 use super::assignments::Assignments;
+use super::configs::RESOURCES_MAX;
 use super::errors::refusal_of;
-use super::settings::{Facts, Plan, Stored};
+use super::settings::{Facts, Plan, Stored, only_compacts};
 use super::topic_id::TopicIds;
-use super::{Client, distinct, no_such_partition, partitions, with_values};
+use super::{
+    Client, distinct, no_such_partition, partitions, remove_repeated_partitions, with_values,
+};
 use crate::command::Submission;
 use crate::command::steps::suspect_units;
 use crate::security::Right;
@@ -137,10 +140,18 @@ impl Client {
         topics: Changes<NewTopic>,
     ) -> Vec<(String, Result<Created, Refusal>)> {
         let (deadline, mut results) = (self.deadline(), Vec::new());
+        let mut count = 0;
         for (name, topic) in without_repetitions(topics.each, |it| it.name.clone()) {
-            let created =
-                async { self.create_topic(&topic?, topics.validate_only, deadline).await };
-            results.push((name, created.await));
+            let created = match topic {
+                // The response has all settings of each topic. Clients retry after this code.
+                Ok(_) if count == RESOURCES_MAX => {
+                    Err(Code::RequestTimedOut.because("the response is full: send this one again"))
+                }
+                Ok(topic) => self.create_topic(&topic, topics.validate_only, deadline).await,
+                Err(refusal) => Err(refusal),
+            };
+            count += usize::from(created.is_ok());
+            results.push((name, created));
         }
         results
     }
@@ -266,20 +277,38 @@ impl Client {
         Ok(())
     }
 
-    pub(super) async fn delete_records(&self, cuts: Topics<i64>) -> Topics<Result<u64, Refusal>> {
+    pub(super) async fn delete_records(
+        &self,
+        mut cuts: Topics<i64>,
+    ) -> Topics<Result<u64, Refusal>> {
+        remove_repeated_partitions(&mut cuts);
         let (cuts, deadline, mut results) =
             (self.streams(Right::Operate, cuts), self.deadline(), Vec::new());
         for cut in partitions(&cuts) {
-            let first_seq = async {
-                let (stream, to) = match cut.clone()? {
-                    (stream, -1) => (stream, TrimTo::Keep(0)),
-                    (stream, offset @ 0..) => (stream, TrimTo::Before(offset.cast_unsigned() + 1)),
-                    _ => return Err(Code::OffsetOutOfRange.because("an offset is not negative")),
-                };
-                self.change(vec![Operation::new(stream, Action::Trim(to))], deadline).await
-            };
-            results.push(first_seq.await.map(|seq| seq - 1));
+            results.push(async { self.trim(cut.clone()?, deadline).await }.await);
         }
         with_values(cuts, results)
+    }
+
+    /// Deletes the records before an offset, after Kafka's checks in Kafka's order. Returns the first offset.
+    async fn trim(&self, (stream, offset): (Name, i64), deadline: Instant) -> Result<u64, Refusal> {
+        check_time(deadline)?;
+        let name = stream.clone();
+        let is_protected = self.node().inspect(true, deadline, move |catalog| {
+            let topic = catalog.id_of(name.as_str()).and_then(|_| catalog.topic(name.split().0))?;
+            Some(only_compacts(topic.retention, &topic.settings))
+        });
+        if is_protected.await.map_err(refusal_of)?.ok_or_else(no_such_partition)? {
+            return Err(self.logged(Code::PolicyViolation.because(format!(
+                "the stream {stream} keeps the latest record of each key: to delete records, set \
+                 cleanup.policy=compact,delete"
+            ))));
+        }
+        let to = match offset {
+            -1 => TrimTo::Keep(0),
+            0.. => TrimTo::Before(offset.cast_unsigned() + 1),
+            _ => return Err(Code::OffsetOutOfRange.because("an offset is not negative")),
+        };
+        Ok(self.change(vec![Operation::new(stream, Action::Trim(to))], deadline).await? - 1)
     }
 }

@@ -66,7 +66,8 @@ impl Client {
         let describes = Operations::DESCRIBE | Operations::DESCRIBE_CONFIGS;
         self.operations([
             (Right::Read, Scope::Any, describes),
-            (Right::Append, Scope::Any, describes | Operations::IDEMPOTENT_WRITE),
+            (Right::Append, Scope::Any, Operations::DESCRIBE | Operations::IDEMPOTENT_WRITE),
+            (Right::Append, Scope::Cluster, describes),
             (Right::Operate, Scope::Cluster, changes),
         ])
     }

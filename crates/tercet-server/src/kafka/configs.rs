@@ -15,7 +15,7 @@ use super::{Client, no_such_partition};
 use crate::security::{Right, Scope};
 
 /// The most resources whose settings one request asks for.
-const RESOURCES_MAX: usize = 10_000;
+pub(super) const RESOURCES_MAX: usize = 10_000;
 
 fn no_settings() -> Refusal {
     Code::InvalidRequest.because("only topics and brokers have settings here")
@@ -69,6 +69,9 @@ impl Client {
                 Ok(self.facts(nodes).of_topic(topic.retention, &topic.settings))
             }
             Resource::BROKER => {
+                if self.principal.check(Right::Append, Scope::Cluster).is_err() {
+                    self.allow(Right::Read, Scope::Any)?;
+                }
                 let broker = self.broker_of(resource)?;
                 let stored = find(Name::default_stream()).await?.map(|it| it.settings);
                 let stored = stored.unwrap_or_default();

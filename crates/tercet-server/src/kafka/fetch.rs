@@ -16,7 +16,7 @@ use super::errors::refusal_of;
 use super::fill::{Filling, Part, Partition, Span};
 use super::topic_id::TopicIds;
 use super::turns::Turns;
-use super::{Client, no_such_partition};
+use super::{Client, no_such_partition, remove_repeated_partitions};
 use crate::command::{Bounds, Command, PartitionsQuery, Source, TopicBounds, TopicKey};
 use crate::security::Right;
 use crate::service::Subscription;
@@ -88,7 +88,7 @@ fn is_urgent(refusal: &Refusal) -> bool {
 impl Client {
     pub(super) async fn fetch(
         &self,
-        request: Fetch,
+        mut request: Fetch,
         version: i16,
     ) -> Result<Topics<Result<Fetched, Refusal>, Topic>, Code> {
         // No response opens a session. With these two epochs, a request names all its partitions anyway.
@@ -97,6 +97,7 @@ impl Client {
         }
         self.consumer().takes_compressed =
             self.port.options.serve_compressed && version >= VERSION_WITH_ZSTD;
+        remove_repeated_partitions(&mut request.from);
         let mut located = self.locate_for_certain(&request).await;
         let draft = match self.await_records(&request, &mut located).await {
             Some(draft) => draft,

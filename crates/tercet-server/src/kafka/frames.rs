@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
-use tercet_kafka::Api;
+use tercet_kafka::{Api, Header, Response};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, ReadHalf, WriteHalf};
 
-use crate::budget::Reservation;
+use crate::budget::{self, Reservation, SMALL_BYTES};
 use crate::net::Socket;
 use crate::net::connection::{Connection, PeerWait};
 
@@ -96,7 +96,32 @@ impl Input {
 impl Output {
     /// Sends the pieces of a frame.
     pub(super) async fn send(&mut self, pieces: Vec<Bytes>) -> io::Result<()> {
-        let _taken = self.connection.budget().take_anyway(pieces.iter().map(Bytes::len).sum());
+        self.send_in(pieces, self.connection.budget().nothing()).await
+    }
+
+    /// Sends a response within a reservation. A large frame that finds no room is dropped, and made again when
+    /// there is: a response shares the subscriptions and assignments of a group, but a frame copies them.
+    pub(super) async fn respond(
+        &mut self,
+        response: Response,
+        header: &Header,
+        mut taken: Reservation,
+    ) -> io::Result<()> {
+        let mut pieces = response.encode_in_pieces(header);
+        let bytes: usize = pieces.iter().map(Bytes::len).sum();
+        if bytes > SMALL_BYTES && !taken.resize_in_turn(bytes) {
+            drop(pieces);
+            budget::within(None, taken.grow(bytes))
+                .await
+                .map_err(|_| io::ErrorKind::OutOfMemory)?;
+            pieces = response.encode_in_pieces(header);
+        }
+        drop(response);
+        self.send_in(pieces, taken).await
+    }
+
+    async fn send_in(&mut self, pieces: Vec<Bytes>, mut taken: Reservation) -> io::Result<()> {
+        taken.resize_anyway(pieces.iter().map(Bytes::len).sum());
         for mut rest in pieces {
             while !rest.is_empty() {
                 let _awaited = PeerWait::new(&self.connection);

@@ -181,7 +181,12 @@ impl Client {
         loop {
             let listed = self.port.coordinate(|groups, _| groups.list(&rights, &stored));
             if listed.is_ok() || Instant::now() >= deadline {
-                return Ok(listed?.into_iter().filter(|it| filter.allows(it.state)).collect());
+                // A filter can be long, and there are few states.
+                let (mut listed, mut allowed) = (listed?, BTreeMap::new());
+                listed.retain(|it| {
+                    *allowed.entry(it.state).or_insert_with(|| filter.allows(it.state))
+                });
+                return Ok(listed);
             }
             tokio::time::sleep(TICK).await;
         }

@@ -167,6 +167,5 @@ async fn keeps_up(node: &NodeHandle) -> bool {
     {
         return true;
     }
-    let nothing = Query::Named { names: Vec::new(), with_partitions: false };
-    node.describe(nothing, true, Instant::now() + BARRIER_TIMEOUT).await.is_ok()
+    node.describe(Query::Nothing, true, Instant::now() + BARRIER_TIMEOUT).await.is_ok()
 }

@@ -18,6 +18,7 @@ mod frames;
 mod gaps;
 mod groups;
 mod listener;
+mod memory;
 mod metadata;
 mod nodes;
 mod offsets;
@@ -30,6 +31,7 @@ mod transactions;
 mod turns;
 mod unsupported;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Once};
@@ -37,7 +39,7 @@ use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
 use tercet_kafka::{Code, Header, Refusal, Request, Response, Topics};
-use tercet_replica::{Catalog, Connection, Name, StreamInfo, VERSION_GROUPS};
+use tercet_replica::{Catalog, Connection, Name, VERSION_GROUPS};
 use tokio::sync::watch;
 
 use self::coordination::Groups;
@@ -54,6 +56,10 @@ pub(crate) use self::serve::serve;
 
 /// How long a request waits for a leader to confirm a read. An election fits into it.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The most partitions of a request that are told in words why their name or their client is refused.
+const EXPLAINED_MAX: usize = 256;
+/// The bytes of a topic's name that are looked at. No valid one is as long, and it is checked for each partition.
+const CHECKED_BYTES_MAX: usize = 512;
 
 /// The state that the connections of all listeners share.
 #[derive(Debug)]
@@ -237,14 +243,14 @@ impl Client {
 
     /// Adds its stream to each partition of a request.
     fn streams<T>(&self, right: Right, topics: Topics<T>) -> Topics<Result<(Name, T), Refusal>> {
+        let mut refused = 0;
         map_partitions(topics, |topic, number, value| {
-            Ok((self.stream(right, topic, number)?, value))
+            let stream = self.stream(right, topic, number).map_err(|refusal| {
+                refused += 1;
+                if refused <= EXPLAINED_MAX { refusal } else { refusal.code.because("") }
+            });
+            Ok((stream?, value))
         })
-    }
-
-    /// Describes streams with all that was committed before this call.
-    async fn describe(&self, query: Query) -> Result<Vec<StreamInfo>, ApiError> {
-        self.node().describe(query, true, Instant::now() + BARRIER_TIMEOUT).await
     }
 
     /// Returns what `look` finds in the catalog, with all that was committed before this call.
@@ -257,7 +263,7 @@ impl Client {
 
     /// Waits until this node's streams show all that was committed before this call.
     async fn barrier(&self) -> Result<(), ApiError> {
-        self.describe(Query::Named { names: Vec::new(), with_partitions: false }).await.map(drop)
+        self.node().describe(Query::Nothing, true, Instant::now() + BARRIER_TIMEOUT).await.map(drop)
     }
 
     fn deadline(&self) -> Instant {
@@ -277,6 +283,7 @@ impl Client {
 }
 
 fn topic_name(text: &str) -> Result<Name, Refusal> {
+    let text = &text[..text.floor_char_boundary(CHECKED_BYTES_MAX)];
     name_of("topic", text).map_err(|error| Code::InvalidTopic.because(error.message))
 }
 
@@ -305,7 +312,18 @@ fn with_values<T, U>(topics: Topics<T>, values: Vec<U>) -> Topics<U> {
 
 /// Removes repetitions from a request. Otherwise a short one could ask for a huge response.
 fn distinct<T: Ord + Clone>(mut names: Vec<T>) -> Vec<T> {
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     names.retain(|name| seen.insert(name.clone()));
     names
+}
+
+/// Keeps only the last mention of each partition, which is the one that Kafka obeys.
+fn remove_repeated_partitions<T, N: Ord>(topics: &mut Topics<T, N>) {
+    let mut seen = BTreeMap::<&N, BTreeSet<i32>>::new();
+    for (topic, partitions) in topics.iter_mut().rev() {
+        let seen = seen.entry(topic).or_default();
+        partitions.reverse();
+        partitions.retain(|(number, _)| seen.insert(*number));
+        partitions.reverse();
+    }
 }

@@ -39,8 +39,10 @@ const QUEUE_MAX: usize = 256;
 
 /// A request that has arrived, with its memory.
 type Arrived = (Header, Request, Reservation);
+/// A reply with its memory. `Produce` and `Fetch` have counted theirs by themselves.
+type Answered = (Reply, Option<Reservation>);
 /// A request that waits for its turn, or `None` for the end of the connection.
-type Queued = Option<(Header, BoxFuture<'static, Reply>)>;
+type Queued = Option<(Header, BoxFuture<'static, Answered>)>;
 
 /// Serves a client until it leaves, breaks the protocol or loses its right, or until the port closes.
 pub(crate) async fn serve(endpoint: Endpoint, socket: Box<dyn Socket>, mut arrival: Arrival) {
@@ -218,7 +220,7 @@ async fn take_requests(
         (client.port.old_before.subscribe(), client.connection.opened_at);
     let mut is_old = std::pin::pin!(old_before.wait_for(|index| opened_at < *index).map(drop));
     while let Ok(place) = queue.reserve().await {
-        let (header, request, taken) = match next {
+        let (header, request, mut taken) = match next {
             Ok(arrived) => arrived,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 client.log(&error);
@@ -228,15 +230,23 @@ async fn take_requests(
             Err(error) => return Err(error),
         };
         let reply = if let Request::Produce(request) = request {
-            pipeline.submit(&client, request, taken).await.boxed()
+            pipeline.submit(&client, request, taken).await.map(|reply| (reply, None)).boxed()
         } else {
             let (client, header) = (Arc::clone(&client), header.clone());
             Box::pin(async move {
-                let _taken = taken;
-                client.answer(&header, request).await
+                if let Err(error) = client.reserve_response(&request, &mut taken).await {
+                    client.log(&error.message);
+                    return (Reply::HANG_UP, None);
+                }
+                (client.answer(&header, request).await, (header.api != Api::Fetch).then_some(taken))
             })
         };
+        // The results of batches are counted without a wait, so a client that reads none could pile them up.
+        let must_drain = header.api == Api::Produce && client.node().budget.is_exceeded();
         place.send(Some((header, reply)));
+        if must_drain {
+            drop(queue.reserve_many(QUEUE_MAX).await);
+        }
         next = tokio::select! {
             biased;
             next = next_request(input, client.frame_bytes_max()) => next,
@@ -262,9 +272,9 @@ fn grace_after_close(api: Api) -> Option<Duration> {
 /// Carries out a request. Returns `None` if it is given up because its client has gone.
 async fn carry_out(
     api: Api,
-    reply: BoxFuture<'static, Reply>,
+    reply: BoxFuture<'static, Answered>,
     has_closed: &mut watch::Receiver<bool>,
-) -> Option<Reply> {
+) -> Option<Answered> {
     let Some(grace) = grace_after_close(api) else { return Some(reply.await) };
     let given_up = async {
         let _ = has_closed.wait_for(|has_closed| *has_closed).await;
@@ -299,7 +309,8 @@ async fn send_responses(
             },
         };
         let Some(Some((header, reply))) = next else { break };
-        let Some(Reply { response, is_last }) = carry_out(header.api, reply, &mut has_closed).await
+        let Some((Reply { response, is_last }, taken)) =
+            carry_out(header.api, reply, &mut has_closed).await
         else {
             sent = Err(io::ErrorKind::ConnectionAborted.into());
             continue;
@@ -307,11 +318,20 @@ async fn send_responses(
         if is_last {
             closes_at.get_or_insert_with(|| Instant::now() + GRACE);
         }
-        let frame = response.map(|response| response.encode_in_pieces(&header));
-        match frame {
-            Some(frame) if sent.is_ok() => sent = output.send(frame).await,
-            None if is_last => break,
-            Some(_) | None => {}
+        match (response, taken) {
+            (None, _) if is_last => break,
+            (Some(response), Some(taken)) if sent.is_ok() => {
+                sent = output.respond(response, &header, taken).await;
+            }
+            (Some(response), None) if sent.is_ok() => {
+                let frame = response.encode_in_pieces(&header);
+                drop(response);
+                sent = output.send(frame).await;
+            }
+            _ => {}
+        }
+        if sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::OutOfMemory) {
+            break;
         }
     }
     sent
@@ -342,7 +362,7 @@ mod tests {
                 if api != Api::Heartbeat {
                     std::future::pending::<()>().await;
                 }
-                Reply::from(Response::Heartbeat(Code::None))
+                (Reply::from(Response::Heartbeat(Code::None)), None)
             };
             assert!(queue.try_send(Some((header(api), reply.boxed()))).is_ok());
         }

@@ -178,9 +178,10 @@ impl Connection {
     /// Wraps the body of an answer, so that its bytes are counted.
     pub(crate) fn send(
         self: Arc<Self>,
-        answer: axum::response::Response,
+        mut answer: axum::response::Response,
     ) -> hyper::Response<ResponseBody> {
-        answer.map(|body| ResponseBody { body, connection: self })
+        let reserved = answer.extensions_mut().remove();
+        answer.map(|body| ResponseBody { body, connection: self, reserved })
     }
 }
 
@@ -266,6 +267,8 @@ impl HttpBody for RequestBody {
 pub(crate) struct ResponseBody {
     body: Body,
     connection: Arc<Connection>,
+    /// The handler's reservation, until the bytes are counted here.
+    reserved: Option<Arc<Reservation>>,
 }
 
 /// Bytes that are counted until they are dropped. Every part that is sent shows that the client has not stalled.
@@ -319,7 +322,9 @@ impl HttpBody for ResponseBody {
         task: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<CountedBytes>, axum::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(task)?);
-        Poll::Ready(frame.map(|frame| Ok(frame.map_data(|data| self.count(data)))))
+        let frame = frame.map(|frame| Ok(frame.map_data(|data| self.count(data))));
+        drop(self.reserved.take());
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
@@ -342,7 +347,7 @@ mod tests {
         let is_closed_after = |count: usize, bytes: usize| {
             let connection =
                 Connection::new(of_clients.clone(), of_clients.clone(), Some(of_strangers.clone()));
-            let body = ResponseBody { body: Body::empty(), connection };
+            let body = ResponseBody { body: Body::empty(), connection, reserved: None };
             let unread: Vec<_> = (0..count).map(|_| body.count(vec![0; bytes].into())).collect();
             let closed =
                 futures_util::FutureExt::now_or_never(body.connection.displaced.notified());
@@ -372,7 +377,7 @@ mod tests {
         let timeout = Duration::from_millis(1);
         let budget = crate::metrics::Metrics::default().budget(1000);
         let connection = Connection::new(budget.clone(), budget, None);
-        let body = ResponseBody { body: Body::empty(), connection };
+        let body = ResponseBody { body: Body::empty(), connection, reserved: None };
         let mut answer = body.count(vec![0; 100].into());
         let mut stalled = std::pin::pin!(body.connection.stalled(timeout));
         for _ in 0..10 {

@@ -1,18 +1,33 @@
-//! Responses that do not end, and the warnings of a response.
+//! Responses that do not end, and the memory and the warnings of a response.
 //!
 //! Each warning is a `Tercet-Warning` header, which is metadata in gRPC. curl shows no headers, so a JSON
 //! object gets them, too: `{"first_seq":1}` becomes `{"first_seq":1,"warnings":["…"]}`.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderValue, header};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use tercet_client::{ApiError, Outcome, Reason};
 
 use super::Problem;
+use crate::budget::Reservation;
+use crate::command::Reserved;
+
+/// Lets a response keep a reservation until its connection counts the body.
+pub(crate) fn holding(mut response: Response, taken: Reservation) -> Response {
+    response.extensions_mut().insert(Arc::new(taken));
+    response
+}
+
+impl<T: serde::Serialize> IntoResponse for Reserved<T> {
+    fn into_response(self) -> Response {
+        holding(axum::Json(self.0).into_response(), self.1)
+    }
+}
 
 /// Returns an answer that goes on for as long as its body does.
 pub(crate) fn streamed(content_type: &'static str, body: Body) -> Response {

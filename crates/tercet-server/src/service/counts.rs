@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use tercet_client::v1;
 use tercet_replica::{CompactionInfo, Position, Start, StreamInfo};
 
+use super::warnings::warn;
 use super::{Cursor, Mode, NodeHandle};
-use crate::command::Source;
 use crate::command::steps::{millis, retention_message};
+use crate::command::{Source, described_memory};
 
 /// How long the reads for one answer may take together. The counts that are left stay upper bounds.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -29,9 +30,29 @@ impl<'a> Counter<'a> {
         Self { node, deadline: Instant::now() + TIMEOUT, known: BTreeMap::new() }
     }
 
+    /// Returns the messages for streams. Offsets that no answer has room for are left out, with a warning.
+    pub(crate) async fn describe_all(
+        &mut self,
+        mut streams: Vec<StreamInfo>,
+    ) -> Vec<v1::StreamInfo> {
+        let (_, count) = described_memory(&streams);
+        if let Some(StreamInfo { name, .. }) = streams.get(count) {
+            warn(format!(
+                "the answer is too large, so it lacks the consumers from the partition {name} on: get each \
+                 partition from /v1/streams"
+            ));
+        }
+        streams[count..].iter_mut().for_each(|stream| stream.consumers = Vec::new());
+        let mut messages = Vec::with_capacity(streams.len());
+        for info in streams {
+            messages.push(self.describe(info).await);
+        }
+        messages
+    }
+
     /// Returns the message for a stream.
-    pub(crate) async fn describe(&mut self, mut info: StreamInfo) -> v1::StreamInfo {
-        let mut consumers = Vec::new();
+    pub(super) async fn describe(&mut self, mut info: StreamInfo) -> v1::StreamInfo {
+        let mut consumers = Vec::with_capacity(info.consumers.len());
         for (name, Position { next_seq, note }) in std::mem::take(&mut info.consumers) {
             let (name, lag) = (name.to_string(), self.records_from(&info, next_seq).await);
             consumers.push(v1::ConsumerInfo { name, next_seq, idle_ms: None, lag, note });
@@ -81,5 +102,34 @@ fn compaction_message(info: CompactionInfo) -> v1::CompactionInfo {
         compacted_seq: info.compacted_seq,
         purged_seq: info.purged_seq,
         pending: info.is_pending,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_replica::Catalog;
+    use tokio::sync::{mpsc, watch};
+
+    use super::*;
+    use crate::command::Progress;
+    use crate::service::warnings;
+
+    #[tokio::test]
+    async fn long_names_are_not_repeated_in_all_partitions() {
+        let node = NodeHandle::of_stand_in(
+            mpsc::unbounded_channel().0,
+            watch::channel(Progress::default()).1,
+        );
+        let offset = (
+            "\u{1}".repeat(32_000).parse().unwrap(),
+            Position { next_seq: 1, note: String::new() },
+        );
+        let stream = Catalog::plain(0, 1).list("").next().unwrap();
+        let streams = vec![StreamInfo { consumers: vec![offset; 15], ..stream }; 100];
+        let (memory, _) = described_memory(&streams[..1]);
+        let (described, warnings) = warnings::of(Counter::new(&node).describe_all(streams)).await;
+        assert_eq!((described[0].consumers.len(), described[99].consumers.len()), (15, 0));
+        assert!(serde_json::to_vec(&described[0]).unwrap().len() < memory);
+        assert!(warnings[0].contains("lacks the consumers"));
     }
 }

@@ -16,19 +16,29 @@ use tercet_client::{ApiError, Reason, v1};
 use tercet_kafka::coordinator::{InLog, Phase, Rights, Snapshot};
 use tercet_kafka::groups::{CONSUMER, assigned};
 use tercet_replica::{
-    Catalog, ConsumerInfo, ConsumerName, GroupInfo, Name, Start, StreamInfo, VERSION_GROUPS,
+    CONSUMER_BYTES_MAX, Catalog, ConsumerInfo, ConsumerName, GroupInfo, Name, Start, StreamInfo,
+    VERSION_GROUPS,
 };
 
 use super::counts::Counter;
 use super::intake::is_linearizable;
 use super::operations::LIST_MAX;
 use super::{Context, Cursor, Mode, NodeHandle};
+use crate::budget::Budget;
 use crate::command::steps::{millis, name_of};
-use crate::command::{LIST_BYTES, Source, quoted};
+use crate::command::{Claim, LIST_BYTES, Reserved, Source, quoted, text_memory};
 use crate::security::{Principal, Right};
 
 /// The most groups that are copied from the catalog at once, while the driver waits.
 const BATCH: usize = 100;
+/// The most assigned partitions that a group shows. No catalog has as many, but a client can assign any.
+const ASSIGNED_MAX: usize = 1 << 16;
+/// The memory of a group, a member or a partition in a description, apart from its texts.
+const ITEM_MEMORY: usize = 512;
+/// The same for an element of a list or a map.
+const ELEMENT_MEMORY: usize = 64;
+/// The memory for reading and decoding members, for each byte that they take in the log.
+const MEMBERS_WEIGHT: usize = 8;
 
 /// The stored state of a group, with the offsets that a client may read.
 pub(super) struct Group {
@@ -43,6 +53,8 @@ pub(super) struct Group {
     pub(super) has_foreign_offsets: bool,
     /// `None` if it has no members, or if they cannot be read.
     members: Option<Snapshot>,
+    /// Their size in the log.
+    members_bytes: usize,
 }
 
 /// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out,
@@ -74,6 +86,7 @@ impl Group {
             topics: BTreeSet::new(),
             has_foreign_offsets: false,
             members: None,
+            members_bytes: 0,
         }
     }
 
@@ -88,7 +101,20 @@ impl Group {
             topics: readable().map(|it| it.stream.split().0.to_owned()).collect(),
             has_foreign_offsets: readable().count() < consumer.positions().len(),
             members: None,
+            members_bytes: consumer
+                .members_bytes()
+                .try_into()
+                .expect("the size of a group is limited"),
         })
+    }
+
+    /// Adds the memory of this copy, and of its texts in a message, to a claim.
+    fn claimed(self, claim: &Claim) -> Result<Self, ApiError> {
+        let texts = (self.offsets.values().map(|(_, note)| note))
+            .chain(&self.topics)
+            .chain(self.stored.as_ref().map(|stored| &stored.protocol_type));
+        let bytes: usize = texts.map(|text| ELEMENT_MEMORY + text_memory(text)).sum();
+        claim.add(ITEM_MEMORY + text_memory(self.name.as_str()) + bytes).map(|()| self)
     }
 
     pub(super) fn has_members(&self) -> bool {
@@ -105,29 +131,46 @@ impl Group {
         }
     }
 
-    fn member_messages(&self) -> Vec<v1::GroupMember> {
+    fn member_messages(&self, claim: &Claim) -> Result<Vec<v1::GroupMember>, ApiError> {
         // Only the assignments of consumers are known to be partitions.
         let has_partitions = self.stored.as_ref().is_some_and(|it| it.protocol_type == CONSUMER);
         let members = self.members.iter().flat_map(|it| &it.members);
-        let message = members.map(|(id, profile, assignment)| v1::GroupMember {
-            id: id.clone(),
-            instance: profile.instance.clone(),
-            client_id: profile.client_id.clone(),
-            host: profile.host.trim_start_matches('/').to_owned(),
-            topics: profile.topics.keys().cloned().collect(),
-            streams: if has_partitions { streams_in(assignment.clone()) } else { Vec::new() },
+        let mut assigned_left = if has_partitions { ASSIGNED_MAX } else { 0 };
+        let message = members.map(|(id, profile, assignment)| {
+            let streams = Vec::from_iter(streams_in(assignment.clone()).take(assigned_left));
+            assigned_left -= streams.len();
+            let texts = [id, &profile.client_id]
+                .into_iter()
+                .chain(&profile.instance)
+                .chain(profile.topics.keys())
+                .chain(&streams);
+            let bytes: usize = texts.map(|text| ELEMENT_MEMORY + text_memory(text)).sum();
+            // Each of its partitions names the member again.
+            claim.add(ITEM_MEMORY + bytes + streams.len() * text_memory(id))?;
+            Ok(v1::GroupMember {
+                id: id.clone(),
+                instance: profile.instance.clone(),
+                client_id: profile.client_id.clone(),
+                host: profile.host.trim_start_matches('/').to_owned(),
+                topics: profile.topics.keys().cloned().collect(),
+                streams,
+            })
         });
         message.collect()
     }
 }
 
-fn streams_in(assignment: Bytes) -> Vec<String> {
+fn streams_in(assignment: Bytes) -> impl Iterator<Item = String> {
     let partitions = assigned(assignment).into_iter().flat_map(|(topic, mut numbers)| {
         numbers.sort_unstable();
         let topic = topic.parse::<Name>().ok();
         numbers.into_iter().filter_map(move |it| topic.as_ref()?.partition(it.try_into().ok()?))
     });
-    partitions.map(|stream| stream.to_string()).collect()
+    partitions.map(|stream| stream.to_string())
+}
+
+fn partitions_in(catalog: &Catalog, topics: &BTreeSet<String>) -> Vec<StreamInfo> {
+    topics.iter().flat_map(|topic| catalog.partitions_of(topic)).collect()
 }
 
 impl NodeHandle {
@@ -149,7 +192,21 @@ impl Context {
     /// Lists the groups that the client may see. The route has checked that it may read some stream.
     pub(crate) async fn groups(
         &self,
+        mut request: v1::ListGroupsRequest,
+        deadline: Instant,
+    ) -> Result<Reserved<v1::ListGroupsResponse>, ApiError> {
+        // A request that waits must be small. No name is this long, so the rest changes no comparison.
+        for text in request.after.iter_mut().chain([&mut request.prefix]) {
+            *text = text[..text.ceil_char_boundary(CONSUMER_BYTES_MAX + 1)].to_owned();
+        }
+        let list = |claim, deadline| self.list_groups(request.clone(), claim, deadline);
+        self.node.reserved(deadline, list).await
+    }
+
+    async fn list_groups(
+        &self,
         request: v1::ListGroupsRequest,
+        claim: Claim,
         deadline: Instant,
     ) -> Result<v1::ListGroupsResponse, ApiError> {
         let v1::ListGroupsRequest { prefix, mut after, limit, consistency, topic } = request;
@@ -161,18 +218,22 @@ impl Context {
         let (mut counter, mut groups, mut bytes) = (Counter::new(&self.node), Vec::new(), 0);
         loop {
             let selection = (prefix.clone(), after.take(), topic.clone());
-            let batch = self.batch(selection, std::mem::take(&mut linearizable), deadline).await?;
+            let batch = self
+                .batch(selection, std::mem::take(&mut linearizable), claim.clone(), deadline)
+                .await?;
             let is_last = batch.len() < BATCH;
             for group in batch {
                 after = Some(group.name.to_string());
                 let is_wanted = |it: &Group| topic.as_ref().is_none_or(|t| it.topics.contains(t));
-                let Some(group) = self.add_members(group).await?.filter(is_wanted) else {
+                let before = claim.bytes();
+                let Some(group) = self.add_members(group, &claim).await?.filter(is_wanted) else {
+                    claim.set(before)?;
                     continue;
                 };
                 if groups.len() == limit || bytes > LIST_BYTES {
                     return Ok(v1::ListGroupsResponse { groups, more: true });
                 }
-                let message = self.message_of(group, &mut counter, deadline).await?;
+                let message = self.message_of(group, &mut counter, claim.clone(), deadline).await?;
                 bytes += message.encoded_len();
                 groups.push(message);
             }
@@ -188,6 +249,7 @@ impl Context {
         &self,
         (prefix, after, topic): (String, Option<String>, Option<String>),
         linearizable: bool,
+        claim: Claim,
         deadline: Instant,
     ) -> Result<Vec<Group>, ApiError> {
         let rights = rights_of(self.principal()?);
@@ -203,9 +265,10 @@ impl Context {
                 .filter(may_read)
                 .filter_map(|consumer| Group::of(consumer, &rights, log_ms))
                 .take(BATCH)
-                .collect()
+                .map(|group| group.claimed(&claim))
+                .collect::<Result<Vec<_>, _>>()
         };
-        self.node.inspect_with_time(linearizable, deadline, look).await
+        self.node.inspect_with_time(linearizable, deadline, look).await?
     }
 
     /// Describes a group.
@@ -214,9 +277,14 @@ impl Context {
         name: ConsumerName,
         linearizable: bool,
         deadline: Instant,
-    ) -> Result<v1::GroupInfo, ApiError> {
-        let group = self.find_group(name, linearizable, deadline).await?;
-        self.message_of(group, &mut Counter::new(&self.node), deadline).await
+    ) -> Result<Reserved<v1::GroupInfo>, ApiError> {
+        let name = &name;
+        let describe = |claim: Claim, deadline| async move {
+            let group =
+                self.load_group(name.clone(), linearizable, claim.clone(), deadline).await?;
+            self.message_of(group, &mut Counter::new(&self.node), claim, deadline).await
+        };
+        self.node.reserved(deadline, describe).await
     }
 
     /// Returns a group with its members. One that is hidden from the client is not found.
@@ -226,23 +294,41 @@ impl Context {
         linearizable: bool,
         deadline: Instant,
     ) -> Result<Group, ApiError> {
+        let load = |claim, deadline| self.load_group(name.clone(), linearizable, claim, deadline);
+        Ok(self.node.reserved(deadline, load).await?.0)
+    }
+
+    async fn load_group(
+        &self,
+        name: ConsumerName,
+        linearizable: bool,
+        claim: Claim,
+        deadline: Instant,
+    ) -> Result<Group, ApiError> {
         let why = format!("there is no group {}: see tercet groups", quoted(name.as_str()));
-        let rights = rights_of(self.principal()?);
+        let (rights, shared) = (rights_of(self.principal()?), claim.clone());
         let look = move |catalog: &Catalog, log_ms| {
-            Group::of(catalog.consumer(name.as_str())?, &rights, log_ms)
+            Some(Group::of(catalog.consumer(name.as_str())?, &rights, log_ms)?.claimed(&shared))
         };
         let found = match self.node.inspect_with_time(linearizable, deadline, look).await? {
-            Some(group) => self.add_members(group).await?,
+            Some(group) => self.add_members(group?, &claim).await?,
             None => None,
         };
         found.ok_or_else(|| ApiError::new(Reason::NotFound, why))
     }
 
     /// Returns `None` if a member reads a topic that the client may not read.
-    async fn add_members(&self, mut group: Group) -> Result<Option<Group>, ApiError> {
+    async fn add_members(
+        &self,
+        mut group: Group,
+        claim: &Claim,
+    ) -> Result<Option<Group>, ApiError> {
         if let Some(stream) = group.stored.as_ref().and_then(|stored| stored.members.clone()) {
-            group.members =
-                self.node.read_members(stream).await?.and_then(|it| Snapshot::decode(&it));
+            claim.add(MEMBERS_WEIGHT * group.members_bytes)?;
+            // The claim covers this read. In the node's budget, it could wait for the memory of its own request.
+            let budget = Budget::new(Default::default(), claim.bytes());
+            let node = NodeHandle { budget, ..self.node.clone() };
+            group.members = node.read_members(stream).await?.and_then(|it| Snapshot::decode(&it));
         }
         let members = group.members.iter().flat_map(|it| &it.members);
         group.topics.extend(members.flat_map(|(_, profile, _)| profile.topics.keys().cloned()));
@@ -256,22 +342,26 @@ impl Context {
         topics: BTreeSet<String>,
         deadline: Instant,
     ) -> Result<Vec<StreamInfo>, ApiError> {
-        let look = move |catalog: &Catalog| {
-            topics.iter().flat_map(|topic| catalog.partitions_of(topic)).collect()
-        };
-        self.node.inspect(false, deadline, look).await
+        self.node.inspect(false, deadline, move |catalog| partitions_in(catalog, &topics)).await
     }
 
     async fn message_of(
         &self,
         mut group: Group,
         counter: &mut Counter<'_>,
+        claim: Claim,
         deadline: Instant,
     ) -> Result<v1::GroupInfo, ApiError> {
-        let (members, mut offsets) = (group.member_messages(), Vec::new());
+        let (members, mut offsets) = (group.member_messages(&claim)?, Vec::new());
         let owners = members.iter().flat_map(|it| it.streams.iter().map(|name| (&**name, &it.id)));
         let owners: BTreeMap<&str, &String> = owners.collect();
-        for stream in self.partitions(std::mem::take(&mut group.topics), deadline).await? {
+        let topics = std::mem::take(&mut group.topics);
+        let look = move |catalog: &Catalog| {
+            let streams = partitions_in(catalog, &topics);
+            let bytes = streams.iter().map(|it| ITEM_MEMORY + 4 * it.name.as_str().len());
+            claim.add(bytes.sum()).map(|()| streams)
+        };
+        for stream in self.node.inspect(false, deadline, look).await?? {
             let (topic, partition) = stream.name.split();
             let (next_seq, note) = group.offsets.remove(&stream.id).unzip();
             let lag = match next_seq {

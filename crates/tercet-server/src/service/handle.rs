@@ -14,7 +14,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::{Cursor, Mode, submit};
 use crate::budget::Budget;
 use crate::command::{
-    Bounds, Command, Condition, Inspection, Progress, Query, Source, Submit, stopping,
+    Bounds, Claim, Command, Condition, Inspection, Progress, Query, Reserved, Source, Submit,
+    stopping,
 };
 use crate::history::History;
 use crate::metrics::Metrics;
@@ -24,6 +25,9 @@ use crate::security::Guard;
 /// passed before the driver answered, the outcome of that attempt would be unknown. The error of
 /// the previous attempt tells the caller more.
 pub(crate) const LEAST_TIME: Duration = Duration::from_millis(20);
+
+/// How long a list or a description waits for memory.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A handle to a running node. It is cheap to clone.
 #[derive(Clone, Debug)]
@@ -177,6 +181,15 @@ impl NodeHandle {
         let cursor = Cursor::new(self.clone(), Source::default(), Start::Seq(from_seq.max(1)));
         let page = cursor.with_pages(limit, bytes_max).read(Mode::local()).await?;
         Ok(page.records.into_iter().map(Record::from).collect())
+    }
+
+    /// Builds a list or a description within the client's budget. See [`Claim`].
+    pub(crate) async fn reserved<T, F: Future<Output = Result<T, ApiError>>>(
+        &self,
+        deadline: Instant,
+        attempt: impl Fn(Claim, Instant) -> F,
+    ) -> Result<Reserved<T>, ApiError> {
+        Claim::run(&self.budget, MEMORY_TIMEOUT, deadline, attempt).await
     }
 
     /// Describes streams.

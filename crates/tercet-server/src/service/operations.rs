@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, v1};
-use tercet_replica::{Action, Name, Operation, Submitted, TrimTo, plain};
+use tercet_replica::{Action, Catalog, Name, Operation, Retention, Submitted, TrimTo, plain};
 
 use super::Context;
 use super::admin::which_records;
@@ -14,7 +14,9 @@ use super::intake::is_linearizable;
 use crate::budget::Reservation;
 use crate::command::forward::response_of;
 use crate::command::steps::{Append, Step, millis};
-use crate::command::{LIST_BYTES, Query, Submission, invalid, listed_bytes, of_stream, quoted};
+use crate::command::{
+    LIST_BYTES, Query, Reserved, Submission, invalid, listed_bytes, of_stream, quoted,
+};
 use crate::security::{Prefix, Right};
 
 /// The most appends, positions or trims in a request.
@@ -60,6 +62,11 @@ impl Context {
             right_for(action).map_or(Ok(()), |right| self.allow(right, stream))?;
         }
         let audited: Vec<String> = operations.iter().filter_map(audit_text).collect();
+        let trims = operations
+            .iter()
+            .filter(|it| matches!(it.action, Action::Trim(_)) && !it.stream.is_default());
+        let (trimmed, deadline) =
+            (Vec::from_iter(trims.map(|it| it.stream.clone())), submission.deadline);
         // This trim works at any version of the cluster, and leaves a plain log plain.
         let trim = plain::as_trim(operations).filter(|_| !submission.request.wait_all);
         let (count, is_plain) =
@@ -74,6 +81,9 @@ impl Context {
             // Boxed, because this case is rare and would make the future of every append larger.
             false => Box::pin(self.node.operate(audited.join(", "), request)).await,
         };
+        if done.is_ok() && !trimmed.is_empty() {
+            Box::pin(self.warn_of_lost_keys(trimmed, deadline)).await;
+        }
         // A leader answers a plain request as the service `Log` does, which knows no streams.
         match done {
             Ok(done) if done.results.len() == count => Ok(done),
@@ -89,6 +99,29 @@ impl Context {
                 Err(of_stream(&Name::default_stream(), error))
             }
             Err(error) => Err(error),
+        }
+    }
+
+    /// Warns of the trimmed streams that would have kept the latest record of each key for ever.
+    async fn warn_of_lost_keys(&self, trimmed: Vec<Name>, deadline: Instant) {
+        let look = move |catalog: &Catalog| {
+            let keeps_keys = |name: &&Name| {
+                catalog.partitions_of(name.split().0).first().is_some_and(|it| {
+                    it.retention == Retention::default()
+                        && it.compaction.as_ref().is_some_and(|it| it.settings.is_some())
+                })
+            };
+            Vec::from_iter(trimmed.iter().filter(keeps_keys).cloned())
+        };
+        // The trim has happened, so its answer must not fail.
+        for name in self.node.inspect(false, deadline, look).await.unwrap_or_default() {
+            let warning = format!(
+                "the stream {name} is compacted, and a trim also deletes the latest record of a key: to \
+                 delete only older ones, compact it"
+            );
+            // A call with many requests has no place for warnings.
+            tracing::warn!("{warning}");
+            super::warnings::warn(warning);
         }
     }
 
@@ -136,11 +169,14 @@ impl Context {
         name: Name,
         linearizable: bool,
         deadline: Instant,
-    ) -> Result<v1::StreamInfo, ApiError> {
+    ) -> Result<Reserved<v1::StreamInfo>, ApiError> {
         self.allow(Right::Read, &name)?;
-        let mut found = self.node.describe(Query::One(name), linearizable, deadline).await?;
+        let find = |claim, deadline| {
+            self.node.describe(Query::One(name.clone(), claim), linearizable, deadline)
+        };
+        let Reserved(mut found, taken) = self.node.reserved(deadline, find).await?;
         let info = found.pop().expect("a stream is found, or the query fails");
-        Ok(Counter::new(&self.node).describe(info).await)
+        Ok(Reserved(Counter::new(&self.node).describe(info).await, taken))
     }
 
     /// Lists the streams that the client may read. The route has checked that it may read some.
@@ -148,7 +184,7 @@ impl Context {
         &self,
         request: v1::ListStreamsRequest,
         deadline: Instant,
-    ) -> Result<v1::ListStreamsResponse, ApiError> {
+    ) -> Result<Reserved<v1::ListStreamsResponse>, ApiError> {
         self.list(request, false, deadline).await
     }
 
@@ -158,7 +194,7 @@ impl Context {
         request: v1::ListStreamsRequest,
         by_topic: bool,
         deadline: Instant,
-    ) -> Result<v1::ListStreamsResponse, ApiError> {
+    ) -> Result<Reserved<v1::ListStreamsResponse>, ApiError> {
         let linearizable = is_linearizable(request.consistency)?;
         let v1::ListStreamsRequest { prefix, after, limit, with_idle, .. } = request;
         for (field, text) in [("prefix", &prefix), ("after", &after)] {
@@ -169,20 +205,21 @@ impl Context {
         }
         let limit = if limit == 0 { LIST_MAX } else { LIST_MAX.min(limit as usize) };
         let prefixes = self.principal()?.narrow(&prefix);
-        let query = Query::List { prefixes, after, limit: limit + 1, by_topic };
-        let mut found = self.node.describe(query, linearizable, deadline).await?;
+        let find = |claim, deadline| {
+            let (prefixes, after) = (prefixes.clone(), after.clone());
+            let query = Query::List { prefixes, after, limit: limit + 1, by_topic, claim };
+            self.node.describe(query, linearizable, deadline)
+        };
+        let Reserved(mut found, taken) = self.node.reserved(deadline, find).await?;
         let counts = |at: &usize| !by_topic || found[*at].name.split().1 == 0;
         let beyond = (0..found.len()).filter(counts).nth(limit);
         let more = beyond.is_some() || found.iter().map(listed_bytes).sum::<usize>() > LIST_BYTES;
         found.truncate(beyond.unwrap_or(usize::MAX));
-        let (mut counter, mut streams) = (Counter::new(&self.node), Vec::new());
-        for info in found {
-            streams.push(counter.describe(info).await);
-        }
+        let mut streams = Counter::new(&self.node).describe_all(found).await;
         if with_idle {
-            self.add_idle_times(&mut streams, deadline).await?;
+            self.add_idle_times(&mut streams, deadline.max(self.deadline(None))).await?;
         }
-        Ok(v1::ListStreamsResponse { streams, more })
+        Ok(Reserved(v1::ListStreamsResponse { streams, more }, taken))
     }
 
     async fn add_idle_times(

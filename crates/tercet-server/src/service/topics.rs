@@ -8,7 +8,7 @@ use tercet_replica::{Catalog, Name, StreamError, StreamRefusal};
 
 use super::Context;
 use super::counts::Counter;
-use crate::command::{Query, stream_error};
+use crate::command::{Query, Reserved, stream_error};
 use crate::security::{Right, Scope};
 
 /// A stream with its further partitions.
@@ -60,9 +60,10 @@ impl Context {
         &self,
         request: v1::ListStreamsRequest,
         deadline: Instant,
-    ) -> Result<Topics, ApiError> {
-        let v1::ListStreamsResponse { streams, more } = self.list(request, true, deadline).await?;
-        Ok(Topics { topics: topics_of(streams), more })
+    ) -> Result<Reserved<Topics>, ApiError> {
+        let Reserved(v1::ListStreamsResponse { streams, more }, taken) =
+            self.list(request, true, deadline).await?;
+        Ok(Reserved(Topics { topics: topics_of(streams), more }, taken))
     }
 
     /// Describes a topic.
@@ -71,14 +72,14 @@ impl Context {
         name: Name,
         linearizable: bool,
         deadline: Instant,
-    ) -> Result<Topic, ApiError> {
+    ) -> Result<Reserved<Topic>, ApiError> {
         self.allow(Right::Read, &name)?;
-        let query = Query::Named { names: vec![name.clone()], with_partitions: true };
-        let (mut counter, mut streams) = (Counter::new(&self.node), Vec::new());
-        for info in self.node.describe(query, linearizable, deadline).await? {
-            streams.push(counter.describe(info).await);
-        }
-        topics_of(streams).pop().ok_or_else(|| no_such_topic(name))
+        let find = |claim, deadline| {
+            self.node.describe(Query::Topic(name.clone(), claim), linearizable, deadline)
+        };
+        let Reserved(found, taken) = self.node.reserved(deadline, find).await?;
+        let streams = Counter::new(&self.node).describe_all(found).await;
+        Ok(Reserved(topics_of(streams).pop().ok_or_else(|| no_such_topic(name))?, taken))
     }
 
     /// Returns the number of partitions of a topic, as this node knows it. Clients ask on their own accord, so a

@@ -93,6 +93,12 @@ impl<'a> ConsumerInfo<'a> {
         })
     }
 
+    /// Returns the size of the stored members in the log.
+    pub fn members_bytes(&self) -> u64 {
+        let stream = self.row.consumer.members().and_then(|id| self.catalog.get(id));
+        stream.map_or(0, |stream| self.catalog.bytes_of(stream))
+    }
+
     /// Returns the offset in one stream.
     pub fn position(&self, stream: &str) -> Option<OffsetInfo<'a>> {
         self.catalog.find(stream).and_then(|(id, stream)| self.offset_in(id, stream))

@@ -244,7 +244,7 @@ fn a_full_node_that_falls_behind_refuses_connections() {
 }
 
 /// Returns the most memory that a node has had so far, in KiB.
-fn peak_kib(cluster: &Cluster, id: usize) -> anyhow::Result<u64> {
+pub(crate) fn peak_kib(cluster: &Cluster, id: usize) -> anyhow::Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(id)?))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or_default();
     Ok(line.trim().trim_end_matches(" kB").parse()?)

@@ -94,26 +94,26 @@ fn a_group_notices_neither_a_transfer_nor_a_kill() {
 
 /// The body of a request in the oldest encoding.
 #[derive(Default)]
-struct Body(Vec<u8>);
+pub(crate) struct Body(pub(crate) Vec<u8>);
 
 impl Body {
-    fn int(mut self, number: i32) -> Self {
+    pub(crate) fn int(mut self, number: i32) -> Self {
         self.0.put_i32(number);
         self
     }
 
-    fn long(mut self, number: i64) -> Self {
+    pub(crate) fn long(mut self, number: i64) -> Self {
         self.0.put_i64(number);
         self
     }
 
-    fn text(mut self, text: &str) -> Self {
+    pub(crate) fn text(mut self, text: &str) -> Self {
         self.0.put_i16(text.len().try_into().expect("it is short"));
         self.0.put_slice(text.as_bytes());
         self
     }
 
-    fn bytes(self, bytes: &[u8]) -> Self {
+    pub(crate) fn bytes(self, bytes: &[u8]) -> Self {
         let mut body = self.int(bytes.len().try_into().expect("they are short"));
         body.0.put_slice(bytes);
         body

@@ -15,6 +15,7 @@
 mod addresses;
 mod backups;
 mod bench;
+mod bounds;
 mod classic;
 mod cleaning;
 mod clients;
@@ -38,6 +39,7 @@ mod kafka_connections;
 mod kafka_fetch;
 mod kafka_frames;
 mod kafka_groups;
+mod kafka_guards;
 mod kafka_topics;
 mod kafka_transactions;
 mod kills;

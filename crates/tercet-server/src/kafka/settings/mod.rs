@@ -12,7 +12,7 @@
 mod broker;
 mod known;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tercet_kafka::admin::{Edit, Setting, Source, ValueType};
@@ -109,6 +109,17 @@ fn deletes(policy: Option<&String>) -> bool {
     policy.is_none_or(|policy| items(policy).any(|item| item == "delete"))
 }
 
+/// Returns whether a topic's policy is `compact` alone, as clients see it.
+pub(super) fn only_compacts(limits: Retention, stored: &Stored) -> bool {
+    !deletes(with_true_policy(limits, stored).get(POLICY))
+}
+
+/// Returns the items of a list that another one lacks.
+fn without<'a>(list: &'a str, other: &'a str) -> impl Iterator<Item = &'a str> {
+    let other = BTreeSet::from_iter(items(other));
+    items(list).filter(move |item| !other.contains(item))
+}
+
 fn refuse(code: Code, edit: &Edit, why: &str) -> Refusal {
     let (name, value) = (quoted(&edit.name), quoted(edit.value.as_deref().unwrap_or_default()));
     code.because(format!("{name} = {value}: {why}"))
@@ -182,17 +193,13 @@ impl Facts {
             return Ok(None);
         }
         let before = stored.get(setting.name).map_or(setting.default, String::as_str);
-        let lacks = |list, item: &str| items(list).all(|other| other != item);
         let text = match edit.operation {
             Edit::SET => text.to_owned(),
             Edit::APPEND | Edit::SUBTRACT if setting.values.value_type() != ValueType::List => {
                 return Err(NO_LIST.to_owned());
             }
-            Edit::APPEND => {
-                Vec::from_iter(items(before).chain(items(text).filter(|it| lacks(before, it))))
-                    .join(",")
-            }
-            Edit::SUBTRACT => Vec::from_iter(items(before).filter(|it| lacks(text, it))).join(","),
+            Edit::APPEND => Vec::from_iter(items(before).chain(without(text, before))).join(","),
+            Edit::SUBTRACT => Vec::from_iter(without(before, text)).join(","),
             other => return Err(format!("there is no operation {other}")),
         };
         let value = setting.values.parse(&text)?;
