@@ -12,7 +12,8 @@ type Allowed = Result<BTreeMap<String, Code>, Answer>;
 
 impl<W> Group<W> {
     /// A member may commit until its partitions can have gone to another. Others may commit to an empty group.
-    /// In a transaction they may commit to any, as in Kafka: older producers cannot name a member.
+    /// In a transaction a producer that names neither a member nor an instance may commit to any, as in Kafka:
+    /// older ones cannot name them.
     pub(super) fn allow_commit(
         &mut self,
         now: Duration,
@@ -23,7 +24,7 @@ impl<W> Group<W> {
         if of.generation < 0 && !self.is_open_to(rights, in_log) {
             return Err(not_authorized());
         }
-        let is_unnamed = is_pending && of.member.id.is_empty();
+        let is_unnamed = is_pending && of.member.id.is_empty() && of.member.instance.is_none();
         if of.generation < 0 && (self.state == State::Empty || is_unnamed) {
             return Ok(BTreeMap::new());
         }

@@ -5,6 +5,7 @@ mod large;
 mod membership;
 mod neighbours;
 mod random;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
