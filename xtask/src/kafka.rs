@@ -1,6 +1,7 @@
-//! `cargo xtask kafka`: other people's clients, test suites and programs against three real nodes.
+//! `cargo xtask kafka`: other people's clients, test suites and programs against three real nodes,
+//! and a comparison of their answers with those of Apache Kafka.
 //!
-//! The suites and the programs have their harness in `crates/tercet/tests/kafka/nightly`.
+//! All but the clients have their harness in `crates/tercet/tests/kafka/nightly`.
 
 use std::path::{PathBuf, absolute};
 use std::process::Command;
@@ -16,13 +17,16 @@ const HARNESS: &str = "crates/tercet/tests/kafka/nightly/run.py";
 pub(crate) struct Args {
     /// Only these parts
     parts: Vec<Part>,
-    /// Only the tests of the suites that have this in their names
+    /// Only the tests of the suites, or the sequences of `differential`, that have this in their names
     #[arg(long, value_name = "TEXT")]
     test: Vec<String>,
     /// How many tests of librdkafka run at a time; a quarter as many of the suites in Python
     #[arg(long, default_value_t = JOBS, value_parser = clap::value_parser!(u16).range(1..))]
     jobs: u16,
-    /// Give the suites and the programs this `tercet`, such as an earlier release
+    /// How many random sequences `differential` sends, instead of 200
+    #[arg(long, value_name = "COUNT")]
+    seeds: Option<u32>,
+    /// Give all parts but `clients` this `tercet`, such as an earlier release
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 }
@@ -54,6 +58,10 @@ enum Part {
     Faust,
     /// Sarama on a compacted topic
     SaramaHoles,
+    /// The same requests to Apache Kafka and to Tercet, whose answers must agree
+    Differential,
+    /// The same with Kafka on both sides, which checks the test itself
+    DifferentialControl,
 }
 
 impl Part {
@@ -66,6 +74,7 @@ impl Part {
         let tools: &[&str] = match self {
             Self::Clients => &["python3", "kcat", "npm"],
             Self::Librdkafka => &["python3", "ip", "apt-get", "make", "c++"],
+            Self::Differential | Self::DifferentialControl => &["python3", "ip", "java", "mvn"],
             Self::KafkaPython | Self::Quix | Self::QuixOnce | Self::QuixState | Self::Faust => {
                 &["python3", "ip"]
             }
@@ -135,6 +144,7 @@ fn run_parts(args: &Args) -> anyhow::Result<Vec<String>> {
         harness.env("PYTHONDONTWRITEBYTECODE", "1").arg(HARNESS).arg(tercet);
         harness.args(parts.into_iter().map(Part::name)).arg(format!("--jobs={}", args.jobs));
         harness.args(args.test.iter().map(|text| format!("--test={text}")));
+        harness.args(args.seeds.map(|count| format!("--seeds={count}")));
         step("suites and programs of Kafka", &mut harness)?;
     }
     clients.map(|()| not_run)

@@ -13,6 +13,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 TOOLS = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve() / "kafka-nightly"
 
+APACHE_KAFKA = "4.4.0"
 LIBRDKAFKA = "4.11.1+2.16.0"
 KAFKA_PYTHON = "3.0.13"
 # PyPI's source packages of confluent-kafka have no tests, and Debian's is of this version.
@@ -115,6 +116,14 @@ def python(directory):
     compressions = ["lz4", "python-snappy", "xxhash", "zstandard"]
     pytest = ["pytest==8.4.2", "pytest-mock", "pytest-timeout"]
     pip(directory, "install", *clients, *compressions, *pytest)
+
+
+@installs(f"apache-kafka-{APACHE_KAFKA}")
+def apache_kafka(directory):
+    """Fetches the jars of the broker."""
+    pom = [f"--file={HERE}/differential/pom.xml", f"-Dkafka={APACHE_KAFKA}"]
+    copy = ["dependency:copy-dependencies", f"-DoutputDirectory={directory}"]
+    call("mvn", "--quiet", "--batch-mode", *pom, *copy)
 
 
 @installs(f"librdkafka-{LIBRDKAFKA}")

@@ -23,7 +23,7 @@ from pathlib import Path
 import install
 import tomllib
 from cluster import Cluster
-from suites import AS_STORED, INITIAL_DELAY, SCENARIOS, SUITES
+from suites import AS_STORED, INITIAL_DELAY, SCENARIOS, STABLE_LEADER, SUITES
 
 LOGS = install.TOOLS / "logs" / time.strftime("%Y%m%d-%H%M%S")
 # Each program with its installation, and the script that tests it.
@@ -36,13 +36,13 @@ PROGRAMS = {
     "faust": (install.faust, "state.py"),
     "sarama-holes": (install.sarama, "holes.py"),
 }
+COMPARISONS = ["differential", "differential-control"]
 INSTALLS = {name: installation for name, (installation, _) in PROGRAMS.items()} | {
     "librdkafka": install.librdkafka,
     "kafka-python": install.kafka_python,
     "confluent-kafka": install.confluent_kafka,
+    **dict.fromkeys(COMPARISONS, install.apache_kafka),
 }
-# The suites expect their leader to stay, also on a busy machine.
-STABLE_LEADER = {"TERCET_HEARTBEAT": "200ms", "TERCET_ELECTION": "3s..5s"}
 TEST_TIMEOUT = 900
 REASONS = tomllib.loads((install.HERE / "expected.toml").read_text())
 UNEXPECTED = "NOT LISTED"
@@ -169,12 +169,21 @@ def run_programs(args, programs):
         return all(list(pool.map(run, range(len(programs)), programs)))
 
 
+def run_comparison(args, part):
+    """Returns whether the answers are those of Apache Kafka."""
+    python = install.python() / "bin/python"
+    command = [python, "-m", "differential", args.tercet, part, LOGS / part]
+    command += [f"--seeds={args.seeds}", *(f"--test={text}" for text in args.test or [])]
+    return subprocess.call(command, env=os.environ | {"PYTHONPATH": str(install.HERE)}) == 0
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("tercet", type=lambda path: Path(path).resolve(strict=True))
     parser.add_argument("parts", nargs="+", choices=INSTALLS)
     parser.add_argument("--test", action="append", help="only tests with this in their names")
     parser.add_argument("--jobs", type=int, default=12, help="how many tests run at a time")
+    parser.add_argument("--seeds", type=int, default=200, help="how many random sequences")
     parser.add_argument("--is-isolated", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
     if not args.is_isolated:
@@ -194,6 +203,7 @@ def main():
     results = [
         not suites or run_suites(args, suites),
         not programs or run_programs(args, programs),
+        *(run_comparison(args, part) for part in args.parts if part in COMPARISONS),
     ]
     sys.exit(0 if all(results) else 1)
 
