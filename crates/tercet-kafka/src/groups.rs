@@ -245,8 +245,8 @@ pub(crate) fn encode_left<'w>(
 /// The offset of a group in a partition.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Committed {
-    /// The next offset to read. A client commits a negative one, here `None`, to forget it.
-    pub offset: Option<u64>,
+    /// The next offset to read, if there is one. A negative one is only stored: kafkajs means "earliest" by -2.
+    pub offset: Option<i64>,
     /// The leader epoch that the client has given. It means nothing here.
     pub leader_epoch: Option<u32>,
     /// A text of the client.
@@ -258,7 +258,7 @@ pub(crate) fn decode_commits(r: &mut Reader) -> Option<Topics<Committed>> {
         let _retention = r.i64()?;
     }
     r.topics(|r| {
-        let offset = r.i64()?.try_into().ok();
+        let offset = Some(r.i64()?);
         let leader_epoch = r.since(6, |r| Some(r.i32()?.try_into().ok()))?;
         if r.version == 1 {
             let _time = r.i64()?;
@@ -296,7 +296,7 @@ impl Offsets {
             let code =
                 if w.version < 2 && self.code != Code::None { self.code } else { code_of(result) };
             let leader_epoch = found.and_then(|found| found.leader_epoch);
-            w.number(found.and_then(|found| found.offset))
+            w.i64(found.and_then(|found| found.offset).unwrap_or(-1))
                 .since(5, |w| w.i32(leader_epoch.map_or(-1, u32::cast_signed)))
                 .string(found.map_or("", |found| &found.note))
                 .code(code)

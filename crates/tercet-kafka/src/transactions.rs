@@ -70,7 +70,7 @@ pub(crate) fn decode_offsets(
     let generation = if r.version >= 3 { r.i32()? } else { -1 };
     let member = r.since(3, |r| MemberId::decode(r, 3))?;
     let offsets = r.topics(|r| {
-        let offset = r.i64()?.try_into().ok();
+        let offset = Some(r.i64()?);
         let leader_epoch = r.since(2, |r| Some(r.i32()?.try_into().ok()))?;
         Some(Committed { offset, leader_epoch, note: r.string()? })
     })?;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use tercet_raft::{NodeId, Random, RoleKind};
 use tercet_replica::gate::GateChange;
 use tercet_replica::{
-    Action, Fence, Name, Operation, Reading, RequestId, Retention, Sequence, Start, StreamError,
-    Submit, SubmitError, Unlisted,
+    Action, Fence, Name, NewRecord, Operation, Reading, RecordBatch, RequestId, Retention,
+    Sequence, Start, StreamError, StreamRefusal, Submit, SubmitError, Unlisted,
 };
 use tercet_sim::{Answer, OpId, World, WorldConfig};
 use tercet_wal::CrashSurvival;
@@ -220,4 +220,46 @@ fn producers_lose_double_and_reorder_nothing() {
         Ok(())
     });
     assert!(cleaned > 0, "no log was cleaned");
+}
+
+#[test]
+fn a_retry_must_have_the_records_of_its_first_attempt() {
+    let mut world = formed(WorldConfig::new(3, 1));
+    let create = Operation::new(name("t"), Action::Create(Retention::default()));
+    carry_out(&mut world, unlisted(Unlisted::Unnamed, vec![create]));
+    let at = await_leader(&mut world);
+    for (producer, stream, is_compressed) in
+        [(1, "t", false), (2, "t", true), (3, "default", false)]
+    {
+        let send = |world: &mut World, second: &NewRecord| {
+            let first = NewRecord { time_ms: Some(1), ..Bytes::from(vec![0; 500]).into() };
+            let batch = Box::new(RecordBatch::of(&[first, second.clone()], is_compressed));
+            let append = Operation::new(name(stream), Action::Produce { batch, sent_bytes: 0 });
+            let sequence = Sequence { producer, epoch: 0, first: 0 };
+            world.submit_all(at, vec![unlisted(Unlisted::Batch(sequence), vec![append])])[0]
+        };
+        let record = NewRecord { time_ms: Some(1), ..Bytes::from("a").into() };
+        let attempts = [
+            record.clone(),
+            record.clone(),
+            NewRecord { time_ms: Some(1 << 40), ..record.clone() },
+            NewRecord { value: Some("b".into()), ..record.clone() },
+            NewRecord { value: Some("b".repeat(100).into()), ..record.clone() },
+            NewRecord { key: Some("k".into()), ..record },
+        ];
+        for original in ["uncommitted", "applied"] {
+            let ops = attempts.each_ref().map(|it| send(&mut world, it));
+            let results = ops.map(|op| match await_answer(&mut world, op) {
+                Answer::Submitted(done) => Ok(done.results),
+                Answer::Refused { why: SubmitError::Stream(error), .. } => Err(error.why),
+                other @ (Answer::Refused { .. } | Answer::Unknown | Answer::Read(_)) => {
+                    panic!("{other:?}")
+                }
+            });
+            let (same, other) = results.split_at(3);
+            let is_right = same.iter().all(|it| it.is_ok() && *it == same[0])
+                && other.iter().all(|it| *it == Err(StreamRefusal::SequenceReused));
+            assert!(is_right, "producer {producer}, {original}: {results:?}");
+        }
+    }
 }

@@ -23,7 +23,7 @@ impl Case {
         });
         let ours = topic([
             Committed { offset: Some(70), leader_epoch: None, note: "note".into() },
-            Committed::default(),
+            Committed { offset: Some(-1), ..Committed::default() },
         ]);
         self.reads(theirs, Request::OffsetCommit(self.membership(7), ours));
 

@@ -35,7 +35,9 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
         StreamRefusal::TooManyStreams
         | StreamRefusal::TooManyPositions
         | StreamRefusal::Transaction(TransactionRefusal::TooMany) => (Reason::TooMany, None, None),
-        StreamRefusal::OutOfOrder { .. } => (Reason::Conflict, None, None),
+        StreamRefusal::OutOfOrder { .. } | StreamRefusal::SequenceReused => {
+            (Reason::Conflict, None, None)
+        }
         StreamRefusal::StaleEpoch => (Reason::KeyReused, None, None),
         StreamRefusal::TooManyProducers => (Reason::Overloaded, None, None),
         StreamRefusal::OtherGeneration

@@ -368,7 +368,11 @@ pub(crate) async fn store_position(
         note: params.note.unwrap_or_default(),
         stream_id: params.stream_id,
     });
-    carry_out(&context, vec![step.into_operation()?], &headers, params.timeout).await
+    let deadline = context.deadline(params.timeout);
+    let changed =
+        carry_out(&context, vec![step.into_operation()?], &headers, params.timeout).await?;
+    context.warn_of_members(consumer, &name, deadline).await;
+    Ok(changed)
 }
 
 #[derive(Deserialize)]

@@ -16,7 +16,8 @@ use tercet_kafka::{Code, Topics};
 use tercet_replica::{
     Action, Catalog, Command, Connection, ConsumerName, GROUP_NOTE_BYTES_MAX, GroupChange,
     NOTE_BYTES_MAX, Name, OPERATIONS_MAX, OffsetInfo, Operation, Order, PendingOffset,
-    PendingOffsets, ProducerEpoch, Request, TransactionRequest, TransactionStep,
+    PendingOffsets, ProducerEpoch, Request, TransactionRequest, TransactionStep, offset_of_seq,
+    seq_of_offset,
 };
 use tercet_text::shortened;
 
@@ -93,7 +94,7 @@ impl Change<'_> {
                 })))];
             }
             let operation = |(stream, stream_id, Committed { offset, leader_epoch, note })| {
-                let (group, next_seq) = (group.clone(), offset.map(|offset| offset + 1));
+                let (group, next_seq) = (group.clone(), offset.map(seq_of_offset));
                 let action = Action::Commit {
                     group,
                     generation: permit.generation,
@@ -112,10 +113,9 @@ impl Change<'_> {
     }
 }
 
-/// A negative offset deletes nothing in a transaction, and is left out.
 fn pending((stream, stream_id, it): (Name, Option<u64>, Committed)) -> Option<PendingOffset> {
     let Committed { offset, leader_epoch, note } = it;
-    Some(PendingOffset { stream, stream_id, next_seq: offset? + 1, note, leader_epoch })
+    Some(PendingOffset { stream, stream_id, next_seq: seq_of_offset(offset?), note, leader_epoch })
 }
 
 /// Returns whether another attempt, with new facts and perhaps in another term, may succeed.
@@ -127,7 +127,7 @@ fn may_pass(error: &ApiError) -> bool {
 
 fn committed(position: OffsetInfo<'_>) -> Committed {
     let OffsetInfo { next_seq, leader_epoch, note, .. } = position;
-    Committed { offset: Some(next_seq - 1), leader_epoch, note: note.to_owned() }
+    Committed { offset: Some(offset_of_seq(next_seq)), leader_epoch, note: note.to_owned() }
 }
 
 /// Returns the offsets of a group in some partitions, or else all that the client may read. With
@@ -305,7 +305,7 @@ impl Client {
             let topics: BTreeSet<_> = streams.iter().map(|it| it.split().0).collect();
             let topic_ids =
                 topics.into_iter().filter_map(|it| Some((it.to_owned(), catalog.id_of(it)?)));
-            let positions = || consumer.iter().flat_map(|it| it.positions()).map(|it| it.stream);
+            let positions = || consumer.iter().flat_map(|it| it.streams()).map(|it| it.0);
             let may_read = |stream: &Name| rights.may_read(stream.split().0);
             // A client deletes no offsets that it may not read.
             let is_piecewise = deletes && !(stores_groups && positions().all(may_read));

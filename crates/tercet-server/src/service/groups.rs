@@ -4,7 +4,8 @@
 //!  catalog ─► offsets, generation ─┐
 //!  internal stream ─► members ─────┼─► the group's topics ─► catalog: their partitions ─► lag
 //! ```
-//! A client sees the groups that Kafka's `DescribeGroups` would show it.
+//! A client sees the groups that Kafka's `DescribeGroups` would show it, and its own consumers whose names a
+//! hidden group has, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -17,7 +18,7 @@ use tercet_kafka::coordinator::{InLog, Phase, Rights, Snapshot};
 use tercet_kafka::groups::{CONSUMER, assigned};
 use tercet_replica::{
     CONSUMER_BYTES_MAX, Catalog, ConsumerInfo, ConsumerName, GroupInfo, Name, Start, StreamInfo,
-    VERSION_GROUPS,
+    VERSION_GROUPS, offset_of_seq,
 };
 
 use super::counts::Counter;
@@ -44,13 +45,17 @@ const MEMBERS_WEIGHT: usize = 8;
 pub(super) struct Group {
     pub(super) name: ConsumerName,
     stored: Option<GroupInfo>,
-    idle: Option<Duration>,
+    pub(super) idle: Option<Duration>,
     /// The next record and the note, by the id of the stream.
     pub(super) offsets: BTreeMap<u64, (u64, String)>,
     /// The topics of these offsets, and after [`Context::add_members`] those of its members, too.
     pub(super) topics: BTreeSet<String>,
     /// Whether it has offsets that the client may not read.
     pub(super) has_foreign_offsets: bool,
+    /// The streams of the readable offsets that Kafka's clients have sent, if it is their group.
+    pub(super) kafka_streams: Option<BTreeSet<Name>>,
+    /// Whether this is a native consumer, and a group that is hidden from the client has the same name.
+    pub(super) shares_name: bool,
     /// `None` if it has no members, or if they cannot be read.
     members: Option<Snapshot>,
     /// Their size in the log.
@@ -61,13 +66,16 @@ pub(super) struct Group {
 /// and let nobody in.
 pub(crate) fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
     let Some(consumer) = consumer else { return InLog::Missing };
-    let readable = || consumer.positions().filter(|it| rights.may_read(it.stream.split().0));
-    if consumer.positions().any(|it| it.is_of_group) && !readable().any(|it| it.is_of_group) {
+    let readable = || consumer.streams().filter(|(stream, _)| rights.may_read(stream.split().0));
+    // A consumer that is in use keeps a deleted group of its name from being swept.
+    let exists = |group: GroupInfo| group.members.is_some() || consumer.streams().next().is_none();
+    let is_of_group = |(_, is_of_group)| is_of_group;
+    if consumer.streams().any(is_of_group) && !readable().any(is_of_group) {
         InLog::Foreign
-    } else if readable().next().is_some() {
+    } else if readable().next().is_some() || consumer.group().is_some_and(exists) {
         InLog::Visible
     } else {
-        consumer.group().map_or(InLog::Missing, |_| InLog::Visible)
+        InLog::Missing
     }
 }
 
@@ -85,6 +93,8 @@ impl Group {
             offsets: BTreeMap::new(),
             topics: BTreeSet::new(),
             has_foreign_offsets: false,
+            kafka_streams: None,
+            shares_name: false,
             members: None,
             members_bytes: 0,
         }
@@ -92,14 +102,22 @@ impl Group {
 
     /// Returns `None` if the group is hidden from the client.
     fn of(consumer: ConsumerInfo<'_>, rights: &Rights, log_ms: u64) -> Option<Self> {
-        let readable = || consumer.positions().filter(|it| rights.may_read(it.stream.split().0));
-        (in_log(Some(consumer), rights) == InLog::Visible).then(|| Self {
+        let may_read = |stream: &Name| rights.may_read(stream.split().0);
+        let readable = || consumer.streams().filter(|(stream, _)| may_read(stream));
+        let positions = consumer
+            .positions()
+            .filter(|it| may_read(it.stream) && offset_of_seq(it.next_seq) >= 0);
+        let of_kafka = readable().filter(|(_, is_of_group)| *is_of_group).map(|it| it.0.clone());
+        let is_visible = in_log(Some(consumer), rights) == InLog::Visible;
+        (is_visible || readable().next().is_some()).then(|| Self {
             name: consumer.name.clone(),
             stored: consumer.group(),
             idle: consumer.idle_at(log_ms),
-            offsets: readable().map(|it| (it.stream_id, (it.next_seq, it.note.into()))).collect(),
-            topics: readable().map(|it| it.stream.split().0.to_owned()).collect(),
-            has_foreign_offsets: readable().count() < consumer.positions().len(),
+            offsets: positions.map(|it| (it.stream_id, (it.next_seq, it.note.into()))).collect(),
+            topics: readable().map(|(stream, _)| stream.split().0.to_owned()).collect(),
+            has_foreign_offsets: readable().count() < consumer.streams().count(),
+            kafka_streams: consumer.group().map(|_| of_kafka.collect()),
+            shares_name: !is_visible,
             members: None,
             members_bytes: consumer
                 .members_bytes()
@@ -115,6 +133,26 @@ impl Group {
             .chain(self.stored.as_ref().map(|stored| &stored.protocol_type));
         let bytes: usize = texts.map(|text| ELEMENT_MEMORY + text_memory(text)).sum();
         claim.add(ITEM_MEMORY + text_memory(self.name.as_str()) + bytes).map(|()| self)
+    }
+
+    /// Returns whether a member subscribes to a topic.
+    pub(super) fn reads(&self, topic: &str) -> bool {
+        let mut members = self.members.iter().flat_map(|it| &it.members);
+        members.any(|(_, profile, _)| profile.topics.contains_key(topic))
+    }
+
+    /// Returns what a client sees of a hidden group's name: its own consumer, if the group has no part in that.
+    fn native_part(self) -> Option<Self> {
+        let is_separate = self.kafka_streams.as_ref().is_none_or(BTreeSet::is_empty)
+            && !self.topics.iter().any(|topic| self.reads(topic));
+        let (stored, members, kafka_streams) = (None, None, None);
+        (is_separate && !self.topics.is_empty()).then_some(Self {
+            stored,
+            members,
+            kafka_streams,
+            shares_name: true,
+            ..self
+        })
     }
 
     pub(super) fn has_members(&self) -> bool {
@@ -317,7 +355,7 @@ impl Context {
         found.ok_or_else(|| ApiError::new(Reason::NotFound, why))
     }
 
-    /// Returns `None` if a member reads a topic that the client may not read.
+    /// Hides the group if a member reads a topic that the client may not read.
     async fn add_members(
         &self,
         mut group: Group,
@@ -331,9 +369,13 @@ impl Context {
             group.members = node.read_members(stream).await?.and_then(|it| Snapshot::decode(&it));
         }
         let members = group.members.iter().flat_map(|it| &it.members);
-        group.topics.extend(members.flat_map(|(_, profile, _)| profile.topics.keys().cloned()));
+        let topics = members.flat_map(|(_, profile, _)| profile.topics.keys());
         let rights = rights_of(self.principal()?);
-        Ok(group.topics.iter().all(|topic| rights.may_read(topic)).then_some(group))
+        if group.shares_name || !topics.clone().all(|topic| rights.may_read(topic)) {
+            return Ok(group.native_part());
+        }
+        group.topics.extend(topics.cloned());
+        Ok(Some(group))
     }
 
     /// Returns the partitions of these topics, in order.

@@ -1,20 +1,22 @@
 //! Resets and deletes groups. Each request begins with [`Action::RequireIdle`], so the log itself refuses it if a
-//! member has joined meanwhile.
+//! member has joined meanwhile. The members of a neighbour's group with the same name do not count.
 
 use std::time::{Duration, Instant};
 
 use tercet_client::v1::reset_group_request::To;
 use tercet_client::{ApiError, Outcome, Reason, v1};
+use tercet_kafka::coordinator::InLog;
 use tercet_replica::{
     Action, Catalog, ConsumerName, Name, OPERATIONS_MAX, Operation, RequestName, Start,
     StreamError, StreamInfo, StreamRefusal, VERSION_GROUPS,
 };
 
-use super::groups::Group;
+use super::groups::{Group, in_log, rights_of};
 use super::topics::no_such_topic;
+use super::warnings::warn;
 use super::{Context, Cursor, Mode};
 use crate::command::steps::{consumer_name, group_name, name_of};
-use crate::command::{Source, Submission, invalid, stream_error};
+use crate::command::{Source, Submission, invalid, quoted, stream_error};
 use crate::security::Right;
 
 impl Context {
@@ -80,8 +82,14 @@ impl Context {
         let idle = Duration::from_millis(request.idle_ms);
         let group = self.find_group(group_name(&request.group)?, true, deadline).await?;
         self.check_empty(&group)?;
-        if group.has_foreign_offsets {
-            let partitions = self.partitions(group.topics.clone(), deadline).await?;
+        if group.idle.is_some_and(|so_far| so_far < idle) {
+            return Err(stream_error(&StreamError::without_stream(StreamRefusal::NotIdle)));
+        }
+        if group.has_foreign_offsets || group.shares_name {
+            let mut partitions = self.partitions(group.topics.clone(), deadline).await?;
+            if let Some(streams) = group.kafka_streams.as_ref().filter(|_| !idle.is_zero()) {
+                partitions.retain(|it| streams.contains(&it.name));
+            }
             let deletions = Vec::from_iter(partitions.iter().map(|it| position(&group, it, None)));
             self.change_offsets(&group, idle, &deletions, deadline).await?;
         } else {
@@ -90,14 +98,37 @@ impl Context {
         Ok(v1::DeleteGroupResponse {})
     }
 
+    /// Warns if a position was changed in a stream that the members of a group with this name read.
+    pub(crate) async fn warn_of_members(
+        &self,
+        name: ConsumerName,
+        stream: &Name,
+        deadline: Instant,
+    ) {
+        let own = name.clone();
+        let members = move |catalog: &Catalog| catalog.consumer(own.as_str())?.group()?.members;
+        if let Ok(Some(_)) = self.node.inspect(false, deadline, members).await
+            && let Ok(group) = self.find_group(name, false, deadline).await
+            && group.reads(stream.split().0)
+        {
+            warn(format!(
+                "the group {} has members, whose next commit undoes this: stop them first, or give \
+                 this consumer another name",
+                quoted(group.name.as_str())
+            ));
+        }
+    }
+
     /// Returns `None` if the name is taken, also by a group that the client may not see.
     async fn new_group(
         &self,
         name: ConsumerName,
         deadline: Instant,
     ) -> Result<Option<Group>, ApiError> {
+        let rights = rights_of(self.principal()?);
         let look = move |catalog: &Catalog| {
-            catalog.consumer(name.as_str()).is_none().then(|| Group::new(name.clone()))
+            let is_free = in_log(catalog.consumer(name.as_str()), &rights) == InLog::Missing;
+            is_free.then(|| Group::new(name.clone()))
         };
         self.node.inspect(false, deadline, look).await
     }
@@ -124,8 +155,14 @@ impl Context {
         deadline: Instant,
     ) -> Result<(), ApiError> {
         for (done, part) in positions.chunks(OPERATIONS_MAX - 1).enumerate() {
-            let operations = [&[require_idle(group, idle, false)], part].concat();
-            self.carry_out(operations, deadline).await.map_err(|error| match done {
+            let result = if group.shares_name {
+                let what =
+                    format!("change the offsets of the consumer {}", quoted(group.name.as_str()));
+                self.node.operate(what, self.carry_out(part.to_vec(), deadline)).await
+            } else {
+                self.carry_out([&[require_idle(group, idle, false)], part].concat(), deadline).await
+            };
+            result.map_err(|error| match done {
                 0 => error,
                 _ => error.with_outcome(Outcome::Unknown),
             })?;

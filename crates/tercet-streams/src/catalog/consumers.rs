@@ -43,6 +43,11 @@ impl Offset {
         self.extra.as_ref()?.1
     }
 
+    /// Returns whether it names a record. A negative offset of Kafka does not, and other protocols see none.
+    pub(crate) const fn is_position(&self) -> bool {
+        crate::offset_of_seq(self.next_seq) >= 0
+    }
+
     pub(crate) fn position(&self) -> Position {
         Position { next_seq: self.next_seq, note: self.note().to_owned() }
     }
@@ -141,6 +146,14 @@ pub(crate) struct Row {
     pub(crate) streams: Vec<u64>,
     /// The encoded size of these offsets.
     pub(super) offset_bytes: usize,
+    /// The part of that which no group has committed. It may belong to another client with the same name.
+    pub(crate) native_bytes: usize,
+}
+
+impl Row {
+    pub(crate) const fn has_group_offsets(&self) -> bool {
+        self.offset_bytes > self.native_bytes
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -158,7 +171,7 @@ impl Consumers {
     pub(crate) fn has_idle_offsets(&self) -> bool {
         let is_empty =
             |row: &&Row| row.consumer.group.is_some() && row.consumer.members().is_none();
-        self.rows.values().filter(is_empty).any(|row| !row.streams.is_empty())
+        self.rows.values().filter(is_empty).any(Row::has_group_offsets)
     }
 
     /// Returns the size of an offset in an encoded catalog. Version 3 repeats the name in each.
@@ -202,12 +215,15 @@ impl Consumers {
 
     /// Records that an offset in the stream with an id has come, changed or gone.
     pub(super) fn note(&mut self, id: u64, name: &ConsumerName, offsets: [Option<&Offset>; 2]) {
-        let [old, new] = offsets.map(|it| it.map_or(0, |it| self.offset_bytes(id, name, it)));
-        if old == new {
+        let bytes = |it: Option<&Offset>| it.map_or(0, |it| self.offset_bytes(id, name, it));
+        let [old, new] = offsets.map(bytes);
+        let [old_native, new_native] = offsets.map(|it| bytes(it.filter(|it| !it.is_of_group)));
+        if (old, old_native) == (new, new_native) {
             return;
         }
         let row = self.rows.get_mut(name).expect("a consumer is there before its offsets");
         row.offset_bytes = row.offset_bytes - old + new;
+        row.native_bytes = row.native_bytes - old_native + new_native;
         self.usage.note(&row.consumer.owner, old, new);
         match row.streams.binary_search(&id) {
             Ok(at) if new == 0 => _ = row.streams.remove(at),

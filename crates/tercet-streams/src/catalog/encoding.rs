@@ -223,7 +223,9 @@ impl Catalog {
             let mut row = Row { consumer: Consumer::decode(rest)?, ..Row::default() };
             for _ in 0..rest.try_get_u32_le().ok()? {
                 let (id, offset) = (get_varint(rest)?, Offset::decode(rest)?);
-                row.offset_bytes += self.consumers.offset_bytes(id, &name, &offset);
+                let bytes = self.consumers.offset_bytes(id, &name, &offset);
+                row.offset_bytes += bytes;
+                row.native_bytes += if offset.is_of_group { 0 } else { bytes };
                 row.streams.push(id);
                 let stream = self.streams.get_mut(&id).filter(|it| !it.name.is_internal())?;
                 stream.offsets.push((name.clone(), offset));

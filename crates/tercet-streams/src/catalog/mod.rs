@@ -16,6 +16,7 @@ mod compacted;
 mod consumers;
 mod encoding;
 mod extent;
+mod pending;
 mod producers;
 mod queries;
 mod transactions;

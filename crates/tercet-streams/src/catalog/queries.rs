@@ -65,7 +65,7 @@ pub struct OffsetInfo<'a> {
     pub stream: &'a Name,
     /// The id of the stream.
     pub stream_id: u64,
-    /// The next record that the consumer reads.
+    /// The next record that the consumer reads, or a [negative offset](crate::offset_of_seq).
     pub next_seq: u64,
     /// The text that was stored with it.
     pub note: &'a str,
@@ -99,6 +99,14 @@ impl<'a> ConsumerInfo<'a> {
         stream.map_or(0, |stream| self.catalog.bytes_of(stream))
     }
 
+    /// Returns the stream of each stored or pending offset, and whether a group may have sent that offset.
+    pub fn streams(&self) -> impl Iterator<Item = (&'a Name, bool)> + use<'a> {
+        let catalog = self.catalog;
+        let pending = catalog.transactions.pending.streams_of(self.name);
+        let stored = self.positions().map(|it| (it.stream, it.is_of_group));
+        stored.chain(pending.map(|id| (&catalog.streams[&id].name, true)))
+    }
+
     /// Returns the offset in one stream.
     pub fn position(&self, stream: &str) -> Option<OffsetInfo<'a>> {
         self.catalog.find(stream).and_then(|(id, stream)| self.offset_in(id, stream))
@@ -110,10 +118,13 @@ impl<'a> ConsumerInfo<'a> {
         Some(OffsetInfo { stream, stream_id, next_seq, note, leader_epoch, is_of_group })
     }
 
-    /// Returns how long it has had neither members nor a commit, at a log time. Only cluster version 4 knows.
+    /// Returns how long it has had neither members nor a commit, at a log time. With a pending offset it is not
+    /// idle. Only cluster version 4 knows.
     pub fn idle_at(&self, log_ms: u64) -> Option<Duration> {
         let used_ms = self.catalog.extended_ms?.max(self.row.consumer.used_ms);
-        let idle_ms = self.row.consumer.members().map_or(log_ms.saturating_sub(used_ms), |_| 0);
+        let mut pending = self.catalog.transactions.pending.streams_of(self.name);
+        let is_busy = self.row.consumer.members().is_some() || pending.next().is_some();
+        let idle_ms = if is_busy { 0 } else { log_ms.saturating_sub(used_ms) };
         Some(Duration::from_millis(idle_ms))
     }
 }
@@ -131,7 +142,12 @@ impl Catalog {
             (name.clone(), offset.position())
         };
         self.by_name(from).map(move |(id, stream)| StreamInfo {
-            consumers: stream.offsets.iter().map(position).collect(),
+            consumers: stream
+                .offsets
+                .iter()
+                .filter(|it| it.1.is_position())
+                .map(position)
+                .collect(),
             ..self.without_consumers(id, stream)
         })
     }

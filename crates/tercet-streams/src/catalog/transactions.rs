@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _};
 
+use super::pending::PendingIndex;
 use super::usage::{Table, Usage};
 use super::{Catalog, Checked, Edit, Offset, Stream, require};
 use crate::format::{Marker, Span, get_client, get_long_text, get_number, put_long_text, put_text};
@@ -238,13 +239,27 @@ pub(crate) struct Transactions {
     pub(crate) by_key: BTreeMap<TransactionKey, Transaction>,
     /// The id of each stream with the first number of each transaction that is open there.
     firsts: BTreeSet<(u64, u64)>,
+    pub(crate) pending: PendingIndex,
     pub(crate) usage: Usage,
 }
 
 impl Transactions {
     pub(crate) const fn new() -> Self {
         let usage = Usage::new(Table::Transactions, true);
-        Self { by_key: BTreeMap::new(), firsts: BTreeSet::new(), usage }
+        Self {
+            by_key: BTreeMap::new(),
+            firsts: BTreeSet::new(),
+            pending: PendingIndex::EMPTY,
+            usage,
+        }
+    }
+
+    /// Returns the pending offsets of a group in the stream with an id.
+    pub(crate) fn pending_in(
+        &self,
+        of: &(u64, ConsumerName),
+    ) -> impl Iterator<Item = (&TransactionKey, &Offset)> {
+        self.pending.holders(of).map(move |key| (key, &self.by_key[key].offsets[of]))
     }
 
     /// Returns the first numbers of the transactions that are open in a stream, in order.
@@ -284,6 +299,7 @@ impl Transactions {
                     self.firsts.remove(&first);
                 }
                 self.firsts.extend(new.iter().flat_map(Transaction::written));
+                self.pending.note(key, [old.as_ref(), new.as_ref()]);
                 let size = |it: &Option<Transaction>| it.as_ref().map_or(0, |it| it.bytes(key));
                 self.usage.note(&key.0, size(&old), size(&new));
                 self.by_key.extend(new.map(|new| (key.clone(), new)));
@@ -462,13 +478,18 @@ impl Catalog {
             phase: it.state.phase,
             since_ms: it.state.since_ms,
             streams: it.streams.iter().map(stream).collect(),
-            offsets: it.offsets.keys().map(|(id, group)| (group.clone(), name(id))).collect(),
+            offsets: (it.offsets.iter().filter(|(_, offset)| !offset.is_superseded()))
+                .map(|((id, group), _)| (group.clone(), name(id)))
+                .collect(),
         }
     }
 
-    /// Returns the streams in which an open transaction would move the offset of a group.
+    /// Returns the streams in which an open transaction has an offset of a group.
     pub fn pending_offsets(&self, group: &str) -> BTreeSet<&crate::Name> {
-        let all = self.transactions.by_key.values().flat_map(|it| it.offsets.keys());
-        all.filter(|(_, own)| own.as_str() == group).map(|(id, _)| &self.streams[id].name).collect()
+        let ids = group
+            .parse::<ConsumerName>()
+            .into_iter()
+            .flat_map(|it| self.transactions.pending.streams_of(&it));
+        ids.map(|id| &self.streams[&id].name).collect()
     }
 }

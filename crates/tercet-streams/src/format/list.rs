@@ -65,7 +65,7 @@ impl Headers {
         self.iter().to_vec(&self.0)
     }
 
-    pub(super) fn iter(&self) -> HeaderBytes<'_> {
+    pub(crate) fn iter(&self) -> HeaderBytes<'_> {
         HeaderBytes::List(&self.0)
     }
 }

@@ -80,6 +80,8 @@ pub(crate) struct Draft<'a> {
     /// Each new batch, with the latest time in its stream.
     batches: Vec<(Span, u64, Content<'a>)>,
     batch_bytes: usize,
+    /// If the request repeats a producer's batch: the id of its stream, and its first number there.
+    pub(super) repeats: Option<(u64, u64)>,
 }
 
 impl Drop for Draft<'_> {
@@ -106,6 +108,7 @@ impl<'a> Draft<'a> {
             changes,
             batches,
             batch_bytes: 0,
+            repeats: None,
         };
         if lead.may_extend && !draft.catalog().is_plain() && !draft.catalog().is_extended() {
             draft.change(DEFAULT_ID, Change::Extend(log_ms));
@@ -270,6 +273,9 @@ impl<'a> Draft<'a> {
                 self.results.push(self.receipt.time_of_day_ms);
             }
         }
+        if crate::IS_COMPLETE && !self.catalog().transactions.pending.is_empty() {
+            self.supersede_by(operations);
+        }
         // One request may turn compaction on, and remove the limit.
         let is_setting = |it: &&Operation| {
             matches!(it.action, Action::Configure(_) | Action::Settings(_) | Action::CreateWith(..))
@@ -302,14 +308,20 @@ impl<'a> Draft<'a> {
         if id.is_none() && matches!(append.action, Action::Produce { .. }) {
             return Err(refuse(StreamRefusal::NotFound));
         }
+        let mut transaction = None;
         // A fenced producer must not hear that its batch is out of order, or it would try to repair that.
         if let Action::Produce { batch, .. } = &append.action
             && let Some(producer) = &batch.transaction
         {
-            self.check_holder(producer).map_err(|why| refuse(why.into()))?;
+            transaction = Some(self.check_holder(producer).map_err(|why| refuse(why.into()))?);
         }
         let known = self.catalog().producers.check(&key, id, sequence, count);
-        if let Some(first_seq) = known.map_err(refuse)? {
+        if let Some((id, first_seq)) = id.zip(known.map_err(refuse)?) {
+            // The open transaction would commit without this batch. Nor can it be appended: it may be a delayed copy.
+            if transaction.is_some_and(|key| self.is_before_transaction(&key, id, first_seq)) {
+                return Err(refuse(StreamRefusal::SequenceReused));
+            }
+            self.repeats = Some((id, first_seq));
             self.results.push(first_seq);
             return Ok(());
         }

@@ -19,6 +19,7 @@ pub(crate) mod expiry;
 mod plain_sizes;
 pub(crate) mod plain_trims;
 mod proposal;
+mod retries;
 pub(crate) mod sweep;
 pub(crate) mod view;
 
@@ -203,7 +204,11 @@ impl<F: DiskFile> Streams<F> {
         let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, (tip, id), to, lead.log_ms);
         let stream =
             || write.operations.last().map_or_else(Name::default_stream, |it| it.stream.clone());
-        let entry = draft(tip, lead, write, &find_cut)?.finish();
+        let draft = draft(tip, lead, write, &find_cut)?;
+        if let Some(original) = draft.repeats.filter(|_| crate::IS_COMPLETE) {
+            self.check_retry(wal, original, &write.operations[0])?;
+        }
+        let entry = draft.finish();
         entry
             .map(Proposal::Entry)
             .map_err(|why| Refusal::Stream(StreamError { stream: stream(), why }))

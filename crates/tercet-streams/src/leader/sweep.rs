@@ -33,15 +33,19 @@ pub(crate) fn sweep(draft: &mut Draft<'_>, node: &NodeView, lost: &BTreeMap<u64,
             // But a node that is down may have it, and `lost` is not updated after a repair.
             let is_lost = node.has_unrepairable_entry
                 && lost.get(&id).is_some_and(|seqs| seqs.end == catalog.extent(id).next_seq);
-            let without = || Change::Consumer(name.clone(), Some(row.consumer.without_members()));
-            return is_lost.then(without);
+            return is_lost.then(|| (name.clone(), Some(row.consumer.without_members())));
         }
-        let kept = if row.streams.is_empty() { Some(EMPTY_KEPT) } else { node.group_retention };
+        let kept = if row.has_group_offsets() { node.group_retention? } else { EMPTY_KEPT };
         let idle = Duration::from_millis(node.log_ms.saturating_sub(row.consumer.used_ms));
-        (idle > kept?).then(|| Change::Consumer(name.clone(), None))
+        let is_due = idle > kept && catalog.transactions.pending.streams_of(name).next().is_none();
+        is_due.then(|| (name.clone(), None))
     });
-    for change in due.take(REMOVED_MAX).collect::<Vec<_>>() {
-        draft.change(DEFAULT_ID, change);
+    for (name, emptied) in due.take(REMOVED_MAX).collect::<Vec<_>>() {
+        if emptied.is_some() {
+            draft.change(DEFAULT_ID, Change::Consumer(name, emptied));
+        } else if !draft.expire_group(&name) {
+            break;
+        }
     }
     for _ in 0..REMOVED_MAX {
         let Some(idle) = draft.catalog().producers.next_to_sweep(node.log_ms) else { break };

@@ -9,6 +9,17 @@ use bytes::Bytes;
 /// The maximum length of the name of a consumer, in bytes. No string of Kafka's protocol is longer.
 pub const CONSUMER_BYTES_MAX: usize = i16::MAX as usize;
 
+/// Returns the `next_seq` that stores an offset of Kafka. A negative one keeps its bits, and so lies above all
+/// positions. Only the lowest has no number of its own, and becomes the next higher one.
+pub const fn seq_of_offset(offset: i64) -> u64 {
+    offset.cast_unsigned() + if offset >= 0 || offset == i64::MIN { 1 } else { 0 }
+}
+
+/// Reverses [`seq_of_offset`].
+pub const fn offset_of_seq(next_seq: u64) -> i64 {
+    if next_seq > 1 << 63 { next_seq } else { next_seq.saturating_sub(1) }.cast_signed()
+}
+
 /// The name of a consumer or a group. It is any text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ConsumerName(Arc<str>);

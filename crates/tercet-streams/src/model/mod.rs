@@ -20,7 +20,9 @@ mod transaction;
 
 pub use self::client::ClientName;
 pub use self::compaction::{Compaction, CompactionInfo};
-pub use self::consumer::{CONSUMER_BYTES_MAX, ConsumerName, GroupChange};
+pub use self::consumer::{
+    CONSUMER_BYTES_MAX, ConsumerName, GroupChange, offset_of_seq, seq_of_offset,
+};
 pub(crate) use self::name::DEFAULT_NAME;
 pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX};
 pub use self::operation::{

@@ -53,7 +53,7 @@ pub enum Action {
         group: ConsumerName,
         /// The generation that must be stored. With `None`, the group must have no members.
         generation: Option<i32>,
-        /// The next record that the group reads. `None` deletes the offset.
+        /// The next record that the group reads, or a [negative offset](super::seq_of_offset). `None` deletes it.
         next_seq: Option<u64>,
         /// A text of at most [`GROUP_NOTE_BYTES_MAX`] bytes.
         note: String,
@@ -78,7 +78,8 @@ pub enum Action {
         group: ConsumerName,
         /// For how long it must have had no members, and stored no offset.
         idle: Duration,
-        /// Whether it is deleted, with all its offsets.
+        /// Whether it is deleted, with all its offsets. Unless `idle` is zero, a group loses only those that
+        /// Kafka's clients have committed, as when it expires.
         deletes: bool,
     },
     /// Removes the oldest records. It must come before an append to its stream. The result is the

@@ -127,6 +127,12 @@ pub enum StreamRefusal {
         /// The producer's number that the first record must have.
         expected: u32,
     },
+    /// A producer's batch has the sequence of an earlier one, but other records or another transaction.
+    #[error(
+        "the producer has reused the sequence of a batch that was written, as kafkajs does after a failed \
+         send: make a new producer"
+    )]
+    SequenceReused,
     /// A producer has written with a higher epoch.
     #[error("the producer has a higher epoch by now")]
     StaleEpoch,

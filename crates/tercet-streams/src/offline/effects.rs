@@ -49,7 +49,9 @@ impl Replay {
             Change::Settings(_) => Some(format!("changes the settings of {}", name(id))),
             Change::Consumer(consumer, None) => Some(format!("deletes the offsets of {consumer}")),
             Change::Offset(consumer, position) => all.then(|| {
-                let to = position.map_or("none".to_owned(), |it| it.next_seq.to_string());
+                let to = position
+                    .filter(crate::catalog::Offset::is_position)
+                    .map_or("none".to_owned(), |it| it.next_seq.to_string());
                 format!("sets the position of {consumer} in {} to {to}", name(id))
             }),
             Change::Pass(PassStep::Switch { tail, .. }) => {

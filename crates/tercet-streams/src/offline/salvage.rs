@@ -182,7 +182,7 @@ impl Salvage {
         let compacted = if base.is_some() { compacted } else { Compacted::default() };
         let compacted = Compacted { next: None, wanted_seq: 0, ..compacted };
         stream.compacted = stream.compacted.map(|_| Box::new(compacted));
-        for (_, offset) in &mut stream.offsets {
+        for (_, offset) in stream.offsets.iter_mut().filter(|it| it.1.is_position()) {
             offset.next_seq = offset.next_seq.min(kept.end);
         }
         let has_lost = !had.is_empty() && (kept.start > had.start || kept.end < had.end);

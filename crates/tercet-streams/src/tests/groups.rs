@@ -12,11 +12,11 @@ use crate::{ClientName, Room};
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl Pair {
-    fn run(&mut self, stream: &str, action: Action) -> Result<Entry, StreamRefusal> {
+    pub(super) fn run(&mut self, stream: &str, action: Action) -> Result<Entry, StreamRefusal> {
         self.decide(None, &[on(stream, action)])
     }
 
-    fn store(
+    pub(super) fn store(
         &mut self,
         name: &str,
         generation: i32,
@@ -28,7 +28,7 @@ impl Pair {
         self.decide_on(None, Some(&change), &[])
     }
 
-    fn delete(&mut self, name: &str) -> Result<(), StreamRefusal> {
+    pub(super) fn delete(&mut self, name: &str) -> Result<(), StreamRefusal> {
         self.decide_on(None, Some(&GroupChange::Delete(name.parse().unwrap())), &[]).map(drop)
     }
 
@@ -69,7 +69,7 @@ impl Pair {
     }
 }
 
-fn require_idle(group: &str, idle_ms: u64, deletes: bool) -> Action {
+pub(super) fn require_idle(group: &str, idle_ms: u64, deletes: bool) -> Action {
     let (group, idle) = (group.parse().unwrap(), Duration::from_millis(idle_ms));
     Action::RequireIdle { group, idle, deletes }
 }
@@ -121,12 +121,12 @@ fn a_creation_with_partitions_can_be_repeated_and_grows_nothing() {
     assert_eq!(with(set, 4), (Ok(()), 4));
 }
 
-fn commit(group: &str, generation: Option<i32>, next_seq: u64, note: &str) -> Action {
+pub(super) fn commit(group: &str, generation: Option<i32>, next_seq: u64, note: &str) -> Action {
     let (group, note) = (group.parse().unwrap(), note.to_owned());
     Action::Commit { group, generation, next_seq: Some(next_seq), note, leader_epoch: None }
 }
 
-fn position(consumer: &str) -> Action {
+pub(super) fn position(consumer: &str) -> Action {
     let (consumer, note) = (consumer.parse().unwrap(), String::new());
     Action::Position { consumer, next_seq: Some(1), expect_seq: None, note }
 }

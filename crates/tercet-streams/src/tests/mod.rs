@@ -5,6 +5,7 @@ mod consistency;
 mod decisions;
 mod groups;
 mod index;
+mod offsets;
 mod producers;
 mod retention;
 mod situation;

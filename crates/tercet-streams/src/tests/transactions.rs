@@ -5,11 +5,15 @@ use std::time::Duration;
 use super::*;
 use crate::TransactionRefusal::{Fenced, Timeout, TooMany, UnknownId};
 
-const OVER: Connection = Connection { id: 1, opened_at: u64::MAX };
+pub(super) const OVER: Connection = Connection { id: 1, opened_at: u64::MAX };
 const MINUTE_MS: u64 = 60_000;
 
 impl Pair {
-    fn transact(&mut self, id: &str, step: TransactionStep) -> Result<(), StreamRefusal> {
+    pub(super) fn transact(
+        &mut self,
+        id: &str,
+        step: TransactionStep,
+    ) -> Result<(), StreamRefusal> {
         let request = TransactionRequest { id: id.into(), step };
         self.decide_all(None, (None, Some(&request)), &[]).map(drop)
     }
@@ -26,7 +30,7 @@ impl Pair {
         Ok(self.follower.transactions.by_key[&key].state.holder)
     }
 
-    fn init(&mut self, id: &str) -> Result<ProducerEpoch, StreamRefusal> {
+    pub(super) fn init(&mut self, id: &str) -> Result<ProducerEpoch, StreamRefusal> {
         self.init_with(id, Duration::from_mins(1), None)
     }
 

@@ -373,3 +373,18 @@ fn a_neighbour_neither_takes_nor_sees_a_group() {
         ))
     });
 }
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_negative_offset_is_stored_for_kafka_alone() {
+    on_three("a_negative_offset_is_stored_for_kafka_alone", 1, |cluster, _| {
+        let client = Bare::start(cluster, "g")?;
+        for offset in [-2, -1, i64::MIN + 1] {
+            ensure!(client.commit(cluster, offset, "note")? == NONE);
+            ensure!(client.committed(cluster)? == (offset, "note".to_owned()));
+        }
+        let shown = says(&format!("groups g --json {}", at(cluster, &[1, 2, 3])), 0, "default")?;
+        ensure!(!shown.contains("922337203685477"), "{shown}");
+        Ok(())
+    });
+}

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use rustix::process::Signal;
+use serde_json::json;
 use tercet_client::Start;
 use tercet_testkit::Cluster;
 
@@ -14,7 +15,8 @@ use crate::kafka::{Script, TIMEOUT, Target, has_clients};
 use crate::kafka_frames::send;
 use crate::operator::{at, says, soon};
 use crate::releases::install;
-use crate::secrets::init;
+use crate::secrets::{init, told};
+use crate::streams_http::Port;
 use crate::{await_logged_anywhere, await_metric, on_three, on_three_with};
 
 /// Runs the lines that it is given, in one process of `session.py`.
@@ -266,6 +268,76 @@ fn a_new_leader_ends_the_connections_on_which_it_would_refuse_a_commit() {
         old.read_to_end(&mut Vec::new()).context("the connection stays open")?;
         s.run("commit(p)")?;
         s.reads(cluster, "a", "one")
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_commit_undoes_neither_a_reset_nor_a_deletion() {
+    with_session("a_commit_undoes_neither_a_reset_nor_a_deletion", |cluster, s| {
+        let nodes = at(cluster, &[1, 2, 3]);
+        s.run("begin(p, 'one', 'a'); [send_offset(p, group, 'a', 7) for group in 'ghij']")?;
+        says(&format!("group reset g first {nodes}"), 0, "")?;
+        says(&format!("group delete h {nodes}"), 0, "")?;
+        s.run("confluent.ask('delete_consumer_groups', 'i'); commit(p)")?;
+        s.run("same([offset_of(group, 'a') for group in 'ghij'], [0, -1001, -1001, 7])")
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_group_and_a_neighbours_consumer_share_a_name() {
+    let name = "a_group_and_a_neighbours_consumer_share_a_name";
+    if !has_clients(name) {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    init(dir.path(), "demo").expect("a file is written");
+    let (file, authority) = (dir.path().join("demo.toml"), dir.path().join("authority.pem"));
+    on_three_with(name, 1, &[&format!("--config={}", file.display())], |cluster, _| {
+        let rights = |name| format!("--name={name} --may=operate --prefix={name}.");
+        let mut kafka =
+            Session::new(&Target::start(cluster)?.with_token(dir.path(), &rights("a"))?)?;
+        std::fs::write(&authority, told("ca", &file, &[])?)?;
+        let port_of = |name| -> anyhow::Result<Port> {
+            let token =
+                told("token", &file, &Vec::from_iter(rights(name).split(' ').chain(["--bearer"])))?;
+            let header = format!("Authorization: Bearer {}", token.trim());
+            let options =
+                vec!["--cacert".into(), authority.display().to_string(), "-H".into(), header];
+            Ok(Port {
+                url: format!("https://{}", cluster.address(cluster.await_leader()?)),
+                options,
+            })
+        };
+        let (a, b) = (port_of("a")?, port_of("b")?);
+        a.text("POST /v1/streams/a.t/records", &["-d", "x"], 200)?;
+        b.text("POST /v1/streams/b.t/records", &["-d", "x"], 200)?;
+        let warns = |port: &Port, stream| {
+            let request = format!("PUT /v1/streams/{stream}/consumers/g?next_seq=2");
+            port.text(&request, &["-i"], 200).map(|said| said.contains("has members"))
+        };
+        for step in [
+            "c = consumer('g'); c.subscribe(['a.t']); [c.poll(0.1) for _ in iter(lambda: len(c.assignment()), 1)]",
+            "p = producer('p'); begin(p, 'one'); send_offset(p, 'g', 'a.t', 7)",
+            "commit(p)",
+        ] {
+            kafka.run(step)?;
+            ensure!(!warns(&b, "b.t")?);
+            b.text("POST /v1/groups/g/reset?to=first", &[], 200)?;
+            let own = json!({"kafka": false, "members": [], "offsets": [{"stream": "b.t", "next_seq": 1}]});
+            b.json("GET /v1/groups/g", &[], 200, own)?;
+            b.text("DELETE /v1/groups/g", &[], 200)?;
+            b.text("GET /v1/groups/g", &[], 404)?;
+        }
+        kafka.run("same(offset_of('g', 'a.t'), 7)")?;
+        ensure!(warns(&a, "a.t")?);
+
+        // A pending offset alone keeps a neighbour out, and a consumer does not.
+        kafka.run("begin(p, 'two'); send_offset(p, 'h', 'a.t', 8)")?;
+        b.text("DELETE /v1/groups/h", &[], 404)?;
+        b.text("POST /v1/groups/i/reset?to=first&topic=b.t", &[], 200)?;
+        a.text("POST /v1/groups/i/reset?to=first&topic=a.t", &[], 200).map(drop)
     });
 }
 

@@ -13,7 +13,8 @@ use tercet_wal::{Entry, KIND_APPEND, MemDisk};
 /// The tags of some changes (docs/internals/data-format.md).
 const TAG_TRIM: u8 = 3;
 const TAG_EXTEND: u8 = 8;
-const TAG_NO_CONSUMER: u8 = 14;
+/// Those with which a group expires: no position, no offset, a consumer, and no consumer.
+const TAGS_OF_EXPIRY: [u8; 4] = [5, 12, 13, 14];
 const TAG_PASS: u8 = 15;
 const TAG_TRANSACTION: u8 = 16;
 /// The length of the state of a transactional id, with its tag.
@@ -114,7 +115,8 @@ impl Initiative {
                     changes.advance(3 + usize::from(changes[1]) + STATE_BYTES);
                 }
                 _ => {
-                    (own.removes_consumer, own.trims) = (tag == TAG_NO_CONSUMER, tag == TAG_TRIM);
+                    (own.removes_consumer, own.trims) =
+                        (TAGS_OF_EXPIRY.contains(&tag), tag == TAG_TRIM);
                     break;
                 }
             }

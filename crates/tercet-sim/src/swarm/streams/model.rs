@@ -9,7 +9,7 @@ pub(super) mod compaction;
 mod groups;
 mod transactions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -145,6 +145,8 @@ pub(super) struct Stream {
     /// The settings of its topic.
     pub(super) settings: BTreeMap<String, String>,
     pub(super) consumers: BTreeMap<ConsumerName, Position>,
+    /// The consumers whose offsets here expire with their groups.
+    pub(super) of_groups: BTreeSet<ConsumerName>,
     pub(super) passes: Rc<Passes>,
     pub(super) open_pass: Option<OpenPass>,
     /// The number up to which a client has asked for passes.
@@ -162,6 +164,7 @@ impl Stream {
             limits,
             settings,
             consumers,
+            of_groups: BTreeSet::new(),
             passes,
             open_pass,
             wanted_seq,
@@ -203,7 +206,15 @@ impl Stream {
         })
     }
 
-    fn set_offset(&mut self, consumer: &ConsumerName, next_seq: Option<u64>, note: &str) {
+    fn set_offset(
+        &mut self,
+        consumer: &ConsumerName,
+        next_seq: Option<u64>,
+        note: &str,
+        is_of_group: bool,
+    ) {
+        self.of_groups.remove(consumer);
+        self.of_groups.extend(next_seq.filter(|_| is_of_group).map(|_| consumer.clone()));
         self.consumers.remove(consumer);
         let new = next_seq.map(|next_seq| Position { next_seq, note: note.to_owned() });
         self.consumers.extend(new.map(|new| (consumer.clone(), new)));
@@ -332,19 +343,23 @@ impl State {
         }
         if let (RequestName::Producer(sequence), [append]) = (&request.name, operations) {
             let refuse = |why| StreamError { stream: append.stream.clone(), why };
-            let mut is_idempotent_only = true;
+            let mut transaction = None;
             if let Action::Produce { batch, .. } = &append.action
                 && let Some((id, instance)) = &batch.transaction
                 && self.streams.contains_key(&append.stream)
             {
                 self.held_by(id, *instance).map_err(|why| refuse(why.into()))?;
-                is_idempotent_only = false;
+                transaction = Some(id);
             }
             if let Some(first) = self.find_batch(*sequence, append, lists).map_err(refuse)? {
+                if transaction.is_some_and(|id| self.streams[&append.stream].parts.lacks(id, first))
+                {
+                    return Err(refuse(StreamRefusal::SequenceReused));
+                }
                 return Ok(vec![Outcome::Repeated(first)]);
             }
             // In a transaction each batch has a producer of its own, and the map is copied for each entry.
-            if is_idempotent_only {
+            if transaction.is_none() {
                 self.producers.entry(sequence.producer).or_insert(false);
             }
         }
@@ -516,7 +531,10 @@ impl State {
                 if wanted.is_some_and(|wanted| wanted > next_seq) {
                     return Err(StreamRefusal::Future { next_seq });
                 }
-                stream.set_offset(consumer, *wanted, note);
+                let is_reset =
+                    self.groups.contains_key(consumer) && stream.of_groups.contains(consumer);
+                stream.set_offset(consumer, *wanted, note, is_reset || !self.is_extended);
+                stream.parts.supersede(consumer, wanted.is_none());
                 if wanted.is_some() {
                     self.note_offset(consumer, false, log_ms);
                 }
@@ -529,7 +547,8 @@ impl State {
                 } else if !self.is_extended && is_new {
                     return Err(StreamRefusal::UpgradeNeeded);
                 }
-                stream.set_offset(group, *wanted, note);
+                stream.set_offset(group, *wanted, note, true);
+                stream.parts.supersede(group, wanted.is_none());
                 if wanted.is_some() {
                     self.note_offset(group, self.is_extended, log_ms);
                 }

@@ -375,7 +375,7 @@ impl Oracle {
         if own.removes_consumer {
             watch.count("an idle group swept");
             let idle = state.idle_groups(self.group_retention, log_ms);
-            idle.iter().for_each(|group| state.remove_consumer(group));
+            idle.iter().for_each(|group| state.expire_group(group));
         } else if own.trims {
             watch.count("a trim by retention");
             for stream in state.streams.values_mut() {

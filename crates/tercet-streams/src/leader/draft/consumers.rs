@@ -3,11 +3,16 @@
 use std::time::Duration;
 
 use super::Draft;
+use super::transactions::Superseding;
 use crate::catalog::{Consumer, Group, Offset};
 use crate::format::{Change, Content};
 use crate::{
-    CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, NewRecord, StreamRefusal,
+    CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, NewRecord,
+    StreamRefusal, offset_of_seq,
 };
+
+/// The size of an entry's changes from which it expires no more offsets. Each repeats the name of its group.
+const EXPIRY_BYTES_MAX: usize = 4 << 20;
 
 /// The new offset of a consumer with its note, or `None` to delete it.
 pub(super) type NewOffset<'a> = Option<(u64, &'a str)>;
@@ -27,14 +32,17 @@ impl<'a> Draft<'a> {
     ) -> Result<u64, StreamRefusal> {
         let stream = self.catalog().get(id).expect("the stream was looked up");
         let (old, next_seq) = (stream.offset(consumer), stream.extent.next_seq);
-        let position = old.map_or(0, |old| old.next_seq);
+        let position = old.filter(|old| old.is_position()).map_or(0, |old| old.next_seq);
         if expect_seq.is_some_and(|expected| expected != position) {
             return Err(StreamRefusal::Moved { consumer: consumer.clone(), position });
         }
         if new.is_some_and(|(wanted, _)| wanted > next_seq) {
             return Err(StreamRefusal::Future { next_seq });
         }
-        let is_of_group = old.map_or(!self.catalog().is_extended(), |old| old.is_of_group);
+        // A reset leaves an offset to its group. Without a group, the flag is only a guess of version 3.
+        let is_group = self.consumer(consumer).is_some_and(|it| it.group.is_some());
+        let is_of_group =
+            !self.catalog().is_extended() || is_group && old.is_some_and(|old| old.is_of_group);
         let new = new.map(|(next_seq, note)| Offset::new(next_seq, note, None, is_of_group));
         self.offset(id, consumer, new, false)
     }
@@ -48,7 +56,8 @@ impl<'a> Draft<'a> {
         leader_epoch: Option<u32>,
     ) -> Result<u64, StreamRefusal> {
         if !self.catalog().is_extended() {
-            return self.position(id, name, new, None);
+            // Version 3 cannot store a negative offset.
+            return self.position(id, name, new.filter(|it| offset_of_seq(it.0) >= 0), None);
         }
         self.check_generation(name, generation)?;
         self.offset(
@@ -86,34 +95,52 @@ impl<'a> Draft<'a> {
         }
         let before = self.catalog().consumers.bytes_of(name);
         // A deletion is no use, or one that is interrupted would make an idle consumer look busy.
-        let is_use = new.is_some();
+        let (is_use, is_native) = (new.is_some(), new.as_ref().is_some_and(|it| !it.is_of_group));
         self.change(id, Change::Offset(name.clone(), new));
         if let Some(old) = self.consumer(name).filter(|_| is_use) {
             let group = old.group.clone().or_else(|| is_group.then(Group::default));
-            self.settle(name, group, before)?;
+            self.settle(name, group, before, is_native)?;
         }
         Ok(id)
     }
 
+    /// Makes a group of a name, unless it is one.
+    pub(super) fn ensure_group(&mut self, name: &ConsumerName) -> Result<(), StreamRefusal> {
+        if self.consumer(name).is_some_and(|it| it.group.is_some()) {
+            return Ok(());
+        }
+        self.settle(name, Some(Group::default()), self.catalog().consumers.bytes_of(name), false)
+    }
+
     /// Records that a consumer is in use, and gives it this group. If it has grown beyond `before` bytes, it
-    /// counts for the client from now on, and must fit into that client's share.
+    /// counts for the client from now on, and must fit into that client's share. But a name has one owner: if
+    /// a group shares it with a native consumer, the smaller of the two does not take it over.
     fn settle(
         &mut self,
         name: &ConsumerName,
         group: Option<Group>,
         before: usize,
+        is_native: bool,
     ) -> Result<(), StreamRefusal> {
         let (client, used_ms) = (self.receipt.client.clone(), self.log_ms);
         let owner = self.consumer(name).map_or(&client, |old| &old.owner).clone();
         let mut new = Consumer { used_ms, owner, group };
-        let has_grown = |own: &Self| own.catalog().consumers.bytes_of(name) > before;
+        if new.members().is_some() && self.consumer(name).and_then(Consumer::members).is_none() {
+            // The internal stream gets the owner that its group has at this moment.
+            self.restate(name, &Consumer { owner: client.clone(), ..new.clone() });
+        }
         self.restate(name, &new);
-        if !has_grown(self) {
+        let consumers = &self.catalog().consumers;
+        let bytes = consumers.bytes_of(name);
+        if bytes <= before {
             return Ok(());
         }
-        new.owner = client;
-        self.restate(name, &new);
-        let owner = if self.catalog().is_extended() { new.owner } else { ClientName::ANONYMOUS };
+        let is_mostly_native = 2 * consumers.rows[name].native_bytes > bytes;
+        if new.group.is_none() || is_native == is_mostly_native {
+            new.owner = client.clone();
+            self.restate(name, &new);
+        }
+        let owner = if self.catalog().is_extended() { client } else { ClientName::ANONYMOUS };
         let fits = self.catalog().consumers.usage.has_room(&owner, 0);
         fits.then_some(()).ok_or(StreamRefusal::TooManyPositions)
     }
@@ -140,7 +167,29 @@ impl<'a> Draft<'a> {
         if known.and_then(|it| it.idle_at(self.log_ms)).is_some_and(|so_far| so_far < idle) {
             return Err(StreamRefusal::NotIdle);
         }
+        if deletes && !idle.is_zero() && self.consumer(name).is_some_and(|it| it.group.is_some()) {
+            let why = "the group has too many offsets for its long name: use tercet consumer prune";
+            return self.expire_group(name).then_some(()).ok_or(StreamRefusal::Invalid(why));
+        }
         if deletes { self.change_group(&GroupChange::Delete(name.clone())) } else { Ok(()) }
+    }
+
+    /// Removes an idle group, and leaves the offsets of a native consumer with its name. Returns false if the
+    /// entry has no room for all of that.
+    pub(crate) fn expire_group(&mut self, name: &ConsumerName) -> bool {
+        let row = &self.catalog().consumers.rows[name];
+        let rest = (row.native_bytes > 0).then(|| Consumer { group: None, ..row.consumer.clone() });
+        if rest.is_some() {
+            let offsets = self.catalog().consumer(name.as_str()).expect("it has a row").positions();
+            for id in Vec::from_iter(offsets.filter(|it| it.is_of_group).map(|it| it.stream_id)) {
+                if self.changes.len() > EXPIRY_BYTES_MAX {
+                    return false;
+                }
+                self.change(id, Change::Offset(name.clone(), None));
+            }
+        }
+        self.change(DEFAULT_ID, Change::Consumer(name.clone(), rest));
+        true
     }
 
     /// Adds a request of the coordinator.
@@ -160,7 +209,7 @@ impl<'a> Draft<'a> {
                 let id = members.as_ref().map(|_| had.unwrap_or(next_id));
                 let (generation, protocol_type) = (*generation, protocol_type.clone());
                 let group = Group { generation, protocol_type, members: id };
-                self.settle(name, Some(group), self.catalog().consumers.bytes_of(name))?;
+                self.settle(name, Some(group), self.catalog().consumers.bytes_of(name), false)?;
                 let Some((id, members)) = id.zip(members.clone()) else { return Ok(()) };
                 if had.is_none() {
                     self.check_room_of(id)?;
@@ -172,6 +221,10 @@ impl<'a> Draft<'a> {
             GroupChange::Delete(name) => match self.consumer(name) {
                 Some(old) if old.members().is_some() => Err(StreamRefusal::OtherGeneration),
                 Some(_) => {
+                    let pending = self.catalog().transactions.pending.streams_of(name);
+                    self.supersede(
+                        pending.map(|id| ((id, name.clone()), Superseding::Deletion)).collect(),
+                    );
                     self.change(DEFAULT_ID, Change::Consumer(name.clone(), None));
                     Ok(())
                 }

@@ -6,8 +6,9 @@
 //! 5. A request is refused if its producer has used another connection since its own was opened.
 //! 6. The leader aborts a transaction at its timeout, and fences its producer.
 //! 7. A restore or a recovery fences all producers: records of their transactions may be lost.
+//! 8. A commit skips an offset if one that was sent later is stored already, or if it was deleted since.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +19,9 @@ use crate::catalog::{
 use crate::format::{Change, Content, Marker, TransactionPart, millis};
 use crate::leader::Refusal;
 use crate::{
-    CONSUMER_BYTES_MAX, Connection, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, Name, PendingOffsets,
-    ProducerEpoch, StreamError, StreamRefusal, TRANSACTION_TIMEOUT_MAX, TransactionPhase,
-    TransactionRefusal, TransactionRequest, TransactionStep,
+    Action, CONSUMER_BYTES_MAX, Connection, ConsumerName, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, Name,
+    Operation, PendingOffsets, ProducerEpoch, StreamError, StreamRefusal, TRANSACTION_TIMEOUT_MAX,
+    TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,
 };
 
 /// The highest epoch that an instance gets. Kafka's protocol has one more, which is needed to fence it.
@@ -32,6 +33,15 @@ const IDLE_KEPT: (Duration, Duration) = (Duration::from_hours(7 * 24), Duration:
 const RESERVED_BYTES: usize = 48 << 10;
 /// The most transactional ids that one sweep changes.
 const SWEPT_MAX: usize = 1024;
+
+/// A change of a stored offset, which supersedes pending ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Superseding {
+    /// A transaction has committed an offset of this rank.
+    Commit(u32),
+    Store,
+    Deletion,
+}
 
 fn unnamed(why: impl Into<StreamRefusal>) -> Refusal {
     Refusal::Stream(StreamError::without_stream(why.into()))
@@ -206,9 +216,15 @@ impl Draft<'_> {
                 }
                 Some(id) => Ok(id),
             };
-            let offset = Offset::new(it.next_seq, &it.note, it.leader_epoch, true);
+            let of = (id.map_err(refuse(&it.stream))?, group.clone());
+            let mut offset = Offset::new(it.next_seq, &it.note, it.leader_epoch, true);
+            let others = self.catalog().transactions.pending_in(&of);
+            let others = others.filter(|(other, it)| *other != key && !it.is_superseded());
+            if let Some(rank) = others.map(|(_, it)| it.rank()).max() {
+                offset = offset.ranked_after(rank);
+            }
             bytes += group.as_str().len() + offset.bytes();
-            new.push(((id.map_err(refuse(&it.stream))?, group.clone()), offset));
+            new.push((of, offset));
         }
         // The entry repeats the name of the group, so it could be far larger than the request.
         if bytes > self.catalog().transactions.usage.limit() {
@@ -216,7 +232,44 @@ impl Draft<'_> {
         }
         self.set_state(key, state);
         self.change_transaction(key, TransactionChange::Offsets(new));
-        Ok(())
+        // The group exists from now on, so that it can be reset and deleted.
+        if offsets.is_empty() { Ok(()) } else { self.ensure_group(group).map_err(unnamed) }
+    }
+
+    /// Supersedes the pending offsets that these operations have overwritten or deleted.
+    pub(super) fn supersede_by(&mut self, operations: &[Operation]) {
+        let mut changed = BTreeMap::new();
+        for Operation { stream, action, .. } in operations {
+            if let Action::Commit { group, next_seq, .. }
+            | Action::Position { consumer: group, next_seq, .. } = action
+                && let Some(id) = self.catalog().id_of(stream.as_str())
+            {
+                let by = changed.entry((id, group.clone())).or_insert(Superseding::Store);
+                *by = next_seq.map_or(Superseding::Deletion, |_| *by);
+            }
+        }
+        self.supersede(changed);
+    }
+
+    /// Supersedes pending offsets. Each change copies its transaction, so a transaction gets only one.
+    pub(super) fn supersede(&mut self, changed: BTreeMap<(u64, ConsumerName), Superseding>) {
+        let mut changes = BTreeMap::<_, Vec<_>>::new();
+        for (of, by) in changed {
+            for (key, old) in self.catalog().transactions.pending_in(&of) {
+                let is_due = match by {
+                    Superseding::Commit(rank) => !old.is_superseded() && old.rank() < rank,
+                    Superseding::Store => !old.is_superseded(),
+                    Superseding::Deletion => true,
+                };
+                if is_due {
+                    let new = old.superseded(by == Superseding::Deletion);
+                    changes.entry(key.clone()).or_default().push((of.clone(), new));
+                }
+            }
+        }
+        for (key, offsets) in changes {
+            self.change_transaction(&key, TransactionChange::Offsets(offsets));
+        }
     }
 
     fn end(
@@ -234,10 +287,13 @@ impl Draft<'_> {
         } else if !state.is_open() {
             return Err(TransactionRefusal::Ended.into());
         } else if commits {
-            let offsets = self.transaction(key).expect("it is held").offsets.clone();
+            let mut offsets = self.transaction(key).expect("it is held").offsets.clone();
+            offsets.retain(|_, offset| !offset.is_superseded());
             self.set_state(key, self.entering(phase, state));
+            let ranks = offsets.iter().map(|(of, it)| (of.clone(), Superseding::Commit(it.rank())));
+            self.supersede(ranks.collect());
             for ((id, group), offset) in offsets {
-                self.offset(id, &group, Some(offset), true)?;
+                self.offset(id, &group, Some(offset.without_rank()), true)?;
             }
         } else {
             self.abort(key, self.entering(phase, state));
@@ -291,6 +347,12 @@ impl Draft<'_> {
     ) -> Result<TransactionKey, TransactionRefusal> {
         let key = (self.receipt.client.clone(), Arc::clone(id));
         self.held_by(&key, *instance).map(|_| key)
+    }
+
+    /// Returns whether an open transaction has added the stream with an id, and a record there is older than it.
+    pub(super) fn is_before_transaction(&self, key: &TransactionKey, id: u64, seq: u64) -> bool {
+        let added = self.transaction(key).and_then(|it| it.streams.get(&id));
+        added.is_some_and(|first_seq| !(1..=seq).contains(first_seq))
     }
 
     /// Makes the next batch of the stream with an id a part of a producer's transaction.

@@ -85,9 +85,20 @@ impl State {
         Ok(())
     }
 
-    pub(in crate::swarm::streams) fn remove_consumer(&mut self, name: &ConsumerName) {
+    fn remove_consumer(&mut self, name: &ConsumerName) {
         self.groups.remove(name);
-        self.streams.values_mut().for_each(|stream| drop(stream.consumers.remove(name)));
+        for stream in self.streams.values_mut() {
+            stream.set_offset(name, None, "", false);
+            stream.parts.supersede(name, true);
+        }
+    }
+
+    /// Removes a group, and leaves the offsets of another consumer with its name.
+    pub(in crate::swarm::streams) fn expire_group(&mut self, name: &ConsumerName) {
+        self.groups.remove(name);
+        for stream in self.streams.values_mut().filter(|it| it.of_groups.contains(name)) {
+            stream.set_offset(name, None, "", false);
+        }
     }
 
     /// Returns the groups that a sweep removes at a log time.
@@ -97,9 +108,11 @@ impl State {
         log_ms: u64,
     ) -> Vec<ConsumerName> {
         let is_idle = |(name, group): &(&ConsumerName, &Group)| {
-            let kept = if self.has_offsets(name) { retention } else { Some(EMPTY_KEPT) };
+            let has_offsets = self.streams.values().any(|it| it.of_groups.contains(*name));
+            let has_pending = self.streams.values().any(|it| it.parts.has_pending(name));
+            let kept = if has_offsets { retention } else { Some(EMPTY_KEPT) };
             let idle = Duration::from_millis(log_ms.saturating_sub(group.used_ms));
-            group.members.is_none() && kept.is_some_and(|kept| idle > kept)
+            group.members.is_none() && !has_pending && kept.is_some_and(|kept| idle > kept)
         };
         self.groups.iter().filter(is_idle).map(|(name, _)| name.clone()).collect()
     }

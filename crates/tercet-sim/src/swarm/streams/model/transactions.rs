@@ -24,15 +24,37 @@ pub(crate) struct Transactor {
     begun_ms: u64,
 }
 
+/// A transactional id with its offset.
+type Pending = (Arc<str>, Option<u64>);
+
 /// The part of the transactions that is in one stream.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Parts {
     /// The numbers that each open transaction has written, if it has added the stream.
     open: BTreeMap<Arc<str>, Vec<u64>>,
-    /// The offsets that each would store.
-    pending: BTreeMap<(Arc<str>, ConsumerName), u64>,
+    /// The offsets that each would store, in the order in which they were sent. A superseded one is `None`.
+    pending: BTreeMap<ConsumerName, Vec<Pending>>,
     aborted: Rc<BTreeSet<u64>>,
     markers: Rc<BTreeSet<u64>>,
+}
+
+impl Parts {
+    /// Returns whether an open transaction has added the stream, and has not written this record.
+    pub(super) fn lacks(&self, id: &str, seq: u64) -> bool {
+        self.open.get(id).is_some_and(|seqs| !seqs.contains(&seq))
+    }
+
+    pub(super) fn has_pending(&self, group: &ConsumerName) -> bool {
+        self.pending.get(group).is_some_and(|sent| !sent.is_empty())
+    }
+
+    /// Records that an offset is stored or deleted outside of a transaction.
+    pub(super) fn supersede(&mut self, group: &ConsumerName, is_deleted: bool) {
+        if is_deleted {
+            self.pending.remove(group);
+        }
+        self.pending.get_mut(group).into_iter().flatten().for_each(|it| it.1 = None);
+    }
 }
 
 impl Stream {
@@ -127,7 +149,12 @@ impl State {
                 for it in &new.offsets {
                     let stream =
                         self.streams.get_mut(&it.stream).ok_or_else(|| missing(&it.stream))?;
-                    stream.parts.pending.insert((Arc::clone(id), new.group.clone()), it.next_seq);
+                    let sent = stream.parts.pending.entry(new.group.clone()).or_default();
+                    sent.retain(|(other, _)| other != id);
+                    sent.push((Arc::clone(id), Some(it.next_seq)));
+                    if !self.groups.contains_key(&new.group) {
+                        self.note_offset(&new.group, true, log_ms);
+                    }
                 }
             }
             TransactionStep::End(by, _, commits) => {
@@ -180,10 +207,17 @@ impl State {
     fn close(&mut self, id: &str, commit_ms: Option<u64>) -> Vec<Outcome> {
         let (mut markers, mut groups) = (Vec::new(), Vec::new());
         for stream in self.streams.values_mut() {
-            let pending: Vec<_> =
-                stream.parts.pending.extract_if(.., |of, _| *of.0 == *id).collect();
-            for ((_, group), next_seq) in pending.into_iter().filter(|_| commit_ms.is_some()) {
-                stream.set_offset(&group, Some(next_seq), "");
+            let mut stored = Vec::new();
+            for (group, sent) in &mut stream.parts.pending {
+                if let Some(at) = sent.iter().position(|it| *it.0 == *id)
+                    && let Some(next_seq) = sent.remove(at).1.filter(|_| commit_ms.is_some())
+                {
+                    sent[..at].iter_mut().for_each(|earlier| earlier.1 = None);
+                    stored.push((group.clone(), next_seq));
+                }
+            }
+            for (group, next_seq) in stored {
+                stream.set_offset(&group, Some(next_seq), "", true);
                 groups.push(group);
             }
             let seqs = stream.parts.open.remove(id).unwrap_or_default();

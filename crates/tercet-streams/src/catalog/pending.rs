@@ -1,0 +1,93 @@
+//! The offsets that wait in open transactions. Of all that are committed, the one that was *sent* last counts:
+//!
+//! ```text
+//!  A sends 5,  B sends 10,  B commits,  A commits     10, because B's commit supersedes A's offset
+//!  A sends 5,  B sends 10,  B aborts,   A commits      5
+//! ```
+//! An entry can replace a pending offset, but can neither remove it nor say when it was sent. So a leader
+//! stores both facts in values of [`Offset`] that no client can send. Only leaders interpret them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Offset, Transaction, TransactionKey};
+use crate::{ConsumerName, seq_of_offset};
+
+/// A leader epoch with this bit is a [rank](Offset::rank). Kafka's own have 31 bits.
+const RANKED: u32 = 1 << 31;
+
+impl Offset {
+    /// Returns whether a commit must skip this pending offset, because a later one was stored or deleted.
+    pub(crate) const fn is_superseded(&self) -> bool {
+        !self.is_of_group
+    }
+
+    const fn is_deleted(&self) -> bool {
+        self.is_superseded() && self.next_seq == seq_of_offset(-1)
+    }
+
+    /// Returns what replaces this pending offset after a later change. It never needs more room.
+    pub(crate) fn superseded(&self, by_deletion: bool) -> Self {
+        match by_deletion {
+            true => Self::new(seq_of_offset(-1), "", None, false),
+            false => Self::new(self.next_seq, self.note(), self.leader_epoch(), false),
+        }
+    }
+
+    /// Orders the pending offsets of one group in one stream: a later one has a higher rank.
+    pub(crate) fn rank(&self) -> u32 {
+        self.leader_epoch().map_or(0, |epoch| epoch.saturating_sub(RANKED))
+    }
+
+    /// Returns this pending offset as sent after one of that rank. It loses its leader epoch, which is optional.
+    pub(crate) fn ranked_after(&self, rank: u32) -> Self {
+        Self::new(self.next_seq, self.note(), Some(RANKED.saturating_add(rank + 1)), true)
+    }
+
+    /// Returns what a commit stores for this pending offset.
+    pub(crate) fn without_rank(&self) -> Self {
+        Self::new(self.next_seq, self.note(), self.leader_epoch().filter(|it| *it < RANKED), true)
+    }
+}
+
+/// The transactions that have a pending offset, by its group and the id of its stream. As in Kafka, an offset
+/// stays pending when it is overwritten, but not when it is deleted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct PendingIndex(BTreeMap<(ConsumerName, u64), BTreeSet<TransactionKey>>);
+
+impl PendingIndex {
+    pub(super) const EMPTY: Self = Self(BTreeMap::new());
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the ids of the streams in which a group has a pending offset.
+    pub(crate) fn streams_of(&self, group: &ConsumerName) -> impl Iterator<Item = u64> + use<'_> {
+        self.0.range((group.clone(), 0)..=(group.clone(), u64::MAX)).map(|(of, _)| of.1)
+    }
+
+    pub(super) fn holders(
+        &self,
+        (id, group): &(u64, ConsumerName),
+    ) -> impl Iterator<Item = &TransactionKey> {
+        self.0.get(&(group.clone(), *id)).into_iter().flatten()
+    }
+
+    /// Records that a transaction has changed.
+    pub(super) fn note(&mut self, key: &TransactionKey, old_and_new: [Option<&Transaction>; 2]) {
+        let [old, new] = old_and_new.map(|transaction| {
+            let offsets = transaction.into_iter().flat_map(|it| &it.offsets);
+            offsets.filter(|(_, it)| !it.is_deleted()).map(|((id, group), _)| (group.clone(), *id))
+        });
+        if old.clone().eq(new.clone()) {
+            return;
+        }
+        for of in old {
+            let holders = self.0.get_mut(&of).expect("each pending offset is indexed");
+            if holders.remove(key) && holders.is_empty() {
+                self.0.remove(&of);
+            }
+        }
+        new.for_each(|of| _ = self.0.entry(of).or_default().insert(key.clone()));
+    }
+}
