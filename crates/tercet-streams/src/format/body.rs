@@ -284,8 +284,10 @@ impl<'a> Body<'a> {
 pub fn without_trims(entry: &Entry) -> Option<Vec<u8>> {
     let body = Body::of(entry).filter(|body| body.cleaned.is_none() && body.is_valid(entry))?;
     let mut changes = Vec::new();
-    let kept =
-        body.changes().filter(|(_, change)| !matches!(change, Change::Trim(_) | Change::Pass(_)));
+    // Only changes of the new base follow a switch, and the restored log has no such base.
+    let kept = (body.changes())
+        .take_while(|(_, change)| !matches!(change, Change::Pass(PassStep::Switch { .. })))
+        .filter(|(_, change)| !matches!(change, Change::Trim(_) | Change::Pass(_)));
     kept.for_each(|(id, change)| change.encode(id, &mut changes));
     let mut out = Body::encode(|out| out.put_slice(body.receipt), &changes, body.batches.len());
     let has_survivors =

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tercet_wal::DiskFile;
 
+use super::compactor::fitting_bytes;
 use super::draft::Draft;
 use super::view::View;
 use crate::catalog::{Base, Cut, Extent};
@@ -65,7 +66,8 @@ impl<F: DiskFile> Expiry<F> {
             let (extent, bounds) = match base {
                 Some(base) => {
                     let extent = catalog.extent(base.id);
-                    let limits = limits_of_base(&limits, &stream.extent);
+                    let mut limits = limits_of_base(&limits, &stream.extent);
+                    limits.bytes = limits.bytes.map(|room| fitting_bytes(catalog, base.id, room));
                     (extent, bounds_of(base.id, &extent, &limits, node.log_ms)?)
                 }
                 None => (stream.extent, bounds_of(id, &stream.extent, &limits, node.log_ms)?),

@@ -41,7 +41,9 @@ impl Replay {
         let is_internal =
             |id| self.catalog().is_some_and(|it| it.get(id).is_some() && it.owner_of(id).is_none());
         let changes = body.changes().filter_map(|(id, change)| match change {
-            Change::Delete | Change::Trim(_) if !all && is_internal(id) => None,
+            Change::Delete | Change::Trim(_) | Change::Settings(_) if !all && is_internal(id) => {
+                None
+            }
             Change::Delete => Some(format!("deletes {}", name(id))),
             Change::Trim(cut) => Some(format!("trims {} before {}", name(id), cut.first_seq)),
             Change::Configure(_) => Some(format!("sets the limits of {}", name(id))),

@@ -111,6 +111,46 @@ fn small_batches_are_merged_if_they_have_the_same_codec() {
 }
 
 #[test]
+fn a_size_limit_deletes_nothing_that_fitted_before_a_pass() {
+    let unchanged: fn(&mut Cluster, u64) = |it, first| it.produce(dense_batch(first..first + 5));
+    for (what, write, keys) in [
+        ("unchanged batches", unchanged, 50),
+        (
+            "each loses a record",
+            |it, first| it.produce(dense_batch(first / 50..first / 50 + 5)),
+            41,
+        ),
+        ("native records", |it, first| it.put(first..first + 200, 100), 2_000),
+    ] {
+        let mut cluster = Cluster::with_table(config(53), &[]);
+        (0..2_000).step_by(200).for_each(|first| write(&mut cluster, first));
+        cluster.settle();
+        let limit = cluster.table().bytes;
+        cluster.limit_size(limit);
+        cluster.compact();
+        cluster.restart();
+        cluster.settle();
+        let held = |it: &Cluster| it.page(node(1)).records.len();
+        assert_eq!(held(&cluster), keys, "{what}");
+        let grown = cluster.table().bytes;
+        assert!(grown > limit, "{what}: the pass has enlarged the stream");
+
+        // A second pass adds to the growth of the first.
+        cluster.limit_size(2 * limit);
+        cluster.put([9_999], 1);
+        cluster.settle();
+        let limit = limit + cluster.table().bytes - grown;
+        cluster.limit_size(limit);
+        cluster.compact();
+        assert_eq!(held(&cluster), keys + 1, "{what}");
+
+        // The limit still applies, and takes only the oldest batch.
+        cluster.limit_size(limit - 1);
+        assert!((keys * 9 / 10..keys).contains(&held(&cluster)), "{what}: {}", held(&cluster));
+    }
+}
+
+#[test]
 fn the_newest_batch_stays_whole_above_the_limit_of_a_topic() {
     let mut cluster = Cluster::with_table(config(54), &[("retention.bytes", "5000")]);
     cluster.limit_size(5_000);

@@ -14,9 +14,10 @@
 //! 5. A pass belongs to a term and to its settings. The next leader deletes an unfinished base.
 //! 6. A pass needs room for a second base. It may borrow a little of the reserve, so that it can free a full disk.
 //! 7. The horizon never passes an open transaction. Aborted records neither stay nor replace others.
-//! 8. A batch keeps its codec.
+//! 8. A batch keeps its codec, and what a pass adds to a stream does not count against its size limit.
 
 mod due;
+mod growth;
 mod keys;
 mod pace;
 mod pass;
@@ -28,6 +29,7 @@ use std::time::Duration;
 use tercet_wal::DiskFile;
 
 use self::due::Cause;
+pub(super) use self::growth::fitting_bytes;
 pub use self::keys::KEYS_MAX;
 use self::pace::Pace;
 pub(crate) use self::pass::{Input, Pass};
@@ -281,10 +283,14 @@ impl<F: DiskFile> Compactor<F> {
                     return Step::Wait;
                 };
                 let outcome = pass.outcome(draft.log_ms());
+                let exemption = growth::exemption(catalog, (stream, pass.horizon), (next, base));
                 draft.change(
                     id,
                     Change::Pass(PassStep::Switch { base, tail: pass.horizon, outcome }),
                 );
+                if let Some(change) = exemption {
+                    draft.change(next, change);
+                }
                 Step::GoOn
             }
             _ if left > room => Step::Stopped(Some(Obstacle::Disk(pass.written_bytes + left))),
