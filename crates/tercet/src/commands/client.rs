@@ -250,6 +250,20 @@ async fn trim_stream(stream: &StreamHandle, what: Trim) -> Result<u64, ApiError>
     }
 }
 
+/// Warns if a trimmed stream would have kept the latest record of each key for ever.
+async fn warn_of_lost_keys(stream: &StreamHandle) {
+    if let Ok(info) = stream.info().await
+        && info.compaction.is_some_and(|compaction| compaction.enabled)
+        && info.retention.unwrap_or_default() == v1::Retention::default()
+    {
+        output::note(&format!(
+            "warning: the stream {} is compacted, and a trim also deletes the latest record of a key: to \
+             delete only older ones, use tercet stream compact",
+            info.name
+        ));
+    }
+}
+
 pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
     let client = open(&args.nodes)?;
     let what = match (args.before, args.keep, args.older_than) {
@@ -266,6 +280,7 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
     };
     let first = first.map_err(|error| change_failure(&error))?;
     if let Some(name) = &args.stream {
+        warn_of_lost_keys(&client.stream(name)).await;
         note_partitions(&client.stream(name), &format!("trim the others as {name}:1 and so on"))
             .await;
     }

@@ -5,6 +5,7 @@ use tercet_client::v1::streams_client::StreamsClient;
 use tercet_client::v1::{self, stream_trim::What};
 
 use crate::kafka::{Target, has_clients};
+use crate::operator::{at, says};
 use crate::secrets::init;
 use crate::{await_logged, http, on_three, on_three_with};
 
@@ -52,7 +53,9 @@ fn a_compacted_topic_refuses_delete_records_and_warns_of_a_trim() {
             anyhow::Ok(StreamsClient::new(channel).append(request).await?)
         })?;
         ensure!(answer.metadata().contains_key("tercet-warning") && first_seq("prices")? == 3);
-        await_logged(cluster, follower, warning, 3)
+        await_logged(cluster, follower, warning, 3)?;
+        says(&format!("trim --stream prices --keep 5 {}", at(cluster, &[1, 2, 3])), 0, warning)
+            .map(drop)
     });
 }
 
