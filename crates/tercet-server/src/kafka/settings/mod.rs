@@ -154,6 +154,9 @@ impl Facts {
         let removed = known::ALL.iter().filter(|_| replaces && self.stores);
         let mut texts: BTreeMap<_, _> = removed.map(|it| (it.name.to_owned(), None)).collect();
         for edit in edits {
+            if edit.value.is_none() && !matches!(edit.operation, Edit::SET | Edit::DELETE) {
+                return Err(refuse(Code::InvalidRequest, edit, "this operation needs a value"));
+            }
             let value = self
                 .value_after(edit, stored)
                 .map_err(|why| refuse(Code::InvalidConfig, edit, &why))?;

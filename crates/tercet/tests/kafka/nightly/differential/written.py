@@ -63,6 +63,7 @@ def configs(both):
     both.alter_config("t", "segment.ms", "3600000", "AlterConfigs")
     both.describe_configs("t", [*CONFIGS, "segment.ms", "unknown"])
     for operation in [2, 2, 3, 1]:
+        both.alter_config("t", "cleanup.policy", None, config_operation=operation)
         both.alter_config("t", "cleanup.policy", "compact", config_operation=operation)
         both.describe_configs("t", ["cleanup.policy"])
     for value in ["", None]:
