@@ -177,6 +177,10 @@ impl Client {
         let streams = map_partitions(offsets, |topic, number, committed| {
             let stream = self.readable(topic, number)?;
             self.check_note(&committed.note)?;
+            if committed.offset == Some(i64::MIN) {
+                let why = "the offset -2^63 cannot be stored: commit a higher one";
+                return Err(self.logged(Code::InvalidCommitOffsetSize.because(why)).code);
+            }
             left.insert(stream.clone(), committed);
             Ok(stream)
         });

@@ -5,7 +5,7 @@ import random
 from .records import CODECS
 
 ACTIONS_PER_SEQUENCE = 30
-EXTREMES = [-(2**63), -2, -1, 2**31, 2**63 - 2, 2**63 - 1]
+EXTREMES = [1 - 2**63, -2, -1, 2**31, 2**63 - 2, 2**63 - 1]
 CONFIGS = {
     "cleanup.policy": ["delete", "compact", "compact,delete", "never"],
     "max.message.bytes": ["400", "100000", "-1"],

@@ -217,6 +217,9 @@ def extreme_offsets(both):
         both.txn_commit("t", 1, offset, committed_metadata="note")
         both.end_txn()
         both.committed()
+    both.commit(offset=-(2**63))
+    both.add_group_to_txn()
+    both.txn_commit(offset=-(2**63))
 
 
 @sequence
