@@ -47,7 +47,7 @@ struct Finder {
 enum Search {
     Simulator { preset: String, profile: String },
     Model { suite: String },
-    Test { package: String, name: String },
+    Test { package: String, name: String, is_unit: bool },
 }
 
 #[derive(PartialEq, Eq, Debug)]
@@ -193,7 +193,8 @@ impl Finder {
         } else if let Some(suite) = take("model") {
             Search::Model { suite }
         } else if let Some(name) = take("test") {
-            Search::Test { package: take("package").context("a test needs package=")?, name }
+            let package = take("package").context("a test needs package=")?;
+            Search::Test { package, name, is_unit: take("lib").is_some() }
         } else {
             bail!("a finder needs preset=, model= or test=");
         };
@@ -215,6 +216,7 @@ impl Search {
         match self {
             Self::Simulator { .. } => ["--package", "tercet-sim", "--bin=first-failure"],
             Self::Model { .. } => ["--package", "tercet-model", "--bin=tercet-model"],
+            Self::Test { package, is_unit: true, .. } => ["--package", package, "--lib"],
             Self::Test { package, .. } => ["--package", package, "--test=tests"],
         }
     }

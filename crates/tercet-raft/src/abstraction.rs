@@ -361,6 +361,7 @@ fn encode_progress(progress: &Progress, names: &dyn Names, out: &mut Encoding) {
         active_at: _,
         round: _,
         stored_at_heartbeat,
+        misses: _,
     } = progress;
     out.number(incarnation.map_or(0, |disk| 1 + names.incarnation(disk)));
     let streams = *kind == ProgressKind::Replicate;

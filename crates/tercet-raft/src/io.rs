@@ -148,6 +148,8 @@ pub enum Input {
     },
     /// Lets a leader append a no-op, unless it is transferring leadership.
     AppendNoop,
+    /// Lets a leader become a follower, and leave the next election to the others.
+    StepDown,
     /// Reports an entry that the node's own files show to be committed. A restart forgets the commit
     /// index, and could not raise it past an entry that is corrupt on all nodes.
     KnownCommitted {

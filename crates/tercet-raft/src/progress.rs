@@ -45,6 +45,8 @@ pub(crate) struct Progress {
     /// The value of `stored()` at the last reply to a heartbeat. If it has not changed at the next
     /// one, and messages are in flight, some of them may be lost.
     pub(crate) stored_at_heartbeat: Index,
+    /// How often the peer has lacked entries that were sent to it, since it last stored one.
+    pub(crate) misses: u8,
 }
 
 impl Progress {
@@ -64,6 +66,7 @@ impl Progress {
             active_at: None,
             round: 0,
             stored_at_heartbeat: Index::ZERO,
+            misses: 0,
         }
     }
 
@@ -107,6 +110,7 @@ impl Progress {
         self.stored_at_heartbeat = Index::ZERO;
         self.active_at = None;
         self.round = 0;
+        self.misses = 0;
         self.sending = false;
         self.become_probe(next);
     }
@@ -130,6 +134,9 @@ impl Progress {
         let stored = if self.quarantined { &mut self.learned } else { &mut self.matched };
         let is_news = last > *stored;
         *stored = last.max(*stored);
+        if is_news {
+            self.misses = 0;
+        }
         is_news
     }
 

@@ -239,6 +239,7 @@ impl Raft {
             Input::Sent { to, last, bytes } => self.lead_sent(to, last, bytes),
             Input::ReadBarrier { id } => self.on_read_barrier(id),
             Input::TransferLeadership { to } => self.on_transfer(to),
+            Input::StepDown => self.step_down(),
             Input::AppendNoop => {
                 if matches!(&self.role, Role::Leader(leader) if leader.transfer.is_none()) {
                     self.append_own(EntryKind::Noop);

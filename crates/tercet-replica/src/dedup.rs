@@ -167,6 +167,8 @@ impl DedupTable {
     /// Removes the requests whose entries are truncated from the log: those from `from` on.
     pub(crate) fn truncate(&mut self, from: u64) {
         self.clients.values_mut().for_each(|requests| requests.truncate(from));
+        // The entries that replace them may have earlier log times.
+        self.sweep_at_ms = 0;
         self.count();
     }
 
@@ -290,7 +292,13 @@ impl ClientRequests {
             RequestId::Trim { .. } | RequestId::Member(_) | RequestId::Revoke(_) => {}
             RequestId::Unlisted(_) => {}
             RequestId::Key(key) => {
-                if !self.keys.contains_key(key) {
+                // The leader may have forgotten the key at an entry that was truncated later.
+                let old = self.keys.get(key);
+                if old.is_none_or(|old| old.index < record.index) {
+                    if let Some(old) = old {
+                        self.extra_bytes -= key.len() + old.more_bytes();
+                        self.keys_by_age.retain(|(_, other)| other != key);
+                    }
                     self.extra_bytes += key.len() + record.more_bytes();
                     let at = self.keys_by_age.partition_point(|(time, _)| *time <= record.time_ms);
                     self.keys_by_age.insert(at, (record.time_ms, Arc::clone(key)));
@@ -677,6 +685,26 @@ mod tests {
         assert_eq!(table.look_up(&RequestId::OpenSession { nonce: 1 }, full), LookupResult::Full);
         assert_eq!(table.look_up(&key(1), full), LookupResult::Known(record(2, 0)));
         assert_eq!(table.look_up(&numbered(id, 1, 1), full), LookupResult::New);
+    }
+
+    /// Log time goes back when a node's last entries are replaced by those of a leader that was down.
+    #[test]
+    fn the_time_of_a_truncated_entry_does_not_keep_a_table_full() {
+        let mut table = DedupTable::default();
+        table.add(&key(1), record(1, 100 * KEPT_MS));
+        table.truncate(1);
+        table.add(&key(2), record(1, 0));
+        let found = table.find(&ClientName::ANONYMOUS, &key(3), 2 * KEPT_MS, table.bytes());
+        assert_eq!(found, LookupResult::New);
+    }
+
+    #[test]
+    fn a_key_that_the_leader_had_forgotten_is_kept_from_its_second_use_on() {
+        let mut table = DedupTable::default();
+        table.add(&key(1), record(1, 0));
+        table.add(&key(1), record(2, KEPT_MS));
+        table.add(&key(2), record(3, KEPT_MS + 1));
+        assert_eq!(table.look_up(&key(1), NO_LIMIT), LookupResult::Known(record(2, KEPT_MS)));
     }
 
     /// If all clients use keys, no other request comes that would make the table forget.

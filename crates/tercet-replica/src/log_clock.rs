@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use tercet_raft::Time;
+use tercet_wal::EntryHeader;
+
+use crate::content::KIND_NOOP;
 
 /// A clock that measures log time in milliseconds. Log time is 0 when the log begins, and each
 /// entry carries the log time at which it was made.
@@ -10,13 +13,21 @@ use tercet_raft::Time;
 /// A leader adds the time that its monotonic clock has measured since the last entry, and the next
 /// leader continues from there. So a wrong time of day cannot make the log forget a request too
 /// early or too late. Log time is paused while no node runs.
+///
+/// Log time must never run faster than real time. So a follower takes the time of each new entry, even if its
+/// own clock is ahead. Otherwise:
+/// 1. n2 and n3 are down for a day, which only n1 counts.
+/// 2. n2 leads, and appends a record.
+/// 3. n1 leads. The record is a day old at once, and retention deletes it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogClock {
     ms: u64,
     /// The time at which the log time was `ms`.
     at: Time,
-    /// The latest log time in an entry. A restart goes on from there.
+    /// The log time of the last entry. A restart goes on from there.
     logged_ms: u64,
+    /// The index of the last entry that is not a no-op, and so may hold something that expires.
+    last_aging: u64,
 }
 
 impl LogClock {
@@ -25,7 +36,7 @@ impl LogClock {
 
     /// Returns the clock of an empty log.
     pub(crate) const fn new(now: Time) -> Self {
-        Self { ms: 0, at: now, logged_ms: 0 }
+        Self { ms: 0, at: now, logged_ms: 0, last_aging: 0 }
     }
 
     /// Returns the log time at `now`, in milliseconds.
@@ -33,12 +44,30 @@ impl LogClock {
         self.ms + u64::try_from(now.since(self.at).as_millis()).unwrap_or(0)
     }
 
-    /// Moves the clock forward to the log time of an entry, if the clock is behind it.
-    pub(crate) fn note(&mut self, entry_ms: u64, now: Time) {
-        if entry_ms > self.read(now) {
-            (self.ms, self.at) = (entry_ms, now);
+    /// Continues from the log time of an entry that was made before `now`.
+    pub(crate) const fn set(&mut self, ms: u64, now: Time) {
+        (self.ms, self.at, self.logged_ms) = (ms, now, ms);
+    }
+
+    /// Records a new last entry that this clock has stamped. To set it would lose a part of a millisecond.
+    pub(crate) const fn note_own(&mut self, entry: &EntryHeader) {
+        self.logged_ms = entry.time_ms;
+        if entry.kind != KIND_NOOP {
+            self.last_aging = entry.index;
         }
-        self.logged_ms = self.logged_ms.max(entry_ms);
+    }
+
+    /// Continues from a new last entry that has come from a leader, or from the disk.
+    pub(crate) const fn follow(&mut self, entry: &EntryHeader, now: Time) {
+        self.set(entry.time_ms, now);
+        self.note_own(entry);
+    }
+
+    /// Catches up with an entry that was corrupt at the start, unless that would age a later one.
+    pub(crate) fn note_repaired(&mut self, entry: &EntryHeader, now: Time) {
+        if entry.index > self.last_aging && entry.time_ms > self.read(now) {
+            self.follow(entry, now);
+        }
     }
 
     /// Returns the time that no entry states yet, and that a restart would forget.
@@ -50,17 +79,42 @@ impl LogClock {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::content::KIND_RECORDS;
+
+    fn entry(index: u64, kind: u8, time_ms: u64) -> EntryHeader {
+        let (term, first_seq, record_count, flags, log_id, body_bytes, crc) = Default::default();
+        EntryHeader {
+            term,
+            index,
+            first_seq,
+            record_count,
+            kind,
+            flags,
+            log_id,
+            time_ms,
+            body_bytes,
+            crc,
+        }
+    }
 
     #[test]
-    fn it_goes_on_from_the_latest_entry_and_never_back() {
-        let start = Time(5_000_000);
-        let after = |ms| start.after(Duration::from_millis(ms));
-        let mut clock = LogClock::new(start);
-        assert_eq!(clock.read(after(30)), 30);
-        clock.note(1000, after(30));
-        assert_eq!(clock.read(after(40)), 1010);
-        clock.note(500, after(40));
-        assert_eq!(clock.read(after(40)), 1010, "an older entry changes nothing");
+    fn it_goes_on_from_the_last_entry_even_if_it_was_ahead() {
+        let mut clock = LogClock::new(Time(5_000));
+        assert_eq!(clock.read(Time(35_000)), 30);
+        clock.follow(&entry(1, KIND_NOOP, 1000), Time(40_000));
+        assert_eq!(clock.read(Time(900_000)), 1860);
+        clock.follow(&entry(2, KIND_NOOP, 1001), Time(900_000));
+        assert_eq!(clock.read(Time(910_000)), 1011);
+    }
+
+    #[test]
+    fn a_repair_ages_no_later_record() {
+        for (kind, ms) in [(KIND_NOOP, 1000), (KIND_RECORDS, 0)] {
+            let mut clock = LogClock::new(Time(0));
+            clock.note_own(&entry(2, kind, 0));
+            clock.note_repaired(&entry(1, KIND_RECORDS, 1000), Time(0));
+            assert_eq!(clock.read(Time(0)), ms);
+        }
     }
 
     /// The clock must keep its fractions of a millisecond, because many entries may follow each
@@ -69,8 +123,7 @@ mod tests {
     fn no_part_of_a_millisecond_is_lost() {
         let mut clock = LogClock::new(Time(0));
         for us in (0..1_000_000).step_by(7) {
-            let now = Time(us);
-            clock.note(clock.read(now), now);
+            clock.note_own(&entry(us, KIND_RECORDS, clock.read(Time(us))));
         }
         assert_eq!(clock.read(Time(1_000_000)), 1000);
     }

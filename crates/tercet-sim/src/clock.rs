@@ -40,6 +40,11 @@ impl Clock {
         Some(Time(self.since + (ahead * RIGHT).div_ceil(self.permille)))
     }
 
+    /// Runs as fast as the fastest of these clocks from now on, and never slower than a correct one.
+    pub(crate) fn keep_up_with(&mut self, now: Time, others: impl Iterator<Item = Self>) {
+        self.set_rate(now, others.map(|other| other.permille).fold(RIGHT, u64::max));
+    }
+
     pub(crate) fn set_rate(&mut self, now: Time, permille: u64) {
         *self = Self { said: self.local(now).0, since: now.0, permille };
     }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_raft::{Event, Incarnation, NodeId, NodeSet, Random, Status, Time};
+use tercet_raft::{Event, Incarnation, LogPos, NodeId, NodeSet, Random, Status, Time};
 use tercet_replica::gate::Gate;
 use tercet_replica::{
     Effect, Fatal, Identity, LabInput, LoggedContent, LoggedEntry, Notice, PeerMessage, PendingJob,
@@ -222,6 +222,12 @@ pub struct World {
     mishaps: MessageFaults,
     /// How many machines were replaced.
     machines: u32,
+    /// The world's time, plus what fast clocks have gained on it. No node can tell that its own is fast.
+    true_clock: Clock,
+    /// Each end that a leader's log has had, with the true time at which it got there.
+    log_ends: BTreeMap<LogPos, Time>,
+    /// The nodes whose entries arrive in a form that no node can decode.
+    undecodable: NodeSet,
 }
 
 impl World {
@@ -276,6 +282,9 @@ impl World {
             fetched: (0, 0),
             mishaps: MessageFaults::default(),
             machines: 0,
+            true_clock: Clock::default(),
+            log_ends: BTreeMap::new(),
+            undecodable: NodeSet::EMPTY,
             config,
         }
     }
@@ -578,6 +587,12 @@ impl World {
         let node = self.node_mut(id);
         node.clock.set_rate(now, permille);
         node.set_timer();
+        self.true_clock.keep_up_with(now, self.nodes.iter().map(|node| node.clock));
+    }
+
+    /// Returns the true time at which a leader made an entry.
+    pub(crate) fn made_at(&self, pos: LogPos) -> Option<Time> {
+        self.log_ends.range(pos..).next().filter(|(end, _)| end.term == pos.term).map(|(_, at)| *at)
     }
 
     /// Passes an input of the lab to a node, if it is running.
@@ -833,6 +848,10 @@ impl World {
 
     /// Carries out the effects that the replica has ready.
     fn drain(&mut self, id: NodeId) {
+        let last = self.replica(id).and_then(Replica::raft).map(|raft| raft.last());
+        if let Some(last) = last.filter(|last| self.made_at(*last).is_none()) {
+            self.log_ends.insert(last, self.true_clock.local(self.now));
+        }
         let mut passed = Vec::new();
         let node = self.node_mut(id);
         if let Some(routes) = node.replica.as_mut().and_then(Replica::poll_routes) {

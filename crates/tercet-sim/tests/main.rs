@@ -28,6 +28,7 @@ mod support;
 mod swarm;
 mod tables;
 mod trim;
+mod undecodable;
 mod unrepairable;
 mod values;
 mod versions;

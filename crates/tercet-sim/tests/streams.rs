@@ -4,6 +4,7 @@
 mod compaction;
 mod corrupt;
 mod full;
+mod outages;
 mod times;
 mod transactions;
 

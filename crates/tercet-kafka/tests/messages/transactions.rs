@@ -5,7 +5,7 @@ use tercet_streams::ProducerEpoch;
 
 use super::*;
 
-const INSTANCE: ProducerEpoch = ProducerEpoch { producer: 77, epoch: 6 };
+const INSTANCE: ProducerEpoch = ProducerEpoch::new(77, 6);
 const PRODUCER: k::ProducerId = k::ProducerId(77);
 
 fn sender() -> Transactor {

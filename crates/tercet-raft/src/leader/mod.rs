@@ -6,11 +6,13 @@
 //! | `reads.rs` | confirms linearizable reads |
 //! | `transfer.rs` | transfers leadership |
 //! | `disk.rs` | hands leadership over if this node's disk is stalled |
+//! | `rejected.rs` | notices that no majority takes its entries, and steps down |
 //! | `members.rs` | changes the members, and readmits nodes that lost their state |
 
 mod disk;
 mod members;
 mod reads;
+mod rejected;
 mod replication;
 mod transfer;
 

@@ -277,6 +277,9 @@ impl Raft {
         if is_stale || prev.index == Index::ZERO {
             return;
         }
+        if peer.kind == ProgressKind::Replicate {
+            peer.misses = peer.misses.saturating_add(1);
+        }
         let before = peer.next;
         // The next index moves back by at least one, but not below the peer's acknowledged entries.
         peer.become_probe(next.min(prev.index).max(Index(1)));

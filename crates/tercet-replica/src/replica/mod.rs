@@ -20,6 +20,7 @@ mod order;
 mod outputs;
 mod queries;
 mod refusals;
+mod rejections;
 mod remembered;
 mod repair;
 mod routes;
@@ -51,6 +52,7 @@ pub(crate) use self::open::LOST_DIR;
 use self::order::Orders;
 pub use self::queries::CommittedEntries;
 use self::refusals::{FIRST_BARRIER, Refusals};
+use self::rejections::Rejections;
 use self::repair::Repairs;
 use self::routes::Routing;
 pub use self::routes::{Route, Routes};
@@ -62,7 +64,9 @@ pub use self::values::UNKNOWN_VALUES_ADVICE;
 use self::values::ValuesWriter;
 use self::waiters::Waiters;
 use crate::config::ReplicaConfig;
-use crate::content::{LoggedContent, LoggedEntry, check_known, logged_entry, metas_match};
+use crate::content::{
+    LoggedContent, LoggedEntry, can_be_applied, check_known, logged_entry, metas_match,
+};
 use crate::error::{Fatal, fatal};
 use crate::forming::{FormMessage, Forming};
 use crate::generations::OtherGenerations;
@@ -115,6 +119,7 @@ struct Log<D: Disk> {
     encoder: Encoder,
     waiters: Waiters,
     refusals: Refusals,
+    rejections: Rejections,
     peer_reads: PeerReads<D::File>,
     repairs: Repairs,
     /// A head from the leader, with its position, on which this node has not acted.
@@ -407,6 +412,15 @@ impl<D: Disk> Replica<D> {
                 }
                 entries.iter().try_for_each(check_known).map_err(Fatal::Unsupported)?;
                 if !metas_match(&envelope, &entries) {
+                    if let Some(entry) = entries.iter().find(|entry| !can_be_applied(entry)) {
+                        log.rejections.note_dropped(
+                            now,
+                            from,
+                            entry.header.index,
+                            &mut self.effects,
+                        );
+                        return Ok(());
+                    }
                     let text =
                         format!("dropped a message of {from}: its entries are not what it says");
                     self.effects.push_back(Effect::warning(text));
@@ -612,6 +626,7 @@ impl<D: Disk> Log<D> {
             self.begin_trim()?;
         }
         self.lead_full_disks(host)?;
+        self.step_down_if_rejected(host)?;
         self.maintain(host)?;
         self.repair_suspect(host)
     }

@@ -14,6 +14,7 @@ use super::maintenance::Timers;
 use super::members::{FoundChanges, PeerAddresses};
 use super::order::Orders;
 use super::refusals::Refusals;
+use super::rejections::Rejections;
 use super::remembered::Requests;
 use super::repair::{Repairs, entries};
 use super::routes::Routing;
@@ -328,6 +329,7 @@ impl<D: Disk> Replica<D> {
             encoder: Encoder::new(first_seq),
             waiters: Waiters::default(),
             refusals: Refusals::default(),
+            rejections: Rejections::default(),
             peer_reads: PeerReads::new(),
             repairs: Repairs::new(now),
             applied: base.index.0,
@@ -451,7 +453,7 @@ impl<D: Disk> Log<D> {
             return Err(Unsupported::Entry { index, kind }.into());
         }
         if let Some(head) = head {
-            self.log_clock.note(head.time_ms, now);
+            self.log_clock.set(head.time_ms, now);
             self.derived.addresses.trim(head.to().index.0, &head.addresses);
             self.derived.revocations.trim(head.to().index.0, head.revoked);
             trimmed = Some(head.requests.table);
@@ -472,8 +474,10 @@ impl<D: Disk> Log<D> {
             }
         };
         self.derived.requests.restore(table, unknown_from);
-        // Always read the last entry. It determines the next sequence number and the log time.
-        let from = unknown_from.min(last);
+        // Always read from the last intact entry on. That gives the next sequence number and the log time.
+        let is_intact = |index: &u64| self.wal.read(*index, *index, 0).is_ok();
+        let from =
+            unknown_from.min((self.wal.first_index()..=last).rfind(is_intact).unwrap_or(last));
         let is_earlier = |(index, kind): &(u64, u8)| changes_members(*kind) && *index < from;
         for (index, kind) in marks.iter().copied().filter(is_earlier) {
             let found = self.read_around(index, index)?;
@@ -491,7 +495,8 @@ impl<D: Disk> Log<D> {
             for entry in read {
                 next = entry.header.index + 1;
                 self.note_change(Some(&entry), (next - 1, entry.header.kind), &mut changes);
-                self.note_appended(&entry, now);
+                self.encoder.next_seq = entry.header.next_seq();
+                self.log_clock.follow(&entry.header, now);
                 self.derived.requests.note_appended(&entry);
                 if entry.header.index >= unknown_from
                     && let Some(request) = LoggedRequest::of(&entry)

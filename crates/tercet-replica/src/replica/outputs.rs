@@ -1,7 +1,7 @@
 //! Carrying out the outputs of the core: staging writes and applying entries.
 
 use tercet_raft::{Index, Input, Invariant, NodeId, Output, Refusal, Write, require};
-use tercet_wal::{Batch, Disk, Entry, HardState};
+use tercet_wal::{Batch, Disk, HardState};
 
 use super::refusals::FIRST_BARRIER;
 use super::{Host, Incoming, Log};
@@ -125,12 +125,6 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Records that an entry is the new end of the log.
-    pub(super) fn note_appended(&mut self, entry: &Entry, now: tercet_raft::Time) {
-        self.encoder.next_seq = entry.header.next_seq();
-        self.log_clock.note(entry.header.time_ms, now);
-    }
-
     /// Stages a write of the core, with the bytes of its entries.
     fn stage(
         &mut self,
@@ -162,7 +156,11 @@ impl<D: Disk> Log<D> {
                 (index, meta.term.0),
                 "the core and the bytes speak of the same entry"
             );
-            self.note_appended(&entry, host.now);
+            self.encoder.next_seq = entry.header.next_seq();
+            match received {
+                Some(_) => self.log_clock.follow(&entry.header, host.now),
+                None => self.log_clock.note_own(&entry.header),
+            }
             self.streams.note_appended(&entry);
             let request = self.derived.note(&entry);
             if let Some(caller) = accepted.and_then(|proposed| proposed.caller) {

@@ -144,10 +144,9 @@ impl<D: Disk> Log<D> {
         let arrived = std::mem::take(&mut self.repairs.copies);
         let repaired = self.wal.repair(&arrived).map_err(fatal)?;
         for entry in arrived.iter().filter(|entry| repaired.contains(&entry.header.index)) {
-            let EntryHeader { index, time_ms, .. } = entry.header;
-            self.log_clock.note(time_ms, host.now);
+            self.log_clock.note_repaired(&entry.header, host.now);
             self.derived.repair(entry);
-            let input = Input::Repaired { index: Index(index), kind: kind_of(entry) };
+            let input = Input::Repaired { index: Index(entry.header.index), kind: kind_of(entry) };
             self.step(host, input)?;
         }
         let text = format!("repaired {} of the log", entries(repaired.len()));

@@ -71,7 +71,7 @@ impl<D: Disk> Log<D> {
         self.streams.truncate(0);
         self.streams.trim(&self.wal, to.index.0, head.next_seq, head.catalog.take());
         self.encoder.next_seq = head.next_seq;
-        self.log_clock.note(head.time_ms, host.now);
+        self.log_clock.set(head.time_ms, host.now);
         self.derived.replace(head);
         self.repairs.drop_copies();
         self.waiters.truncate(0, host.effects);

@@ -19,8 +19,8 @@ pub(crate) fn open_transactions(catalog: &Catalog, log_ms: u64) -> Vec<v1::Trans
     let message = |it: TransactionInfo| v1::Transaction {
         id: it.id.to_string(),
         client: it.client.to_string(),
-        producer_id: it.holder.producer,
-        epoch: it.holder.epoch.into(),
+        producer_id: it.holder.producer(),
+        epoch: it.holder.epoch().into(),
         age_ms: log_ms.saturating_sub(it.since_ms.0),
         timeout_ms: millis(it.timeout),
         streams: (it.streams.into_iter())

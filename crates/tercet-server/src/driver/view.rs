@@ -141,6 +141,7 @@ impl Driver<'_> {
         let has_no_copy = self.replica.raft().is_some_and(|raft| raft.unrepairable().is_some());
         problems.extend(damage(&raft.faulty, has_no_copy || self.stalls.unrepairable.is_some()));
         problems.extend(self.lost_records());
+        problems.extend(self.replica.rejection());
         problems.extend(self.replica.streams_problem());
         if let Some(SlowDisk { usual, latest }) = status.slow_disk {
             problems.push(format!(

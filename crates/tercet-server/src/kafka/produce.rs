@@ -201,7 +201,7 @@ impl Pipeline {
         let checked = of_node.check_batch(&batch.records).map_err(|error| of_stream(stream, error));
         checked.map_err(|error| client.logged(refusal_of(error)))?;
         if let Some(sequence) = batch.sequence.filter(|_| batch.is_transactional) {
-            let instance = ProducerEpoch { producer: sequence.producer, epoch: sequence.epoch };
+            let instance = ProducerEpoch::new(sequence.producer, sequence.epoch);
             batch.records.transaction = Some((transactional_id.into(), instance));
         }
         let append = Action::Produce { batch: Box::new(batch.records), sent_bytes: bytes.len() };
@@ -285,7 +285,7 @@ impl Client {
             // A producer without transactions has no coordinator to look for.
             if is_final { code } else { Code::CoordinatorLoadInProgress }
         };
-        let result = done.map(|_| ProducerEpoch { producer: id, epoch: 0 }).map_err(code_of);
+        let result = done.map(|_| ProducerEpoch::new(id, 0)).map_err(code_of);
         // This node may be cut off, and the client would ask it again and again.
         Reply { is_last: result.is_err(), response: Some(Response::InitProducerId(result)) }
     }

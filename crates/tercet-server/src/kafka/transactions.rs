@@ -153,7 +153,7 @@ impl Client {
             let step = TransactionStep::Init { timeout, new_producer: random_u64() >> 2, holds };
             let results = self.transact(&id, step).await.map_err(|(code, _)| code)?.results;
             let epoch = u16::try_from(results[1]).expect("the second result is an epoch");
-            Ok(ProducerEpoch { producer: results[0], epoch })
+            Ok(ProducerEpoch::new(results[0], epoch))
         };
         Response::InitProducerId(done.await)
     }
@@ -226,13 +226,13 @@ impl Client {
         producers.sort_unstable();
         let is_wanted = |(it, age): &&(TransactionInfo, Duration)| {
             let has_state = states.iter().any(|state| state == state_of(it.phase));
-            let has_producer = producers.binary_search(&it.holder.producer.cast_signed()).is_ok();
+            let has_producer = producers.binary_search(&it.holder.producer().cast_signed()).is_ok();
             (has_state || states.is_empty() && unknown_states.is_empty())
                 && (has_producer || producers.is_empty())
                 && older_than.is_none_or(|least| *age > least)
         };
         let entry = |(it, _): &(TransactionInfo, _)| {
-            (it.id.to_string(), it.holder.producer, state_of(it.phase))
+            (it.id.to_string(), it.holder.producer(), state_of(it.phase))
         };
         let ids = all.iter().filter(|_| leads).filter(is_wanted).map(entry).collect();
         Ok(Listed { unknown_states, ids })

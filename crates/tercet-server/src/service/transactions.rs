@@ -24,7 +24,7 @@ impl NodeHandle {
         };
         let epoch = epoch.try_into().map_err(|_| invalid("no producer has such an epoch"))?;
         let what = format!("abort the transaction of {}", quoted(&id));
-        let step = TransactionStep::Cancel(client, ProducerEpoch { producer, epoch });
+        let step = TransactionStep::Cancel(client, ProducerEpoch::new(producer, epoch));
         let command = Command::Transaction(TransactionRequest { id: id.into(), step });
         let abort =
             async { submit::hand_over(self, Request::new(command), None).answer(deadline).await };

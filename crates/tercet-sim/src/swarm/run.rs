@@ -162,7 +162,7 @@ pub(super) struct SimulationRun<'a> {
     pub(super) streams: Option<Clients>,
     faults: Faults,
     pub(super) watch: Watch,
-    begun: Time,
+    pub(super) begun: Time,
     hash: Fnv,
     said: Vec<Said>,
     actions: u64,
@@ -173,7 +173,8 @@ impl<'a> SimulationRun<'a> {
         let mut world = World::new(options.world.clone());
         world.overhear();
         world.record_messages();
-        let begun = world.now();
+        let begun =
+            world.now().after(options.streams.and_then(|own| own.outage).unwrap_or_default());
         Self {
             load: Load::new(options, begun),
             streams: options.streams.map(|own| Clients::new(options, own, begun)),
@@ -211,6 +212,9 @@ impl<'a> SimulationRun<'a> {
     /// Runs all phases, and returns the first violation.
     pub(super) fn live(&mut self) -> Found {
         self.begin()?;
+        if self.world.now() < self.begun {
+            self.long_outage()?;
+        }
         self.disturb()?;
         self.heal("heal");
         self.watch.count("healed");

@@ -84,6 +84,7 @@ pub const RARE_IN_SHORT_LIVES: &[&str] =
 
 /// The states that a large swarm with streams must reach.
 pub const RARE_WITH_STREAMS: &[&str] = &[
+    "a long outage of the majority",
     "a catalog begun",
     "streams refused before the upgrade",
     "an upgrade to streams",

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tercet_raft::{Message, NodeId};
+use tercet_raft::{Message, NodeId, NodeSet};
 use tercet_replica::PeerMessage;
 use tercet_replica::gate::{GateChange, ReleasedMessage};
-use tercet_wal::Entry;
+use tercet_wal::{Entry, EntryHeader};
 
 use super::{Due, LINK_NOTICE, World};
 use crate::flight::{Flight, FlightFate, FlightId, LossReason};
@@ -21,9 +21,16 @@ impl World {
         &mut self,
         from: NodeId,
         to: NodeId,
-        message: PeerMessage,
+        mut message: PeerMessage,
         passed: &mut Vec<ReleasedMessage>,
     ) {
+        if self.undecodable.contains(from)
+            && let PeerMessage::Raft { envelope, entries, .. } = &mut message
+            && let (Message::Append { .. }, [entry, ..]) = (&envelope.message, &mut entries[..])
+        {
+            *entry =
+                Entry::new(&EntryHeader { time_ms: u64::MAX, ..entry.header }, &[entry.body()]);
+        }
         self.network.overhear(&message);
         let flight = self.flights.send(self.now, from, to, &message);
         let gate = &mut self.node_mut(from).gate;
@@ -35,6 +42,11 @@ impl World {
             self.flights.lose(flight, self.now, why);
         }
         self.transmit(from, flight, passed);
+    }
+
+    /// Lets these nodes send entries that have a right checksum and cannot be decoded, as a bug would.
+    pub const fn set_undecodable(&mut self, nodes: NodeSet) {
+        self.undecodable = nodes;
     }
 
     /// Changes the rules of a node's gate, and sends the messages that the gate releases.

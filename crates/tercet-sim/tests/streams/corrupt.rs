@@ -9,7 +9,7 @@ const SCRUB_MS: u64 = 65_000;
 
 impl Cluster {
     /// Flips a bit in every copy of a record.
-    fn corrupt(&mut self, record: &[u8]) {
+    pub(super) fn corrupt(&mut self, record: &[u8]) {
         for id in self.world.node_ids() {
             let (disk, mut count) = (self.world.disk(id), 0);
             for file in disk.list("wal").unwrap() {

@@ -39,7 +39,7 @@ impl Cluster {
     }
 
     /// Sends requests without waiting in between, and returns the results of the last.
-    fn run_all(&mut self, requests: impl IntoIterator<Item = Request>) -> Vec<u64> {
+    pub(super) fn run_all(&mut self, requests: impl IntoIterator<Item = Request>) -> Vec<u64> {
         let leader = await_leader(&mut self.world);
         let ops = self.world.submit_all(leader, Vec::from_iter(requests));
         let results = ops.into_iter().map(|op| match await_answer(&mut self.world, op) {
@@ -56,7 +56,7 @@ impl Cluster {
         let (timeout, new_producer) = (TRANSACTION_TIMEOUT_MAX, self.keys.try_into().unwrap());
         let results =
             self.run_all([step(id, TransactionStep::Init { timeout, new_producer, holds: None })]);
-        Producer(id, ProducerEpoch { producer: results[0], epoch: results[1].try_into().unwrap() })
+        Producer(id, ProducerEpoch::new(results[0], results[1].try_into().unwrap()))
     }
 
     fn read(&self, id: NodeId, stream: &str, start: Start, limit: usize) -> RecordPage {

@@ -96,8 +96,8 @@ impl TransactionState {
 
     fn encode(&self, out: &mut Vec<u8>) {
         for instance in [self.holder, self.previous.unwrap_or(self.holder)] {
-            out.put_u64_le(instance.producer);
-            out.put_u16_le(instance.epoch);
+            out.put_u64_le(instance.producer());
+            out.put_u16_le(instance.epoch());
         }
         out.put_u8(u8::from(self.previous.is_some()));
         out.put_u64_le(self.generation);
@@ -113,9 +113,10 @@ impl TransactionState {
 
     fn decode(rest: &mut &[u8]) -> Option<Self> {
         let instance = |rest: &mut &[u8]| {
-            let producer = get_number(rest)?;
+            // A single node of release 0.3.0 may have stored any id that a client named.
+            let producer = rest.try_get_u64_le().ok()?;
             let epoch = rest.try_get_i16_le().ok()?.try_into().ok()?;
-            Some(ProducerEpoch { producer, epoch })
+            Some(ProducerEpoch::new(producer, epoch))
         };
         let last_use = |rest: &mut &[u8]| {
             Some(LastUse { connection: rest.try_get_u64_le().ok()?, index: get_number(rest)? })
@@ -419,7 +420,7 @@ impl Catalog {
     }
 
     /// Returns whether an encoded catalog needs the part for transactions.
-    pub(super) fn has_transactions(&self) -> bool {
+    pub(crate) fn has_transactions(&self) -> bool {
         IS_COMPLETE
             && (!self.transactions.by_key.is_empty() || self.aborted_seqs().next().is_some())
     }

@@ -199,8 +199,12 @@ pub(crate) struct Body<'a> {
 impl<'a> Body<'a> {
     /// Splits the body of an entry. Returns `None` for another kind.
     pub(crate) fn of(entry: &'a Entry) -> Option<Self> {
-        let mut rest = entry.body();
-        match entry.header.kind {
+        Self::split(entry.header.kind, entry.body())
+    }
+
+    /// Does the same for a body that is in no entry yet.
+    pub(crate) fn split(kind: u8, mut rest: &'a [u8]) -> Option<Self> {
+        match kind {
             KIND_APPEND if IS_COMPLETE => {
                 let (receipt, changes) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
                 let receipt = rest.split_off(..receipt as usize)?;
@@ -249,7 +253,8 @@ impl<'a> Body<'a> {
         self.new_batches().filter(|batch| batch.span.stream == DEFAULT_ID)
     }
 
-    pub(super) fn is_valid(self, entry: &Entry) -> bool {
+    /// Returns whether all of its parts can be decoded.
+    pub(crate) fn decodes(self) -> bool {
         let Self { mut changes, mut batches, .. } = self;
         while !changes.is_empty() {
             if Change::decode(&mut changes).is_none() {
@@ -261,14 +266,16 @@ impl<'a> Body<'a> {
                 return false;
             }
         }
+        self.cleaned.is_some() || Receipt::in_body(self).is_some()
+    }
+
+    pub(super) fn is_valid(self, entry: &Entry) -> bool {
         let continues =
             |next, Batch { span, .. }| (span.first_seq == next).then(|| span.next_seq());
-        self.new_of_default().try_fold(entry.header.first_seq, continues)
-            == Some(entry.header.next_seq())
-            && match self.cleaned {
-                Some(cleaned) => cleaned < entry.header.index,
-                None => Receipt::of(entry).is_some(),
-            }
+        self.decodes()
+            && self.new_of_default().try_fold(entry.header.first_seq, continues)
+                == Some(entry.header.next_seq())
+            && self.cleaned.is_none_or(|cleaned| cleaned < entry.header.index)
     }
 
     /// Returns the names of the streams that it creates, by their ids.

@@ -69,7 +69,10 @@ impl<'a> Receipt<'a> {
                 ..Self::new(plain.time_of_day_ms, plain.client, plain.label)
             });
         }
-        let body = Body::of(entry)?;
+        Self::in_body(Body::of(entry)?)
+    }
+
+    pub(super) fn in_body(body: Body<'a>) -> Option<Self> {
         let mut rest = body.receipt;
         let time_of_day_ms = rest.try_get_u64_le().ok()?;
         let (client, label) = (ClientName::decode(&mut rest)?, get_label(&mut rest)?);

@@ -36,6 +36,9 @@ const SETTINGS_MAX: (usize, usize, usize) = (100, 255, 4096);
 const BODY_BYTES_MAX: usize = (16 << 20) - (32 << 10);
 /// The most producers that one entry forgets.
 const FORGOTTEN_MAX: usize = 64;
+/// The last defence against a value that a request can hold, and an entry cannot.
+pub(crate) const UNDECODABLE: StreamRefusal =
+    StreamRefusal::Invalid("the log cannot store a value of this request: report this as a bug");
 
 /// The catalog as of the end of a leader's log, with the requests that it is about to append.
 #[derive(Debug)]
@@ -133,6 +136,10 @@ impl<'a> Draft<'a> {
         }
         for (span, greatest_ms, records) in &self.batches {
             Batch::encode(&mut body, span, (*greatest_ms, *time_of_day_ms), client, records);
+        }
+        // Followers would drop such an entry, and a single node would commit what it cannot read.
+        if !Body::split(KIND_APPEND, &body).is_some_and(Body::decodes) {
+            return Err(UNDECODABLE);
         }
         Ok(self.entry(KIND_APPEND, body))
     }

@@ -17,10 +17,30 @@ pub const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_mins(15);
 /// An instance of a transactional producer. A newer one has a higher epoch, or another producer id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ProducerEpoch {
-    /// The id of the producer.
-    pub producer: u64,
-    /// Its epoch.
-    pub epoch: u16,
+    producer: u64,
+    epoch: u16,
+}
+
+impl ProducerEpoch {
+    /// The greatest numbers that an entry can hold. No producer is given either of them.
+    const NOBODY: Self = Self { producer: u64::MAX / 2 - 1, epoch: i16::MAX.cast_unsigned() };
+
+    /// Returns the instance that a client names. Numbers that no entry could hold belong to no producer, so they
+    /// are replaced by others that belong to none.
+    pub const fn new(producer: u64, epoch: u16) -> Self {
+        let fits = producer <= Self::NOBODY.producer && epoch <= Self::NOBODY.epoch;
+        if fits { Self { producer, epoch } } else { Self::NOBODY }
+    }
+
+    /// Returns the id of the producer.
+    pub const fn producer(self) -> u64 {
+        self.producer
+    }
+
+    /// Returns its epoch.
+    pub const fn epoch(self) -> u16 {
+        self.epoch
+    }
 }
 
 /// The connection on which a request has come.

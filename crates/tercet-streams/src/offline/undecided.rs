@@ -99,7 +99,7 @@ impl Undecided {
 /// Adds an open transaction of no generation, which began with this number in the stream with an id.
 pub(super) fn reopen(catalog: &mut Catalog, id: u64, first_seq: u64) {
     let state = TransactionState {
-        holder: ProducerEpoch { producer: 0, epoch: 0 },
+        holder: ProducerEpoch::new(0, 0),
         previous: None,
         generation: u64::MAX,
         timeout_ms: 0,

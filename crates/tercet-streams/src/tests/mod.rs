@@ -3,6 +3,7 @@
 mod cleaning;
 mod consistency;
 mod decisions;
+mod extremes;
 mod groups;
 mod index;
 mod offsets;
@@ -131,7 +132,14 @@ impl Pair {
             Ok(draft) => draft.finish()?,
             Err(Refusal::Stream(error)) => {
                 let names_stream = error.to_string().starts_with("stream ");
-                assert!(!(names_stream && operations.is_empty()), "{error}");
+                let has_stream = !operations.is_empty()
+                    || matches!(
+                        error.why,
+                        StreamRefusal::NotFound
+                            | StreamRefusal::Recreated
+                            | StreamRefusal::Invalid(_)
+                    ) && transaction.is_some();
+                assert!(has_stream || !names_stream, "{error}");
                 return Err(error.why);
             }
             Err(Refusal::NotReady) => unreachable!("each cut is known"),
@@ -160,7 +168,8 @@ impl Pair {
         follower.encode(&mut bytes);
         let has_producers = follower.producers.usage.bytes() > 0;
         let header = 64 + 8 * usize::from(has_producers) + 16 * usize::from(follower.is_extended());
-        let header = header + 8 * usize::from(follower.transactions().next().is_some());
+        let header = header + 8 * usize::from(follower.has_transactions());
+        let header = header + 4 * usize::from(follower.by_id(0).any(|it| it.1.compacted.is_some()));
         // The windows of an extended catalog count for more than they take.
         let is_exact = !(follower.is_extended() && has_producers);
         assert!(bytes.len() == header + follower.bytes() || !is_exact);

@@ -76,7 +76,7 @@ fn another_generation_fences_all_producers_and_aborts_what_is_open() {
     assert!(pair.sweep(None));
     assert_eq!(pair.phases(), [TransactionPhase::Recovered, TransactionPhase::Empty]);
     // The lost part of the log may have given out any later epoch.
-    assert_ne!(pair.init("b").unwrap().producer, idle.producer);
+    assert_ne!(pair.init("b").unwrap().producer(), idle.producer());
     pair.check();
 }
 
@@ -120,13 +120,13 @@ fn the_last_epoch_is_followed_by_another_producer_id() {
     let mut pair = Pair::extended();
     let first = pair.init("a").unwrap();
     let last = (0..32_766).map(|_| pair.init("a").unwrap()).last().unwrap();
-    assert_eq!(last, ProducerEpoch { epoch: 32_766, ..first });
+    assert_eq!(last, ProducerEpoch::new(first.producer(), 32_766));
     pair.open("a", last).unwrap();
     pair.log_ms += MINUTE_MS;
     pair.sweep(None);
     assert_eq!(pair.open("a", last), Err(Fenced(TransactionPhase::TimedOut).into()));
     pair.check();
-    assert_ne!(pair.init("a").unwrap().producer, first.producer);
+    assert_ne!(pair.init("a").unwrap().producer(), first.producer());
 }
 
 #[test]

@@ -57,9 +57,14 @@ async fn values(cluster: &Cluster, stream: &str) -> anyhow::Result<Vec<String>> 
     Ok(values)
 }
 
-/// Sends version 0 of a request with tagged fields, and returns the response as text.
-fn ask(cluster: &Cluster, node: usize, key: u8, body: &[u8]) -> anyhow::Result<String> {
-    let request = [&[0, key, 0, 0, 0, 0, 0, 7, 0xff, 0xff, 0], body].concat();
+/// Sends a request with tagged fields, and returns the response as text.
+fn ask(
+    cluster: &Cluster,
+    node: usize,
+    (key, version): (u8, u8),
+    body: &[u8],
+) -> anyhow::Result<String> {
+    let request = [&[0, key, 0, version, 0, 0, 0, 7, 0xff, 0xff, 0], body].concat();
     let frame = [&u32::try_from(request.len())?.to_be_bytes()[..], &request].concat();
     let mut socket = send(&cluster.status(node).context("it runs")?.kafka_address, &[frame])?;
     let mut size = [0; 4];
@@ -124,9 +129,9 @@ fn an_operator_sees_and_aborts_a_transaction() {
         cluster.run(cluster.client().stream("a").append(["native"]))?;
         says(&format!("transactions {nodes}"), 0, "a from 1")?;
         // `ListTransactions` of those that are open, and `DescribeTransactions` of one.
-        let listed = ask(cluster, leader, 66, b"\x02\x08Ongoing\x01\0")?;
+        let listed = ask(cluster, leader, (66, 0), b"\x02\x08Ongoing\x01\0")?;
         ensure!(listed.contains("\x02p") && !listed.contains("Abort"), "{listed:?}");
-        let described = ask(cluster, leader, 65, b"\x02\x02p\0")?;
+        let described = ask(cluster, leader, (65, 0), b"\x02\x02p\0")?;
         ensure!(described.contains("\x02p\x08Ongoing"), "{described:?}");
         ensure!(described.contains("\x02a\x02\0\0\0\0"), "partition 0 of a: {described:?}");
         soon(|| says(&format!("explain {nodes}"), 0, "The transaction of \"p\" has been open"))?;
@@ -413,6 +418,20 @@ fn each_transfer_of_a_bank_counts_once() {
         let (count, found) = (run.begun * TRANSFERS, audit(cluster)?);
         ensure!(found == count, "{found} transfers of {count}");
         run.note(format!("{count} transactions; the tellers began anew after {errors:?}"));
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn the_greatest_producer_id_stops_no_cluster() {
+    on_three("the_greatest_producer_id_stops_no_cluster", 1, |cluster, _| {
+        Target::start(cluster)?;
+        let init =
+            [b"\x02t", &60_000_i32.to_be_bytes()[..], &i64::MAX.to_be_bytes(), &[0; 3]].concat();
+        let response = ask(cluster, cluster.await_leader()?, (22, 3), &init)?;
+        ensure!(response.as_bytes()[9..11] == [0, 0], "InitProducerId fails: {response:?}");
+        cluster.run(cluster.client().stream("a").append(["after"]))?;
         Ok(())
     });
 }

@@ -56,7 +56,7 @@ impl Faults {
 }
 
 impl StartedFault<'_> {
-    /// Begins one of [`Fault::STREAMS`]. The files can be made again, so any number of nodes may lose them.
+    /// Begins a fault of the files in `streams/`. They can be made again, so any number of nodes may lose them.
     pub(super) fn damage_index(&mut self, fault: Fault) -> Option<String> {
         let id = self.any_or_leader();
         if self.random.chance(50) {

@@ -54,6 +54,7 @@ pub enum Fault {
     Move,
     UnlinkIndex,
     CorruptIndex,
+    Undecodable,
     LyingSync,
     OldCopy,
     OldLog,
@@ -109,8 +110,8 @@ impl Fault {
     ];
     /// The changes of the members. A cluster must tolerate them, too. Only some runs have them.
     pub const MEMBERS: &[Self] = &[Self::Add, Self::Remove, Self::Replace, Self::Move];
-    /// The faults of the files in `streams/`. Only runs with streams have them.
-    pub const STREAMS: &[Self] = &[Self::UnlinkIndex, Self::CorruptIndex];
+    /// The faults that only runs with streams have.
+    pub const STREAMS: &[Self] = &[Self::UnlinkIndex, Self::CorruptIndex, Self::Undecodable];
     /// The faults that break an assumption of the design, such as that a synced write is durable.
     /// The checks must notice when they cost data.
     pub const BREAKING: &[Self] = &[Self::LyingSync, Self::OldCopy, Self::OldLog];
@@ -197,6 +198,9 @@ impl Fault {
             }
             Self::CorruptIndex => {
                 ("corrupt-index", "a file in streams/ is corrupt, unreadable or cut short")
+            }
+            Self::Undecodable => {
+                ("undecodable", "the leader sends entries that no node can decode")
             }
             Self::LyingSync => {
                 ("lying-sync", "a disk forgets in a power cut what it had said to be synced")

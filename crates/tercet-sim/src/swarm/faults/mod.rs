@@ -46,6 +46,8 @@ enum State {
     Paused(NodeId),
     /// A sync or a read takes at least this long.
     SlowSync(NodeId, Duration),
+    /// No node can decode the entries that this one sends.
+    Undecodable(NodeId),
     /// The disk is full.
     Full(NodeId),
     /// The disk fails every write and sync.
@@ -263,6 +265,10 @@ impl Faults {
     /// Sets links, disks and clocks to the combined effect of all active episodes.
     fn apply(&self, world: &mut World) {
         let ids = world.node_ids();
+        let undecodable = self.episodes.iter().filter_map(|episode| {
+            if let State::Undecodable(id) = episode.state { Some(id) } else { None }
+        });
+        world.set_undecodable(undecodable.collect());
         let mut links: BTreeMap<(NodeId, NodeId), Link> = BTreeMap::new();
         for episode in &self.episodes {
             let State::Links(faulty) = &episode.state else { continue };
@@ -305,7 +311,7 @@ impl Faults {
     ) {
         let now = world.now();
         match state {
-            State::Links(_) | State::SlowSync(..) | State::Full(_) => {}
+            State::Links(_) | State::SlowSync(..) | State::Full(_) | State::Undecodable(_) => {}
             State::Down(id) => {
                 if !world.is_up(id) {
                     tell(now, format!("start {id}"));
@@ -794,6 +800,12 @@ impl StartedFault<'_> {
             | Fault::ReadError => self.damage(fault)?,
             Fault::LostWrite | Fault::Misdirected => self.lose_write(fault)?,
             Fault::UnlinkIndex | Fault::CorruptIndex => self.damage_index(fault)?,
+            Fault::Undecodable => {
+                let id = leader(self.world)?;
+                self.lasts *= 2;
+                self.stand(State::Undecodable(id));
+                format!("{id}")
+            }
             Fault::EditValues => self.edit_values()?,
             Fault::Jump => {
                 let (id, two_days_ms) = (self.any(), 172_800_000);

@@ -16,6 +16,7 @@ mod passes;
 mod producers;
 mod reads;
 mod requests;
+mod time;
 mod transactions;
 
 use std::time::Duration;
@@ -62,6 +63,8 @@ pub struct StreamOptions {
     pub upgrade_after: Option<Duration>,
     /// Whether all disks fill up after the faults.
     pub fills_disks: bool,
+    /// For how long the majority is down before the clients and the faults begin.
+    pub outage: Option<Duration>,
 }
 
 /// Turns the decisions of a seed into those of a short and busy run with streams.
@@ -102,7 +105,9 @@ pub(super) fn add_to(options: &mut Options, limits: &Limits) {
     world.group_retention = groups.chance(50).then(|| millis(300 + groups.below(2_500)));
     world.compaction_keys_max =
         groups.chance(40).then(|| usize::try_from(1 + groups.below(30)).expect("few"));
-    options.streams = Some(StreamOptions { plain_for, first_version, upgrade_after, fills_disks });
+    let outage = time::draw_outage(options.seed);
+    options.streams =
+        Some(StreamOptions { plain_for, first_version, upgrade_after, fills_disks, outage });
     options.forms &= upgrade_after.is_none();
     (options.bridge, options.beyond, options.trial) = (false, None, None);
     let length = millis(8_000 + random.below(12_000));

@@ -1,7 +1,7 @@
 //! Compares all that nodes and clients see with the model (`model.rs`).
 //!
-//! The log gives the oracle only the order of the requests, and their times. It carries them out
-//! itself, and keeps the state after each entry. An answer names its entry, so it has one right value.
+//! The log gives the oracle only the order of the requests, and their times, which `time.rs` checks. It carries
+//! them out itself, and keeps the state after each entry. An answer names its entry, so it has one right value.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,6 +20,7 @@ use tercet_wal::{Entry, KIND_APPEND, KIND_RECORDS, KIND_RELOCATE, MemDisk};
 use super::delivery::Delivery;
 use super::extended::{Extension, Initiative};
 use super::model::{List, Outcome, State, Stream, size_of_batch};
+use super::time::TrueTime;
 use super::transactions::intents::Intents;
 use crate::swarm::faults::Fault;
 use crate::swarm::load::Load;
@@ -111,6 +112,7 @@ impl Seen {
 pub(super) struct Oracle {
     /// The term, the log time and the state of each committed entry, by its index.
     entries: Vec<(u64, u64, Rc<State>)>,
+    true_time: TrueTime,
     lists: Vec<List>,
     /// The id that was seen for each list.
     ids: BTreeMap<usize, u64>,
@@ -142,6 +144,7 @@ impl Oracle {
         let bytes = config.retention.bytes.map(|bytes| bytes.max(config.segment_bytes));
         Self {
             entries: vec![(0, 0, Rc::new(State::new()))],
+            true_time: TrueTime::default(),
             lists: vec![List::default()],
             ids: [(0, 0)].into(),
             firsts: BTreeMap::new(),
@@ -218,7 +221,10 @@ impl Oracle {
                 let Some(entries) = found.and_then(|found| found.entries.read().ok()) else {
                     break;
                 };
-                entries.iter().try_for_each(|entry| self.apply(entry, load, watch))?;
+                for entry in &entries {
+                    self.true_time.check(&entry.header, world)?;
+                    self.apply(entry, load, watch)?;
+                }
             }
         }
         if self.index() > before {
@@ -597,7 +603,8 @@ impl Oracle {
                 Outcome::Trimmed(least, most) => is_right &= (least..=most).contains(result),
                 Outcome::Id(list) => self.check_id(list, *result)?,
                 Outcome::Holds(it) => {
-                    is_right &= (*result, results.next()) == (it.producer, Some(&it.epoch.into()));
+                    is_right &=
+                        (*result, results.next()) == (it.producer(), Some(&it.epoch().into()));
                 }
                 Outcome::Marker(_) => {}
             }

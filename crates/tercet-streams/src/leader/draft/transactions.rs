@@ -49,7 +49,7 @@ fn unnamed(why: impl Into<StreamRefusal>) -> Refusal {
 
 /// Returns the epoch that fences an instance. No producer is given that epoch.
 fn fenced(instance: ProducerEpoch) -> ProducerEpoch {
-    ProducerEpoch { epoch: instance.epoch.min(EPOCH_MAX) + 1, ..instance }
+    ProducerEpoch::new(instance.producer(), instance.epoch().min(EPOCH_MAX) + 1)
 }
 
 impl Draft<'_> {
@@ -138,16 +138,16 @@ impl Draft<'_> {
         let known = self.transaction(key).map(|it| it.state);
         let old = known.filter(|it| it.generation == self.generation);
         if let Some(old) = old.filter(|old| holds.is_some() && old.previous == holds) {
-            self.results.extend([old.holder.producer, old.holder.epoch.into()]);
+            self.results.extend([old.holder.producer(), old.holder.epoch().into()]);
             return Ok(());
         }
         // An instance whose id has expired goes on as a new one.
         if let Some(instance) = holds.filter(|_| known.is_some()) {
             self.held_by(key, instance)?;
         }
-        let holder = match old.map(|old| old.holder).filter(|old| old.epoch < EPOCH_MAX) {
-            Some(old) => ProducerEpoch { epoch: old.epoch + 1, ..old },
-            None => ProducerEpoch { producer: new_producer, epoch: 0 },
+        let holder = match old.map(|old| old.holder).filter(|old| old.epoch() < EPOCH_MAX) {
+            Some(old) => ProducerEpoch::new(old.producer(), old.epoch() + 1),
+            None => ProducerEpoch::new(new_producer, 0),
         };
         let state = TransactionState {
             holder,
@@ -160,8 +160,8 @@ impl Draft<'_> {
             last_offsets: LastUse::default(),
         };
         self.abort(key, state);
-        self.results.extend([holder.producer, holder.epoch.into()]);
-        self.admit(&(key.0.clone(), holder.producer), None)
+        self.results.extend([holder.producer(), holder.epoch().into()]);
+        self.admit(&(key.0.clone(), holder.producer()), None)
     }
 
     fn add_streams(

@@ -168,7 +168,7 @@ impl State {
                 return Ok(self.close(id, commits.then_some(log_ms)));
             }
             TransactionStep::Cancel(_, of) => {
-                let next = ProducerEpoch { epoch: of.epoch + 1, ..*of };
+                let next = ProducerEpoch::new(of.producer(), of.epoch() + 1);
                 return match self.transactors.get(id).map(|it| (it.phase, it.holder)) {
                     Some((TransactionPhase::Open, holder)) if holder == *of => {
                         Ok(self.fence(id, TransactionPhase::Cancelled))
@@ -188,14 +188,14 @@ impl State {
         holds: Option<ProducerEpoch>,
     ) -> Result<Vec<Outcome>, TransactionRefusal> {
         let holder = match self.transactors.get(id) {
-            None => ProducerEpoch { producer, epoch: 0 },
+            None => ProducerEpoch::new(producer, 0),
             Some(old) if holds.is_some() && holds == old.previous => {
                 return Ok(vec![Outcome::Holds(old.holder)]);
             }
             Some(old) if holds.is_some_and(|own| own != old.holder) => {
                 return Err(TransactionRefusal::Fenced(old.phase));
             }
-            Some(old) => ProducerEpoch { epoch: old.holder.epoch + 1, ..old.holder },
+            Some(old) => ProducerEpoch::new(old.holder.producer(), old.holder.epoch() + 1),
         };
         let (phase, previous) = (TransactionPhase::Empty, holds);
         self.transactors
@@ -237,7 +237,8 @@ impl State {
 
     fn fence(&mut self, id: &str, phase: TransactionPhase) -> Vec<Outcome> {
         let own = self.transactors.get_mut(id).expect("it is open");
-        (own.holder.epoch, own.phase, own.previous) = (own.holder.epoch + 1, phase, None);
+        own.holder = ProducerEpoch::new(own.holder.producer(), own.holder.epoch() + 1);
+        (own.phase, own.previous) = (phase, None);
         self.close(id, None)
     }
 
