@@ -90,7 +90,7 @@ impl Bucket {
                 )));
             }
             Some((_, endpoint)) if endpoint.starts_with("http://") => {
-                builder = builder.with_allow_http(true)
+                builder = builder.with_allow_http(true);
             }
             None if !region.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c)) => {
                 return Err(usage(
