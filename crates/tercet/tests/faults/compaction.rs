@@ -105,7 +105,10 @@ fn the_command_line_compacts_a_stream() {
                     "tercet read --stream t --consumer c --limit 1; tercet read --stream t --consumer c",
                     "4\n\n6\n",
                 ),
-                ("tercet trim --stream t --keep 3 >/dev/null; tercet read --stream t", "4\n\n6\n"),
+                (
+                    "tercet trim --stream t --keep 3 >/dev/null; tercet read --stream t",
+                    "warning: the stream t is compacted[..]\n4\n\n6\n",
+                ),
                 (
                     "tercet stream set t --no-compact; tercet submit --stream t x",
                     &format!("the limits of t are set (retention: no limit)\n{}", appended(7)),
