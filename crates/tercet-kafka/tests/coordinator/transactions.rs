@@ -1,4 +1,4 @@
-//! Who may send offsets in a transaction.
+//! These tests check who may send offsets in a transaction.
 
 use super::*;
 

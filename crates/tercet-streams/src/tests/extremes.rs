@@ -19,7 +19,7 @@ enum Request {
     Batch(Sequence, Operation),
     Group(GroupChange),
     Transaction(TransactionRequest),
-    /// So much time passes, and the leader sweeps.
+    /// The leader sweeps after this many milliseconds.
     Sweep(u32),
 }
 

@@ -7,7 +7,7 @@ use super::transactions::OVER;
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// What Kafka's offset -2 is stored as.
+/// Kafka's offset -2 is stored as this number.
 const EARLIEST: u64 = u64::MAX - 1;
 
 impl Pair {
