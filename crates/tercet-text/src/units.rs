@@ -88,8 +88,18 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     size.map(|size| size.0).ok_or_else(bad)
 }
 
-/// Returns a warning for a size without a unit that is so small that the unit was probably forgotten.
+/// Returns a warning for a size without a unit that is so small that the unit was probably forgotten, and for
+/// a point that may separate thousands.
 pub fn suspect_size(text: &str) -> Option<String> {
+    if let Some((whole, rest)) = text.trim().split_once('.')
+        && matches!(whole.parse(), Ok(1..1000_u16))
+        && rest.bytes().take_while(u8::is_ascii_digit).count() == 3
+    {
+        let size = show_size(parse_size(text).ok()?);
+        return Some(format!(
+            "the size {whole}.{rest} is {size}: for thousands, write {whole}{rest}"
+        ));
+    }
     let bytes = text.trim().parse::<u64>().ok().filter(|bytes| (1..1_000_000).contains(bytes))?;
     Some(format!("the size {bytes} has no unit, so it is {bytes} bytes: megabytes are {bytes}MB"))
 }
@@ -182,7 +192,11 @@ mod tests {
     fn a_doubtful_size_names_its_cause() {
         assert!(parse_size("1,024MB").unwrap_err().contains("the comma is ambiguous"));
         assert!(suspect_size("500").unwrap().contains("it is 500 bytes"));
-        assert_eq!(["500B", "1000000", "none"].map(suspect_size), [None, None, None]);
+        assert!(suspect_size("1.000MB").unwrap().ends_with("is 1 MB: for thousands, write 1000MB"));
+        assert_eq!(
+            ["500B", "1000000", "none", "1.5GB", "0.125GB"].into_iter().find_map(suspect_size),
+            None
+        );
     }
 
     proptest! {
