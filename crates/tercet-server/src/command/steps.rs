@@ -122,6 +122,9 @@ pub(crate) struct RequiringIdle {
     idle_ms: u64,
     #[prost(bool, tag = "5")]
     deletes: bool,
+    /// A leader of release 0.3.0 skips this field, and so relies on the sender's check alone.
+    #[prost(string, repeated, tag = "6")]
+    prefixes: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -256,11 +259,12 @@ impl Step {
                     None => Action::Settings(changes),
                 }
             }
-            Self::RequiringIdle(RequiringIdle { group, idle_ms, deletes, .. }) => {
+            Self::RequiringIdle(RequiringIdle { group, idle_ms, deletes, prefixes, .. }) => {
                 Action::RequireIdle {
                     group: group_name(&group)?,
                     idle: Duration::from_millis(idle_ms),
                     deletes,
+                    prefixes,
                 }
             }
             Self::Change(request) if request.compact => match request.change {
@@ -330,7 +334,7 @@ impl From<&Operation> for Step {
                 let (count, create) = (*count, create.map(retention_message));
                 return Self::Partition(Partitioning { stream, stream_id, count, create });
             }
-            Action::RequireIdle { group, idle, deletes } => {
+            Action::RequireIdle { group, idle, deletes, prefixes } => {
                 let (group, idle_ms, deletes) = (group.to_string(), millis(*idle), *deletes);
                 return Self::RequiringIdle(RequiringIdle {
                     stream,
@@ -338,6 +342,7 @@ impl From<&Operation> for Step {
                     group,
                     idle_ms,
                     deletes,
+                    prefixes: prefixes.clone(),
                 });
             }
             Action::Settings(changes) => return setting(changes, None),
@@ -466,6 +471,7 @@ pub(crate) fn of_each_kind() -> Vec<Operation> {
             group: "ä b".parse().expect("it is a name"),
             idle: age,
             deletes: true,
+            prefixes: vec![String::new(), "a.".to_owned()],
         },
         Action::CreateWith(Retention::default(), vec![("a".to_owned(), Some("b".to_owned()))]),
         Action::Settings(vec![("a".to_owned(), Some(String::new())), ("b".to_owned(), None)]),

@@ -56,7 +56,7 @@ pub(crate) use self::serve::serve;
 
 /// How long a request waits for a leader to confirm a read. An election fits into it.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1500);
-/// The most partitions of a request that are told in words why their name or their client is refused.
+/// The most partitions of a request that get an error message for a wrong name or a missing permission.
 const EXPLAINED_MAX: usize = 256;
 /// The bytes of a topic's name that are looked at. No valid one is as long, and it is checked for each partition.
 const CHECKED_BYTES_MAX: usize = 512;

@@ -31,6 +31,8 @@ use crate::service::submit::{Failure, hand_over};
 
 /// The backoff before a change is repeated.
 const BACKOFF: Duration = Duration::from_millis(10);
+/// The log repeats the name of a group with each offset. This limits what one small request can write that way.
+const NAMES_BYTES_MAX: usize = 16 << 20;
 
 /// The reason why offsets are changed.
 #[derive(Clone, Copy)]
@@ -67,7 +69,7 @@ impl Change<'_> {
     }
 
     /// Returns what hands the rest of the change to the driver, in as few entries as possible.
-    fn write(&self, node: NodeHandle, facts: &Facts) -> Write {
+    fn write(&self, node: NodeHandle, facts: &Facts, rights: Rights) -> Write {
         let deletes_all =
             matches!(self.purpose, Purpose::DeleteGroup) && facts.own_streams.is_none();
         let with_id = |(stream, it): (&Name, &Committed)| {
@@ -80,7 +82,8 @@ impl Change<'_> {
             let order = Order { term: Some(permit.term), place: None };
             let submit = |request| hand_over(&node, Request { order, ..request }, None);
             if deletes_all {
-                return vec![submit(Request::new(Command::Group(GroupChange::Delete(group))))];
+                let deletion = GroupChange::Delete(group, rights.prefixes);
+                return vec![submit(Request::new(Command::Group(deletion)))];
             }
             let allowed =
                 offsets.into_iter().filter(|it| !permit.refused.contains_key(it.0.split().0));
@@ -253,6 +256,10 @@ impl Client {
 
     /// Makes a change, except in the streams that fail. An error is for all that is left of it.
     async fn carry_out(&self, change: &mut Change<'_>) -> Result<(), Code> {
+        if change.left.len() * change.group.as_str().len() > NAMES_BYTES_MAX {
+            let why = "the name of a group is too long for so many partitions: send fewer at once";
+            return Err(self.logged(Code::InvalidCommitOffsetSize.because(why)).code);
+        }
         let (is_commit, deadline) = (matches!(change.purpose, Purpose::Commit(_)), self.deadline());
         // Most commits need no read barrier: the log checks the ids, and the coordinator the rights of a member.
         let mut is_linearizable = !matches!(change.purpose, Purpose::Commit(of) if of.generation >= 0 || self.rights().may_read(""));
@@ -332,7 +339,8 @@ impl Client {
         facts: Facts,
         deadline: Instant,
     ) -> Result<bool, Code> {
-        let (group, write) = (change.group.to_string(), change.write(self.node().clone(), &facts));
+        let (group, write) =
+            (change.group.to_string(), change.write(self.node().clone(), &facts, self.rights()));
         let ask = match change.purpose {
             Purpose::Commit(of) if change.transaction.is_some() => {
                 Ask::CommitPending(of.clone(), facts.topic_ids)

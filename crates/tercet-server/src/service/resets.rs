@@ -10,6 +10,7 @@ use tercet_replica::{
     Action, Catalog, ConsumerName, Name, OPERATIONS_MAX, Operation, RequestName, Start,
     StreamError, StreamInfo, StreamRefusal, VERSION_GROUPS,
 };
+use tercet_text::show_time;
 
 use super::groups::{Group, in_log, rights_of};
 use super::topics::no_such_topic;
@@ -17,7 +18,7 @@ use super::warnings::warn;
 use super::{Context, Cursor, Mode};
 use crate::command::steps::{consumer_name, group_name, name_of};
 use crate::command::{Source, Submission, invalid, quoted, stream_error};
-use crate::security::Right;
+use crate::security::{Right, now_ms};
 
 impl Context {
     /// Moves the offsets of a group. The route has checked the right to operate, which holds for all streams
@@ -35,6 +36,11 @@ impl Context {
                 return Err(invalid("say where the group goes: first, end, or since a time"));
             }
         };
+        if let Start::Since(time_ms) = start
+            && time_ms > now_ms()
+        {
+            warn(format!("{} is in the future: the group skips all records", show_time(time_ms)));
+        }
         let topic = request.topic.map(|topic| name_of("topic", &topic)).transpose()?;
         topic.iter().try_for_each(|topic| self.allow(Right::Operate, topic))?;
         let name = consumer_name(&request.group)?;
@@ -80,7 +86,23 @@ impl Context {
         deadline: Instant,
     ) -> Result<v1::DeleteGroupResponse, ApiError> {
         let idle = Duration::from_millis(request.idle_ms);
-        let group = self.find_group(group_name(&request.group)?, true, deadline).await?;
+        let name = group_name(&request.group)?;
+        match self.try_deletion(name.clone(), idle, deadline).await {
+            // A neighbour may have stored an offset since the first attempt looked.
+            Err(error) if error.reason == Reason::Conflict && error.outcome != Outcome::Unknown => {
+                self.try_deletion(name, idle, deadline).await
+            }
+            result => result,
+        }
+    }
+
+    async fn try_deletion(
+        &self,
+        name: ConsumerName,
+        idle: Duration,
+        deadline: Instant,
+    ) -> Result<v1::DeleteGroupResponse, ApiError> {
+        let group = self.find_group(name, true, deadline).await?;
         self.check_empty(&group)?;
         if group.idle.is_some_and(|so_far| so_far < idle) {
             return Err(stream_error(&StreamError::without_stream(StreamRefusal::NotIdle)));
@@ -93,7 +115,8 @@ impl Context {
             let deletions = Vec::from_iter(partitions.iter().map(|it| position(&group, it, None)));
             self.change_offsets(&group, idle, &deletions, deadline).await?;
         } else {
-            self.carry_out(vec![require_idle(&group, idle, true)], deadline).await?;
+            let prefixes = rights_of(self.principal()?).prefixes;
+            self.carry_out(vec![require_idle(&group, idle, Some(prefixes))], deadline).await?;
         }
         Ok(v1::DeleteGroupResponse {})
     }
@@ -160,7 +183,7 @@ impl Context {
                     format!("change the offsets of the consumer {}", quoted(group.name.as_str()));
                 self.node.operate(what, self.carry_out(part.to_vec(), deadline)).await
             } else {
-                self.carry_out([&[require_idle(group, idle, false)], part].concat(), deadline).await
+                self.carry_out([&[require_idle(group, idle, None)], part].concat(), deadline).await
             };
             result.map_err(|error| match done {
                 0 => error,
@@ -176,8 +199,10 @@ impl Context {
     }
 }
 
-fn require_idle(group: &Group, idle: Duration, deletes: bool) -> Operation {
-    let action = Action::RequireIdle { group: group.name.clone(), idle, deletes };
+/// With the prefixes that a client may read, the operation deletes the group.
+fn require_idle(group: &Group, idle: Duration, prefixes: Option<Vec<String>>) -> Operation {
+    let (deletes, prefixes) = (prefixes.is_some(), prefixes.unwrap_or_default());
+    let action = Action::RequireIdle { group: group.name.clone(), idle, deletes, prefixes };
     Operation::new(Name::default_stream(), action)
 }
 

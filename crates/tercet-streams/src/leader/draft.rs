@@ -230,8 +230,8 @@ impl<'a> Draft<'a> {
                     next_seq.map(|seq| (seq, &**note)),
                     *leader_epoch,
                 ),
-                (Some((id, _)), Action::RequireIdle { group, idle, deletes }) => {
-                    let result = self.require_idle(group, *idle, *deletes);
+                (Some((id, _)), Action::RequireIdle { group, idle, deletes, prefixes }) => {
+                    let result = self.require_idle(group, *idle, *deletes, prefixes);
                     result.map_err(|why| Refusal::Stream(StreamError::without_stream(why)))?;
                     Ok(id)
                 }

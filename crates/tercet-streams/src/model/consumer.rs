@@ -73,6 +73,7 @@ pub enum GroupChange {
         /// The members, in bytes that only the coordinator understands. `None` if the group is empty.
         members: Option<Bytes>,
     },
-    /// Deletes a group with all its offsets, unless it has members.
-    Delete(ConsumerName),
+    /// Deletes a group with all its offsets, unless it has members. The prefixes are as in
+    /// [`RequireIdle`](super::Action::RequireIdle).
+    Delete(ConsumerName, Vec<String>),
 }

@@ -81,6 +81,9 @@ pub enum Action {
         /// Whether it is deleted, with all its offsets. Unless `idle` is zero, a group loses only those that
         /// Kafka's clients have committed, as when it expires.
         deletes: bool,
+        /// If there are any, each of its offsets must be in a topic with one of these prefixes. So a client deletes
+        /// no offset that a neighbour has stored since the client's rights were checked.
+        prefixes: Vec<String>,
     },
     /// Removes the oldest records. It must come before an append to its stream. The result is the
     /// number of the first record that is left.

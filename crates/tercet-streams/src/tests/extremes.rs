@@ -136,8 +136,9 @@ fn action() -> BoxedStrategy<Action> {
     let commit = commit.prop_map(|(group, generation, next_seq, note, leader_epoch)| {
         Action::Commit { group, generation, next_seq, note, leader_epoch }
     });
-    let idle = (consumer(), duration(), any::<bool>())
-        .prop_map(|(group, idle, deletes)| Action::RequireIdle { group, idle, deletes });
+    let idle = (consumer(), duration(), any::<bool>()).prop_map(|(group, idle, deletes)| {
+        Action::RequireIdle { group, idle, deletes, prefixes: Vec::new() }
+    });
     let trim = prop_oneof![
         number().prop_map(TrimTo::Before),
         number().prop_map(TrimTo::Keep),
@@ -207,7 +208,7 @@ fn request() -> impl Strategy<Value = Request> {
         8 => vec(operation(action()), 1..3).prop_map(Request::Operations),
         1 => number().prop_map(Request::Register),
         3 => (sequence, operation(appends())).prop_map(|(name, append)| Request::Batch(name, append)),
-        2 => prop_oneof![store, consumer().prop_map(GroupChange::Delete)].prop_map(Request::Group),
+        2 => prop_oneof![store, consumer().prop_map(|it| GroupChange::Delete(it, Vec::new()))].prop_map(Request::Group),
         8 => transaction.prop_map(Request::Transaction),
         1 => up_to(u32::MAX).prop_map(Request::Sweep),
     ]

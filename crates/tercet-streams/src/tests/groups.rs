@@ -29,7 +29,8 @@ impl Pair {
     }
 
     pub(super) fn delete(&mut self, name: &str) -> Result<(), StreamRefusal> {
-        self.decide_on(None, Some(&GroupChange::Delete(name.parse().unwrap())), &[]).map(drop)
+        self.decide_on(None, Some(&GroupChange::Delete(name.parse().unwrap(), Vec::new())), &[])
+            .map(drop)
     }
 
     /// Sweeps once, and returns whether that made an entry.
@@ -71,7 +72,7 @@ impl Pair {
 
 pub(super) fn require_idle(group: &str, idle_ms: u64, deletes: bool) -> Action {
     let (group, idle) = (group.parse().unwrap(), Duration::from_millis(idle_ms));
-    Action::RequireIdle { group, idle, deletes }
+    Action::RequireIdle { group, idle, deletes, prefixes: Vec::new() }
 }
 
 #[test]

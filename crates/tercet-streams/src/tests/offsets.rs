@@ -160,6 +160,26 @@ fn an_idle_group_leaves_the_consumer_of_the_same_name() {
 }
 
 #[test]
+fn a_deletion_is_refused_if_a_neighbour_has_stored_or_sent_an_offset_meanwhile() {
+    let delete = |pair: &mut Pair, prefixes: &[&str]| {
+        let prefixes = prefixes.iter().map(ToString::to_string).collect();
+        pair.decide_on(None, Some(&GroupChange::Delete("g".parse().unwrap(), prefixes)), &[]).err()
+    };
+    for is_pending in [false, true] {
+        let mut pair = Pair::with_streams();
+        pair.run("a", commit("g", None, 2, "")).unwrap();
+        match is_pending {
+            true => pair.send("t", "b", 1),
+            false => drop(pair.run("b", position("g")).unwrap()),
+        }
+        assert_eq!(delete(&mut pair, &["a"]), Some(StreamRefusal::NotIdle));
+        pair.end("t", true);
+        assert_eq!(pair.offsets(), [Some(2), Some(1)]);
+        assert_eq!((delete(&mut pair, &["a", "b"]), pair.offsets()), (None, [None; 2]));
+    }
+}
+
+#[test]
 fn a_group_with_a_long_name_expires_in_several_entries() {
     let (mut pair, name) = (Pair::with_streams(), "n".repeat(CONSUMER_BYTES_MAX));
     pair.run("b", position(&name)).unwrap();

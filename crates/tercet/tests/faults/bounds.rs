@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use anyhow::ensure;
-use tercet_kafka::Api;
+use tercet_kafka::{Api, Code};
 use tercet_testkit::Cluster;
 
 use crate::kafka_frames::{peak_kib, send, start_empty};
@@ -139,5 +139,22 @@ fn a_topic_in_a_request_costs_little_for_each_of_its_partitions() {
         let first_seq = cluster.run(cluster.client().stream("t").info())?.first_seq;
         ensure!(first_seq == 2, "only the last offset of a partition counts, not {first_seq}");
         Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_long_name_is_not_written_for_many_partitions() {
+    on_three("a_long_name_is_not_written_for_many_partitions", 1, |cluster, _| {
+        let (leader, group) = (Leader::start(cluster)?, "g".repeat(32_000));
+        let mut body = Body::default().text(&group).int(-1).text("").long(-1).int(6);
+        for topic in ["a", "b", "c", "d", "e", "f"] {
+            leader.http(&format!("PUT /v1/streams/{topic}?partitions=100"))?;
+            body = (0..100).fold(body.text(topic).int(100), |body, n| body.int(n).long(0).text(""));
+        }
+        let answer = leader.ask(Api::OffsetCommit, 2, &body)?;
+        ensure!(answer.ends_with(&(Code::InvalidCommitOffsetSize as i16).to_be_bytes()));
+        ensure!(!leader.http("GET /v1/groups")?.contains(&group), "a part of it is stored");
+        leader.commit(&group, "")
     });
 }

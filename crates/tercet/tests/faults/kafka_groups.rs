@@ -383,6 +383,7 @@ fn a_negative_offset_is_stored_for_kafka_alone() {
             ensure!(client.commit(cluster, offset, "note")? == NONE);
             ensure!(client.committed(cluster)? == (offset, "note".to_owned()));
         }
+        ensure!(client.commit(cluster, i64::MIN, "note")? != NONE);
         let shown = says(&format!("groups g --json {}", at(cluster, &[1, 2, 3])), 0, "default")?;
         ensure!(!shown.contains("922337203685477"), "{shown}");
         Ok(())

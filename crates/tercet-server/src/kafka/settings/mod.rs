@@ -415,6 +415,11 @@ mod tests {
         assert_eq!(after(POLICY, Edit::APPEND, "compact"), Ok(Some("delete,compact".into())));
         assert!(after(POLICY, Edit::SUBTRACT, "delete").is_err());
         assert!(after(RETENTION_MS, Edit::APPEND, "1").unwrap_err().contains("no list"));
+        for operation in [Edit::APPEND, Edit::SUBTRACT] {
+            let null = [Edit { name: THROTTLED.to_owned(), operation, value: None }];
+            let refusal = NEW.plan(&null, Retention::default(), &stored, false).err();
+            assert_eq!(refusal.map(|it| it.code), Some(Code::InvalidRequest));
+        }
     }
 
     #[test]

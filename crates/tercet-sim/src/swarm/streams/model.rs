@@ -24,6 +24,8 @@ use self::compaction::{OpenPass, Passes};
 use self::groups::Group;
 use self::transactions::{Parts, Transactor};
 
+/// An offset that only Kafka's clients see.
+pub(super) const NEGATIVE_OFFSET: u64 = tercet_replica::seq_of_offset(-2);
 /// The settings of a topic that have an effect, and the value that gives records the leader's time.
 pub(super) const BATCH_BYTES: &str = "max.message.bytes";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
@@ -369,8 +371,9 @@ impl State {
                 return Err(refuse(StreamRefusal::Invalid("")));
             }
             self.find_or_create(operation, ids).map_err(refuse)?;
-            if let Action::RequireIdle { group, idle, deletes } = &operation.action {
-                self.require_idle(group, *idle, *deletes).map_err(StreamError::without_stream)?;
+            if let Action::RequireIdle { group, idle, deletes, prefixes } = &operation.action {
+                self.require_idle(group, *idle, *deletes, prefixes)
+                    .map_err(StreamError::without_stream)?;
             }
             self.act(operation, lists, log_ms).map_err(refuse)
         };
@@ -524,7 +527,8 @@ impl State {
                 return Ok(outcome);
             }
             Action::Position { consumer, next_seq: wanted, expect_seq, note } => {
-                let position = stream.consumers.get(consumer).map_or(0, |old| old.next_seq);
+                let old = stream.consumers.get(consumer).map(|old| old.next_seq);
+                let position = old.filter(|seq| *seq != NEGATIVE_OFFSET).unwrap_or(0);
                 if expect_seq.is_some_and(|expected| expected != position) {
                     return Err(StreamRefusal::Moved { consumer: consumer.clone(), position });
                 }
@@ -540,6 +544,7 @@ impl State {
                 }
             }
             Action::Commit { group, next_seq: wanted, note, .. } => {
+                let wanted = &wanted.filter(|seq| self.is_extended || *seq != NEGATIVE_OFFSET);
                 let is_new =
                     group.as_str().contains(' ') || wanted.is_some() && note.len() > NOTE_BYTES_MAX;
                 if !self.is_extended && wanted.is_some_and(|wanted| wanted > next_seq) {

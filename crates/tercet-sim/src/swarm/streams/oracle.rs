@@ -329,7 +329,7 @@ impl Oracle {
         if matches!(label.1, RequestId::Unlisted(_)) {
             self.delivery.check_entry(&request, entry.header.term, &outcomes)?;
         }
-        if let Command::Group(GroupChange::Delete(_)) = request.command {
+        if let Command::Group(GroupChange::Delete(..)) = request.command {
             watch.count("a group deleted");
         }
         self.intents.check_entry(&label, &outcomes, state)?;
@@ -527,7 +527,10 @@ impl Oracle {
             let consumers = info.consumers.iter().map(|(name, position)| (name, position));
             let is_same = (info.next_seq, info.retention) == (stream.next, stream.limits)
                 && info.stable_seq == stream.stable(info.first_seq)
-                && consumers.eq(&stream.consumers);
+                && consumers.eq(stream
+                    .consumers
+                    .iter()
+                    .filter(|it| it.1.next_seq != super::model::NEGATIVE_OFFSET));
             ensure(is_same, Invariant::SameContent, || format!("{info:?} must be {stream:?}"))?;
             self.check_id(stream.list, info.id)?;
             self.check_first(stream, moment.catalog, info.first_seq)?;

@@ -184,7 +184,7 @@ impl Requests {
         if self.random.chance(80) {
             number
         } else {
-            (number + self.random.below(3)).saturating_sub(1)
+            number.saturating_add(self.random.below(3)).saturating_sub(1)
         }
     }
 
@@ -216,10 +216,14 @@ impl Requests {
         let group = self.any(&["x", GROUPS[0], GROUPS[1]]);
         let stored = oracle.latest().groups.get(group).map_or(0, |group| group.generation);
         let generation = stored + self.any(&[0, 0, -1, 1]);
+        let seq = self.seq_in(stream);
         Action::Commit {
             group: group.parse().expect("it is a name"),
             generation: self.random.chance(50).then_some(generation),
-            next_seq: self.random.chance(85).then(|| self.seq_in(stream) + self.any(&[0, 0, 9])),
+            next_seq: self
+                .random
+                .chance(85)
+                .then(|| self.any(&[seq, seq, seq + 9, super::model::NEGATIVE_OFFSET])),
             note: "n".repeat(self.any(&[0, 0, 5, NOTE_BYTES_MAX + 1])),
             leader_epoch: None,
         }
@@ -296,8 +300,9 @@ impl Requests {
     fn of_operator(&mut self, oracle: &Oracle) -> Vec<Operation> {
         let group: ConsumerName = self.any(&["x", GROUPS[0], GROUPS[1]]).parse().expect("a name");
         let (idle, deletes) = (Duration::from_hours(self.any(&[0, 0, 24])), self.random.chance(30));
-        let check = Action::RequireIdle { group: group.clone(), idle, deletes };
         let stream = self.stream();
+        let prefixes = Vec::from_iter(self.random.chance(30).then(|| stream.split().0.to_owned()));
+        let check = Action::RequireIdle { group: group.clone(), idle, deletes, prefixes };
         let next_seq = Some(self.seq_in(oracle.latest().streams.get(&stream)));
         let reset =
             Action::Position { consumer: group, next_seq, expect_seq: None, note: String::new() };

@@ -158,20 +158,29 @@ impl<'a> Draft<'a> {
         name: &ConsumerName,
         idle: Duration,
         deletes: bool,
+        prefixes: &[String],
     ) -> Result<(), StreamRefusal> {
         if !self.catalog().is_extended() {
             return Err(StreamRefusal::UpgradeNeeded);
         }
         self.check_generation(name, None).map_err(|_| StreamRefusal::HasMembers)?;
-        let known = self.catalog().consumer(name.as_str());
-        if known.and_then(|it| it.idle_at(self.log_ms)).is_some_and(|so_far| so_far < idle) {
+        let Some(known) = self.catalog().consumer(name.as_str()) else { return Ok(()) };
+        let is_foreign = |topic: &str| !prefixes.iter().any(|prefix| topic.starts_with(prefix));
+        if known.idle_at(self.log_ms).is_some_and(|so_far| so_far < idle)
+            || !prefixes.is_empty() && known.streams().any(|(it, _)| is_foreign(it.split().0))
+        {
             return Err(StreamRefusal::NotIdle);
         }
-        if deletes && !idle.is_zero() && self.consumer(name).is_some_and(|it| it.group.is_some()) {
+        if deletes && !idle.is_zero() && known.group().is_some() {
             let why = "the group has too many offsets for its long name: use tercet consumer prune";
             return self.expire_group(name).then_some(()).ok_or(StreamRefusal::Invalid(why));
         }
-        if deletes { self.change_group(&GroupChange::Delete(name.clone())) } else { Ok(()) }
+        if deletes {
+            let pending = self.catalog().transactions.pending.streams_of(name);
+            self.supersede(pending.map(|id| ((id, name.clone()), Superseding::Deletion)).collect());
+            self.change(DEFAULT_ID, Change::Consumer(name.clone(), None));
+        }
+        Ok(())
     }
 
     /// Removes an idle group, and leaves the offsets of a native consumer with its name. Returns false if the
@@ -218,18 +227,10 @@ impl<'a> Draft<'a> {
                 self.append(id, Content::List(vec![NewRecord::from(members)].into()), None)
                     .map(drop)
             }
-            GroupChange::Delete(name) => match self.consumer(name) {
-                Some(old) if old.members().is_some() => Err(StreamRefusal::OtherGeneration),
-                Some(_) => {
-                    let pending = self.catalog().transactions.pending.streams_of(name);
-                    self.supersede(
-                        pending.map(|id| ((id, name.clone()), Superseding::Deletion)).collect(),
-                    );
-                    self.change(DEFAULT_ID, Change::Consumer(name.clone(), None));
-                    Ok(())
-                }
-                None => Ok(()),
-            },
+            GroupChange::Delete(name, prefixes) => {
+                self.check_generation(name, None)?;
+                self.require_idle(name, Duration::ZERO, true, prefixes)
+            }
         }
     }
 }

@@ -277,7 +277,7 @@ impl Host {
 fn change_of(waiter: &Waiter, permit: &Permit, oracle: &Oracle) -> Command {
     let group = waiter.call.group.parse().expect("it is a name");
     if let Ask::Delete = waiter.call.ask {
-        return Command::Group(GroupChange::Delete(group));
+        return Command::Group(GroupChange::Delete(group, Vec::new()));
     }
     let next_seq = Some(oracle.latest().default_stream().next);
     let note = format!("m{}-{}", waiter.caller.member, waiter.caller.serial);

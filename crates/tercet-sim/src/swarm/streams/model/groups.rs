@@ -58,10 +58,12 @@ impl State {
                 let group = Group { generation, protocol_type, members, used_ms: log_ms };
                 self.groups.insert(name.clone(), group);
             }
-            GroupChange::Delete(name) if !self.admits_commit(name, None) => {
+            GroupChange::Delete(name, _) if !self.admits_commit(name, None) => {
                 return Err(StreamRefusal::OtherGeneration);
             }
-            GroupChange::Delete(name) => self.remove_consumer(name),
+            GroupChange::Delete(name, prefixes) => {
+                self.require_idle(name, Duration::ZERO, true, prefixes)?
+            }
         }
         Ok(())
     }
@@ -72,12 +74,19 @@ impl State {
         name: &ConsumerName,
         idle: Duration,
         deletes: bool,
+        prefixes: &[String],
     ) -> Result<(), StreamRefusal> {
+        let has_foreign = self.streams.iter().any(|(topic, stream)| {
+            (stream.consumers.contains_key(name) || stream.parts.has_pending(name))
+                && !prefixes.iter().any(|prefix| topic.as_str().starts_with(prefix))
+        });
         if !self.is_extended {
             return Err(StreamRefusal::UpgradeNeeded);
         } else if !self.admits_commit(name, None) {
             return Err(StreamRefusal::HasMembers);
-        } else if !idle.is_zero() && (self.groups.contains_key(name) || self.has_offsets(name)) {
+        } else if !idle.is_zero() && (self.groups.contains_key(name) || self.has_offsets(name))
+            || !prefixes.is_empty() && has_foreign
+        {
             return Err(StreamRefusal::NotIdle);
         } else if deletes {
             self.remove_consumer(name);
