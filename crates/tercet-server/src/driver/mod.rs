@@ -32,7 +32,7 @@ mod view;
 mod worker;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io;
 use std::rc::Rc;
@@ -53,7 +53,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use self::busy_poll::BusyPoll;
 use self::catalog::CatalogWaiters;
 use self::peers::{Forwarded, PeerLink};
-use self::reads::{BarrierWaiter, read_records};
+use self::reads::{BarrierWaiter, Lookup, read_records};
 use self::stopwatch::Stopwatch;
 use self::syncer::Syncer;
 use self::transfers::TransferWaiter;
@@ -169,6 +169,8 @@ struct Driver<'a> {
     /// The receivers of the answers to read barriers, by tag.
     barriers: BTreeMap<u64, BarrierWaiter>,
     catalog: CatalogWaiters,
+    /// The lookups in the catalog that wait for the end of a turn.
+    lookups: VecDeque<Lookup>,
     /// The cleaning of the replica when the metrics were last updated.
     cleaning: tercet_replica::CleaningStatus,
     /// The callers that wait for a transfer of leadership to end.
@@ -271,6 +273,7 @@ pub(crate) async fn run(
         replies: BTreeMap::new(),
         barriers: BTreeMap::new(),
         catalog: CatalogWaiters::default(),
+        lookups: VecDeque::new(),
         cleaning: Default::default(),
         transfers: Vec::new(),
         forwarded: BTreeMap::new(),
@@ -444,6 +447,7 @@ impl Driver<'_> {
         lab.into_iter()
             .chain(unreported)
             .chain(self.catalog.due())
+            .chain(self.lookups.front().map(|_| Instant::now()))
             .chain(stop_at)
             .chain(self.values_due.filter(|_| self.job_began.is_none()))
             .fold(due, Instant::min)
@@ -481,7 +485,7 @@ impl Driver<'_> {
     }
 
     /// Ends a turn: collects finished disk work, appends the new submits, runs due timers, sends
-    /// messages and answers, and starts the next write.
+    /// messages and answers, starts the next write, and serves lookups.
     fn settle(&mut self) -> Result<(), Fatal> {
         self.collect_disk_work()?;
         while let Some(was_read) = self.reader.take() {
@@ -501,6 +505,7 @@ impl Driver<'_> {
         self.stopwatch.sent(&self.desk.metrics);
         self.flush()?;
         self.begin_job();
+        self.serve_lookups();
         Ok(())
     }
 
@@ -536,7 +541,7 @@ impl Driver<'_> {
                 self.read_barrier(BarrierWaiter::Describe(query, reply))?;
             }
             Command::Describe { query, linearizable: false, reply } => {
-                drop(reply.send(self.describe(&query)));
+                self.serve_waiter(BarrierWaiter::Describe(query, reply));
             }
             Command::Inspect { look, linearizable: true } => {
                 self.read_barrier(BarrierWaiter::Inspect(look))?;

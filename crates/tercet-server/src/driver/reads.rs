@@ -1,6 +1,7 @@
 //! Reads of records for clients, and the barriers that make them linearizable.
 
 use std::fs::File;
+use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{Fatal, FoundRecords, PendingRecords, ReadError, Reading};
@@ -17,6 +18,16 @@ use crate::command::{
 const READ_BESIDE_BYTES: u64 = 64 << 10;
 /// A read whose next entries have more than this many bytes will probably fill its page.
 const LONG_READ_BYTES: usize = 512 << 10;
+/// A turn begins no further lookup after this time. A list can take milliseconds, so hundreds in one turn would
+/// delay the heartbeats until a follower campaigns.
+const LOOKUP_TIME: Duration = Duration::from_millis(2);
+
+/// A question to the catalog that can be answered now.
+#[derive(Debug)]
+pub(super) enum Lookup {
+    Describe(Query, DescribeReply),
+    Inspect(Inspection),
+}
 
 /// The receiver of the answer to a read barrier.
 #[derive(Debug)]
@@ -88,20 +99,37 @@ impl Driver<'_> {
         }
     }
 
-    /// Answers a caller from what this node has applied now.
+    /// Answers a caller from what this node has applied. A lookup is queued for that.
     pub(super) fn serve_waiter(&mut self, waiter: BarrierWaiter) {
         match waiter {
             BarrierWaiter::Barrier(reply) => drop(reply.send(Ok(()))),
             BarrierWaiter::Partitions(query, reply) => self.await_commit_index(query, reply),
             BarrierWaiter::Read(range, reply) => self.read(range, reply),
-            BarrierWaiter::Describe(query, reply) => drop(reply.send(self.describe(&query))),
-            BarrierWaiter::Inspect(Inspection(look)) => match self.replica.inspect(|_| ()) {
-                Ok(()) => {
-                    let log_ms = self.replica.log_ms(self.now());
-                    let _ = self.replica.inspect(|catalog| look(Ok((catalog, log_ms))));
-                }
-                Err(error) => look(Err(read_error(error))),
-            },
+            BarrierWaiter::Describe(query, reply) => {
+                self.lookups.push_back(Lookup::Describe(query, reply));
+            }
+            BarrierWaiter::Inspect(look) => self.lookups.push_back(Lookup::Inspect(look)),
+        }
+    }
+
+    /// Serves the oldest lookups, and leaves the others to later turns.
+    pub(super) fn serve_lookups(&mut self) {
+        let mut begun = None;
+        while let Some(lookup) = (self.lookups)
+            .pop_front_if(|_| begun.is_none_or(|at: Instant| at.elapsed() < LOOKUP_TIME))
+        {
+            begun.get_or_insert_with(Instant::now);
+            match lookup {
+                Lookup::Describe(_, reply) if reply.is_closed() => {}
+                Lookup::Describe(query, reply) => drop(reply.send(self.describe(&query))),
+                Lookup::Inspect(Inspection(look)) => match self.replica.inspect(|_| ()) {
+                    Ok(()) => {
+                        let log_ms = self.replica.log_ms(self.now());
+                        let _ = self.replica.inspect(|catalog| look(Ok((catalog, log_ms))));
+                    }
+                    Err(error) => look(Err(read_error(error))),
+                },
+            }
         }
     }
 

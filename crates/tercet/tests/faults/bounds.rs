@@ -158,3 +158,28 @@ fn a_long_name_is_not_written_for_many_partitions() {
         leader.commit(&group, "")
     });
 }
+
+/// With all lookups in one turn, the write would be committed only after the last of them.
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn a_write_overtakes_a_crowd_of_lists() {
+    on_three("a_write_overtakes_a_crowd_of_lists", 1, |cluster, _| {
+        let leader = Leader::start(cluster)?;
+        (0..200).try_for_each(|number| leader.commit(&format!("g{number}"), ""))?;
+        let get = |socket: &mut TcpStream, path: &str| {
+            socket
+                .write_all(format!("GET /v1/{path} HTTP/1.0\r\nhost: localhost\r\n\r\n").as_bytes())
+        };
+        let sockets = (0..400).map(|_| send(&leader.address, &[]));
+        let mut sockets = sockets.collect::<anyhow::Result<Vec<_>>>()?;
+        // Each of these looks at all offsets, and has a short answer.
+        let list = "groups?topic=other&consistency=local";
+        sockets.iter_mut().try_for_each(|socket| get(socket, list))?;
+        sockets[20].peek(&mut [0])?;
+        http(&leader.address, "POST /v1/records", "text/plain", "x")?;
+        sockets.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
+        let answered = sockets.iter().filter(|socket| socket.peek(&mut [0]).is_ok()).count();
+        ensure!(answered < sockets.len(), "the write has waited for all lists");
+        Ok(())
+    });
+}
