@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tercet_wal::DiskFile;
 
-use super::compactor::fitting_bytes;
+use super::compactor::allowance;
 use super::draft::Draft;
 use super::view::View;
 use crate::catalog::{Base, Cut, Extent};
@@ -67,7 +67,9 @@ impl<F: DiskFile> Expiry<F> {
                 Some(base) => {
                     let extent = catalog.extent(base.id);
                     let mut limits = limits_of_base(&limits, &stream.extent);
-                    limits.bytes = limits.bytes.map(|room| fitting_bytes(catalog, base.id, room));
+                    if let Some(room @ 1..) = &mut limits.bytes {
+                        *room = room.saturating_add(allowance(view, base.id));
+                    }
                     (extent, bounds_of(base.id, &extent, &limits, node.log_ms)?)
                 }
                 None => (stream.extent, bounds_of(id, &stream.extent, &limits, node.log_ms)?),

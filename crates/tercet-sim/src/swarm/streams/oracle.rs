@@ -471,8 +471,9 @@ impl Oracle {
         infos.iter().filter(|_| self.since.is_some()).try_for_each(|info| {
             let stream = &self.latest().streams[&info.name];
             let least = self.kept(stream, log_ms).0;
+            // A base may exceed the limit by its growth and by a merged batch.
             let is_too_large = info.first_seq < stream.horizon().min(stream.next - 1)
-                && stream.limits.bytes.is_some_and(|limit| info.bytes > limit)
+                && stream.limits.bytes.is_some_and(|limit| info.bytes > 2 * limit)
                 && !stream.settings.contains_key(super::model::RETENTION_BYTES);
             ensure(!info.compaction.is_some_and(|it| it.is_pending), Invariant::Liveness, || {
                 format!("a pass must run: {info:?}")

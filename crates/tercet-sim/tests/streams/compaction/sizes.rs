@@ -8,6 +8,8 @@ use tercet_streams::{RecordBatch, Undecoded};
 use super::*;
 
 const ZSTD: i16 = 4;
+/// The size up to which a pass merges batches.
+const MERGED_BYTES: u64 = SEGMENT_BYTES / 16;
 
 /// Returns a batch whose records share a text of so many words.
 fn batch(keys: Range<u64>, words: usize, codec: i16) -> Vec<u8> {
@@ -145,9 +147,35 @@ fn a_size_limit_deletes_nothing_that_fitted_before_a_pass() {
         assert_eq!(held(&cluster), keys + 1, "{what}");
 
         // The limit still applies, and takes only the oldest batch.
-        cluster.limit_size(limit - 1);
-        assert!((keys * 9 / 10..keys).contains(&held(&cluster)), "{what}: {}", held(&cluster));
+        cluster.limit_size(limit - MERGED_BYTES - 1_000);
+        assert!((keys * 8 / 10..keys).contains(&held(&cluster)), "{what}: {}", held(&cluster));
     }
+}
+
+#[test]
+fn grown_batches_still_fit_when_older_ones_make_way_for_new_ones() {
+    let mut cluster = Cluster::with_table(config(56), &[]);
+    let fill = |it: &mut Cluster, keys: Range<u64>| keys.for_each(|key| it.put([key], 20_000));
+    fill(&mut cluster, 1_000..1_030);
+    (0..60).for_each(|key| cluster.produce(dense_batch(key..key + 2)));
+    cluster.settle();
+    let limit = cluster.table().bytes;
+    cluster.limit_size(limit);
+    cluster.compact();
+    assert!(cluster.table().bytes > limit + 2 * MERGED_BYTES, "the pass has enlarged the stream");
+    fill(&mut cluster, 2_000..2_030);
+    cluster.settle();
+    let first_seq = cluster.table().first_seq;
+    assert!((30..=31).contains(&first_seq), "it begins with {first_seq}");
+}
+
+#[test]
+fn a_later_limit_deletes_no_merged_batch_of_which_a_part_fits() {
+    let mut cluster = Cluster::with_table(config(57), &[]);
+    (0..60).for_each(|key| cluster.put([key], 100));
+    cluster.compact();
+    cluster.limit_size(5_000);
+    cluster.holds(1..=60);
 }
 
 #[test]

@@ -1,44 +1,124 @@
-//! Keeps a pass from pushing a stream over its size limit.
+//! Keeps a pass from pushing records over their stream's size limit.
 //!
 //! Survivors can take more than the batches that they replace: their framing differs, and a producer may have a
-//! better encoder. The base then stores the smaller size as a setting, and counts that much against the limit.
-//! A part of it counts in proportion. Everything but the limit uses the true size.
+//! better encoder. A limit keeps the end of a stream, so a base stores by how much its end has grown at most, and
+//! may exceed the limit by that much:
+//!
+//! ```text
+//!  batches    1..11   11..21   21..31
+//!  before       100      100      100
+//!  after        130       90      120
+//!  growth        40       20       20      stored as "11:40 31:20"
+//! ```
 
-use crate::catalog::{Catalog, Cut, Stream};
+use crate::catalog::Catalog;
 use crate::format::Change;
 
-/// The setting of a base: the size that all its batches, trimmed or not, count against the limit.
-const COUNTED_BYTES: &str = "counted.bytes";
+/// The setting of a base.
+const SETTING: &str = "growth";
+/// The most steps that a base stores. Merged steps only keep more records.
+const STEPS_MAX: usize = 8;
 
-/// Returns the counted and the true size of a whole base. Neither is 0.
-fn sizes_of(catalog: &Catalog, base: u64) -> (u128, u128) {
-    let total = catalog.extent(base).total_bytes.max(1);
-    let counted = catalog.get(base).and_then(|it| it.settings.get(COUNTED_BYTES)?.parse().ok());
-    (counted.unwrap_or(total).clamp(1, total).into(), total.into())
+/// A number of bytes that holds while a stream begins before `end_seq`.
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    end_seq: u64,
+    bytes: u64,
 }
 
-/// Returns how many bytes of a base fit into `room` bytes of its stream's limit.
-pub(crate) fn fitting_bytes(catalog: &Catalog, base: u64, room: u64) -> u64 {
-    let (counted, total) = sizes_of(catalog, base);
-    u64::try_from(u128::from(room) * total / counted).unwrap_or(u64::MAX)
+/// The bytes that passes have added to a base, from each of its batches to its end.
+#[derive(Default, Debug)]
+pub(super) struct Growth(Vec<Step>);
+
+impl Growth {
+    pub(super) fn of(catalog: &Catalog, base: u64) -> Self {
+        let text = catalog.get(base).and_then(|base| base.settings.get(SETTING));
+        let steps = text.into_iter().flat_map(|text| text.split(' ')).filter_map(|step| {
+            let (end_seq, bytes) = step.split_once(':')?;
+            Some(Step { end_seq: end_seq.parse().ok()?, bytes: bytes.parse().ok()? })
+        });
+        Self(steps.collect())
+    }
+
+    /// Returns the greatest growth of any end of the base that begins at `seq` or later.
+    pub(super) fn bytes_from(&self, seq: u64) -> u64 {
+        self.0.iter().find(|step| seq < step.end_seq).map_or(0, |step| step.bytes)
+    }
+
+    /// Returns the change that stores it in a new base, unless nothing has grown.
+    pub(super) fn to_change(&self) -> Option<Change> {
+        let steps =
+            Vec::from_iter(self.0.iter().map(|step| format!("{}:{}", step.end_seq, step.bytes)));
+        (!steps.is_empty())
+            .then(|| Change::Settings([(SETTING.to_owned(), steps.join(" "))].into()))
+    }
 }
 
-/// Returns the change of the next base, with its cut, after which it counts no more than the stream does up to
-/// the horizon. Returns `None` if it needs none.
-pub(super) fn exemption(
-    catalog: &Catalog,
-    (stream, horizon): (&Stream, Cut),
-    (next, cut): (u64, Cut),
-) -> Option<Change> {
-    let of_base = stream.base().map_or(0, |base| {
-        let (counted, total) = sizes_of(catalog, base.id);
-        (u128::from(catalog.extent(base.id).live_bytes()) * counted).div_ceil(total)
-    });
-    let before =
-        of_base + u128::from(horizon.dead_bytes.saturating_sub(stream.extent.cut.dead_bytes));
-    let total = u128::from(catalog.extent(next).total_bytes);
-    let after = total - u128::from(cut.dead_bytes);
-    (stream.extent.retention.bytes.is_some() && after > before).then(|| {
-        Change::Settings([(COUNTED_BYTES.to_owned(), (before * total / after).to_string())].into())
-    })
+/// Finds the growth of a base while it is written.
+#[derive(Default, Debug)]
+pub(super) struct GrowthMeter {
+    written: u64,
+    /// The size that the base would get if nothing grew or shrank from some batch on. The sizes rise.
+    forecasts: Vec<Step>,
+}
+
+impl GrowthMeter {
+    /// Adds a batch of `bytes`. Before any growth, its sources and all later ones had `source_bytes`.
+    pub(super) fn add(&mut self, end_seq: u64, bytes: u64, source_bytes: u64) {
+        let (steps, forecast) = (&mut self.forecasts, self.written + source_bytes);
+        self.written += bytes;
+        steps.retain(|step| step.bytes < forecast);
+        steps.push(Step { end_seq, bytes: forecast });
+        if steps.len() > STEPS_MAX {
+            let height = |at: &usize| steps[at + 2].bytes - steps[*at].bytes;
+            let lowest = (0..steps.len() - 2).min_by_key(height).expect("there are three steps");
+            steps[lowest].end_seq = steps.remove(lowest + 1).end_seq;
+        }
+    }
+
+    pub(super) fn growth(&self) -> Growth {
+        let exceeded = self.forecasts.iter().filter(|step| step.bytes < self.written);
+        Growth(exceeded.map(|step| Step { bytes: self.written - step.bytes, ..*step }).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_raft::Random;
+
+    use super::*;
+
+    /// Each pass has new batches, of which some grow and some shrink, and the oldest ones are trimmed.
+    #[test]
+    fn the_growth_covers_each_end_and_does_not_pile_up_over_passes() {
+        for seed in 0..20 {
+            let (mut random, mut growth) = (Random::new(seed), Growth::default());
+            // The number of each batch, its size as it was sent, and its size now.
+            let mut batches = Vec::<(u64, u64, u64)>::new();
+            for first in (1..2_000).step_by(10) {
+                batches.retain(|(seq, ..)| seq + 90 >= first);
+                batches.extend((first..first + 10).map(|seq| (seq, 100, 100)));
+                let (mut meter, mut left) =
+                    (GrowthMeter::default(), batches.iter().map(|it| it.2).sum::<u64>());
+                for (seq, _, size) in &mut batches {
+                    let source_bytes = left.saturating_sub(growth.bytes_from(*seq));
+                    left -= *size;
+                    if *seq >= first {
+                        *size = 80 + random.below(60);
+                    }
+                    meter.add(*seq + 1, *size, source_bytes);
+                }
+                growth = meter.growth();
+                let (mut sent, mut stored) = (0, 0);
+                for (seq, before, after) in batches.iter().rev() {
+                    (sent, stored) = (sent + before, stored + after);
+                    assert!(
+                        stored <= sent + growth.bytes_from(*seq),
+                        "seed {seed}, from {seq}: {growth:?}"
+                    );
+                }
+                assert!(sent + growth.bytes_from(0) < stored + 1_000, "seed {seed}: {growth:?}");
+            }
+        }
+    }
 }

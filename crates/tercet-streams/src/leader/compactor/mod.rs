@@ -29,7 +29,7 @@ use std::time::Duration;
 use tercet_wal::DiskFile;
 
 use self::due::Cause;
-pub(super) use self::growth::fitting_bytes;
+use self::growth::Growth;
 pub use self::keys::KEYS_MAX;
 use self::pace::Pace;
 pub(crate) use self::pass::{Input, Pass};
@@ -37,7 +37,7 @@ use self::pass::{Phase, Subject};
 use super::NodeView;
 use super::draft::{Draft, FindCut};
 use super::view::{Sizes, View};
-use crate::catalog::{Catalog, PassStep};
+use crate::catalog::{Catalog, PassStep, Stream};
 use crate::format::{Change, millis};
 use crate::index::{Bounds, Index};
 use crate::{Name, ReadError, TrimTo};
@@ -56,6 +56,17 @@ const REST_TIMES: u32 = 10;
 const AMPLE_TIMES: u64 = 4;
 /// The most unfinished bases that one entry deletes.
 const ABORTS_MAX: usize = 256;
+
+fn entry_bytes(view: &View<'_>) -> u64 {
+    ENTRY_BYTES.min(view.sizes.segment / 4)
+}
+
+/// Returns by how much the base with an id may exceed a size limit: by its growth, and by one merged batch,
+/// because a trim of that would also delete records that fit.
+pub(super) fn allowance(view: &View<'_>, base: u64) -> u64 {
+    let first_seq = view.catalog.extent(base).cut.first_seq;
+    Growth::of(view.catalog, base).bytes_from(first_seq) + entry_bytes(view) / writer::ENTRY_BATCHES
+}
 
 /// The reason why a stream that is due is not compacted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -173,8 +184,12 @@ impl<F: DiskFile> Compactor<F> {
             }
         };
         let keys_max = node.keys_max.unwrap_or(KEYS_MAX);
-        let entry_bytes = usize::try_from(ENTRY_BYTES.min(view.sizes.segment / 4)).expect("small");
+        let entry_bytes = usize::try_from(entry_bytes(view)).expect("small");
         let mut pass = Pass::new(subject, phase, (node.now, node.log_ms), (keys_max, entry_bytes));
+        if let Some(base) = view.catalog.get(subject.id).and_then(Stream::base) {
+            pass.old_base =
+                (view.catalog.extent(base.id).total_bytes, Growth::of(view.catalog, base.id));
+        }
         let obstacle = self.rests.get(&subject.id).and_then(|rest| rest.obstacle);
         pass.measures = matches!(obstacle, Some(Obstacle::Disk(_)))
             || self.room(&view.sizes) / AMPLE_TIMES
@@ -283,12 +298,13 @@ impl<F: DiskFile> Compactor<F> {
                     return Step::Wait;
                 };
                 let outcome = pass.outcome(draft.log_ms());
-                let exemption = growth::exemption(catalog, (stream, pass.horizon), (next, base));
+                let growth =
+                    stream.extent.retention.bytes.and(pass.writer.meter.growth().to_change());
                 draft.change(
                     id,
                     Change::Pass(PassStep::Switch { base, tail: pass.horizon, outcome }),
                 );
-                if let Some(change) = exemption {
+                if let Some(change) = growth {
                     draft.change(next, change);
                 }
                 Step::GoOn

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use tercet_wal::DiskFile;
 
+use super::growth::Growth;
 use super::keys::Keys;
 use super::writer::BaseWriter;
 use crate::catalog::{Catalog, Cut, Extent, Outcome};
@@ -71,6 +72,8 @@ pub(crate) struct Pass<F> {
     keys: Keys,
     /// Whether the survivors are measured before any is written.
     pub(super) measures: bool,
+    /// The size of the old base with its trimmed batches, and its growth.
+    pub(super) old_base: (u64, Growth),
     /// The tombstones before this number go.
     purge_before: u64,
     /// The id of the next base, once an entry creates it.
@@ -134,6 +137,7 @@ impl<F: DiskFile> Pass<F> {
             horizon: tail.cut,
             keys: Keys::new(&tail.seqs(), keys_max),
             measures: false,
+            old_base: Default::default(),
             purge_before: purge_before.unwrap_or(0),
             next: None,
             writer: BaseWriter::new(&tail.retention, log_ms, entry_bytes),
@@ -292,6 +296,16 @@ impl<F: DiskFile> Pass<F> {
         Some(())
     }
 
+    /// Returns the size from a batch up to the horizon, without the growth of earlier passes.
+    fn bytes_from(&self, Batch { span, .. }: &Batch<'_>) -> u64 {
+        let (tail, (base_bytes, growth)) = (self.tail.cut, &self.old_base);
+        if span.next_seq() > tail.first_seq {
+            return self.horizon.dead_bytes.saturating_sub(span.bytes_before);
+        }
+        base_bytes.saturating_sub(span.bytes_before + growth.bytes_from(span.first_seq))
+            + self.horizon.dead_bytes.saturating_sub(tail.dead_bytes)
+    }
+
     fn take_records(&mut self, stored: &StoredBatch) -> Option<()> {
         let (batch, is_mapping) = (stored.batch(), matches!(self.phase, Phase::Mapping));
         let (unpacked, left) = (batch.unpack(&stored.bytes)?, self.left.clone());
@@ -305,7 +319,8 @@ impl<F: DiskFile> Pass<F> {
             let stay = records.by_ref().map(|it| left.contains(&it.seq) && self.keeps(&it));
             let stay = Vec::from_iter(stay);
             let all = batch.records(&unpacked).zip(&stay);
-            self.writer.add(&batch, all.filter_map(|(record, stays)| stays.then_some(record)));
+            let kept = all.filter_map(|(record, stays)| stays.then_some(record));
+            self.writer.add(&batch, self.bytes_from(&batch), kept);
         }
         records.is_complete().then_some(())
     }

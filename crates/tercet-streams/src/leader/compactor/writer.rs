@@ -8,12 +8,13 @@
 
 use std::collections::VecDeque;
 
+use super::growth::GrowthMeter;
 use crate::Retention;
 use crate::format::kafka::{APPEND_TIME, BatchWriter, CODEC, Head};
 use crate::format::{Batch, RecordRef, Survivors, millis};
 
 /// A merged batch has at most this part of an entry. A read that begins among holes decodes one.
-const ENTRY_BATCHES: u64 = 4;
+pub(super) const ENTRY_BATCHES: u64 = 4;
 /// An unchanged batch is merged if it has at most these parts of a merged one, as it is stored and without
 /// compression: usually 1 KiB and 16 KiB. Its framing is then a large part of its size.
 const SMALL_PARTS: (usize, usize) = (64, 4);
@@ -37,6 +38,9 @@ pub(super) struct BaseWriter {
     bytes_max: usize,
     age_limit_ms: Option<u64>,
     now_ms: u64,
+    pub(super) meter: GrowthMeter,
+    /// The size from the latest source up to the horizon, without the growth of earlier passes.
+    source_bytes: u64,
 }
 
 /// The last batch. It may still have to cover the hole after it.
@@ -46,6 +50,8 @@ struct Open {
     bytes: Vec<u8>,
     /// The number after its last record.
     next_seq: u64,
+    /// [`BaseWriter::source_bytes`] as of its first source.
+    source_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -68,6 +74,8 @@ impl BaseWriter {
             bytes_max: usize::try_from(bytes_max).expect("it is small"),
             age_limit_ms: limits.age.map(millis),
             now_ms,
+            meter: GrowthMeter::default(),
+            source_bytes: 0,
         }
     }
 
@@ -75,17 +83,20 @@ impl BaseWriter {
     pub(super) fn begin_at(&mut self, first_seq: u64) {
         assert!(self.open.is_none() && self.outbox.is_empty(), "no batch is left");
         (self.next_seq, self.records, self.log_ms) = (first_seq, 0, 0);
+        self.meter = GrowthMeter::default();
     }
 
     /// Adds the records that stay of a batch.
     pub(super) fn add<'a>(
         &mut self,
         source: &Batch<'_>,
+        source_bytes: u64,
         kept: impl Iterator<Item = RecordRef<'a>> + Clone,
     ) {
         let (count, bytes, next_seq) = kept.clone().fold((0, 0, 0), |(count, bytes, _), record| {
             (count + 1, bytes + content_bytes(&record), record.seq + 1)
         });
+        self.source_bytes = source_bytes;
         if count == 0 {
             return;
         }
@@ -102,7 +113,7 @@ impl BaseWriter {
             self.log_ms = self.log_ms.max(span.log_ms);
             self.cover_up_to(span.first_seq, 0);
             let kind = Kind::Copied { head: copy.head, plain_bytes: copy.plain_bytes };
-            self.open = Some(Open { kind, bytes: copy.bytes.to_vec(), next_seq });
+            self.open = Some(Open { kind, bytes: copy.bytes.to_vec(), next_seq, source_bytes });
             return;
         }
         let codec = embedded.map_or(0, |it| it.head.attributes & CODEC);
@@ -127,7 +138,8 @@ impl BaseWriter {
         }
         let RecordRef { seq, time_ms, value, key, headers } = record;
         self.cover_up_to(seq + 1, BatchWriter::SEQS_MAX);
-        let open = self.open.get_or_insert_with(|| Open::new(self.next_seq, codec));
+        let open =
+            self.open.get_or_insert_with(|| Open::new(self.next_seq, codec, self.source_bytes));
         let Kind::Encoded { writer, .. } = &mut open.kind else {
             unreachable!("a copy is not merged")
         };
@@ -152,14 +164,16 @@ impl BaseWriter {
     /// Adds empty batches until at most `left` numbers before `next_seq` are not covered.
     fn cover_up_to(&mut self, next_seq: u64, left: u64) {
         while next_seq - self.next_seq > left {
-            self.open = Some(Open::new(self.next_seq, 0));
+            self.open = Some(Open::new(self.next_seq, 0, self.source_bytes));
             self.close(Some(next_seq));
         }
     }
 
     /// Ends the open batch as near to `next_seq` as it reaches, or else after its last record.
     fn close(&mut self, next_seq: Option<u64>) {
-        let Some(Open { kind, mut bytes, next_seq: own }) = self.open.take() else { return };
+        let Some(Open { kind, mut bytes, next_seq: own, source_bytes }) = self.open.take() else {
+            return;
+        };
         let seqs =
             self.next_seq..next_seq.unwrap_or(own).min(self.next_seq + BatchWriter::SEQS_MAX);
         let plain_bytes = match kind {
@@ -176,22 +190,24 @@ impl BaseWriter {
         let (head, records_before) = (Head::of(&bytes).expect("it was just sealed"), self.records);
         self.next_seq = seqs.end;
         self.records += u64::from(head.count.cast_unsigned());
-        self.outbox.push_back(Survivors {
+        let batch = Survivors {
             seqs,
             log_ms: self.log_ms,
             greatest_ms: head.greatest_ms.cast_unsigned(),
             records_before,
             plain_bytes,
             bytes,
-        });
+        };
+        self.meter.add(batch.seqs.end, batch.size(), source_bytes);
+        self.outbox.push_back(batch);
     }
 }
 
 impl Open {
-    fn new(first_seq: u64, codec: i16) -> Self {
+    fn new(first_seq: u64, codec: i16, source_bytes: u64) -> Self {
         let mut bytes = Vec::new();
         let writer = BatchWriter::begin(&mut bytes, first_seq);
-        Self { kind: Kind::Encoded { writer, codec }, bytes, next_seq: first_seq }
+        Self { kind: Kind::Encoded { writer, codec }, bytes, next_seq: first_seq, source_bytes }
     }
 }
 

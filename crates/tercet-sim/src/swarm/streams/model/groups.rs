@@ -62,7 +62,7 @@ impl State {
                 return Err(StreamRefusal::OtherGeneration);
             }
             GroupChange::Delete(name, prefixes) => {
-                self.require_idle(name, Duration::ZERO, true, prefixes)?
+                self.require_idle(name, Duration::ZERO, true, prefixes)?;
             }
         }
         Ok(())
