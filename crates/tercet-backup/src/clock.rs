@@ -39,7 +39,16 @@ impl Stamp {
     /// Returns the time of day of another entry of the same term. Between terms, log time may have paused,
     /// or in a log of release 0.3.0 have jumped.
     pub fn estimate(self, entry: &Entry) -> Option<u64> {
-        let EntryHeader { term, time_ms: log_ms, .. } = entry.header;
+        self.time_of(&entry.header)
+    }
+
+    /// Returns a time from which a restore has an earlier head: soon after that, or else this request's own.
+    pub(crate) fn time_after(self, head: &EntryHeader) -> u64 {
+        self.time_of(head)
+            .map_or(self.time_ms, |time| self.time_ms.min(time.saturating_add(TOLERANCE_MS)))
+    }
+
+    fn time_of(self, &EntryHeader { term, time_ms: log_ms, .. }: &EntryHeader) -> Option<u64> {
         (term == self.term).then(|| Self { log_ms, ..self }.by_clock_of(self))
     }
 

@@ -3,6 +3,9 @@
 use std::fmt;
 
 use tercet_text::show_time;
+use tercet_wal::EntryHeader;
+
+use crate::Stamp;
 
 /// A part of the history of a log with streams, of which a backup has only the result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -13,15 +16,17 @@ pub struct Jump {
     pub after_ms: Option<u64>,
     /// The first record of `default` that belongs to it.
     pub(crate) first_seq: u64,
+    /// The first entry after it with which a restore can end.
+    pub(crate) whole_index: u64,
 }
 
 impl Jump {
-    /// Records the time of an entry after the head. `is_before_catalog` is whether the head's catalog has
-    /// seen that entry, so that the log cannot end earlier.
-    pub(crate) const fn note(&mut self, time_ms: u64, is_before_catalog: bool) {
-        if is_before_catalog || self.after_ms.is_none() {
-            self.after_ms = Some(time_ms);
+    /// Records a request after a head. If the head's catalog has seen it, the log cannot end earlier.
+    pub(crate) fn note(&mut self, stamp: Stamp, head: &EntryHeader) {
+        if stamp.index <= self.whole_index {
+            self.after_ms = Some(stamp.time_ms);
         }
+        self.after_ms.get_or_insert_with(|| stamp.time_after(head));
     }
 }
 

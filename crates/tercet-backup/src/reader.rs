@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tercet_replica::{LogEnd, Replay, StreamInfo, first_seq_after, has_new_records};
-use tercet_wal::Entry;
+use tercet_wal::{Entry, EntryHeader};
 
 use tokio::runtime::Runtime;
 
@@ -54,8 +54,8 @@ pub(crate) struct Reader {
     previous: u32,
     end: LogEnd,
     replay: Replay,
-    /// The index of the catalog in the last head.
-    head_catalog: Option<u64>,
+    /// The last head, if it has a catalog.
+    head: Option<EntryHeader>,
     /// The time of the last request with which a restore can end.
     whole_until: Option<u64>,
     /// The last entry with which a restore can end.
@@ -88,7 +88,7 @@ impl Reader {
             previous: 0,
             end: LogEnd::EMPTY,
             replay: Replay::default(),
-            head_catalog: None,
+            head: None,
             whole_until: None,
             whole_index: 0,
             contents,
@@ -174,16 +174,17 @@ impl Reader {
             contents.stream_gaps.extend(
                 self.replay.trimmed_since(&earlier).into_iter().filter(|_| contents.files > 0),
             );
-            self.head_catalog = self.replay.catalog_index();
-            if self.head_catalog.is_some() {
+            self.head = self.replay.catalog_index().map(|_| head.header);
+            if let Some(whole_index) = self.replay.catalog_index() {
                 let own = Jump {
                     before_ms: self.whole_until,
                     after_ms: None,
                     first_seq: self.end.next_seq,
+                    whole_index,
                 };
                 // If the last run ended before it had all, its jump goes on.
                 let begun = contents.jumps.pop_if(|_| !earlier.is_complete());
-                contents.jumps.push(Jump { after_ms: None, ..begun.unwrap_or(own) });
+                contents.jumps.push(Jump { after_ms: None, whole_index, ..begun.unwrap_or(own) });
             }
         }
         for entry in &file.entries {
@@ -195,8 +196,8 @@ impl Reader {
             if has_new_records(entry) {
                 contents.times.get_or_insert((time, time)).1 = time;
             }
-            if let Some((jump, catalog)) = contents.jumps.last_mut().zip(self.head_catalog) {
-                jump.note(time, entry.header.index <= catalog);
+            if let Some((jump, head)) = contents.jumps.last_mut().zip(self.head) {
+                jump.note(stamp, &head);
             }
         }
         if self.replay.is_complete() {

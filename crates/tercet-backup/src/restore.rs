@@ -133,6 +133,8 @@ struct Plan<'a> {
     options: RestoreOptions,
     /// The items since the last wanted one that do not show by themselves whether they are wanted.
     held: Option<Held>,
+    /// Whether the log begins with a head that has a catalog.
+    has_cleaning: bool,
     /// The last wanted request.
     last_stamp: Option<Stamp>,
     /// A warning about a deletion that may be on the wrong side of the end.
@@ -157,6 +159,7 @@ impl<'a> Plan<'a> {
             data,
             options,
             held: None,
+            has_cleaning: false,
             last_stamp: None,
             end_warning: None,
             last_entry: 0,
@@ -428,6 +431,7 @@ impl<'a> Plan<'a> {
         let written = match item {
             Item::Head(head, gap_count) => {
                 self.gap_count = gap_count;
+                self.has_cleaning = tercet_replica::Replay::after(&head).catalog_index().is_some();
                 self.log.begin_after(&head)
             }
             Item::Entry(entry) if self.options.keep_trimmed => {
@@ -464,8 +468,14 @@ impl<'a> Plan<'a> {
         let why = match (self.options.until, self.last_stamp) {
             (Some(Until::Entry(until)), _) => return self.check_entry(until, &contents.entries),
             (Some(until), _) if let Some(jump) = self.jump_at(until, contents) => {
-                format!("the backup {jump}: give a time that it can restore, or leave the flag out")
+                format!(
+                    "the backup {jump}: give a time that it can restore, or --until-entry {} for the first \
+                     state after that part, or leave the flag out",
+                    jump.whole_index
+                )
             }
+            // The log has the copies of a cleaning, and no request came between them and that time.
+            (Some(Until::Time(_)), None) if self.has_cleaning => return Ok(()),
             (None, _) | (Some(Until::Time(_)), Some(_)) => return Ok(()),
             (Some(Until::Record(until)), Some(_)) if self.log.records().end - 1 == until => {
                 return Ok(());

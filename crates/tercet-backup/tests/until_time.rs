@@ -75,19 +75,23 @@ fn restored(rest: &[(u64, u64, Made)], until: u64) -> RestoreReport {
 
 /// Restores a backup that begins after entry 2, with a head whose catalog has seen all entries.
 fn restore_cleaned(rest: &[(u64, u64, Made)], until: u64) -> Result<RestoreReport, Error> {
-    let (mut entries, mut replay, mut body) = (log_with(rest), Replay::default(), vec![0; 8]);
+    let mut entries = log_with(rest);
+    restore_file(Some(head_after(2, &entries)), entries.split_off(2), until)
+}
+
+/// Returns a head that trims the entries up to `index`, and whose catalog has seen all of these.
+fn head_after(index: u64, entries: &[Entry]) -> Entry {
+    let (mut replay, mut body) = (Replay::default(), vec![0; 8]);
     entries.iter().for_each(|entry| replay.take(entry));
     replay.catalog().expect("it has begun").encode(&mut body);
     // The next record; then no log time, lost disks or revoked names; then one voter.
     body.extend([2, 0, 0, 0].map(u64::to_le_bytes).concat());
     body.extend([1, 1, 3, 1, 0]);
     body.put_u128_le(1);
-    let requests = [2, 1, 0, 0].map(u64::to_le_bytes).concat();
+    let requests = [index, 1, 0, 0].map(u64::to_le_bytes).concat();
     body.put_u32_le(crc32c::crc32c(&requests));
     let last = entries[entries.len() - 1].header;
-    let head =
-        Entry::new(&EntryHeader { index: last.index + 1, kind: 5, ..last }, &[&body, &requests]);
-    restore_file(Some(head), entries.split_off(2), until)
+    Entry::new(&EntryHeader { index: last.index + 1, kind: 5, ..last }, &[&body, &requests])
 }
 
 fn restore_file(
@@ -155,4 +159,18 @@ fn a_cleaned_log_keeps_no_later_deletion_in_silence() {
         |until| restore_cleaned(&[created, (1, 50, Expire)], until).unwrap().warnings.concat();
     assert!(warnings(149).contains("may be later, but cannot be undone"));
     assert_eq!(warnings(151), "");
+}
+
+#[test]
+fn the_first_request_after_a_cleaning_can_be_undone() {
+    let restore = |term, until| {
+        let mut entries = log_with(&[(1, 10, Create(110)), (1, 20, Noop), (term, 50, Delete(150))]);
+        restore_file(Some(head_after(3, &entries[..4])), entries.split_off(3), until)
+    };
+    for until in [121, 149] {
+        assert!(restore(1, until).unwrap().streams.iter().any(|it| it.name.as_str() == "t"));
+    }
+    let (early, undated) = (restore(1, 119).unwrap_err(), restore(2, 149).unwrap_err());
+    assert!(early.to_string().contains("before 1970-01-01T00:02:01"), "{early}");
+    assert!(undated.to_string().contains("--until-entry 4 "), "{undated}");
 }
