@@ -34,7 +34,7 @@ tercet group reset fraud 15m --topic payments --dry-run\n  tercet group reset fr
         #[arg(value_parser = parse_consumer)]
         name: String,
         /// first, end, a time such as 2026-12-24T18:00Z, or an age such as 15m
-        #[arg(value_parser = parse_place)]
+        #[arg(value_parser = parse_reset)]
         to: Place,
         /// Only in this topic; with it, the group may be new [default: all in which it has an offset]
         #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
@@ -67,4 +67,10 @@ pub(crate) struct DeleteGroupsArgs {
     pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
+}
+
+/// Its error does not offer a sequence number, which a reset refuses.
+fn parse_reset(text: &str) -> Result<Place, &'static str> {
+    parse_place(text)
+        .map_err(|_| "give first, end, a time such as 2026-12-24T18:00Z, or an age such as 15m")
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::json;
-use tercet_client::{Client, ListOptions, Position, Reason, v1};
+use tercet_client::{Client, ListOptions, Position, Reason, StreamHandle, v1};
 use tercet_text::{show_duration, visible};
 
 use super::client::open;
@@ -21,7 +21,8 @@ type Offset<'a> = (&'a v1::StreamInfo, &'a v1::ConsumerInfo);
 pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
     let PruneArgs { idle, prefix, dry_run, nodes } = args;
     let (client, mut options) = (open(&nodes)?, ListOptions::default());
-    (options.prefix, options.with_idle) = (prefix.unwrap_or_default(), true);
+    let prefix = prefix.unwrap_or_default();
+    (options.prefix, options.with_idle) = (prefix.clone(), true);
     let streams = client.streams_with(options).await.map_err(|error| read_failure(&error))?;
     let mut due: Vec<Offset<'_>> = Vec::new();
     for stream in &streams {
@@ -36,13 +37,23 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
     let (mut names, mut offsets) = (BTreeSet::new(), 0);
     for of_one in due.chunk_by(|a, b| a.1.name == b.1.name) {
         for part in of_one.chunks(REQUEST_MAX) {
-            if !dry_run && !delete(&client, part).await? {
+            let places = part
+                .iter()
+                .map(|(stream, it)| (client.stream(&stream.name).with_id(stream.id), it.next_seq));
+            if !dry_run && !delete(&client, &part[0].1.name, places).await? {
                 break;
             }
             offsets += part.len() as u64;
-            if names.insert(&part[0].1.name) && !json {
+            if names.insert(part[0].1.name.clone()) && !json {
                 output::line(visible(&part[0].1.name).as_bytes())?;
             }
+        }
+    }
+    let negative = prune_negative(&client, idle, &prefix, dry_run).await?;
+    let also = if negative.is_empty() { "" } else { ", and their negative offsets" };
+    for name in negative {
+        if names.insert(name.clone()) && !json {
+            output::line(visible(&name).as_bytes())?;
         }
     }
     if json {
@@ -53,15 +64,46 @@ pub(crate) async fn run(args: PruneArgs, json: bool) -> anyhow::Result<u8> {
     }
     let (offsets, consumers) = (count(offsets, "offset"), count(names.len() as u64, "consumer"));
     let (verb, idle) = (if dry_run { "would delete" } else { "deleted" }, show_duration(idle));
-    output::note(&format!("{verb} {offsets} of {consumers} idle for more than {idle}"));
+    output::note(&format!("{verb} {offsets} of {consumers} idle for more than {idle}{also}"));
     Ok(0)
 }
 
+/// Deletes the negative offsets of idle groups, and returns those groups. No stream lists such an offset, but its
+/// group lists the topic, without a position.
+async fn prune_negative(
+    client: &Client,
+    idle: Duration,
+    prefix: &str,
+    dry_run: bool,
+) -> anyhow::Result<Vec<String>> {
+    let groups = client.groups(v1::ListGroupsRequest::default()).await.unwrap_or_else(|error| {
+        output::note(&format!(
+            "warning: negative offsets stay, because the groups cannot be listed: {error}"
+        ));
+        Vec::new()
+    });
+    let mut names = Vec::new();
+    for group in groups.iter().filter(|it| Duration::from_millis(it.idle_ms()) > idle) {
+        for topic in group.offsets.chunk_by(|a, b| a.topic == b.topic) {
+            let places = topic.iter().map(|it| (client.stream(&it.stream), 0));
+            if topic.iter().all(|it| it.next_seq.is_none() && it.stream.starts_with(prefix))
+                && (dry_run || delete(client, &group.name, places).await?)
+            {
+                names.push(group.name.clone());
+            }
+        }
+    }
+    Ok(names)
+}
+
 /// Deletes offsets of one consumer. Returns false if it has moved one of them since they were listed.
-async fn delete(client: &Client, offsets: &[Offset<'_>]) -> anyhow::Result<bool> {
-    let request = offsets.iter().fold(client.atomic(), |request, (stream, consumer)| {
-        let position = Position::deleted(&consumer.name).expecting(Some(consumer.next_seq));
-        request.position(&client.stream(&stream.name).with_id(stream.id), position)
+async fn delete(
+    client: &Client,
+    consumer: &str,
+    offsets: impl Iterator<Item = (StreamHandle, u64)>,
+) -> anyhow::Result<bool> {
+    let request = offsets.fold(client.atomic(), |request, (stream, next_seq)| {
+        request.position(&stream, Position::deleted(consumer).expecting(Some(next_seq)))
     });
     match request.send().await {
         Ok(_) => Ok(true),

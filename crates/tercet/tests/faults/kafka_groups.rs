@@ -386,6 +386,9 @@ fn a_negative_offset_is_stored_for_kafka_alone() {
         ensure!(client.commit(cluster, i64::MIN, "note")? != NONE);
         let shown = says(&format!("groups g --json {}", at(cluster, &[1, 2, 3])), 0, "default")?;
         ensure!(!shown.contains("922337203685477"), "{shown}");
+        let prune = format!("consumer prune --idle 1ms {}", at(cluster, &[1, 2, 3]));
+        soon(|| says(&prune, 0, "and their negative offsets"))?;
+        ensure!(client.committed(cluster)? == (-1, String::new()));
         Ok(())
     });
 }
