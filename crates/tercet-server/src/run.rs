@@ -309,6 +309,7 @@ async fn own(
     let mut lost = None;
     let mut ready = Some(ready);
     let mut losses: Vec<Instant> = Vec::new();
+    let mut has_rebuilt = false;
     while losses.len() <= LOSSES_MAX {
         let tasks = LocalSet::new();
         let mut random = crate::security::random_u128;
@@ -331,6 +332,18 @@ async fn own(
                 lost = Some(why);
                 losses.retain(|at| at.elapsed() < LOSSES_IN);
                 losses.push(Instant::now());
+            }
+            // The log may be right, and the checkpoint wrong: release 0.3.0 could apply an entry only in part.
+            Err(DriverError::Inconsistent { data, what }) if !has_rebuilt => {
+                has_rebuilt = true;
+                tracing::warn!(
+                    "{data}: an entry does not fit the streams: reading the log again, without the checkpoint"
+                );
+                let removed = tercet_wal::FileDisk::open(config.data.clone())
+                    .is_ok_and(|mut disk| tercet_replica::remove_stream_caches(&mut disk).is_ok());
+                if !removed {
+                    return Err(ServeError::Data(format!("{data}: {what}")));
+                }
             }
             Err(
                 error @ (DriverError::Open { .. }

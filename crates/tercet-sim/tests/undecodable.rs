@@ -45,6 +45,17 @@ fn a_leader_whose_entries_nobody_takes_steps_down() {
     }
 }
 
+/// Its log is the longest, so it would win if its timer ran out before those of the others.
+#[test]
+fn the_leader_that_stepped_down_leaves_the_election_to_the_others() {
+    for seed in 1..=40 {
+        let (mut world, bad) = with_bad_leader(3, seed);
+        world.submit(bad, 2_u128, vec![value("refused")]);
+        assert!(run_until(&mut world, 5_000, |world| leader(world).is_none()), "seed {seed}");
+        assert_ne!(await_leader(&mut world), bad, "seed {seed}");
+    }
+}
+
 #[test]
 fn it_serves_reads_until_the_others_can_elect_a_leader() {
     let (mut world, bad) = with_bad_leader(3, 1);

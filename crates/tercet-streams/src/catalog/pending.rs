@@ -10,9 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Offset, Transaction, TransactionKey};
-use crate::{ConsumerName, seq_of_offset};
+use crate::ConsumerName;
 
-/// A leader epoch with this bit is a [rank](Offset::rank). Kafka's own have 31 bits.
+/// A leader epoch with this bit is a [rank](Offset::rank). Kafka's own have 31 bits. The bit alone marks a deletion.
 const RANKED: u32 = 1 << 31;
 
 impl Offset {
@@ -21,14 +21,15 @@ impl Offset {
         !self.is_of_group
     }
 
-    const fn is_deleted(&self) -> bool {
-        self.is_superseded() && self.next_seq == seq_of_offset(-1)
+    fn is_deleted(&self) -> bool {
+        self.is_superseded() && self.leader_epoch() == Some(RANKED)
     }
 
-    /// Returns what replaces this pending offset after a later change. It never needs more room.
+    /// Returns what replaces this pending offset after a later change. It keeps its position, because a
+    /// leader of release 0.3.0 still commits it.
     pub(crate) fn superseded(&self, by_deletion: bool) -> Self {
         match by_deletion {
-            true => Self::new(seq_of_offset(-1), "", None, false),
+            true => Self::new(self.next_seq, self.note(), Some(RANKED), false),
             false => Self::new(self.next_seq, self.note(), self.leader_epoch(), false),
         }
     }

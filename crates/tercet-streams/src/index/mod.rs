@@ -395,7 +395,7 @@ impl<F: DiskFile> IndexJob<F> {
     }
 }
 
-/// Removes the index and the checkpoint of a log that is set aside.
+/// Removes the index and the checkpoint, which a start then makes again from the log.
 ///
 /// # Errors
 /// Returns the error of the file system.

@@ -209,6 +209,11 @@ fn request() -> impl Strategy<Value = Request> {
         1 => number().prop_map(Request::Register),
         3 => (sequence, operation(appends())).prop_map(|(name, append)| Request::Batch(name, append)),
         2 => prop_oneof![store, consumer().prop_map(|it| GroupChange::Delete(it, Vec::new()))].prop_map(Request::Group),
+        // Only a new transactional id stores the instance that a client names.
+        1 => (any::<u64>(), instance()).prop_map(|(id, holds)| {
+            let step = TransactionStep::Init { timeout: TRANSACTION_TIMEOUT_MAX, new_producer: 2, holds: Some(holds) };
+            Request::Transaction(TransactionRequest { id: id.to_string().into(), step })
+        }),
         8 => transaction.prop_map(Request::Transaction),
         1 => up_to(u32::MAX).prop_map(Request::Sweep),
     ]
@@ -283,7 +288,8 @@ fn an_entry_of_release_0_3_0_with_the_greatest_producer_id_is_applied() {
     let at = body.windows(8).position(|bytes| bytes == NAMED.to_le_bytes()).unwrap();
     body[at..at + 8].copy_from_slice(&i64::MAX.to_le_bytes());
     let mut node = Pair::extended();
-    node.commit(&NewEntry::new(made.header.kind, body));
+    let old = node.commit(&NewEntry::new(made.header.kind, body));
+    assert_eq!([&old, &made].map(format::has_invalid_producer), [true, false]);
     assert_eq!(node.follower.transactions().next().unwrap().holder, HOLDER);
 }
 

@@ -48,3 +48,30 @@ fn a_node_stops_at_an_entry_that_does_not_fit() {
         Ok(())
     });
 }
+
+#[test]
+fn a_checkpoint_that_contradicts_the_log_is_made_again() {
+    const NAME: &str = "a_checkpoint_that_contradicts_the_log_is_made_again";
+    let options = Options { nodes: 1, ..Options::three("") };
+    on_cluster(NAME, 1, &dirs::memory_root(), options, |cluster, _| {
+        expect_of(cluster, &[("tercet submit --stream s a", &*appended(1))])?;
+        // Two futures of one directory. The second gets the checkpoint of the first.
+        for (files, requests) in [
+            ("cp -r DATA copy", "tercet submit --stream s b"),
+            (
+                "mv DATA other && mv copy DATA",
+                "tercet submit --stream t x && tercet submit --stream t y",
+            ),
+            ("cp other/streams/catalog DATA/streams/", "true"),
+        ] {
+            cluster.stop_all()?;
+            let files = files.replace("DATA", &cluster.data(1).display().to_string());
+            expect(cluster.dir(), &[], &[(&files, "")])?;
+            cluster.start(1)?;
+            cluster.await_leader()?;
+            expect_of(cluster, &[(&format!("({requests}) >/dev/null"), "")])?;
+        }
+        crate::await_logged(cluster, 1, "without the checkpoint", 1)?;
+        expect_of(cluster, &[("tercet read --stream s && tercet read --stream t", "a\nx\ny\n")])
+    });
+}

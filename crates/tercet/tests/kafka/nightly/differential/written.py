@@ -267,6 +267,10 @@ def static_zombie(both):
     both.txn_commit(member="z")
     both.txn_commit(group_instance_id="static")
     both.txn_commit(group_instance_id="gone")
+    # To an empty group it looks like a consumer that assigns its partitions itself.
+    both.leave("s")
+    both.txn_commit(group_instance_id="static")
+    both.txn_commit(member="z")
     both.end_txn()
     both.committed()
 
