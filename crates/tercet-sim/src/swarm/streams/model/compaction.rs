@@ -127,7 +127,10 @@ impl Stream {
         let seq = match self.millis(MIN_LAG) {
             0 => self.next,
             lag_ms => {
-                self.cut(list, TrimTo::OlderThan(std::time::Duration::from_millis(lag_ms)), log_ms)
+                // The list still lacks what the same request has appended, which is too young.
+                let listed = list.batches(1, self.next).last().map_or(1, |batch| batch.next);
+                let age = TrimTo::OlderThan(std::time::Duration::from_millis(lag_ms));
+                self.cut(list, age, log_ms).min(listed)
             }
         };
         self.wanted_seq = self.wanted_seq.max(seq);
