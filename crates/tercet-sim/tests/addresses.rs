@@ -91,3 +91,25 @@ fn a_replaced_machine_gets_no_route() {
     let routes = &world.replica(node(1)).unwrap().routes()[&node(3)];
     assert_eq!(routes.iter().map(|route| &*route.address).collect::<Vec<_>>(), ["new"]);
 }
+
+/// Only n1 has the entry that replaces n3, and n3 needs its vote.
+#[test]
+fn a_candidate_is_answered_although_an_uncommitted_entry_replaces_it() {
+    let (mut world, mut records) = grown(&[1, 2, 3]);
+    lead(&mut world, 1);
+    run_ms(&mut world, 200);
+    world.set_undecodable([node(1)].into_iter().collect());
+    let request =
+        MemberRequest::Replace { node: node(3), address: "new".into(), even_if_alive: true };
+    world.change_member(node(1), request);
+    run_ms(&mut world, 50);
+    assert_eq!(world.replica(node(1)).unwrap().routes()[&node(3)][0].address, "new");
+    stop(&mut world, 1);
+    put(&mut world, &mut records);
+    stop(&mut world, 2);
+    run_ms(&mut world, 2_000);
+    world.set_undecodable(tercet_raft::NodeSet::EMPTY);
+    world.start(node(1)).unwrap();
+    put(&mut world, &mut records);
+    check(&mut world, &[1, 3], &records);
+}

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use tercet_raft::{Incarnation, Index, Message, NodeId, Term};
+use tercet_raft::{Incarnation, Index, LogPos, Message, NodeId, Term};
 use tercet_wal::Disk;
 
 use super::Replica;
@@ -154,13 +154,15 @@ impl<D: Disk> Replica<D> {
         let counts = self.raft().map_or(is_of_a_member, |raft| {
             let table = raft.table();
             table.is_filled_by(from, disk)
-                || is_of_a_member && (!table.out.contains(&disk) || is_from_a_leader(message))
+                || is_of_a_member && (!table.out.contains(&disk) || may_lead(message, raft.last()))
         });
         counts.then_some(disk)
     }
 }
 
-const fn is_from_a_leader(message: &PeerMessage) -> bool {
+/// Returns whether the sender leads, or asks for a vote with a log that ends in a later term than `own`.
+fn may_lead(message: &PeerMessage, own: LogPos) -> bool {
     let PeerMessage::Raft { envelope, .. } = message else { return false };
     matches!(envelope.message, Message::Heartbeat { .. } | Message::Append { .. })
+        || matches!(envelope.message, Message::PreVote { last } | Message::Vote { last, .. } if last.term > own.term)
 }
