@@ -19,7 +19,7 @@ use crate::index::IndexJob;
 use crate::leader::census::CensusJob;
 use crate::leader::compactor::Pass;
 use crate::leader::expiry::ExpiryJob;
-use crate::{DEFAULT_ID, Failure, IS_COMPLETE, Lead, Proposal, Streams};
+use crate::{DEFAULT_ID, Failure, Lead, Proposal, Streams};
 
 /// The most bytes and entries that one job reads. The driver handles them in one piece.
 pub(crate) const SLICE: (u64, u64) = (2 << 20, 8192);
@@ -114,7 +114,6 @@ impl<F: DiskFile> Job<F> {
     /// Does the job in the node's directory.
     pub fn run<D: Disk<File = F>>(&mut self, disk: &mut D) {
         match &mut self.0 {
-            _ if !IS_COMPLETE => {}
             Work::Load { parts, read, .. } => *read = load(std::mem::take(parts)),
             Work::Index(job) => job.run(disk),
             Work::Expiry(job) => job.run(),

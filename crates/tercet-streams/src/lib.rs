@@ -79,7 +79,3 @@ pub use read::{
 
 /// The id of the stream `default`.
 pub const DEFAULT_ID: u64 = 0;
-
-/// Whether this build can leave the plain encoding. The lab in a browser has no use for the rest, and its
-/// page should not load it.
-const IS_COMPLETE: bool = cfg!(not(target_family = "wasm"));

@@ -25,7 +25,7 @@ use crate::jobs::{SLICE, Schedule};
 use crate::leader::Leader;
 use crate::leader::view::MemberWait;
 use crate::read::zones::Zones;
-use crate::{DEFAULT_ID, IS_COMPLETE, InconsistentEntry, Lead, ReadError, StreamInfo, Unsupported};
+use crate::{DEFAULT_ID, InconsistentEntry, Lead, ReadError, StreamInfo, Unsupported};
 
 /// The streams of one node. The documentation of the crate describes how they are driven.
 #[derive(Debug)]
@@ -109,7 +109,7 @@ impl<F: DiskFile> Streams<F> {
     ) {
         self.catalog.since = marks.iter().find(|(_, kind)| *kind == KIND_CATALOG).map(|it| it.0);
         let oldest = of_head.unwrap_or_else(|| self.catalog.clone());
-        if oldest.since.is_none() || !IS_COMPLETE {
+        if oldest.since.is_none() {
             return;
         }
         let is_newer =
@@ -137,7 +137,7 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns whether the log has the entry that begins the catalog, so that new entries are not plain.
     pub fn has_catalog(&self) -> bool {
-        IS_COMPLETE && self.catalog.since.is_some()
+        self.catalog.since.is_some()
     }
 
     /// Returns the catalog. A head must hold it, unless it [is plain](Catalog::is_plain).
@@ -147,7 +147,7 @@ impl<F: DiskFile> Streams<F> {
 
     /// Records that an entry is the new end of the log.
     pub fn note_appended(&mut self, entry: &Entry) {
-        if IS_COMPLETE && entry.header.kind == KIND_CATALOG && self.catalog.since.is_none() {
+        if entry.header.kind == KIND_CATALOG && self.catalog.since.is_none() {
             self.catalog.since = Some(entry.header.index);
             self.index = Index::new(self.incarnation, entry.header.index - 1);
         }
@@ -177,9 +177,7 @@ impl<F: DiskFile> Streams<F> {
         of_head: Option<Catalog>,
     ) {
         self.first_seq = first_seq;
-        match of_head.filter(|newer| {
-            IS_COMPLETE && (self.catalog.is_plain() || newer.index > self.catalog.index)
-        }) {
+        match of_head.filter(|newer| self.catalog.is_plain() || newer.index > self.catalog.index) {
             Some(newer) if self.catalog.is_plain() => self.restart(newer),
             Some(newer) => {
                 self.index.skip_to(newer.index);
@@ -196,7 +194,7 @@ impl<F: DiskFile> Streams<F> {
 
     /// Lets the index drop what is trimmed or corrupt. Returns the name of a corrupt file.
     fn refresh<D: Disk>(&mut self, first_index: u64, wal: &Wal<D>) -> Option<String> {
-        let since = self.catalog.since.filter(|_| IS_COMPLETE)?;
+        let since = self.catalog.since?;
         self.index
             .refresh(first_index.max(since + 1), wal.faulty().map(|(index, _)| index).collect())
     }
@@ -290,7 +288,7 @@ impl<F: DiskFile> Streams<F> {
 
     /// Returns the first number of the oldest open transaction in the stream with an id, if it has one.
     pub fn held_back_at(&self, id: u64) -> Option<u64> {
-        let stream = self.catalog.get(id).filter(|it| IS_COMPLETE && it.aborted_seq > 0)?;
+        let stream = self.catalog.get(id).filter(|it| it.aborted_seq > 0)?;
         Some(self.catalog.stable_seq(id, stream)).filter(|seq| *seq < stream.extent.next_seq)
     }
 

@@ -18,7 +18,7 @@ use bytes::{Buf as _, BufMut as _};
 
 use super::{Catalog, Checked, Cut, Edit, Extent, Stream, require};
 use crate::format::get_number;
-use crate::{Compaction, CompactionInfo, IS_COMPLETE, Name, Retention};
+use crate::{Compaction, CompactionInfo, Name, Retention};
 
 /// The state of a stream's compaction, from its first pass on.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -131,7 +131,7 @@ impl PassStep {
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
-        Some(match rest.try_get_u8().ok().filter(|_| IS_COMPLETE)? {
+        Some(match rest.try_get_u8().ok()? {
             1 => Self::Want(get_number(rest)?),
             2 => Self::Begin(get_number(rest)?),
             3 => Self::Abort,
@@ -148,7 +148,7 @@ impl PassStep {
 impl Stream {
     /// Returns the state of its compaction. It is empty before the first pass.
     pub(crate) fn compacted(&self) -> Compacted {
-        self.compacted.as_deref().copied().filter(|_| IS_COMPLETE).unwrap_or_default()
+        self.compacted.as_deref().copied().unwrap_or_default()
     }
 
     pub(crate) fn base(&self) -> Option<Base> {

@@ -134,8 +134,7 @@ impl Catalog {
             .try_get_u32_le()
             .ok()
             .filter(|_| count.is_some_and(|it| it & IS_EXTENDED != 0))?;
-        let (mut body, after) =
-            header.split_at_checked(length as usize).filter(|_| crate::IS_COMPLETE)?;
+        let (mut body, after) = header.split_at_checked(length as usize)?;
         // `default` has the lowest id.
         let (_id, _name, cut) =
             (get_number(&mut body)?, get_name(&mut body)?, Cut::decode(&mut body)?);
@@ -145,7 +144,7 @@ impl Catalog {
 
     /// Takes a catalog from the beginning of `rest`. Returns `None` if no log can have led to it.
     pub fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let (term, index) = (get_number(rest).filter(|_| crate::IS_COMPLETE)?, get_number(rest)?);
+        let (term, index) = (get_number(rest)?, get_number(rest)?);
         let mut catalog = Self {
             term,
             index,

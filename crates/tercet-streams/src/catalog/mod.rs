@@ -171,18 +171,18 @@ impl Catalog {
 
     /// Returns whether all entries that the catalog has seen are plain.
     pub fn is_plain(&self) -> bool {
-        !crate::IS_COMPLETE || self.since.is_none_or(|since| self.index < since)
+        self.since.is_none_or(|since| self.index < since)
     }
 
     /// Returns whether an entry has extended the catalog to cluster version 4. It then has groups, settings and
     /// owners, any text as the name of a consumer, a denser encoding, and more room.
     pub const fn is_extended(&self) -> bool {
-        crate::IS_COMPLETE && self.extended_ms.is_some()
+        self.extended_ms.is_some()
     }
 
     /// Returns whether a named stream was ever created. The records of a deleted one may still be in the log.
     pub(crate) const fn has_had_named_streams(&self) -> bool {
-        crate::IS_COMPLETE && self.next_id > DEFAULT_ID + 1
+        self.next_id > DEFAULT_ID + 1
     }
 
     /// Returns the index of the last entry that the catalog has seen.
@@ -339,8 +339,6 @@ impl Catalog {
 
     /// Applies a change if it fits, and returns the edit that takes it back.
     pub(crate) fn change(&mut self, id: u64, change: Change) -> Checked<Edit> {
-        let is_plain = matches!(change, Change::Trim(_));
-        require(crate::IS_COMPLETE || is_plain, "this build has only the stream default")?;
         let stream = self.get(id).ok_or("it changes a stream that does not exist");
         let edit = match change {
             Change::Create(name, retention) => {
@@ -422,8 +420,6 @@ impl Catalog {
     /// Makes an edit, and returns its inverse.
     pub(crate) fn edit(&mut self, edit: Edit) -> Edit {
         let is_extended = self.is_extended();
-        let is_plain = matches!(edit, Edit::Insert(..) | Edit::Extent(..));
-        assert!(crate::IS_COMPLETE || is_plain, "this build has only the stream default");
         match edit {
             Edit::Insert(id, stream) => {
                 self.next_id = self.next_id.max(id + 1);
@@ -471,7 +467,6 @@ impl Catalog {
             Edit::Aborted(id, new) => {
                 Edit::Aborted(id, self.resize(id, |it| std::mem::replace(&mut it.aborted_seq, new)))
             }
-            Edit::Transaction(..) if !crate::IS_COMPLETE => unreachable!("this build has none"),
             Edit::Transaction(key, edit) => {
                 let inverse = self.transactions.edit(&key, *edit);
                 Edit::Transaction(key, Box::new(inverse))

@@ -243,8 +243,7 @@ impl Catalog {
     /// Returns the streams to which an entry appends, each with the number of its records. It leaves out those
     /// that neither this catalog nor the entry names.
     pub fn appends_in(&self, entry: &Entry) -> Vec<(String, u64)> {
-        let Some(body) = Body::of(entry).filter(|_| crate::IS_COMPLETE && has_new_records(entry))
-        else {
+        let Some(body) = Body::of(entry).filter(|_| has_new_records(entry)) else {
             return Vec::new();
         };
         let created = body.created();

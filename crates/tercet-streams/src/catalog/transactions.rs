@@ -20,9 +20,7 @@ use super::pending::PendingIndex;
 use super::usage::{Table, Usage};
 use super::{Catalog, Checked, Edit, Offset, Stream, require};
 use crate::format::{Marker, Span, get_client, get_long_text, get_number, put_long_text, put_text};
-use crate::{
-    ClientName, ConsumerName, IS_COMPLETE, ProducerEpoch, TransactionInfo, TransactionPhase,
-};
+use crate::{ClientName, ConsumerName, ProducerEpoch, TransactionInfo, TransactionPhase};
 
 /// Each client has its own transactional ids, so that it cannot fence the producers of another.
 pub(crate) type TransactionKey = (ClientName, Arc<str>);
@@ -204,7 +202,7 @@ impl TransactionChange {
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<(TransactionKey, Self)> {
-        let key = get_key(rest).filter(|_| IS_COMPLETE)?;
+        let key = get_key(rest)?;
         let change = match rest.try_get_u8().ok()? {
             0 => Self::Forget,
             1 => Self::State(Box::new(TransactionState::decode(rest)?)),
@@ -320,7 +318,7 @@ impl Transactions {
 impl Catalog {
     /// Returns the *stable end* of a stream: no record before it belongs to an open transaction.
     pub(crate) fn stable_seq(&self, id: u64, stream: &Stream) -> u64 {
-        let oldest = IS_COMPLETE.then(|| self.transactions.open_in(id).next()).flatten();
+        let oldest = self.transactions.open_in(id).next();
         // A trim may have removed the first records of an open transaction.
         oldest.map_or(stream.extent.next_seq, |seq| seq.max(stream.extent.cut.first_seq))
     }
@@ -421,8 +419,7 @@ impl Catalog {
 
     /// Returns whether an encoded catalog needs the part for transactions.
     pub(crate) fn has_transactions(&self) -> bool {
-        IS_COMPLETE
-            && (!self.transactions.by_key.is_empty() || self.aborted_seqs().next().is_some())
+        !self.transactions.by_key.is_empty() || self.aborted_seqs().next().is_some()
     }
 
     pub(super) fn encode_transactions(&self, out: &mut Vec<u8>) {

@@ -18,7 +18,7 @@ use super::kafka::{self, Head, RecordBatch};
 use super::list::{get_bytes, length, put_record};
 use super::records::{Encoding, Records};
 use super::{Marker, TransactionPart, get_number};
-use crate::{ClientName, DEFAULT_ID, IS_COMPLETE, NewRecord};
+use crate::{ClientName, DEFAULT_ID, NewRecord};
 
 /// The bytes that each batch adds to a stream's size for the entry, the request, the frame
 /// and their descriptors.
@@ -169,7 +169,6 @@ impl Content<'_> {
             Self::List(records) => {
                 records.iter().for_each(|it| put_record(&mut |piece| out.put_slice(piece), it));
             }
-            _ if !IS_COMPLETE => unreachable!("this build has only lists"),
             Self::Sent(batch, is_stamped) => {
                 out.put_u8(SENT);
                 out.put_slice(&length(batch.plain_bytes));
@@ -267,8 +266,8 @@ impl<'a> Batch<'a> {
 
     fn record_bytes(&self) -> Option<&'a [u8]> {
         match self.after_client()? {
-            [TRANSACTIONAL, rest @ ..] if IS_COMPLETE => rest.get(TransactionPart::BYTES..),
-            [MARKER, rest @ ..] if IS_COMPLETE => rest.get(TransactionPart::BYTES + 8..),
+            [TRANSACTIONAL, rest @ ..] => rest.get(TransactionPart::BYTES..),
+            [MARKER, rest @ ..] => rest.get(TransactionPart::BYTES + 8..),
             all => Some(all),
         }
     }
@@ -276,20 +275,20 @@ impl<'a> Batch<'a> {
     /// Returns the transaction of its records, or of its marker.
     pub(crate) fn transaction(&self) -> Option<TransactionPart> {
         let [TRANSACTIONAL | MARKER, rest @ ..] = self.after_client()? else { return None };
-        TransactionPart::decode(&mut { rest }).filter(|_| IS_COMPLETE)
+        TransactionPart::decode(&mut { rest })
     }
 
     /// Returns the marker, if it has one in the place of records.
     pub(crate) fn marker(&self) -> Option<Marker> {
         let [MARKER, rest @ ..] = self.after_client()? else { return None };
         let rest = &mut { rest };
-        let part = TransactionPart::decode(rest).filter(|_| IS_COMPLETE)?;
+        let part = TransactionPart::decode(rest)?;
         Some(Marker { part, after_previous: get_number(rest)? })
     }
 
     /// Returns the record batch of Kafka, unless the records are a list.
     pub(crate) fn embedded(&self) -> Option<Embedded<'a>> {
-        let mut rest = self.record_bytes().filter(|_| IS_COMPLETE)?;
+        let mut rest = self.record_bytes()?;
         let tag = rest.try_get_u8().ok().filter(|tag| matches!(*tag, SENT | SURVIVORS))?;
         let plain_bytes = rest.try_get_u32_le().ok()? as usize;
         let records_before = if tag == SENT { None } else { Some(get_number(&mut rest)?) };

@@ -20,9 +20,7 @@ use super::{
 use crate::catalog::{
     Consumer, Cut, Offset, PassStep, ProducerChange, ProducerKey, TransactionChange, TransactionKey,
 };
-use crate::{
-    Catalog, ClientName, Compaction, ConsumerName, DEFAULT_ID, IS_COMPLETE, Name, Retention,
-};
+use crate::{Catalog, ClientName, Compaction, ConsumerName, DEFAULT_ID, Name, Retention};
 
 /// The body of the entry that begins the catalog. It describes the plain records before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -205,13 +203,13 @@ impl<'a> Body<'a> {
     /// Does the same for a body that is in no entry yet.
     pub(crate) fn split(kind: u8, mut rest: &'a [u8]) -> Option<Self> {
         match kind {
-            KIND_APPEND if IS_COMPLETE => {
+            KIND_APPEND => {
                 let (receipt, changes) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
                 let receipt = rest.split_off(..receipt as usize)?;
                 let changes = rest.split_off(..changes as usize)?;
                 Some(Self { receipt, changes, cleaned: None, batches: rest })
             }
-            KIND_RELOCATE if IS_COMPLETE => Some(Self {
+            KIND_RELOCATE => Some(Self {
                 cleaned: Some(get_number(&mut rest)?),
                 batches: rest,
                 ..Self::default()
@@ -289,7 +287,7 @@ impl<'a> Body<'a> {
 
 /// Returns whether an entry has the producer id 2⁶³ − 1, which release 0.3.0 stored and could not decode.
 pub fn has_invalid_producer(entry: &Entry) -> bool {
-    Body::of(entry).filter(|body| IS_COMPLETE && body.batches.is_empty()).is_some_and(|body| {
+    Body::of(entry).filter(|body| body.batches.is_empty()).is_some_and(|body| {
         // Decoding replaces that id, so the change is encoded in another way.
         let mut rest = body.changes;
         std::iter::from_fn(|| Some((rest, Change::decode(&mut rest)?))).any(

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::{kafka, list};
-use crate::{Header, IS_COMPLETE, StreamRecord};
+use crate::{Header, StreamRecord};
 
 /// A record whose parts are borrowed.
 #[derive(Clone, Debug)]
@@ -77,7 +77,7 @@ impl<'a> Iterator for HeaderBytes<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         match self {
             Self::List(rest) => list::get_header(rest),
-            Self::Kafka(rest) => IS_COMPLETE.then(|| kafka::get_header(rest))?,
+            Self::Kafka(rest) => kafka::get_header(rest),
         }
     }
 }
@@ -117,7 +117,6 @@ impl<'a> Iterator for Records<'a> {
             Encoding::List { time_of_day_ms } => {
                 list::get_record(&mut self.rest, self.seqs.start, *time_of_day_ms)?
             }
-            Encoding::Kafka(_) if !IS_COMPLETE => return None,
             Encoding::Kafka(head) => {
                 let record = kafka::Record::decode(&mut self.rest)?;
                 let offset = head.first_offset.wrapping_add(record.offset_delta.into());

@@ -185,11 +185,7 @@ impl<'a> Draft<'a> {
             let found = self.catalog().find(stream.as_str()).map(|(id, found)| (id, found.extent));
             check(operation, &operations[..at])
                 .map_err(|why| refuse(StreamRefusal::Invalid(why)))?;
-            let is_plain = matches!(action, Action::Append { .. } | Action::Trim(_));
             let result = match (found, action) {
-                _ if !(crate::IS_COMPLETE || is_plain && found.is_some()) => {
-                    Err(StreamRefusal::Invalid("this build has only the stream default"))
-                }
                 (Some((id, _)), _) if stream_id.is_some_and(|named| named != id) => {
                     Err(StreamRefusal::Recreated)
                 }
@@ -280,7 +276,7 @@ impl<'a> Draft<'a> {
                 self.results.push(self.receipt.time_of_day_ms);
             }
         }
-        if crate::IS_COMPLETE && !self.catalog().transactions.pending.is_empty() {
+        if !self.catalog().transactions.pending.is_empty() {
             self.supersede_by(operations);
         }
         // One request may turn compaction on, and remove the limit.

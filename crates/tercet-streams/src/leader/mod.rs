@@ -205,7 +205,7 @@ impl<F: DiskFile> Streams<F> {
         let stream =
             || write.operations.last().map_or_else(Name::default_stream, |it| it.stream.clone());
         let draft = draft(tip, lead, write, &find_cut)?;
-        if let Some(original) = draft.repeats.filter(|_| crate::IS_COMPLETE) {
+        if let Some(original) = draft.repeats {
             self.check_retry(wal, original, &write.operations[0])?;
         }
         let entry = draft.finish();
@@ -221,10 +221,6 @@ impl<F: DiskFile> Streams<F> {
         lead: &Lead,
         write: &Write<'_>,
     ) -> Result<Proposal, Refusal> {
-        if !crate::IS_COMPLETE {
-            let why = StreamRefusal::Invalid("this build only appends values to default");
-            return Err(Refusal::Stream(StreamError { stream: Name::default_stream(), why }));
-        }
         let beginning = Beginning {
             first_seq: self.first_seq,
             record_bytes: self.plain_record_bytes(wal, lead.next_seq),
@@ -257,7 +253,7 @@ impl<F: DiskFile> Streams<F> {
     /// Returns the entry that removes what is idle or unfinished, and aborts late transactions, if one is due.
     /// Call it after a [tick](Self::tick) that was ready.
     pub fn sweep(&mut self, lead: &Lead, node: &NodeView) -> Option<Proposal> {
-        let is_due = |it: &&mut Leader<F>| it.sweep_at <= node.now && crate::IS_COMPLETE;
+        let is_due = |it: &&mut Leader<F>| it.sweep_at <= node.now;
         let Leader { tip, census, compactor, sweep_at, .. } =
             self.leader.as_mut().filter(is_due)?;
         *sweep_at = node.now + sweep::INTERVAL;
@@ -463,14 +459,14 @@ pub(crate) fn draft<'a>(
     let receipt =
         Receipt { digest, ..Receipt::new(lead.time_of_day_ms, write.client.clone(), write.label) };
     let mut draft = Draft::new(tip, receipt, lead);
-    if let Some(change) = write.group.filter(|_| crate::IS_COMPLETE) {
+    if let Some(change) = write.group {
         let refuse = |why| Refusal::Stream(StreamError::without_stream(why));
         draft.change_group(change).map_err(refuse)?;
     }
-    if let Some(request) = write.transaction.filter(|_| crate::IS_COMPLETE) {
+    if let Some(request) = write.transaction {
         draft.transact(request)?;
     }
-    match (write.producer.filter(|_| crate::IS_COMPLETE), &write.operations[..]) {
+    match (write.producer, &write.operations[..]) {
         (Some(Producer::Register(id)), []) => draft.register(id),
         (Some(Producer::Batch(sequence)), [append]) if append.record_count() > 0 => {
             draft.add_batch(sequence, append, find_cut)

@@ -33,7 +33,7 @@ impl Compaction {
 
     /// Returns the compaction that the settings of a topic ask for. The defaults are Kafka's.
     pub fn of(settings: &BTreeMap<String, String>) -> Option<Self> {
-        let policy = settings.get(Self::POLICY).filter(|_| crate::IS_COMPLETE)?;
+        let policy = settings.get(Self::POLICY)?;
         policy.split(',').find(|item| *item == "compact")?;
         let number = |name| settings.get(name).and_then(|text| text.parse::<u64>().ok());
         let time = |name, default| number(name).map_or(default, Duration::from_millis);

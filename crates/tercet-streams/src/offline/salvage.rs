@@ -49,8 +49,7 @@ pub fn salvage<D: Disk>(
     let Some(mut last) = wal.head().map(|head| (head.term, head.index)) else { return Ok(None) };
     let (term, index) = (catalog.term, catalog.index);
     let is_in_log = (wal.first_index()..=wal.last_index()).contains(&index);
-    if !crate::IS_COMPLETE || (term, index) == last || is_in_log && wal.header(index)?.term == term
-    {
+    if (term, index) == last || is_in_log && wal.header(index)?.term == term {
         return Ok(None);
     }
     let (runs, confused, undecided) = Default::default();

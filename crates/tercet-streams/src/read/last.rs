@@ -13,8 +13,8 @@ use std::ops::Range;
 use super::Reading;
 use super::aborts::Aborts;
 use super::reading::Goal;
+use crate::Isolation;
 use crate::catalog::Base;
-use crate::{IS_COMPLETE, Isolation};
 
 /// The numbers in which a read counts records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,13 +39,13 @@ impl Reading {
         let first_seq = end.saturating_sub(size).max(tail_seq);
         (self.goal, self.aborts) = (None, Aborts::new());
         let has_holes = self.isolation == Isolation::Committed && first_seq < self.aborted_seq;
-        if IS_COMPLETE && has_holes && first_seq < end {
+        if has_holes && first_seq < end {
             let window = Window { first_seq, next_seq: end, needed: count, counted: 0 };
             self.goal = Some(Goal::Count(window));
             return first_seq;
         }
         match (self.base, count.checked_sub(end.saturating_sub(tail_seq))) {
-            (Some(Base { horizon, records, .. }), Some(of_base @ 1..)) if IS_COMPLETE => {
+            (Some(Base { horizon, records, .. }), Some(of_base @ 1..)) => {
                 self.goal = Some(Goal::Rank(records.saturating_sub(of_base)));
                 self.candidates = held.start..horizon;
                 held.start
@@ -56,7 +56,7 @@ impl Reading {
 
     /// Goes on with the search, if the read has reached `seq` and that ends its window. Returns the next number.
     pub(super) fn follow_window(&mut self, mut seq: u64, held: &Range<u64>) -> u64 {
-        while let Some(Goal::Count(window)) = self.goal.filter(|_| IS_COMPLETE)
+        while let Some(Goal::Count(window)) = self.goal
             && seq.max(held.start) >= window.next_seq
         {
             let Window { first_seq, next_seq, needed, counted } = window;

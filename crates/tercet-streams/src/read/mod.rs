@@ -25,7 +25,7 @@ use tercet_wal::{Disk, DiskFile, EntryRange, ScatteredEntries, StoredEntries, Wa
 pub use self::page::{RecordPage, Start, StoredBatch, Undecoded};
 pub use self::reading::Reading;
 use crate::index::{Bounds, Lookup};
-use crate::{IS_COMPLETE, Isolation, RecordsError, StreamError, StreamRefusal, Streams};
+use crate::{Isolation, RecordsError, StreamError, StreamRefusal, Streams};
 
 /// The size of the entries that are read from the log at a time, in bytes.
 const READ_BYTES: u64 = 1 << 20;
@@ -141,7 +141,6 @@ impl<F: DiskFile> Source<F> {
     fn read(self, reading: &mut Reading) {
         let entries = match self {
             Self::Range(range) => range.read().map_err(ReadError::from),
-            Self::Scattered(..) | Self::Index(_) | Self::Queue if !IS_COMPLETE => return,
             Self::Queue => return reading.failed = reading.take_queued().err(),
             Self::Scattered(first, entries) => {
                 let entries = entries.read();

@@ -17,7 +17,7 @@ use crate::catalog::Base;
 use crate::format::Marker;
 use crate::index::Row;
 use crate::model::DEFAULT_NAME;
-use crate::{DEFAULT_ID, Header, IS_COMPLETE, Isolation, Name, RecordsError, StreamRecord};
+use crate::{DEFAULT_ID, Header, Isolation, Name, RecordsError, StreamRecord};
 
 /// A page ends at about so many headers. Each takes ten times as much memory as an empty one counts for.
 const HEADERS_MAX: usize = 1 << 16;
@@ -234,7 +234,7 @@ impl Reading {
 
     /// Finds out whether the read needs the markers of aborts before its next record.
     pub(super) fn follow_aborts(&mut self) {
-        if !IS_COMPLETE || self.isolation == Isolation::Uncommitted || !self.candidates.is_empty() {
+        if self.isolation == Isolation::Uncommitted || !self.candidates.is_empty() {
             return;
         }
         let (seq, horizon) = (self.next_seq.unwrap_or(1), self.base.map_or(0, |base| base.horizon));
@@ -244,16 +244,12 @@ impl Reading {
     /// Returns the number before which the read knows what to do with each batch.
     pub(super) fn known_seq(&self) -> u64 {
         let takes_all = self.isolation == Isolation::Uncommitted || !self.candidates.is_empty();
-        if !IS_COMPLETE || takes_all {
-            self.end_seq
-        } else {
-            self.aborts.known_seq().min(self.end_seq)
-        }
+        if takes_all { self.end_seq } else { self.aborts.known_seq().min(self.end_seq) }
     }
 
     /// Returns whether the read needs markers of aborts next, and no records.
     pub(super) const fn wants_markers(&self) -> bool {
-        IS_COMPLETE && self.aborts.is_searching
+        self.aborts.is_searching
     }
 
     /// Returns the id under which the index has what the read needs for this number.
@@ -261,7 +257,7 @@ impl Reading {
         if let Some(id) = self.stream_id.filter(|_| self.wants_markers()) {
             return Marker::id_of(id);
         }
-        let base = self.base.filter(|base| IS_COMPLETE && seq < base.horizon);
+        let base = self.base.filter(|base| seq < base.horizon);
         base.map(|base| base.id).or(self.stream_id).unwrap_or(DEFAULT_ID)
     }
 

@@ -12,7 +12,7 @@ use super::reading::Goal;
 use super::{ReadError, Reading, StoredBatch, Undecoded};
 use crate::format::plain::Plain;
 use crate::format::{Batch, Body, RecordRef, check_kind};
-use crate::{DEFAULT_ID, IS_COMPLETE, RecordsError, StreamRecord};
+use crate::{DEFAULT_ID, RecordsError, StreamRecord};
 
 /// The queue takes no further batch when those in it have this size without compression.
 const QUEUED_BYTES_MAX: u64 = 4 << 20;
@@ -165,12 +165,12 @@ impl Reading {
     }
 
     fn leaves_all(&self) -> bool {
-        IS_COMPLETE && self.undecoded == Undecoded::All
+        self.undecoded == Undecoded::All
     }
 
     /// Returns whether a batch goes into the page as it is.
     fn leaves(&self, batch: &Batch<'_>) -> bool {
-        if !IS_COMPLETE || matches!(self.undecoded, Undecoded::Nothing | Undecoded::All) {
+        if matches!(self.undecoded, Undecoded::Nothing | Undecoded::All) {
             return self.leaves_all();
         }
         // The wanted part of a batch is decoded, so that no trimmed record leaves the node.

@@ -31,7 +31,7 @@ impl<'a> Draft<'a> {
             records.iter_mut().filter(|_| is_stamped).for_each(|record| record.time_ms = None);
             Content::List(records.into())
         };
-        if let Some(producer) = batch.transaction.as_ref().filter(|_| crate::IS_COMPLETE) {
+        if let Some(producer) = batch.transaction.as_ref() {
             content = Content::Transactional(self.enlist(id, producer)?, Box::new(content));
         }
         self.append(id, content, limit)

@@ -381,10 +381,7 @@ impl Draft<'_> {
         let stream = self.stream(id);
         let cut_seq = stream.extent.next_seq.saturating_sub(count);
         let is_open = || self.catalog().transactions.open_in(id).next().is_some();
-        crate::IS_COMPLETE
-            && count > 0
-            && cut_seq > 1
-            && (stream.aborted_seq > cut_seq || is_open())
+        count > 0 && cut_seq > 1 && (stream.aborted_seq > cut_seq || is_open())
     }
 
     /// Aborts the transactions whose time is over, and forgets idle transactional ids.
