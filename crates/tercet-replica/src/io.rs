@@ -7,7 +7,7 @@ use tercet_raft::{
     Envelope, Event, FetchOutcome, Incarnation, Message, NodeId, NodeSet, Rules, SlotState, Status,
     TransferError,
 };
-use tercet_streams::{StreamError, StreamRecord};
+use tercet_streams::{Appended, ProducerEpoch, StreamError, StreamRecord};
 use tercet_wal::Entry;
 
 use crate::forming::FormMessage;
@@ -74,9 +74,35 @@ pub struct Submitted {
     pub key_held_ms: Option<u64>,
     /// The members that are known to have the records durably.
     pub durable_on: NodeSet,
-    /// One number for each operation, or the two of a `TransactionStep::Init`. `first_seq` and `last_seq` mean
-    /// nothing unless there is one append.
+    /// The results as the log stores them: one number for each operation, except where [`Self::appended`] or
+    /// [`Self::instance`] decodes two. `first_seq` and `last_seq` mean nothing unless there is one append.
     pub results: Vec<u64>,
+}
+
+impl Submitted {
+    /// Returns the result of a request whose one operation appends.
+    ///
+    /// # Panics
+    /// May panic for another request.
+    pub fn appended(&self) -> Appended {
+        Appended::from_results(&self.results).expect("the request appends")
+    }
+
+    /// Returns the instance that a [`TransactionStep::Init`](crate::TransactionStep::Init) has made.
+    ///
+    /// # Panics
+    /// May panic for another request.
+    pub fn instance(&self) -> ProducerEpoch {
+        ProducerEpoch::from_results(&self.results).expect("the request initialises a producer")
+    }
+
+    /// Returns the id of the stream that the first operation has created, configured or deleted.
+    ///
+    /// # Panics
+    /// May panic for another request.
+    pub fn stream_id(&self) -> u64 {
+        *self.results.first().expect("the request has an operation")
+    }
 }
 
 /// The reason why records were not appended, or are not known to be.

@@ -9,11 +9,10 @@
 //! The requests of one call go to Raft in one step, so that they share a write and a message.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use tercet_raft::{EntryKind, EntryMeta, Index, Input, NodeId, RoleKind, SlotState, Time};
 use tercet_streams::format::{KIND_CATALOG, plain};
-use tercet_streams::{NewEntry, Producer, Proposal, Refusal, Write};
+use tercet_streams::{NewEntry, Origin, Proposal, Refusal, Write};
 use tercet_wal::{Disk, Entry, KIND_RECORDS};
 
 use super::refusals::{Answer, is_read};
@@ -26,8 +25,8 @@ use crate::io::{Effect, SubmitError};
 use crate::log_head::LogHead;
 use crate::version::VERSION_STREAMS;
 use crate::{
-    Action, ClientName, Command, MemberRequest, Operation, Request, RequestId, RequestName,
-    StreamError, StreamRefusal, Submit,
+    Action, ClientName, Command, MemberRequest, Operation, Request, RequestId, StreamError,
+    StreamRefusal, Submit,
 };
 
 const CATALOG_BEGINS: &str = "the log now has a catalog of streams and positions: retention.size counts \
@@ -118,38 +117,10 @@ impl<D: Disk> Replica<D> {
     }
 }
 
-/// Returns the part of a request that the streams decide on.
-fn write_of<'a>(request: &'a Request, label: &'a [u8], none: &'a Arc<[Operation]>) -> Write<'a> {
-    let producer = match (&request.command, &request.name) {
-        (Command::Register { producer }, _) => Some(Producer::Register(*producer)),
-        (_, RequestName::Producer(sequence)) => Some(Producer::Batch(*sequence)),
-        _ => None,
-    };
-    Write {
-        client: &request.client,
-        label,
-        is_remembered: matches!(request.name, RequestName::Key(_) | RequestName::Session(_)),
-        producer,
-        group: if let Command::Group(it) = &request.command { Some(it) } else { None },
-        transaction: if let Command::Transaction(it) = &request.command { Some(it) } else { None },
-        operations: if let Command::Operations(it) = &request.command { it } else { none },
-    }
-}
-
-/// Returns whether a refusal lets later requests of the connection pass. A Kafka producer has all its
-/// partitions on one connection, and a deleted topic or a batch that is too large must not stop the others.
+/// Returns whether a refusal lets later requests of the connection pass.
 fn concerns_one_partition(request: &Request, why: &SubmitError) -> bool {
-    let SubmitError::Stream(StreamError { why, .. }) = why else { return false };
     matches!(request.operations(), [Operation { action: Action::Produce { .. }, .. }])
-        && matches!(
-            why,
-            StreamRefusal::NotFound
-                | StreamRefusal::TooLarge { .. }
-                | StreamRefusal::BatchTooLarge { .. }
-                | StreamRefusal::KeyMissing
-                | StreamRefusal::Invalid(_)
-                | StreamRefusal::Transaction(_)
-        )
+        && matches!(why, SubmitError::Stream(error) if error.why.concerns_one_partition())
 }
 
 impl<D: Disk> Log<D> {
@@ -160,29 +131,24 @@ impl<D: Disk> Log<D> {
         request: &Request,
         group: &mut Group,
     ) -> Result<(), Fatal> {
-        let (label, mut encoded, none) =
-            (request.label(), std::mem::take(&mut self.encoder.label), Arc::default());
+        let (label, mut encoded) = (request.label(), std::mem::take(&mut self.encoder.label));
         encoded.clear();
         label.encode(&mut encoded);
-        let write = write_of(request, &encoded, &none);
-        let is_for_streams = write.producer.is_some()
-            || write.group.is_some()
-            || write.transaction.is_some()
-            || !write.operations.is_empty();
+        let origin = Origin { client: &request.client, label: &encoded };
         // A repetition, a trim and the beginning of the catalog look into the log, so all before must be there.
         if group.labels.contains(&label)
-            || write.operations.iter().any(|step| matches!(step.action, Action::Trim(_)))
-            || is_for_streams && self.streams.begins_catalog(&write)
+            || request.operations().iter().any(|step| matches!(step.action, Action::Trim(_)))
+            || request.write().is_some_and(|write| self.streams.begins_catalog(&write))
         {
             self.propose(host, group)?;
         }
         let mut decision =
-            self.admit(host.now, request).and_then(|()| self.consider(request, &label, &write));
+            self.admit(host.now, request).and_then(|()| self.consider(request, &label, origin));
         if let Ok(Decision::Propose(entry @ NewEntry { kind: KIND_CATALOG, .. })) = decision {
             decision = match self.propose_own(host, entry)? {
                 true => {
                     host.effects.push_back(Effect::info(CATALOG_BEGINS));
-                    self.consider(request, &label, &write)
+                    self.consider(request, &label, origin)
                 }
                 false => Err(SubmitError::CatchingUp),
             };
@@ -246,23 +212,19 @@ impl<D: Disk> Log<D> {
         &mut self,
         request: &Request,
         label: &RequestId,
-        write: &Write<'_>,
+        origin: Origin<'_>,
     ) -> Result<Decision, SubmitError> {
-        match &request.command {
-            Command::Member(change) => {
+        let write = request.write();
+        match (&request.command, &write) {
+            (Command::Member(change), _) => {
                 return self.consider_member(change).map_err(SubmitError::Member);
             }
-            Command::Revoke(name) => {
+            (Command::Revoke(name), _) => {
                 return Ok(Decision::Propose(NewEntry::new(KIND_REVOKE, name.to_string().into())));
             }
             // It needs neither the table of requests nor space, so it works when they fail.
-            _ if write.plain_trim().is_some() => return self.decide(write),
-            Command::Operations(_)
-            | Command::Group(_)
-            | Command::Transaction(_)
-            | Command::Recall
-            | Command::OpenSession { .. }
-            | Command::Register { .. } => {}
+            (_, Some(write)) if write.plain_trim().is_some() => return self.decide(origin, write),
+            _ => {}
         }
         let requests = &self.derived.requests;
         let lookup = requests.find(&request.client, label, self.encoder.log_time_ms);
@@ -287,14 +249,14 @@ impl<D: Disk> Log<D> {
                 None => SubmitError::DiskFull,
             },
             (_, Command::OpenSession { .. }) => {
-                return Ok(Decision::Propose(self.session_entry(write.client, write.label)));
+                return Ok(Decision::Propose(self.session_entry(origin.client, origin.label)));
             }
-            _ => return self.decide(write),
+            _ => return self.decide(origin, &write.expect("the other commands are answered")),
         })
     }
 
     /// Lets the streams decide on a new request.
-    fn decide(&mut self, write: &Write<'_>) -> Result<Decision, SubmitError> {
+    fn decide(&mut self, origin: Origin<'_>, write: &Write<'_>) -> Result<Decision, SubmitError> {
         if self.streams.begins_catalog(write) {
             if self.versions.cluster < VERSION_STREAMS {
                 return Err(SubmitError::UpgradeNeeded);
@@ -310,7 +272,7 @@ impl<D: Disk> Log<D> {
             return Err(SubmitError::NoReserve { bytes });
         }
         let lead = self.lead().expect("only a leader decides");
-        match self.streams.decide(&self.wal, &lead, write) {
+        match self.streams.decide(&self.wal, &lead, origin, write) {
             Ok(Proposal::Entry(entry)) => Ok(Decision::Propose(entry)),
             Ok(Proposal::Trim { last, .. }) if last < self.wal.first_index() => {
                 let first_seq = self.streams.first_in_log();

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tercet_streams::format::plain;
 use tercet_streams::{
-    Action, ClientName, GroupChange, Operation, Sequence, TransactionRequest, TrimTo,
+    Action, ClientName, GroupChange, Operation, Sequence, TransactionRequest, TrimTo, Write,
 };
 
 pub use self::label::{KEY_BYTES_MAX, RequestId, Unlisted};
@@ -131,6 +131,29 @@ impl Request {
         if let Command::Operations(operations) = &self.command { operations } else { &[] }
     }
 
+    /// Returns what the streams decide on, or `None` if the replica carries the request out by itself.
+    pub(crate) fn write(&self) -> Option<Write<'_>> {
+        Some(match &self.command {
+            Command::Operations(operations) => match (&self.name, &operations[..]) {
+                (&RequestName::Producer(sequence), [append]) if append.record_count() > 0 => {
+                    Write::Batch { sequence, append }
+                }
+                (name, _) => {
+                    let is_remembered =
+                        matches!(name, RequestName::Key(_) | RequestName::Session(_));
+                    Write::Operations { operations, is_remembered }
+                }
+            },
+            &Command::Register { producer } => Write::Register { producer },
+            Command::Group(change) => Write::Group(change),
+            Command::Transaction(request) => Write::Transaction(request),
+            Command::Recall
+            | Command::Member(_)
+            | Command::Revoke(_)
+            | Command::OpenSession { .. } => return None,
+        })
+    }
+
     /// Returns the number of records for all streams.
     pub fn record_count(&self) -> usize {
         self.operations().iter().map(Operation::record_count).sum()
@@ -138,10 +161,16 @@ impl Request {
 
     /// Returns whether the request cannot be forwarded. Kafka's clients send such ones to the leader themselves.
     pub fn is_local(&self) -> bool {
-        let is_local =
-            |it: &Operation| matches!(it.action, Action::Produce { .. } | Action::Commit { .. });
-        matches!(self.command, Command::Group(_) | Command::Transaction(_))
-            || self.operations().iter().any(is_local)
+        let is_local = |step: &Operation| {
+            matches!(step.action, Action::Produce { .. } | Action::Commit { .. })
+        };
+        self.write().is_some_and(|write| match write {
+            Write::Operations { .. } | Write::Batch { .. } => {
+                write.operations().iter().any(is_local)
+            }
+            Write::Register { .. } => false,
+            Write::Group(_) | Write::Transaction(_) => true,
+        })
     }
 
     /// Returns the label under which the log and the peers know the request.

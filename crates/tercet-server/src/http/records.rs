@@ -142,7 +142,7 @@ pub(crate) async fn submit(
     let action = Action::Append { records: values.into_iter().map(record).collect(), expect_next };
     let submission = submit(vec![Operation { stream, stream_id, action }])?;
     let done = context.propose(submission, taken, begun).await?;
-    let first_seq = done.results[0];
+    let first_seq = done.appended().first_seq;
     Ok(Json(v1::SubmitResponse {
         first_seq,
         last_seq: first_seq + count - 1,

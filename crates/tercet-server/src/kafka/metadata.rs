@@ -185,7 +185,7 @@ impl Client {
         match self.context.submit(submission, self.node().budget.nothing(), Instant::now()).await {
             Ok(done) => Ok(Found {
                 name,
-                stream_id: done.results[0],
+                stream_id: done.stream_id(),
                 partitions,
                 assignments: Assignments::default(),
             }),

@@ -26,8 +26,9 @@ use crate::catalog::{Catalog, Cut, Edit, Extent, ProducerChange, ProducerKey, St
 use crate::cuts::Unknown;
 use crate::format::{Batch, Body, Change, Content, Receipt, Span, millis, plain};
 use crate::{
-    Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, OPERATIONS_MAX,
-    Operation, PARTITIONS_MAX, Retention, Sequence, StreamError, StreamRefusal, TrimTo,
+    Action, Appended, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name,
+    OPERATIONS_MAX, Operation, PARTITIONS_MAX, Retention, Sequence, StreamError, StreamRefusal,
+    TrimTo,
 };
 
 /// The most settings of a topic, and the most bytes in the name and in the value of one.
@@ -91,10 +92,6 @@ impl Drop for Draft<'_> {
     fn drop(&mut self) {
         self.savepoint.into_iter().for_each(|savepoint| self.tip.roll_back(savepoint));
     }
-}
-
-fn refuse(stream: &Name) -> impl Fn(StreamRefusal) -> Refusal {
-    |why| Refusal::Stream(StreamError { stream: stream.clone(), why })
 }
 
 impl<'a> Draft<'a> {
@@ -181,7 +178,7 @@ impl<'a> Draft<'a> {
         let first_new_id = self.catalog().next_id;
         for (at, operation) in operations.iter().enumerate() {
             let Operation { stream, stream_id, action } = operation;
-            let refuse = &refuse(stream);
+            let refuse = &Refusal::of(stream);
             let found = self.catalog().find(stream.as_str()).map(|(id, found)| (id, found.extent));
             check(operation, &operations[..at])
                 .map_err(|why| refuse(StreamRefusal::Invalid(why)))?;
@@ -215,7 +212,9 @@ impl<'a> Draft<'a> {
                     self.append_if(id, records, *expect_next)
                 }
                 (Some((id, _)), Action::Produce { batch, sent_bytes }) => {
-                    self.produce((id, stream), batch, *sent_bytes)
+                    let appended = self.produce(id, batch, *sent_bytes).map_err(refuse)?;
+                    self.results.extend(appended.to_results());
+                    continue;
                 }
                 (
                     Some((id, _)),
@@ -228,7 +227,7 @@ impl<'a> Draft<'a> {
                 ),
                 (Some((id, _)), Action::RequireIdle { group, idle, deletes, prefixes }) => {
                     let result = self.require_idle(group, *idle, *deletes, prefixes);
-                    result.map_err(|why| Refusal::Stream(StreamError::without_stream(why)))?;
+                    result.map_err(Refusal::unnamed)?;
                     Ok(id)
                 }
                 (Some((id, _)), Action::Settings(changes)) => self.settings(id, changes),
@@ -272,9 +271,6 @@ impl<'a> Draft<'a> {
                 }
             };
             self.results.push(result.map_err(refuse)?);
-            if matches!(action, Action::Produce { .. }) && self.catalog().has_append_time(stream) {
-                self.results.push(self.receipt.time_of_day_ms);
-            }
         }
         if !self.catalog().transactions.pending.is_empty() {
             self.supersede_by(operations);
@@ -284,15 +280,15 @@ impl<'a> Draft<'a> {
             matches!(it.action, Action::Configure(_) | Action::Settings(_) | Action::CreateWith(..))
         };
         for Operation { stream, .. } in operations.iter().filter(is_setting) {
-            self.check_limits(stream).map_err(refuse(stream))?;
+            self.check_limits(stream).map_err(Refusal::of(stream))?;
         }
         Ok(())
     }
 
     /// Makes a producer known, unless it is.
-    pub(crate) fn register(&mut self, producer: u64) -> Result<(), Refusal> {
+    pub(crate) fn register(&mut self, producer: u64) -> Result<(), StreamRefusal> {
         let key = (self.receipt.client.clone(), producer);
-        self.admit(&key, None).map_err(|why| Refusal::Stream(StreamError::without_stream(why)))
+        self.admit(&key, None)
     }
 
     /// Adds the append of a producer. A repetition adds only the earlier result: when this entry is
@@ -304,7 +300,7 @@ impl<'a> Draft<'a> {
         find_cut: &FindCut<'_>,
     ) -> Result<(), Refusal> {
         let stream = &append.stream;
-        let refuse = &refuse(stream);
+        let refuse = &Refusal::of(stream);
         let key = (self.receipt.client.clone(), sequence.producer);
         let count = u32::try_from(append.record_count()).expect("far below 4 billion");
         let id = self.catalog().id_of(stream.as_str());
@@ -325,11 +321,13 @@ impl<'a> Draft<'a> {
                 return Err(refuse(StreamRefusal::SequenceReused));
             }
             self.repeats = Some((id, first_seq));
-            self.results.push(first_seq);
+            self.results.extend(Appended { first_seq, append_time_ms: None }.to_results());
             return Ok(());
         }
         self.add_all(std::slice::from_ref(append), find_cut)?;
-        let batch = Written { first: sequence.first, count, first_seq: self.results[0] };
+        let Appended { first_seq, .. } =
+            Appended::from_results(&self.results).expect("it was appended");
+        let batch = Written { first: sequence.first, count, first_seq };
         let (log_ms, stream, epoch) = (self.log_ms, stream.clone(), sequence.epoch);
         let write = ProducerChange::Write { log_ms, stream, epoch, batch };
         self.admit(&key, Some(write)).map_err(refuse)

@@ -34,7 +34,7 @@ use self::compactor::{Compactor, Input, Pass};
 pub use self::compactor::{KEYS_MAX, Obstacle};
 use self::draft::{Draft, FindCut, Tip};
 use self::expiry::{Expiry, ExpiryJob};
-pub use self::proposal::{NewEntry, Producer, Proposal, Refusal, Write};
+pub use self::proposal::{NewEntry, Origin, Proposal, Refusal, Write};
 pub use self::view::NodeView;
 use self::view::{Sizes, View};
 use crate::catalog::{Catalog, Cut};
@@ -170,6 +170,7 @@ impl<F: DiskFile> Streams<F> {
         &mut self,
         wal: &Wal<D>,
         lead: &Lead,
+        origin: Origin<'_>,
         write: &Write<'_>,
     ) -> Result<Proposal, Refusal> {
         // The next tick reports why this fails.
@@ -177,11 +178,11 @@ impl<F: DiskFile> Streams<F> {
             return Err(Refusal::NotReady);
         }
         if self.begins_catalog(write) {
-            return self.begin_catalog(wal, lead, write);
+            return self.begin_catalog(wal, lead, origin, write);
         }
         // The search for a cut needs the rest of this struct.
         let mut tip = self.leader.as_mut().and_then(|it| it.tip.take()).expect("it has caught up");
-        let proposal = self.decide_on(wal, &mut tip, lead, write);
+        let proposal = self.decide_on(wal, &mut tip, lead, origin, write);
         self.leader.as_mut().expect("it leads").tip = Some(tip);
         proposal
     }
@@ -191,22 +192,26 @@ impl<F: DiskFile> Streams<F> {
         wal: &Wal<D>,
         tip: &mut Tip,
         lead: &Lead,
+        origin: Origin<'_>,
         write: &Write<'_>,
     ) -> Result<Proposal, Refusal> {
-        if tip.catalog.is_plain() {
-            let draft = draft(tip, lead, write, &cut_nothing)?;
+        if let Write::Operations { operations, .. } = write
+            && tip.catalog.is_plain()
+        {
+            let draft = draft(tip, lead, origin, write, &cut_nothing)?;
             let Some(seq) = write.plain_trim() else {
-                return Ok(Proposal::Entry(draft.finish_plain(write.operations)));
+                return Ok(Proposal::Entry(draft.finish_plain(operations)));
             };
             let last = plain_trims::last_entry_before(&self.catalog, wal, seq)?;
             return Ok(Proposal::Trim { last, corrupt: None });
         }
         let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, (tip, id), to, lead.log_ms);
-        let stream =
-            || write.operations.last().map_or_else(Name::default_stream, |it| it.stream.clone());
-        let draft = draft(tip, lead, write, &find_cut)?;
-        if let Some(original) = draft.repeats {
-            self.check_retry(wal, original, &write.operations[0])?;
+        let stream = || {
+            write.operations().last().map_or_else(Name::default_stream, |last| last.stream.clone())
+        };
+        let draft = draft(tip, lead, origin, write, &find_cut)?;
+        if let (Some(original), Write::Batch { append, .. }) = (draft.repeats, write) {
+            self.check_retry(wal, original, append)?;
         }
         let entry = draft.finish();
         entry
@@ -219,6 +224,7 @@ impl<F: DiskFile> Streams<F> {
         &self,
         wal: &Wal<D>,
         lead: &Lead,
+        origin: Origin<'_>,
         write: &Write<'_>,
     ) -> Result<Proposal, Refusal> {
         let beginning = Beginning {
@@ -228,7 +234,7 @@ impl<F: DiskFile> Streams<F> {
         };
         let mut trial = Tip::new(self.catalog.clone());
         trial.catalog.begin(beginning, lead.next_seq);
-        draft(&mut trial, lead, write, &cut_nothing)?;
+        draft(&mut trial, lead, origin, write, &cut_nothing)?;
         Ok(Proposal::Entry(NewEntry::new(KIND_CATALOG, beginning.encode())))
     }
 
@@ -450,28 +456,24 @@ fn cut_nothing(tip: &Catalog, id: u64, _: TrimTo) -> Result<Cut, Unknown> {
 pub(crate) fn draft<'a>(
     tip: &'a mut Tip,
     lead: &Lead,
+    origin: Origin<'a>,
     write: &Write<'a>,
     find_cut: &FindCut<'_>,
 ) -> Result<Draft<'a>, Refusal> {
     // A plain entry has no digest, because anyone can calculate it from the values.
-    let has_digest = write.is_remembered && !tip.catalog.is_plain();
-    let digest = if has_digest { digest_of(write.operations) } else { 0 };
-    let receipt =
-        Receipt { digest, ..Receipt::new(lead.time_of_day_ms, write.client.clone(), write.label) };
+    let has_digest = write.is_remembered() && !tip.catalog.is_plain();
+    let digest = if has_digest { digest_of(write.operations()) } else { 0 };
+    let receipt = Receipt {
+        digest,
+        ..Receipt::new(lead.time_of_day_ms, origin.client.clone(), origin.label)
+    };
     let mut draft = Draft::new(tip, receipt, lead);
-    if let Some(change) = write.group {
-        let refuse = |why| Refusal::Stream(StreamError::without_stream(why));
-        draft.change_group(change).map_err(refuse)?;
-    }
-    if let Some(request) = write.transaction {
-        draft.transact(request)?;
-    }
-    match (write.producer, &write.operations[..]) {
-        (Some(Producer::Register(id)), []) => draft.register(id),
-        (Some(Producer::Batch(sequence)), [append]) if append.record_count() > 0 => {
-            draft.add_batch(sequence, append, find_cut)
-        }
-        (_, operations) => draft.add_all(operations, find_cut),
+    match *write {
+        Write::Operations { operations, .. } => draft.add_all(operations, find_cut),
+        Write::Batch { sequence, append } => draft.add_batch(sequence, append, find_cut),
+        Write::Register { producer } => draft.register(producer).map_err(Refusal::unnamed),
+        Write::Group(change) => draft.change_group(change).map_err(Refusal::unnamed),
+        Write::Transaction(request) => draft.transact(request),
     }?;
     Ok(draft)
 }

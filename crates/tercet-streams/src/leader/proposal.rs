@@ -8,48 +8,71 @@ use tercet_wal::ENTRY_HEADER_BYTES;
 use crate::cuts::Unknown;
 use crate::format::plain;
 use crate::{
-    Action, ClientName, GroupChange, Operation, Sequence, StreamError, TransactionRequest, TrimTo,
+    Action, ClientName, GroupChange, Name, Operation, Sequence, StreamError, StreamRefusal,
+    TransactionRequest, TrimTo,
 };
 
-/// The part of a client's request that the streams decide on.
+/// Who has sent a [`Write`], for its [receipt](crate::format::Receipt).
 #[derive(Clone, Copy, Debug)]
-pub struct Write<'a> {
+pub struct Origin<'a> {
     /// The client that asks.
     pub client: &'a ClientName,
-    /// The encoded name of the request, for its [receipt](crate::format::Receipt).
+    /// The encoded name of the request.
     pub label: &'a [u8],
-    /// Whether the replica remembers the label, so that the receipt needs a digest.
-    pub is_remembered: bool,
-    /// What the request does for an idempotent producer.
-    pub producer: Option<Producer>,
-    /// The change of a group. A request that has one has no operations.
-    pub group: Option<&'a GroupChange>,
-    /// The request about a transaction. It has no operations, either.
-    pub transaction: Option<&'a TransactionRequest>,
-    /// The steps, of which all happen or none.
-    pub operations: &'a Arc<[Operation]>,
 }
 
-/// A request of an idempotent producer.
+/// A request that the streams decide on.
 #[derive(Clone, Copy, Debug)]
-pub enum Producer {
-    /// Makes the producer with this id known.
-    Register(u64),
-    /// The one append of the request is this batch.
-    Batch(Sequence),
+pub enum Write<'a> {
+    /// Carries out all of some steps, or none.
+    Operations {
+        /// The steps.
+        operations: &'a Arc<[Operation]>,
+        /// Whether the replica remembers the request's name, so that the receipt needs a digest.
+        is_remembered: bool,
+    },
+    /// Appends a batch of an idempotent producer, unless it is a repetition.
+    Batch {
+        /// The producer's name for the batch.
+        sequence: Sequence,
+        /// An operation with records.
+        append: &'a Operation,
+    },
+    /// Makes an idempotent producer known.
+    Register {
+        /// Its id.
+        producer: u64,
+    },
+    /// Stores or deletes a group.
+    Group(&'a GroupChange),
+    /// Opens, extends or ends a transaction.
+    Transaction(&'a TransactionRequest),
 }
 
-impl Write<'_> {
+impl<'a> Write<'a> {
+    /// Returns its steps on streams, if it has any.
+    pub fn operations(&self) -> &'a [Operation] {
+        match *self {
+            Self::Operations { operations, .. } => operations,
+            Self::Batch { append, .. } => std::slice::from_ref(append),
+            Self::Register { .. } | Self::Group(_) | Self::Transaction(_) => &[],
+        }
+    }
+
+    pub(super) const fn is_remembered(&self) -> bool {
+        matches!(self, Self::Operations { is_remembered: true, .. })
+    }
+
     /// Returns whether a plain log can take the request, and stay plain.
     pub fn is_plain(&self) -> bool {
-        self.is_remembered && plain::as_append(self.operations).is_some()
+        self.is_remembered() && plain::as_append(self.operations()).is_some()
             || self.plain_trim().is_some()
     }
 
     /// Returns whether a step creates its stream, if that does not exist.
     pub(super) fn may_create_stream(&self) -> bool {
-        let mut named = self.operations.iter().filter(|step| !step.stream.is_default());
-        matches!(self.group, Some(GroupChange::Store { members: Some(_), .. }))
+        let mut named = self.operations().iter().filter(|step| !step.stream.is_default());
+        matches!(self, Self::Group(GroupChange::Store { members: Some(_), .. }))
             || named.any(|step| {
                 matches!(
                     step.action,
@@ -63,8 +86,8 @@ impl Write<'_> {
 
     /// Returns the first record to keep, if a trim of the log can stand for the request. That has no receipt.
     pub fn plain_trim(&self) -> Option<u64> {
-        let TrimTo::Before(seq) = plain::as_trim(self.operations)? else { return None };
-        (!self.is_remembered && self.producer.is_none()).then_some(seq)
+        let TrimTo::Before(seq) = plain::as_trim(self.operations())? else { return None };
+        (!self.is_remembered()).then_some(seq)
     }
 }
 
@@ -126,5 +149,17 @@ pub enum Refusal {
 impl From<Unknown> for Refusal {
     fn from(_: Unknown) -> Self {
         Self::NotReady
+    }
+}
+
+impl Refusal {
+    /// Returns a function that makes the refusal of a request for this stream.
+    pub(crate) fn of(stream: &Name) -> impl Fn(StreamRefusal) -> Self {
+        |why| Self::Stream(StreamError { stream: stream.clone(), why })
+    }
+
+    /// Returns the refusal of a request that names no stream.
+    pub(crate) fn unnamed(why: impl Into<StreamRefusal>) -> Self {
+        Self::Stream(StreamError::without_stream(why.into()))
     }
 }

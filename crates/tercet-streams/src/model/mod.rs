@@ -16,6 +16,7 @@ mod name;
 mod operation;
 mod record;
 mod refusal;
+mod results;
 mod transaction;
 
 pub use self::client::ClientName;
@@ -31,6 +32,7 @@ pub use self::operation::{
 };
 pub use self::record::{Header, Headers, NewRecord, StreamRecord};
 pub use self::refusal::{StreamError, StreamRefusal};
+pub use self::results::Appended;
 pub use self::transaction::{
     Connection, Isolation, PendingOffset, PendingOffsets, ProducerEpoch, TRANSACTION_TIMEOUT_MAX,
     TransactionInfo, TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,

@@ -39,7 +39,7 @@ pub enum Action {
         expect_next: Option<u64>,
     },
     /// Appends a batch of a Kafka client to a stream that exists, under the settings of its topic. The result is
-    /// the number of the first record. If the records get the leader's time, that is a second result.
+    /// an [`Appended`](super::Appended).
     Produce {
         /// The records. From cluster version 4 on, they are stored as they came, except in `default`.
         batch: Box<RecordBatch>,

@@ -150,6 +150,22 @@ pub enum StreamRefusal {
     Invalid(&'static str),
 }
 
+impl StreamRefusal {
+    /// Returns whether a batch that is refused for this lets later ones of its connection pass. A Kafka producer has
+    /// all its partitions on one connection, and a deleted topic or a batch that is too large must not stop the others.
+    pub const fn concerns_one_partition(&self) -> bool {
+        matches!(
+            self,
+            Self::NotFound
+                | Self::TooLarge { .. }
+                | Self::BatchTooLarge { .. }
+                | Self::KeyMissing
+                | Self::Invalid(_)
+                | Self::Transaction(_)
+        )
+    }
+}
+
 fn describe_position(consumer: &ConsumerName, position: u64) -> String {
     match position {
         0 => format!("the consumer {consumer} has no position"),

@@ -65,7 +65,7 @@ pub struct TransactionRequest {
 /// The kinds of [`TransactionRequest`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TransactionStep {
-    /// Fences all earlier instances, and aborts their transaction. The results are the producer id and the epoch.
+    /// Fences all earlier instances, and aborts their transaction. The result is the new [`ProducerEpoch`].
     Init {
         /// The time after which the leader aborts each of its transactions.
         timeout: Duration,

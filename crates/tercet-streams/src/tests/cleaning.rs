@@ -15,10 +15,10 @@ fn situation(log: &str) -> Situation {
     let (mut pair, mut entries) = (Pair::new(), vec![entry(1, KIND_CATALOG, (1, 0), &[])]);
     let bytes = usize::try_from(SEGMENT).unwrap() - 320;
     for letter in log.chars() {
-        entries.push(pair.decide(None, &[on(&letter.to_string(), append(1, bytes))]).unwrap());
+        entries.push(pair.decide(&[on(&letter.to_string(), append(1, bytes))]).unwrap());
     }
     let delete = [on("x", Action::Create(Retention::default())), on("x", Action::Delete)];
-    entries.push(pair.decide(None, &delete).unwrap());
+    entries.push(pair.decide(&delete).unwrap());
     Situation::new(pair.follower, entries)
 }
 

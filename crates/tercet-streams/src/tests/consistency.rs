@@ -15,7 +15,7 @@ fn catalog() -> Catalog {
         vec![on("a", Action::Trim(TrimTo::Keep(0)))],
         vec![on("a", append(2, 0))],
     ];
-    steps.iter().for_each(|operations| drop(pair.decide(None, operations).unwrap()));
+    steps.iter().for_each(|operations| drop(pair.decide(operations).unwrap()));
     pair.follower
 }
 

@@ -66,7 +66,7 @@ proptest! {
     #[test]
     fn records_come_back_as_they_were(records in records()) {
         let append = Action::Append { records: records.clone(), expect_next: None };
-        let entry = Pair::new().decide(None, &[Operation::new("a".parse().unwrap(), append)]).unwrap();
+        let entry = Pair::new().decide( &[Operation::new("a".parse().unwrap(), append)]).unwrap();
         let batch = Body::of(&entry).unwrap().batches().next().unwrap();
         let read: Vec<_> = batch.listed().map(|record| StreamRecord { seq: 0, ..record.into_record(&entry.frame) }).collect();
         let expected = records.into_iter().map(|NewRecord { value, key, headers, time_ms }| {
@@ -82,14 +82,14 @@ proptest! {
         for (at, operations) in requests.into_iter().enumerate() {
             pair.may_extend = at >= upgrade_at / 2;
             pair.client = ClientName::new(&"c".repeat(at % 3)).unwrap_or_default();
-            let _ = pair.decide(None, &operations);
+            let _ = pair.decide( &operations);
             pair.check();
         }
     }
 
     #[test]
     fn no_change_of_an_entry_causes_a_panic(operations in operations(), at: prop::sample::Index, byte: u8, may_extend: bool) {
-        let Ok(whole) = Pair { may_extend, ..Pair::new() }.decide(None, &operations) else { return Ok(()) };
+        let Ok(whole) = Pair { may_extend, ..Pair::new() }.decide( &operations) else { return Ok(()) };
         let mut body = whole.body().to_vec();
         let at = at.index(body.len());
         body[at] = byte;
@@ -116,7 +116,7 @@ fn an_entry_fits_though_it_lists_its_changes_before_its_batches() {
     let at_end = Action::Position { consumer, next_seq: Some(3), expect_seq: None, note };
     for then in [at_end, Action::Delete] {
         let mut pair = Pair::new();
-        pair.decide(None, &[on("a", append(2, 0)), on("a", then)]).unwrap();
+        pair.decide(&[on("a", append(2, 0)), on("a", then)]).unwrap();
         pair.check();
     }
 }
@@ -136,7 +136,7 @@ fn a_partition_has_one_name() {
 fn partitions_are_created_changed_and_deleted_together() {
     let mut pair = Pair::new();
     let mut ask = |stream: &str, action| {
-        pair.decide(None, &[Operation::new(stream.parse().unwrap(), action)]).ok()?;
+        pair.decide(&[Operation::new(stream.parse().unwrap(), action)]).ok()?;
         let limit = |info: StreamInfo| format!("{} {:?}", info.name, info.retention.records);
         Some(pair.tip.catalog.list("").map(limit).collect::<Vec<_>>().join(", "))
     };
@@ -176,15 +176,8 @@ fn the_digest_covers_the_stream_and_not_the_condition() {
 fn the_same_draft_is_a_plain_entry_or_a_batch() {
     let operations = &Arc::from([Operation::of_values(vec!["a".into(), "".into()], Some(1))]);
     let client = &ClientName::new("shop").unwrap();
-    let write = Write {
-        client,
-        label: b"\x02\x01k",
-        is_remembered: true,
-        producer: None,
-        group: None,
-        transaction: None,
-        operations,
-    };
+    let origin = Origin { client, label: b"\x02\x01k" };
+    let write = Write::Operations { operations, is_remembered: true };
     let lead = Lead {
         term: 1,
         next_seq: 1,
@@ -196,7 +189,8 @@ fn the_same_draft_is_a_plain_entry_or_a_batch() {
     for catalog in [Catalog::plain(1, 1), begun()] {
         let (mut tip, mut follower) = (Tip::new(catalog.clone()), catalog);
         let draft =
-            leader::draft(&mut tip, &lead, &write, &|it, id, _| Ok(it.extent(id).cut)).unwrap();
+            leader::draft(&mut tip, &lead, origin, &write, &|it, id, _| Ok(it.extent(id).cut))
+                .unwrap();
         let new = if follower.is_plain() {
             draft.finish_plain(operations)
         } else {
@@ -206,11 +200,12 @@ fn the_same_draft_is_a_plain_entry_or_a_batch() {
         assert_eq!((entry.frame.len(), new.kind == 2), (new.bytes(), follower.is_plain()));
         assert_eq!(Vec::from_iter(values_of(&entry).unwrap()), [&b"a"[..], b""]);
         let receipt = Receipt::of(&entry).unwrap();
-        assert_eq!((&receipt.client, receipt.label), (client, write.label));
+        assert_eq!((&receipt.client, receipt.label), (client, origin.label));
         assert_eq!((receipt.digest, receipt.record_count), (digest_of(operations), 2));
         follower.apply(&entry).unwrap();
         assert_eq!((tip.catalog.default_seqs(), follower.default_seqs()), (1..3, 1..3));
-        let again = leader::draft(&mut tip, &lead, &write, &|it, id, _| Ok(it.extent(id).cut));
+        let again =
+            leader::draft(&mut tip, &lead, origin, &write, &|it, id, _| Ok(it.extent(id).cut));
         let Err(Refusal::Stream(error)) = again else { panic!("it expects record 1") };
         assert_eq!(error.why, StreamRefusal::Conflict { next_seq: 3 });
     }

@@ -223,11 +223,13 @@ impl Pair {
     /// Returns the refusal of a request, if it gets one.
     fn refusal_of(&mut self, request: Request) -> Option<StreamRefusal> {
         let result = match request {
-            Request::Operations(operations) => self.decide(None, &operations),
-            Request::Register(id) => self.decide(Some(Producer::Register(id)), &[]),
-            Request::Batch(name, append) => self.decide(Some(Producer::Batch(name)), &[append]),
-            Request::Group(change) => self.decide_on(None, Some(&change), &[]),
-            Request::Transaction(request) => self.decide_all(None, (None, Some(&request)), &[]),
+            Request::Operations(operations) => self.decide(&operations),
+            Request::Register(id) => self.decide_on(Write::Register { producer: id }),
+            Request::Batch(name, append) => {
+                self.decide_on(Write::Batch { sequence: name, append: &append })
+            }
+            Request::Group(change) => self.decide_on(Write::Group(&change)),
+            Request::Transaction(request) => self.decide_on(Write::Transaction(&request)),
             Request::Sweep(ms) => {
                 self.log_ms += u64::from(ms);
                 self.sweep(Some(Duration::from_mins(1)));
@@ -283,7 +285,7 @@ fn an_entry_of_release_0_3_0_with_the_greatest_producer_id_is_applied() {
     let Request::Transaction(request) = init(Some(ProducerEpoch::new(NAMED, 0))) else {
         unreachable!()
     };
-    let made = Pair::extended().decide_all(None, (None, Some(&request)), &[]).unwrap();
+    let made = Pair::extended().decide_on(Write::Transaction(&request)).unwrap();
     let mut body = made.body().to_vec();
     let at = body.windows(8).position(|bytes| bytes == NAMED.to_le_bytes()).unwrap();
     body[at..at + 8].copy_from_slice(&i64::MAX.to_le_bytes());

@@ -13,7 +13,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl Pair {
     pub(super) fn run(&mut self, stream: &str, action: Action) -> Result<Entry, StreamRefusal> {
-        self.decide(None, &[on(stream, action)])
+        self.decide(&[on(stream, action)])
     }
 
     pub(super) fn store(
@@ -25,11 +25,11 @@ impl Pair {
         let members = (!members.is_empty()).then(|| members.to_vec().into());
         let (group, protocol_type) = (name.parse().unwrap(), "consumer".to_owned());
         let change = GroupChange::Store { group, generation, protocol_type, members };
-        self.decide_on(None, Some(&change), &[])
+        self.decide_on(Write::Group(&change))
     }
 
     pub(super) fn delete(&mut self, name: &str) -> Result<(), StreamRefusal> {
-        self.decide_on(None, Some(&GroupChange::Delete(name.parse().unwrap(), Vec::new())), &[])
+        self.decide_on(Write::Group(&GroupChange::Delete(name.parse().unwrap(), Vec::new())))
             .map(drop)
     }
 
@@ -85,7 +85,7 @@ fn an_operator_moves_or_deletes_only_a_group_that_is_unused() {
     let to_first = Action::Position { consumer, next_seq: Some(1), expect_seq: None, note };
     let reset = [on("default", require_idle("g", 0, false)), on("a", to_first)];
     let offset = |pair: &Pair| Some(pair.follower.consumer("g")?.position("a")?.next_seq);
-    assert_eq!(pair.decide(None, &reset).err(), Some(StreamRefusal::HasMembers));
+    assert_eq!(pair.decide(&reset).err(), Some(StreamRefusal::HasMembers));
     assert_eq!(
         pair.run("default", require_idle("g", 0, true)).err(),
         Some(StreamRefusal::HasMembers)
@@ -93,7 +93,7 @@ fn an_operator_moves_or_deletes_only_a_group_that_is_unused() {
     assert_eq!(offset(&pair), Some(7));
 
     pair.store("g", 2, b"").unwrap();
-    pair.decide(None, &reset).unwrap();
+    pair.decide(&reset).unwrap();
     assert_eq!(offset(&pair), Some(1));
 
     pair.log_ms += DAY_MS - 1;
@@ -109,7 +109,7 @@ fn a_creation_with_partitions_can_be_repeated_and_grows_nothing() {
     let mut pair = Pair::extended();
     let mut with = |first: Action, count| {
         let operations = [on("a", first), on("a", Action::Partition { count, create: None })];
-        let result = pair.decide(None, &operations).map(drop);
+        let result = pair.decide(&operations).map(drop);
         (result, pair.follower.partitions_of("a").len())
     };
     let [create, set] = [Action::Create, Action::Configure].map(|it| it(Retention::default()));
@@ -233,8 +233,7 @@ fn three_thousand_groups_fit_on_a_hundred_partitions_and_leave_room() {
     let streams: Vec<_> = pair.follower.list("").take(100).map(|it| it.name.to_string()).collect();
     let commit_all = |pair: &mut Pair, number: usize, note: &str| {
         let action = commit(&format!("console-consumer-{number:036}"), None, 1 << 40, note);
-        pair.decide(None, &Vec::from_iter(streams.iter().map(|it| on(it, action.clone()))))
-            .map(drop)
+        pair.decide(&Vec::from_iter(streams.iter().map(|it| on(it, action.clone())))).map(drop)
     };
     pair.client = "greedy".parse().unwrap();
     let count = (0..).take_while(|number| commit_all(&mut pair, *number, "").is_ok()).count();

@@ -92,53 +92,26 @@ impl Pair {
         }
     }
 
+    fn decide(&mut self, operations: &[Operation]) -> Result<Entry, StreamRefusal> {
+        self.decide_on(Write::Operations { operations: &operations.into(), is_remembered: true })
+    }
+
     /// Decides on a request, whose trims remove all records. Returns its entry.
-    fn decide(
-        &mut self,
-        producer: Option<Producer>,
-        operations: &[Operation],
-    ) -> Result<Entry, StreamRefusal> {
-        self.decide_on(producer, None, operations)
-    }
-
-    fn decide_on(
-        &mut self,
-        producer: Option<Producer>,
-        group: Option<&GroupChange>,
-        operations: &[Operation],
-    ) -> Result<Entry, StreamRefusal> {
-        self.decide_all(producer, (group, None), operations)
-    }
-
-    fn decide_all(
-        &mut self,
-        producer: Option<Producer>,
-        (group, transaction): (Option<&GroupChange>, Option<&TransactionRequest>),
-        operations: &[Operation],
-    ) -> Result<Entry, StreamRefusal> {
-        let (lead, client, operations) = (self.lead(), &self.client, &Arc::from(operations));
-        let write = Write {
-            client,
-            label: b"\x02\x01k",
-            is_remembered: true,
-            producer,
-            group,
-            transaction,
-            operations,
-        };
-        let new = match leader::draft(&mut self.tip, &lead, &write, &|catalog, id, _| {
+    fn decide_on(&mut self, write: Write<'_>) -> Result<Entry, StreamRefusal> {
+        let (lead, origin) = (self.lead(), Origin { client: &self.client, label: b"\x02\x01k" });
+        let new = match leader::draft(&mut self.tip, &lead, origin, &write, &|catalog, id, _| {
             Ok(catalog.extent(id).end())
         }) {
             Ok(draft) => draft.finish()?,
             Err(Refusal::Stream(error)) => {
                 let names_stream = error.to_string().starts_with("stream ");
-                let has_stream = !operations.is_empty()
+                let has_stream = !write.operations().is_empty()
                     || matches!(
                         error.why,
                         StreamRefusal::NotFound
                             | StreamRefusal::Recreated
                             | StreamRefusal::Invalid(_)
-                    ) && transaction.is_some();
+                    ) && matches!(write, Write::Transaction(_));
                 assert!(has_stream || !names_stream, "{error}");
                 return Err(error.why);
             }

@@ -143,7 +143,7 @@ fn a_negative_offset_is_no_position() {
 fn an_idle_group_leaves_the_consumer_of_the_same_name() {
     for (is_swept, is_upgraded) in [(true, false), (false, false), (true, true)] {
         let mut pair = Pair { may_extend: !is_upgraded, ..Pair::new() };
-        pair.decide(None, &[on("a", append(1, 0)), on("b", append(1, 0)), on("b", position("g"))])
+        pair.decide(&[on("a", append(1, 0)), on("b", append(1, 0)), on("b", position("g"))])
             .unwrap();
         pair.may_extend = true;
         pair.run("b", position("g")).unwrap();
@@ -163,7 +163,7 @@ fn an_idle_group_leaves_the_consumer_of_the_same_name() {
 fn a_deletion_is_refused_if_a_neighbour_has_stored_or_sent_an_offset_meanwhile() {
     let delete = |pair: &mut Pair, prefixes: &[&str]| {
         let prefixes = prefixes.iter().map(ToString::to_string).collect();
-        pair.decide_on(None, Some(&GroupChange::Delete("g".parse().unwrap(), prefixes)), &[]).err()
+        pair.decide_on(Write::Group(&GroupChange::Delete("g".parse().unwrap(), prefixes))).err()
     };
     for is_pending in [false, true] {
         let mut pair = Pair::with_streams();
@@ -184,8 +184,7 @@ fn a_group_with_a_long_name_expires_in_several_entries() {
     let (mut pair, name) = (Pair::with_streams(), "n".repeat(CONSUMER_BYTES_MAX));
     pair.run("b", position(&name)).unwrap();
     for stream in (0..600).map(|number| format!("s{number}")) {
-        pair.decide(None, &[on(&stream, append(1, 0)), on(&stream, commit(&name, None, 1, ""))])
-            .unwrap();
+        pair.decide(&[on(&stream, append(1, 0)), on(&stream, commit(&name, None, 1, ""))]).unwrap();
     }
     pair.log_ms += 2000;
     while pair.sweep(Some(SECOND)) {}
@@ -217,8 +216,12 @@ fn a_batch_repeats_none_of_an_earlier_transaction() {
             let by = pair.begin("t");
             let mut batch = Box::new(RecordBatch::of(&[NewRecord::default()], false));
             batch.transaction = Some(("t".into(), by));
-            let name = Producer::Batch(Sequence { producer: 7, epoch: 0, first });
-            pair.decide(Some(name), &[on("a", Action::Produce { batch, sent_bytes: 0 })]).is_ok()
+            let name = Sequence { producer: 7, epoch: 0, first };
+            pair.decide_on(Write::Batch {
+                sequence: name,
+                append: &on("a", Action::Produce { batch, sent_bytes: 0 }),
+            })
+            .is_ok()
         };
         assert_eq!([0, 0].map(|first| write(&mut pair, first)), [true; 2]);
         pair.end("t", commits);

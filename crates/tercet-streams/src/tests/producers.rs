@@ -7,7 +7,7 @@ const MINUTE_MS: u64 = 60_000;
 
 impl Pair {
     fn register(&mut self, producer: u64) -> Result<(), StreamRefusal> {
-        self.decide(Some(Producer::Register(producer)), &[]).map(drop)
+        self.decide_on(Write::Register { producer }).map(drop)
     }
 
     /// Appends two records, and returns the sequence number of the first.
@@ -16,14 +16,15 @@ impl Pair {
         stream: &str,
         (producer, epoch, first): (u64, u16, u32),
     ) -> Result<u64, StreamRefusal> {
-        let batch = Producer::Batch(Sequence { producer, epoch, first });
-        let entry = self.decide(Some(batch), &[on(stream, append(2, 0))])?;
+        let batch = Sequence { producer, epoch, first };
+        let entry =
+            self.decide_on(Write::Batch { sequence: batch, append: &on(stream, append(2, 0)) })?;
         Ok(Receipt::of(&entry).unwrap().results().next().unwrap())
     }
 
     fn change(&mut self, steps: &[(&str, Action)]) -> Result<(), StreamRefusal> {
         let operations: Vec<_> = steps.iter().map(|(name, it)| on(name, it.clone())).collect();
-        self.decide(None, &operations).map(drop)
+        self.decide(&operations).map(drop)
     }
 }
 

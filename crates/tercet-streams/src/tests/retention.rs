@@ -36,7 +36,7 @@ fn with_stream(stream: &str, limits: Retention) -> (Pair, Situation, Index<MemFi
         let mut operations = vec![on(stream, append(10, 960))];
         operations
             .extend((stream != DEFAULT_STREAM).then(|| on(stream, Action::Configure(limits))));
-        let entry = pair.decide(None, &operations).unwrap();
+        let entry = pair.decide(&operations).unwrap();
         index.add(&entry, EntryPlace { index: at, offset: 0, bytes: 0 }, &pair.follower, u64::MAX);
         entries.push(entry);
     }
@@ -94,7 +94,7 @@ fn a_size_that_a_kafka_client_has_set_keeps_the_newest_batch() {
         let changes = vec![("retention.bytes".to_owned(), is_of_kafka.then(|| "1".to_owned()))];
         let settings = Action::Settings(changes);
         pair.may_extend = true;
-        pair.decide(None, &[on("a", Action::Configure(limits)), on("a", settings)]).unwrap();
+        pair.decide(&[on("a", Action::Configure(limits)), on("a", settings)]).unwrap();
         (at.catalog, at.node.log_ms) = (pair.follower.clone(), 30);
         expire(&mut Expiry::new(), &mut pair, &at, &index);
         assert_eq!(pair.tip.catalog.find("a").unwrap().1.extent.cut.first_seq, first_seq);

@@ -15,7 +15,7 @@ impl Pair {
         step: TransactionStep,
     ) -> Result<(), StreamRefusal> {
         let request = TransactionRequest { id: id.into(), step };
-        self.decide_all(None, (None, Some(&request)), &[]).map(drop)
+        self.decide_on(Write::Transaction(&request)).map(drop)
     }
 
     fn init_with(
@@ -36,11 +36,11 @@ impl Pair {
 
     /// Opens a transaction that has one record in the stream `s`.
     fn open(&mut self, id: &str, by: ProducerEpoch) -> Result<(), StreamRefusal> {
-        self.decide(None, &[on("s", Action::Create(Retention::default()))])?;
+        self.decide(&[on("s", Action::Create(Retention::default()))])?;
         self.transact(id, TransactionStep::Add(by, OVER, vec!["s".parse().unwrap()]))?;
         let mut batch = Box::new(RecordBatch::of(&[NewRecord::default()], false));
         batch.transaction = Some((id.into(), by));
-        self.decide(None, &[on("s", Action::Produce { batch, sent_bytes: 0 })]).map(drop)
+        self.decide(&[on("s", Action::Produce { batch, sent_bytes: 0 })]).map(drop)
     }
 
     fn phases(&self) -> Vec<TransactionPhase> {

@@ -1,6 +1,6 @@
 //! The part of a draft that begins passes, and appends their survivors.
 
-use super::{Draft, FindCut, refuse};
+use super::{Draft, FindCut};
 use crate::catalog::PassStep;
 use crate::format::{Change, Content, Survivors};
 use crate::leader::Refusal;
@@ -18,7 +18,7 @@ impl Draft<'_> {
             let settings = catalog.compaction_of(stream);
             let lag = settings
                 .ok_or(StreamRefusal::Invalid(NOT_COMPACTED))
-                .map_err(refuse(name))?
+                .map_err(Refusal::of(name))?
                 .min_lag;
             let wanted_seq = match lag.is_zero() {
                 true => stream.extent.next_seq,
@@ -28,7 +28,7 @@ impl Draft<'_> {
                 let is_first = stream.compacted.is_none();
                 self.change(id, Change::Pass(PassStep::Want(wanted_seq)));
                 if is_first {
-                    self.check_room_of(id).map_err(refuse(name))?;
+                    self.check_room_of(id).map_err(Refusal::of(name))?;
                 }
             }
         }

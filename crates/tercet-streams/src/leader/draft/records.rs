@@ -3,17 +3,17 @@
 use super::Draft;
 use crate::catalog::Extent;
 use crate::format::{Batch, Content, OVERHEAD_BYTES, Span};
-use crate::{DEFAULT_ID, Name, NewRecord, RecordBatch, StreamRefusal};
+use crate::{Appended, DEFAULT_ID, NewRecord, RecordBatch, StreamRefusal};
 
 impl<'a> Draft<'a> {
     /// Appends a batch of a Kafka client.
     pub(super) fn produce(
         &mut self,
-        (id, stream): (u64, &Name),
+        id: u64,
         batch: &'a RecordBatch,
         bytes: usize,
-    ) -> Result<u64, StreamRefusal> {
-        let catalog = self.catalog();
+    ) -> Result<Appended, StreamRefusal> {
+        let (catalog, stream) = (self.catalog(), &self.stream(id).name);
         let limit = catalog.setting(stream, "max.message.bytes");
         if let Some(limit) = limit.and_then(|it| it.parse().ok()).filter(|limit| bytes > *limit) {
             return Err(StreamRefusal::BatchTooLarge { bytes, limit });
@@ -34,7 +34,8 @@ impl<'a> Draft<'a> {
         if let Some(producer) = batch.transaction.as_ref() {
             content = Content::Transactional(self.enlist(id, producer)?, Box::new(content));
         }
-        self.append(id, content, limit)
+        let append_time_ms = is_stamped.then_some(self.receipt.time_of_day_ms);
+        Ok(Appended { first_seq: self.append(id, content, limit)?, append_time_ms })
     }
 
     pub(super) fn append_if(

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Draft, refuse};
+use super::Draft;
 use crate::catalog::{
     LastUse, Offset, Transaction, TransactionChange, TransactionKey, TransactionState,
 };
@@ -41,10 +41,6 @@ pub(super) enum Superseding {
     Commit(u32),
     Store,
     Deletion,
-}
-
-fn unnamed(why: impl Into<StreamRefusal>) -> Refusal {
-    Refusal::Stream(StreamError::without_stream(why.into()))
 }
 
 /// Returns the epoch that fences an instance. No producer is given that epoch.
@@ -94,34 +90,37 @@ impl Draft<'_> {
     /// Adds a request about a transaction.
     pub(crate) fn transact(&mut self, request: &TransactionRequest) -> Result<(), Refusal> {
         if !self.catalog().is_extended() {
-            return Err(unnamed(StreamRefusal::UpgradeNeeded));
+            return Err(Refusal::unnamed(StreamRefusal::UpgradeNeeded));
         } else if request.id.len() > CONSUMER_BYTES_MAX {
-            return Err(unnamed(StreamRefusal::Invalid("the transactional id is too long")));
+            return Err(Refusal::unnamed(StreamRefusal::Invalid(
+                "the transactional id is too long",
+            )));
         }
         let key = &(self.receipt.client.clone(), Arc::clone(&request.id));
         let before = self.catalog().transactions.usage.bytes();
         match &request.step {
             TransactionStep::Init { timeout, new_producer, holds } => {
-                self.init(key, *timeout, *new_producer, *holds).map_err(unnamed)?;
+                self.init(key, *timeout, *new_producer, *holds).map_err(Refusal::unnamed)?;
             }
             TransactionStep::Add(by, over, streams) => {
-                self.add_streams(key, (*by, *over), streams)?;
+                self.add_streams(key, *by, *over, streams)?;
             }
             TransactionStep::Offsets(by, over, offsets) => {
-                self.add_offsets(key, (*by, *over), offsets)?;
+                self.add_offsets(key, *by, *over, offsets)?;
             }
             TransactionStep::End(by, over, commits) => {
-                self.end(key, (*by, *over), *commits).map_err(unnamed)?;
+                self.end(key, *by, *over, *commits).map_err(Refusal::unnamed)?;
             }
             TransactionStep::Cancel(client, of) => {
-                self.cancel(&(client.clone(), Arc::clone(&request.id)), *of).map_err(unnamed)?;
+                self.cancel(&(client.clone(), Arc::clone(&request.id)), *of)
+                    .map_err(Refusal::unnamed)?;
             }
         }
         let usage = &self.catalog().transactions.usage;
         let is_init = matches!(request.step, TransactionStep::Init { .. });
         let reserved = if is_init { RESERVED_BYTES } else { 0 };
         let fits = usage.bytes() <= before || usage.has_room(&key.0, reserved);
-        fits.then_some(()).ok_or_else(|| unnamed(TransactionRefusal::TooMany))
+        fits.then_some(()).ok_or_else(|| Refusal::unnamed(TransactionRefusal::TooMany))
     }
 
     fn init(
@@ -138,7 +137,7 @@ impl Draft<'_> {
         let known = self.transaction(key).map(|it| it.state);
         let old = known.filter(|it| it.generation == self.generation);
         if let Some(old) = old.filter(|old| holds.is_some() && old.previous == holds) {
-            self.results.extend([old.holder.producer(), old.holder.epoch().into()]);
+            self.results.extend(old.holder.to_results());
             return Ok(());
         }
         // An instance whose id has expired goes on as a new one.
@@ -160,24 +159,25 @@ impl Draft<'_> {
             last_offsets: LastUse::default(),
         };
         self.abort(key, state);
-        self.results.extend([holder.producer(), holder.epoch().into()]);
+        self.results.extend(holder.to_results());
         self.admit(&(key.0.clone(), holder.producer()), None)
     }
 
     fn add_streams(
         &mut self,
         key: &TransactionKey,
-        (by, over): (ProducerEpoch, Connection),
+        by: ProducerEpoch,
+        over: Connection,
         streams: &[Name],
     ) -> Result<(), Refusal> {
-        let mut state = self.held_by(key, by).map_err(unnamed)?;
-        state.last_control = self.next_use(state.last_control, over).map_err(unnamed)?;
+        let mut state = self.held_by(key, by).map_err(Refusal::unnamed)?;
+        state.last_control = self.next_use(state.last_control, over).map_err(Refusal::unnamed)?;
         let (added, mut ids) =
             (&self.transaction(key).expect("it is held").streams, BTreeSet::new());
         // The batch for `default` is refused instead, because only that response has room for the reason.
         for name in streams.iter().filter(|name| !name.is_default()) {
             let id = self.catalog().id_of(name.as_str());
-            ids.insert(id.ok_or(StreamRefusal::NotFound).map_err(refuse(name))?);
+            ids.insert(id.ok_or(StreamRefusal::NotFound).map_err(Refusal::of(name))?);
         }
         ids.retain(|id| !added.contains_key(id));
         let growing =
@@ -189,21 +189,24 @@ impl Draft<'_> {
             self.change_transaction(key, TransactionChange::Add(Vec::from_iter(ids)));
         }
         // An abort cannot be refused, so a stream needs the room for its markers now.
-        growing.into_iter().try_for_each(|id| self.check_room_of(id).map(drop).map_err(unnamed))
+        growing
+            .into_iter()
+            .try_for_each(|id| self.check_room_of(id).map(drop).map_err(Refusal::unnamed))
     }
 
     fn add_offsets(
         &mut self,
         key: &TransactionKey,
-        (by, over): (ProducerEpoch, Connection),
+        by: ProducerEpoch,
+        over: Connection,
         PendingOffsets { group, generation, offsets }: &PendingOffsets,
     ) -> Result<(), Refusal> {
-        let mut state = self.held_by(key, by).map_err(unnamed)?;
-        state.last_offsets = self.next_use(state.last_offsets, over).map_err(unnamed)?;
+        let mut state = self.held_by(key, by).map_err(Refusal::unnamed)?;
+        state.last_offsets = self.next_use(state.last_offsets, over).map_err(Refusal::unnamed)?;
         if !state.is_open() {
-            return Err(unnamed(TransactionRefusal::NotOpen));
+            return Err(Refusal::unnamed(TransactionRefusal::NotOpen));
         }
-        self.check_generation(group, *generation).map_err(unnamed)?;
+        self.check_generation(group, *generation).map_err(Refusal::unnamed)?;
         let (mut new, mut bytes) = (Vec::new(), 0);
         for it in offsets {
             let id = match self.catalog().id_of(it.stream.as_str()) {
@@ -216,7 +219,7 @@ impl Draft<'_> {
                 }
                 Some(id) => Ok(id),
             };
-            let of = (id.map_err(refuse(&it.stream))?, group.clone());
+            let of = (id.map_err(Refusal::of(&it.stream))?, group.clone());
             let mut offset = Offset::new(it.next_seq, &it.note, it.leader_epoch, true);
             let others = self.catalog().transactions.pending_in(&of);
             let others = others.filter(|(other, it)| *other != key && !it.is_superseded());
@@ -228,12 +231,12 @@ impl Draft<'_> {
         }
         // The entry repeats the name of the group, so it could be far larger than the request.
         if bytes > self.catalog().transactions.usage.limit() {
-            return Err(unnamed(TransactionRefusal::TooMany));
+            return Err(Refusal::unnamed(TransactionRefusal::TooMany));
         }
         self.set_state(key, state);
         self.change_transaction(key, TransactionChange::Offsets(new));
         // The group exists from now on, so that it can be reset and deleted.
-        if offsets.is_empty() { Ok(()) } else { self.ensure_group(group).map_err(unnamed) }
+        if offsets.is_empty() { Ok(()) } else { self.ensure_group(group).map_err(Refusal::unnamed) }
     }
 
     /// Supersedes the pending offsets that these operations have overwritten or deleted.
@@ -275,7 +278,8 @@ impl Draft<'_> {
     fn end(
         &mut self,
         key: &TransactionKey,
-        (by, over): (ProducerEpoch, Connection),
+        by: ProducerEpoch,
+        over: Connection,
         commits: bool,
     ) -> Result<(), StreamRefusal> {
         let mut state = self.held_by(key, by)?;

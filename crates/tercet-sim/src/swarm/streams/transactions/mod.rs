@@ -329,8 +329,7 @@ impl Instance {
             Answer::Submitted(done) => {
                 match self.steps.pop_front().expect("an attempt is for a step") {
                     Step::Init => {
-                        let epoch = done.results[1].try_into().expect("it is an epoch");
-                        self.holds = Some(ProducerEpoch::new(done.results[0], epoch));
+                        self.holds = Some(done.instance());
                     }
                     Step::Batch(..) | Step::Offsets(_) => self.progress.1 += 1,
                     Step::Add(_) | Step::End(_) => {}

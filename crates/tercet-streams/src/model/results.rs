@@ -1,0 +1,36 @@
+//! The results that take more than one number. A receipt and the peers know only a list of numbers, and only this
+//! file knows what each place in it means.
+
+use super::ProducerEpoch;
+
+/// The result of a request whose one operation appends records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Appended {
+    /// The sequence number of the first record.
+    pub first_seq: u64,
+    /// The leader's time in milliseconds since 1970, if it has replaced the times of a Kafka client.
+    pub append_time_ms: Option<u64>,
+}
+
+impl Appended {
+    pub(crate) fn to_results(self) -> impl Iterator<Item = u64> {
+        [self.first_seq].into_iter().chain(self.append_time_ms)
+    }
+
+    /// Decodes the results of such a request.
+    pub fn from_results(results: &[u64]) -> Option<Self> {
+        Some(Self { first_seq: *results.first()?, append_time_ms: results.get(1).copied() })
+    }
+}
+
+impl ProducerEpoch {
+    pub(crate) fn to_results(self) -> [u64; 2] {
+        [self.producer(), self.epoch().into()]
+    }
+
+    /// Decodes the results of a [`TransactionStep::Init`](super::TransactionStep::Init).
+    pub fn from_results(results: &[u64]) -> Option<Self> {
+        let [producer, epoch] = *results else { return None };
+        Some(Self::new(producer, epoch.try_into().ok()?))
+    }
+}
