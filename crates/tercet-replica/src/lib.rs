@@ -89,7 +89,7 @@ pub use roster::Roster;
 pub use tercet_streams::format::{has_new_records, is_readable, plain, time_of_day_ms};
 pub use tercet_streams::{
     Action, Appended, CONSUMER_BYTES_MAX, Catalog, CleaningStatus, ClientName, Compaction,
-    CompactionInfo, Connection, ConsumerInfo, ConsumerName, DEFAULT_STREAM, EntryEffects,
+    CompactionInfo, Connection, ConsumerInfo, ConsumerName, DEFAULT_STREAM, Ends, EntryEffects,
     FoundRecords, GROUP_NOTE_BYTES_MAX, GroupChange, GroupInfo, Header, Headers, InconsistentEntry,
     Isolation, NAME_BYTES_MAX, NOTE_BYTES_MAX, Name, NewRecord, OPERATIONS_MAX, Obstacle,
     OffsetInfo, Operation, PARTITIONS_MAX, PartitionInfo, PendingOffset, PendingOffsets,

@@ -25,7 +25,7 @@ use crate::jobs::{SLICE, Schedule};
 use crate::leader::Leader;
 use crate::leader::view::MemberWait;
 use crate::read::zones::Zones;
-use crate::{DEFAULT_ID, InconsistentEntry, Lead, ReadError, StreamInfo, Unsupported};
+use crate::{DEFAULT_ID, Ends, InconsistentEntry, Lead, ReadError, StreamInfo, Unsupported};
 
 /// The streams of one node. The documentation of the crate describes how they are driven.
 #[derive(Debug)]
@@ -284,6 +284,14 @@ impl<F: DiskFile> Streams<F> {
         }
         let catalog = self.complete_catalog()?;
         Ok(catalog.find(name).map(|(id, stream)| (id, catalog.seqs_of(stream))))
+    }
+
+    /// Returns the id and the ends of a stream, or `None` if there is no such stream.
+    ///
+    /// # Errors
+    /// As [`Self::bounds_of`].
+    pub fn ends_of(&self, name: &str) -> Result<Option<(u64, Ends)>, ReadError> {
+        Ok(self.bounds_of(name)?.map(|(id, seqs)| (id, Ends::new(seqs, self.held_back_at(id)))))
     }
 
     /// Returns the first number of the oldest open transaction in the stream with an id, if it has one.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tercet_raft::Time;
 use tercet_streams::{
-    Catalog, CleaningStatus, DEFAULT_ID, FoundRecords, Name, Obstacle, ReadError, Reading,
+    Catalog, CleaningStatus, DEFAULT_ID, Ends, FoundRecords, Name, Obstacle, ReadError, Reading,
     RecordPage, StreamError, StreamInfo, StreamRefusal,
 };
 use tercet_wal::{Disk, Entry, StoredEntries};
@@ -159,6 +159,14 @@ impl<D: Disk> Replica<D> {
     pub fn bounds_of(&self, name: &Name) -> Result<Option<(u64, Range<u64>)>, ReadError> {
         let without_log = Ok(name.is_default().then_some((DEFAULT_ID, 1..1)));
         self.log().map_or(without_log, |log| log.streams.bounds_of(name.as_str()))
+    }
+
+    /// Returns the id and the ends of a stream, or `None` if there is no such stream.
+    ///
+    /// # Errors
+    /// As [`Self::bounds_of`].
+    pub fn ends_of(&self, name: &Name) -> Result<Option<(u64, Ends)>, ReadError> {
+        Ok(self.bounds_of(name)?.map(|(id, seqs)| (id, Ends::new(seqs, self.held_back_at(id)))))
     }
 
     /// Returns the first number of the oldest open transaction in the stream with an id, if it has one.

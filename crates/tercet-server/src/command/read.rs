@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{
-    Catalog, CommittedEntries, Isolation, Name, Reading, RecordPage, Start, StoredBatch,
+    Catalog, CommittedEntries, Ends, Isolation, Name, Reading, RecordPage, Start, StoredBatch,
     StreamInfo, StreamRecord, Undecoded,
 };
 use tokio::sync::{oneshot, watch};
@@ -46,29 +46,30 @@ pub(crate) struct Range {
     pub(crate) isolation: Isolation,
 }
 
-/// Committed records of a stream, and its bounds when they were read.
-#[derive(Default, Debug)]
+/// A [`RecordPage`] with its memory.
+#[derive(Debug)]
 pub(crate) struct Page {
     pub(crate) records: Vec<StreamRecord>,
-    /// This and the five fields after `resume_seq` are those of a [`RecordPage`].
     pub(crate) batches: Vec<StoredBatch>,
     pub(crate) stream_id: u64,
-    /// The first record that the stream keeps.
-    pub(crate) first_seq: u64,
-    /// The sequence number after the last applied record that the reader may see, which may be beyond this page.
-    pub(crate) next_seq: u64,
-    /// The sequence number after this page. It exceeds `next_seq` if the read began beyond the end.
+    pub(crate) ends: Ends,
+    pub(crate) isolation: Isolation,
+    /// The sequence number after this page. It exceeds [`Self::end_seq`] if the read began beyond that.
     pub(crate) resume_seq: u64,
     pub(crate) records_left: Option<u64>,
     pub(crate) compacted_seq: u64,
     pub(crate) purged_seq: u64,
-    pub(crate) appended_seq: u64,
     pub(crate) aborted_seq: u64,
     /// The memory of the records; `None` until [`ReadReply::send`] sets it.
     pub(crate) taken: Option<Reservation>,
 }
 
 impl Page {
+    /// Returns the number at which the stream ends for this reader.
+    pub(crate) const fn end_seq(&self) -> u64 {
+        self.ends.visible(self.isolation).end
+    }
+
     /// Returns the number of the records and batches, and their size, as a [`Range`] counts them.
     pub(crate) fn size(&self) -> (u64, u64) {
         self.items().fold((0, 0), |(count, sum), (_, bytes)| (count + 1, sum + bytes))
@@ -127,13 +128,12 @@ impl From<RecordPage> for Page {
             records: page.records,
             batches: page.batches,
             stream_id: page.stream_id,
-            first_seq: page.first_seq,
-            next_seq: page.next_seq,
+            ends: page.ends,
+            isolation: page.isolation,
             resume_seq: page.resume_seq,
             records_left: page.records_left,
             compacted_seq: page.compacted_seq,
             purged_seq: page.purged_seq,
-            appended_seq: page.appended_seq,
             aborted_seq: page.aborted_seq,
             taken: None,
         }
@@ -292,14 +292,12 @@ pub(crate) struct TopicBounds {
 /// The channel on which a caller waits for topics. `None` stands for an unknown one.
 pub(crate) type PartitionsReply = oneshot::Sender<Result<Vec<Option<TopicBounds>>, ApiError>>;
 
-/// The records of a stream that a reader sees.
+/// The ends of a stream, for a reader that waits for records.
 #[derive(Clone, Debug)]
 pub(crate) struct Bounds {
     pub(crate) stream_id: u64,
-    pub(crate) seqs: std::ops::Range<u64>,
-    /// The numbers from the first one of an open transaction to the stream's end, if there are such.
-    pub(crate) unstable: Option<std::ops::Range<u64>>,
-    /// `seqs` as they change. The channel is closed when the stream is deleted. It also reports a change
-    /// when this node stops leading.
-    pub(crate) changes: watch::Receiver<std::ops::Range<u64>>,
+    pub(crate) ends: Ends,
+    /// The latest ends. The channel reports a change of what the reader sees, and that this node stops leading. It
+    /// is closed when the stream is deleted.
+    pub(crate) changes: watch::Receiver<Ends>,
 }

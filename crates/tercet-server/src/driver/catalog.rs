@@ -1,12 +1,13 @@
 //! Questions about the catalog of streams, and the readers that wait for it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tercet_client::ApiError;
-use tercet_replica::{Isolation, Name, PARTITIONS_MAX, ReadError, StreamInfo, VERSION_STREAMS};
+use tercet_replica::{
+    Ends, Isolation, Name, PARTITIONS_MAX, ReadError, StreamInfo, VERSION_STREAMS,
+};
 use tokio::sync::watch;
 
 use super::Driver;
@@ -15,7 +16,7 @@ use super::partitions::PartitionWaiters;
 use super::reads::BarrierWaiter;
 use crate::command::{Bounds, LIST_BYTES, Query, described_memory, listed_bytes, read_error};
 
-type Published = watch::Sender<Range<u64>>;
+type Published = watch::Sender<Ends>;
 
 /// How long a linearizable request waits for the catalog after its barrier.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,7 +27,7 @@ pub(super) struct CatalogWaiters {
     /// Requests whose barrier is confirmed, each with the index that the catalog must reach and its
     /// deadline. Both rise from front to back.
     requests: VecDeque<(u64, Instant, BarrierWaiter)>,
-    /// The records of each stream that has followers, by its id and by what they see.
+    /// The ends of each stream that has followers, by its id and by what they see.
     bounds: BTreeMap<(u64, Isolation), (Name, Published)>,
     /// The catalog index as of which `bounds` are published.
     published: u64,
@@ -40,11 +41,6 @@ impl CatalogWaiters {
     pub(super) fn due(&self) -> Option<Instant> {
         self.requests.front().map(|(_, deadline, _)| *deadline)
     }
-}
-
-/// Returns the numbers that a reader sees, if an open transaction begins at `held_back`.
-fn visible(seqs: Range<u64>, held_back: Option<u64>, isolation: Isolation) -> Range<u64> {
-    seqs.start..held_back.filter(|_| isolation == Isolation::Committed).unwrap_or(seqs.end)
 }
 
 impl Driver<'_> {
@@ -89,10 +85,11 @@ impl Driver<'_> {
         self.desk.catalog_index.store(index, Ordering::Relaxed);
         let ids = ..=(if is_changed { u64::MAX } else { 0 }, Isolation::Uncommitted);
         let ended = self.catalog.bounds.extract_if(ids, |(id, isolation), (name, known)| {
-            let found = self.replica.bounds_of(name).ok().flatten();
-            let Some((_, seqs)) = found.filter(|(found, _)| found == id) else { return true };
-            let seqs = visible(seqs, self.replica.held_back_at(*id), *isolation);
-            known.send_if_modified(|known| std::mem::replace(known, seqs.clone()) != seqs);
+            let found = self.replica.ends_of(name).ok().flatten();
+            let Some((_, ends)) = found.filter(|(found, _)| found == id) else { return true };
+            known.send_if_modified(|known| {
+                std::mem::replace(known, ends).visible(*isolation) != ends.visible(*isolation)
+            });
             known.is_closed()
         });
         ended.for_each(drop);
@@ -109,13 +106,10 @@ impl Driver<'_> {
         name: Name,
         isolation: Isolation,
     ) -> Result<Option<Bounds>, ApiError> {
-        Ok(self.replica.bounds_of(&name).map_err(read_error)?.map(|(stream_id, seqs)| {
-            let held_back = self.replica.held_back_at(stream_id);
-            let unstable = held_back.map(|first_seq| first_seq..seqs.end);
-            let seqs = visible(seqs, held_back, isolation);
+        Ok(self.replica.ends_of(&name).map_err(read_error)?.map(|(stream_id, ends)| {
             let entry = self.catalog.bounds.entry((stream_id, isolation));
-            let (_, known) = entry.or_insert_with(|| (name, watch::Sender::new(seqs.clone())));
-            Bounds { stream_id, seqs, unstable, changes: known.subscribe() }
+            let (_, known) = entry.or_insert_with(|| (name, watch::Sender::new(ends)));
+            Bounds { stream_id, ends, changes: known.subscribe() }
         }))
     }
 

@@ -92,8 +92,9 @@ fn cursor_of(node: &NodeHandle, request: &v1::ReadRequest) -> Cursor {
 
 fn message_of(page: Page) -> v1::ReadResponse {
     let record = |Record { seq, value }| v1::Record { seq, value };
+    let end_seq = page.end_seq();
     let records = page.records.into_iter().map(Record::from).map(record).collect();
-    v1::ReadResponse::new(records, page.next_seq)
+    v1::ReadResponse::new(records, end_seq)
 }
 
 async fn read(mut call: Call) -> Reply {

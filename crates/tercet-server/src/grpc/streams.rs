@@ -106,17 +106,8 @@ async fn change_stream(mut call: Call) -> Reply {
 }
 
 fn message_of(page: Page) -> v1::ReadRecordsResponse {
-    let Page {
-        records,
-        resume_seq,
-        stream_id,
-        first_seq,
-        next_seq,
-        compacted_seq,
-        purged_seq,
-        aborted_seq,
-        ..
-    } = page;
+    let (first_seq, next_seq) = (page.ends.first_seq(), page.end_seq());
+    let Page { records, resume_seq, stream_id, compacted_seq, purged_seq, aborted_seq, .. } = page;
     let record = |StreamRecord { seq, time_ms, value, key, headers }| {
         let headers = headers.into_iter().map(header_message).collect();
         v1::StreamRecord { seq, value, key, headers, time_ms }

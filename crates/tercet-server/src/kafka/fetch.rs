@@ -17,7 +17,7 @@ use super::fill::{Filling, Part, Partition, Span};
 use super::topic_id::TopicIds;
 use super::turns::Turns;
 use super::{Client, no_such_partition, remove_repeated_partitions};
-use crate::command::{Bounds, Command, PartitionsQuery, Source, TopicBounds, TopicKey};
+use crate::command::{Command, PartitionsQuery, Source, TopicBounds, TopicKey};
 use crate::security::Right;
 use crate::service::Subscription;
 
@@ -108,20 +108,14 @@ impl Client {
         let mut results = located.into_iter().zip(draft.parts);
         let mut next_result = |topic: &Topic| {
             let (wanted, part) = results.next().expect("each partition was located");
-            let Bounds { seqs, unstable, .. } = wanted?.partition.bounds;
+            wanted?;
             let part = part.expect("each partition was read").map_err(refusal_of_read);
             let is_gone = |refusal: &Refusal| refusal.code == Code::UnknownTopicOrPartition;
             let part = part.map_err(|it| if is_gone(&it) { unknown(topic) } else { it })?;
-            let unstable = unstable.unwrap_or(part.end_seq..part.end_seq);
-            let stable_seq = if request.isolation == Isolation::Committed {
-                part.end_seq
-            } else {
-                unstable.start
-            };
             Ok(Fetched {
-                first_offset: seqs.start - 1,
-                end_offset: part.appended_seq.max(unstable.end) - 1,
-                stable_offset: stable_seq - 1,
+                first_offset: part.ends.first_seq() - 1,
+                end_offset: part.ends.next_seq() - 1,
+                stable_offset: part.ends.stable_seq() - 1,
                 records: part.batches,
             })
         };
@@ -272,8 +266,7 @@ impl Client {
     ) -> Result<Wanted, Refusal> {
         let bounds = topic.partitions[at].clone().ok_or_else(no_such_partition)?;
         let seq = u64::try_from(offset).map_or(0, |offset| offset + 1);
-        let end_seq = bounds.unstable.as_ref().unwrap_or(&bounds.seqs).end;
-        if !(bounds.seqs.start..=end_seq).contains(&seq) {
+        if !(bounds.ends.first_seq()..=bounds.ends.next_seq()).contains(&seq) {
             return Err(Code::OffsetOutOfRange.because("the partition does not have this offset"));
         }
         let source = Source { name, id: Some(bounds.stream_id) };
@@ -311,13 +304,12 @@ impl Wanted {
     /// Takes over the latest bounds. Returns whether the stream still exists.
     fn refresh(&mut self) -> bool {
         let bounds = &mut self.partition.bounds;
-        let latest = bounds.changes.borrow_and_update().clone();
-        bounds.seqs = bounds.seqs.start.max(latest.start)..bounds.seqs.end.max(latest.end);
+        bounds.ends = bounds.ends.later(*bounds.changes.borrow_and_update());
         bounds.changes.has_changed().is_ok()
     }
 
     fn has_uncounted(&self) -> bool {
-        self.uncounted.is_some_and(|span| span.seq < self.partition.bounds.seqs.end)
+        self.uncounted.is_some_and(|span| span.seq < self.partition.end_seq())
     }
 
     /// Moves past a part, and returns the bytes that it counts for. As in Kafka, a partition that has more than

@@ -10,7 +10,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use tercet_client::ApiError;
 use tercet_kafka::{BATCH_HEAD_BYTES, RECORD_BYTES_MIN, cut_batches, encode_marker, encode_page};
-use tercet_replica::{Isolation, Start, Undecoded};
+use tercet_replica::{Ends, Isolation, Start, Undecoded};
 
 use crate::budget::{self, Reservation};
 use crate::command::{Bounds, Page, Source};
@@ -45,6 +45,13 @@ pub(super) struct Partition {
     pub(super) subscription: Option<Arc<Subscription>>,
 }
 
+impl Partition {
+    /// Returns the number at which it ends for the consumer.
+    pub(super) const fn end_seq(&self) -> u64 {
+        self.bounds.ends.visible(self.isolation).end
+    }
+}
+
 /// The records that are wanted of a partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
@@ -57,10 +64,10 @@ pub(super) struct Span {
 pub(super) struct Part {
     pub(super) batches: Vec<Bytes>,
     pub(super) bytes: usize,
-    /// The sequence numbers after these records, after the last one that the consumer may see, and after all.
+    /// The sequence number after these records.
     pub(super) resume_seq: u64,
-    pub(super) end_seq: u64,
-    pub(super) appended_seq: u64,
+    /// The ends of the stream, which no record of this part exceeds.
+    pub(super) ends: Ends,
     /// Whether the next record has not fitted.
     pub(super) is_cut: bool,
 }
@@ -110,13 +117,12 @@ impl Filling {
         (at, partition): (usize, &Partition),
         span: Span,
     ) -> Result<Part, ApiError> {
-        let end_seq = partition.bounds.seqs.end;
+        let end_seq = partition.end_seq();
         let mut part = Part {
             batches: Vec::new(),
             bytes: 0,
             resume_seq: span.seq,
-            end_seq,
-            appended_seq: end_seq,
+            ends: partition.bounds.ends,
             is_cut: false,
         };
         if span.seq >= end_seq {
@@ -150,16 +156,18 @@ impl Filling {
     async fn read(
         &mut self,
         node: &NodeHandle,
-        Partition { source, bounds, has_append_time, undecoded, isolation, subscription }: &Partition,
+        partition: &Partition,
         bytes_max: usize,
         part: &mut Part,
     ) -> Result<(), ApiError> {
+        let Partition { source, bounds, has_append_time, undecoded, isolation, subscription } =
+            partition;
         let format = if *has_append_time { APPEND_TIME } else { CREATE_TIME };
         let mut cursor = Cursor::new(node.clone(), source.clone(), Start::Seq(part.resume_seq))
             .leaving(*undecoded)
             .with_isolation(*isolation)
             .with_subscription(subscription.clone(), bounds.clone());
-        while part.resume_seq < bounds.seqs.end && !part.is_cut && !self.is_full {
+        while part.resume_seq < partition.end_seq() && !part.is_cut && !self.is_full {
             let (room, is_first) = (bytes_max.saturating_sub(part.bytes), self.records == 0);
             let fitting = room.saturating_sub(BATCH_HEAD_BYTES) / RECORD_BYTES_MIN;
             if fitting == 0 && !is_first {
@@ -190,8 +198,7 @@ impl Filling {
             self.taken.extend(page.taken);
             part.bytes += body.len();
             part.resume_seq = resume_seq;
-            part.end_seq = part.end_seq.max(page.next_seq);
-            part.appended_seq = part.appended_seq.max(page.appended_seq);
+            part.ends = part.ends.later(page.ends);
             part.batches.push(body);
             // Shared pages may be short. With only one of them in a response, a slow consumer would fall behind.
             // A page without records has taken long: it has skipped the most that one may.

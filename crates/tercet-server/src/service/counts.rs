@@ -89,7 +89,7 @@ impl<'a> Counter<'a> {
         let source = Source { name: info.name.clone(), id: Some(info.id) };
         let mut cursor = Cursor::new(self.node.clone(), source, Start::Seq(from)).with_pages(1, 1);
         let page = cursor.read(Mode { deadline: self.deadline, ..Mode::local() }).await.ok()?;
-        let newer = page.next_seq.saturating_sub(info.next_seq);
+        let newer = page.end_seq().saturating_sub(info.next_seq);
         Some((page.records.len() as u64 + page.records_left?).saturating_sub(newer))
     }
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, Stream, stream};
 use tercet_client::{ApiError, Reason};
-use tercet_replica::{Isolation, Start, Undecoded};
+use tercet_replica::{Ends, Isolation, Start, Undecoded};
 
 use super::handle::LEAST_TIME;
 use super::{Context, NodeHandle, Subscription};
@@ -83,9 +83,8 @@ pub(crate) struct Cursor {
     range: Range,
     /// How many more records the client wants.
     left: u64,
-    /// The end of the stream, as it was seen last: for this reader, and with its open transactions.
-    end: u64,
-    appended: u64,
+    /// The ends of the stream as of the last page.
+    ends: Option<Ends>,
     /// The number before which the read ends.
     until: u64,
     /// If the client cannot go on across holes: what it has to do.
@@ -107,13 +106,12 @@ impl Cursor {
             undecoded: Undecoded::Nothing,
             isolation: Isolation::Committed,
         };
-        let [left, end, appended, until] = [u64::MAX; 4];
+        let [left, until] = [u64::MAX; 2];
         Self {
             node,
             range,
             left,
-            end,
-            appended,
+            ends: None,
             until,
             without_holes: None,
             subscription: None,
@@ -169,17 +167,19 @@ impl Cursor {
 
     /// Returns whether the last page ended with the stream.
     pub(crate) const fn is_at_end(&self) -> bool {
-        matches!(self.range.start, Start::Seq(seq) if seq >= self.end)
+        let (Start::Seq(seq), Some(ends)) = (self.range.start, self.ends) else { return false };
+        seq >= ends.visible(self.range.isolation).end
     }
 
     /// Refuses a read that began beyond the end of its stream, with `FUTURE`.
     pub(crate) fn check_start(&self) -> Result<(), ApiError> {
-        if !matches!(self.range.start, Start::Seq(seq) if seq > self.appended) {
+        let next_seq = self.ends.map_or(u64::MAX, Ends::next_seq);
+        if !matches!(self.range.start, Start::Seq(seq) if seq > next_seq) {
             return Ok(());
         }
         let mut error =
-            ApiError::new(Reason::Future, format!("the next sequence number is {}", self.appended));
-        error.next_seq = Some(self.appended);
+            ApiError::new(Reason::Future, format!("the next sequence number is {next_seq}"));
+        error.next_seq = Some(next_seq);
         let name = &self.range.source.name;
         Err(if name.is_default() { error } else { of_stream(name, error) })
     }
@@ -190,7 +190,7 @@ impl Cursor {
         let start = self.range.start;
         self.advance(&page, 0, None)?;
         // A reader that has got nothing yet keeps its start, so that a trim cannot overtake it.
-        if page.resume_seq < page.next_seq {
+        if page.resume_seq < page.end_seq() {
             self.range.start = start;
         }
         Ok(())
@@ -289,7 +289,7 @@ impl Cursor {
             }
             let (true, Start::Seq(seq)) = (is_at_end, start) else { return };
             if let Some(bounds) = &mut self.bounds
-                && bounds.changes.wait_for(|seqs| seqs.end > *seq).await.is_ok()
+                && bounds.changes.wait_for(|ends| ends.stable_seq() > *seq).await.is_ok()
             {
                 return;
             }
@@ -319,7 +319,7 @@ impl Cursor {
             self.follow(context, !mode.is_linearizable);
         } else {
             self.check_start()?;
-            self.until = first.next_seq;
+            self.until = first.end_seq();
         }
         // A page is made when the one before is in flight, so a client that does not read costs nothing.
         let state = (self.read_ahead(), self);
@@ -385,11 +385,10 @@ impl Cursor {
             return Err(of_stream(&self.range.source.name, invalid(why)));
         }
         self.node.generation = self.node.generation.or_else(|| self.node.present_generation());
-        (self.range.source.id, self.end) = (Some(page.stream_id), page.next_seq);
-        self.appended = page.appended_seq;
+        (self.range.source.id, self.ends) = (Some(page.stream_id), Some(page.ends));
         // A record before the end of the read may have given way to one after it.
         (self.left, self.until) = (self.left - count, self.until.max(page.compacted_seq));
-        if self.range.limit > 0 || page.resume_seq >= page.next_seq {
+        if self.range.limit > 0 || page.resume_seq >= page.end_seq() {
             self.range.start = Start::Seq(page.resume_seq);
         }
         Ok(())

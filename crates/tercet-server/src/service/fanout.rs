@@ -156,8 +156,8 @@ impl Subscription {
         for reads in 0..3 {
             // A page may have outlived its records.
             bounds.changes.has_changed().ok()?;
-            let behind =
-                Some(bounds.changes.borrow()).filter(|seqs| seqs.contains(&seq))?.end - seq;
+            let visible = bounds.changes.borrow().visible(range.isolation);
+            let behind = visible.contains(&seq).then(|| visible.end - seq)?;
             let mut reading = {
                 let mut state = lock(&self.fanout.state);
                 let has_record = |(page, _): &&(Arc<SharedPage>, _)| {

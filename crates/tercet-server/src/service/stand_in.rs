@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tercet_replica::{Start, StreamRecord};
+use tercet_replica::{Ends, Start, StreamRecord};
 use tokio::sync::{mpsc, watch};
 
 use super::{NodeHandle, Shared};
@@ -42,11 +42,15 @@ impl Page {
         Self {
             records,
             stream_id,
-            first_seq: 1,
-            next_seq,
+            batches: Vec::new(),
+            ends: Ends::new(1..next_seq, None),
+            isolation: range.isolation,
             resume_seq,
-            appended_seq: next_seq,
-            ..Self::default()
+            records_left: None,
+            compacted_seq: 0,
+            purged_seq: 0,
+            aborted_seq: 0,
+            taken: None,
         }
     }
 }

@@ -12,6 +12,7 @@
 mod client;
 mod compaction;
 mod consumer;
+mod ends;
 mod name;
 mod operation;
 mod record;
@@ -24,6 +25,7 @@ pub use self::compaction::{Compaction, CompactionInfo};
 pub use self::consumer::{
     CONSUMER_BYTES_MAX, ConsumerName, GroupChange, offset_of_seq, seq_of_offset,
 };
+pub use self::ends::Ends;
 pub(crate) use self::name::DEFAULT_NAME;
 pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX};
 pub use self::operation::{

@@ -25,7 +25,7 @@ use tercet_wal::{Disk, DiskFile, EntryRange, ScatteredEntries, StoredEntries, Wa
 pub use self::page::{RecordPage, Start, StoredBatch, Undecoded};
 pub use self::reading::Reading;
 use crate::index::{Bounds, Lookup};
-use crate::{Isolation, RecordsError, StreamError, StreamRefusal, Streams};
+use crate::{RecordsError, StreamError, StreamRefusal, Streams};
 
 /// The size of the entries that are read from the log at a time, in bytes.
 const READ_BYTES: u64 = 1 << 20;
@@ -244,18 +244,18 @@ impl<F: DiskFile> Streams<F> {
     /// whether its page may go on.
     fn held_records(&self, reading: &mut Reading) -> Result<(Range<u64>, bool), ReadError> {
         let refuse = |why| StreamError { stream: reading.stream().clone(), why };
-        let found = self.bounds_of(reading.stream().as_str())?;
-        let (id, held) = found.ok_or_else(|| refuse(StreamRefusal::NotFound))?;
+        let found = self.ends_of(reading.stream().as_str())?;
+        let (id, ends) = found.ok_or_else(|| refuse(StreamRefusal::NotFound))?;
         if reading.stream_id.is_some_and(|known| known != id) {
             return Err(refuse(StreamRefusal::Recreated).into());
         }
         reading.stream_id = Some(id);
         let stream = self.catalog.get(id).expect("the stream was looked up");
         let may_go_on = reading.follow_base(stream.base(), stream.compacted().outcome.purged_seq);
-        (reading.aborted_seq, reading.appended_seq) = (stream.aborted_seq, held.end);
-        let held_back = self.held_back_at(id).filter(|_| reading.isolation == Isolation::Committed);
+        (reading.aborted_seq, reading.ends) = (stream.aborted_seq, Some(ends));
+        let end_seq = ends.visible(reading.isolation).end;
         // A head may have trimmed more of `default` than this node has applied.
-        Ok((self.catalog.seqs_of(stream).start..held_back.unwrap_or(held.end), may_go_on))
+        Ok((self.catalog.seqs_of(stream).start..end_seq, may_go_on))
     }
 
     /// Returns where the batch is that a read needs next, or `None` if the read has taken it.

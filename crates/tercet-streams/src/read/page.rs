@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::StreamRecord;
 use crate::format::Batch;
+use crate::{Ends, Isolation, StreamRecord};
 
 /// The place at which a read begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,12 +38,15 @@ pub enum Undecoded {
 pub struct RecordPage {
     /// The id of the stream.
     pub stream_id: u64,
-    /// The first sequence number that the stream keeps.
+    /// The ends of the stream when the page was read.
+    pub ends: Ends,
+    /// The records that the reader sees.
+    pub isolation: Isolation,
+    /// [`Ends::first_seq`].
     pub first_seq: u64,
-    /// The sequence number after the stream's last record on this node. For a reader of committed records, it is
-    /// the first one of an open transaction if there is one.
+    /// The end of [`Ends::visible`].
     pub next_seq: u64,
-    /// The sequence number after all records, whether the reader sees them or not.
+    /// [`Ends::next_seq`].
     pub appended_seq: u64,
     /// Only numbers before this one belong to aborted transactions.
     pub aborted_seq: u64,

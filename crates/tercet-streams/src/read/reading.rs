@@ -17,7 +17,7 @@ use crate::catalog::Base;
 use crate::format::Marker;
 use crate::index::Row;
 use crate::model::DEFAULT_NAME;
-use crate::{DEFAULT_ID, Header, Isolation, Name, RecordsError, StreamRecord};
+use crate::{DEFAULT_ID, Ends, Header, Isolation, Name, RecordsError, StreamRecord};
 
 /// A page ends at about so many headers. Each takes ten times as much memory as an empty one counts for.
 const HEADERS_MAX: usize = 1 << 16;
@@ -54,9 +54,10 @@ pub struct Reading {
     purged_seq: u64,
     pub(super) isolation: Isolation,
     pub(super) aborts: Aborts,
-    /// The numbers after the stream's last marker, and after its last record.
+    /// The number after the stream's last marker.
     pub(super) aborted_seq: u64,
-    pub(super) appended_seq: u64,
+    /// `None` until the stream is looked up.
+    pub(super) ends: Option<Ends>,
     /// The size of the aborted batches that were skipped since the start was found.
     pub(super) skipped_bytes: usize,
     /// The start, until a record has reached it.
@@ -137,7 +138,7 @@ impl Reading {
             isolation: Isolation::Committed,
             aborts: Aborts::new(),
             aborted_seq: 0,
-            appended_seq: 0,
+            ends: None,
             skipped_bytes: 0,
             goal: None,
             candidates: 0..0,
@@ -302,11 +303,14 @@ impl Reading {
                 .map(|rank| records.saturating_sub(rank) + (held.end - horizon)),
             None => Some(held.end.saturating_sub(resume_seq)),
         };
+        let ends = self.ends.unwrap_or_else(|| Ends::new(held.clone(), None));
         RecordPage {
             stream_id: self.stream_id.unwrap_or(DEFAULT_ID),
-            first_seq: held.start.min(held.end),
-            next_seq: held.end,
-            appended_seq: self.appended_seq.max(held.end),
+            ends,
+            isolation: self.isolation,
+            first_seq: ends.first_seq(),
+            next_seq: ends.visible(self.isolation).end,
+            appended_seq: ends.next_seq(),
             aborted_seq: self.aborted_seq,
             resume_seq,
             records: self.records,

@@ -24,10 +24,11 @@ fn node() -> NodeHandle {
 }
 
 fn partition(value_bytes: u64) -> Partition {
-    let changes = watch::channel(1..END).1;
+    let ends = Ends::new(1..END, None);
+    let changes = watch::channel(ends).1;
     Partition {
         source: Source { id: Some(value_bytes), ..Source::default() },
-        bounds: Bounds { stream_id: value_bytes, seqs: 1..END, unstable: None, changes },
+        bounds: Bounds { stream_id: value_bytes, ends, changes },
         isolation: Isolation::Committed,
         has_append_time: false,
         undecoded: Undecoded::Nothing,

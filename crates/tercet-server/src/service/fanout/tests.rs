@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use tercet_client::{ApiError, Reason};
+use tercet_replica::Ends;
 use tokio::sync::mpsc;
 
 use super::*;
@@ -40,7 +41,7 @@ struct Node {
 
 struct Driver {
     /// The records of the stream; `None` after it was deleted.
-    seqs: Mutex<Option<watch::Sender<std::ops::Range<u64>>>>,
+    seqs: Mutex<Option<watch::Sender<Ends>>>,
     /// How many records were read, for all clients together.
     read: AtomicU64,
     is_damaged: AtomicBool,
@@ -52,15 +53,14 @@ impl Driver {
         if let Command::Bounds { streams, reply } = command {
             let bounds = known.as_ref().map(|known| Bounds {
                 stream_id: u64::from(!streams[0].is_default()),
-                seqs: known.borrow().clone(),
-                unstable: None,
+                ends: *known.borrow(),
                 changes: known.subscribe(),
             });
             return drop(reply.send(Ok(vec![bounds])));
         }
         let Command::Read { range, reply, .. } = command else { panic!("{command:?} is no read") };
         let fail = |reason| Err(ApiError::new(reason, "no"));
-        reply.send(match known.as_ref().map(|known| known.borrow().clone()) {
+        reply.send(match known.as_ref().map(|known| known.borrow().visible(range.isolation)) {
             None => fail(Reason::NotFound),
             Some(_) if self.is_damaged.load(Relaxed) => fail(Reason::Overloaded),
             Some(seqs) if matches!(range.start, Start::Seq(seq) if seq < seqs.start) => {
@@ -81,7 +81,7 @@ impl Node {
         let mut node = NodeHandle::of_stand_in(commands, watch::channel(Progress::default()).1);
         let condition = watch::Sender::new(node.condition.borrow().clone());
         node.shared_mut().condition = condition.subscribe();
-        let seqs = Some(watch::Sender::new(1..1)).into();
+        let seqs = Some(watch::Sender::new(Ends::new(1..1, None))).into();
         let driver = Arc::new(Driver { seqs, read: 0.into(), is_damaged: false.into() });
         let answering = Arc::clone(&driver);
         tokio::spawn(async move {
@@ -94,7 +94,11 @@ impl Node {
     }
 
     fn change(&self, change: impl FnOnce(&mut std::ops::Range<u64>)) {
-        lock(&self.driver.seqs).as_ref().unwrap().send_modify(change);
+        lock(&self.driver.seqs).as_ref().unwrap().send_modify(|ends| {
+            let mut seqs = ends.visible(Isolation::Committed);
+            change(&mut seqs);
+            *ends = Ends::new(seqs, None);
+        });
     }
 
     fn append(&self, count: u64) {
