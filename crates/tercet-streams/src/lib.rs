@@ -24,7 +24,7 @@
 //! stream, and then trims the stream itself (`leader/compactor/`).
 //!
 //! The records of a **transaction** are appended at once. Readers wait before them until one entry commits or
-//! aborts them in all their streams (`catalog/transactions.rs`).
+//! aborts them in all their streams (`catalog/transactions/`).
 //!
 //! [`Streams`] holds all this for one node. Its caller, the replica, tells it what happens to the log, and
 //! asks it for proposals while the node leads:
@@ -58,10 +58,7 @@ mod runs;
 #[cfg(test)]
 mod tests;
 
-pub use catalog::{
-    Catalog, ConsumerInfo, GroupInfo, InconsistentEntry, OffsetInfo, PartitionInfo, Room, Table,
-    TopicInfo,
-};
+pub use catalog::*;
 pub use format::kafka::RecordBatch;
 pub use format::{RecordsError, Unsupported};
 pub use index::remove_files;

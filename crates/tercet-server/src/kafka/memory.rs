@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_client::ApiError;
 use tercet_kafka::Request;
-use tercet_replica::Catalog;
+use tercet_replica::{Catalog, Table};
 
 use super::Client;
 use super::configs::RESOURCES_MAX;
@@ -21,8 +21,7 @@ const TOPIC_MEMORY: usize = 12 << 10;
 const ITEM_MEMORY: usize = 192;
 
 fn of_all_topics(catalog: &Catalog) -> usize {
-    let [streams, ..] = catalog.rooms();
-    WEIGHT * streams.used
+    WEIGHT * catalog.room(Table::Streams).used
 }
 
 fn of_settings(catalog: &Catalog, topics: &BTreeSet<String>) -> usize {

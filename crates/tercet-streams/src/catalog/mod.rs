@@ -11,42 +11,42 @@
 //! The catalog changes in one way. [`Catalog::change`] and [`Catalog::append`] check that their argument
 //! fits, and return the [`Edit`] that takes it back. A leader calls them to try a request out, and every node
 //! calls them to [apply](Catalog::apply) the entry. So what a leader can write, every node can apply.
+//!
+//! Each kind of state is a *table* in a module of its own (`table.rs`). `version/` knows what a cluster version stores.
 
-mod compacted;
+mod compaction;
 mod consumers;
-mod encoding;
 mod extent;
-mod pending;
 mod producers;
 mod queries;
+mod streams;
+mod table;
 mod transactions;
 mod usage;
-mod window;
+mod version;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use tercet_wal::{Entry, EntryHeader};
 
-pub(crate) use self::compacted::{Base, Compacted, Outcome, PassStep};
+pub(crate) use self::compaction::{Base, Compacted, Outcome, PassStep};
 use self::consumers::Consumers;
 pub(crate) use self::consumers::{Consumer, Group, Offset};
 pub(crate) use self::extent::{Cut, Extent};
-use self::producers::ProducerEdit;
-pub(crate) use self::producers::{ProducerChange, ProducerKey, Producers};
-pub use self::queries::{ConsumerInfo, GroupInfo, OffsetInfo, PartitionInfo, TopicInfo};
+pub(crate) use self::producers::{ProducerChange, ProducerKey, Producers, Written};
+pub use self::queries::*;
+pub(crate) use self::streams::{Stream, StreamEdit};
+pub(crate) use self::table::{CatalogTable, Edit, TABLES};
 pub(crate) use self::transactions::{
-    LastUse, Transaction, TransactionChange, TransactionEdit, TransactionKey, TransactionState,
+    LastUse, RowEdit, Transaction, TransactionChange, TransactionKey, TransactionState,
     Transactions,
 };
 use self::usage::Usage;
 pub use self::usage::{Room, Table};
-pub(crate) use self::window::Written;
+pub(crate) use self::version::{Feature, Version};
 use crate::format::{Batch, Beginning, Body, Change, KIND_CATALOG, Span};
-use crate::{ClientName, ConsumerName, DEFAULT_ID, DEFAULT_STREAM, Name, Retention};
-
-const EXISTS: &str = "an edit is for a stream that exists";
-const NOT_EXTENDED: &str = "no entry before it extends the catalog";
+use crate::{DEFAULT_ID, DEFAULT_STREAM, Name, Retention};
 
 /// An entry contradicts the entries before it. To skip it would lose records or give them other numbers, so
 /// the node stops.
@@ -64,56 +64,6 @@ pub(crate) type Checked<T = ()> = Result<T, &'static str>;
 
 const fn require(holds: bool, otherwise: &'static str) -> Checked {
     if holds { Ok(()) } else { Err(otherwise) }
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Stream {
-    pub(crate) name: Name,
-    /// Its own records. If it has a [`Base`], they are only its tail.
-    pub(crate) extent: Extent,
-    pub(crate) compacted: Option<Box<Compacted>>,
-    /// The number after its last marker of an abort, or 1 if it has none. It is 0 until a transaction adds it.
-    pub(crate) aborted_seq: u64,
-    /// The offsets of its consumers, in the order of their names.
-    pub(crate) offsets: Vec<(ConsumerName, Offset)>,
-    /// The client in whose share it counts.
-    pub(crate) owner: ClientName,
-    /// The settings of the topic, if this is its partition 0. `default` has those of Kafka's brokers.
-    pub(crate) settings: BTreeMap<String, String>,
-}
-
-impl Stream {
-    const fn new(name: Name, retention: Retention) -> Self {
-        let (extent, owner) = (Extent::empty(retention), ClientName::ANONYMOUS);
-        Self {
-            name,
-            extent,
-            compacted: None,
-            aborted_seq: 0,
-            offsets: Vec::new(),
-            owner,
-            settings: BTreeMap::new(),
-        }
-    }
-}
-
-/// The smallest step by which a catalog changes. Each one has an inverse.
-#[derive(Debug)]
-pub(crate) enum Edit {
-    Insert(u64, Box<Stream>),
-    Remove(u64),
-    Extent(u64, Extent),
-    Compacted(u64, Option<Compacted>),
-    Owner(u64, ClientName),
-    Settings(u64, BTreeMap<String, String>),
-    Offset(u64, ConsumerName, Option<Offset>),
-    Consumer(ConsumerName, Option<Consumer>),
-    Extend(Option<u64>),
-    Producer(Box<ProducerEdit>),
-    Transaction(TransactionKey, Box<TransactionEdit>),
-    Aborted(u64, u64),
-    /// Several edits, in order.
-    All(Vec<Self>),
 }
 
 /// The streams as of one entry of the log.
@@ -152,19 +102,19 @@ impl Catalog {
         changed: 0,
         next_id: DEFAULT_ID + 1,
         extended_ms: None,
-        producers: Producers::new(false),
-        consumers: Consumers::new(false),
+        producers: Producers::new(Version::Three),
+        consumers: Consumers::new(Version::Three),
         transactions: Transactions::new(),
         streams: BTreeMap::new(),
         ids: BTreeMap::new(),
-        stream_usage: Usage::new(Table::Streams, false),
+        stream_usage: Usage::new(Table::Streams, Version::Three),
     };
 
     /// Returns the catalog of a plain log that is trimmed up to an entry, and goes on with `next_seq`.
     pub fn plain(index: u64, next_seq: u64) -> Self {
         let mut catalog = Self { index, ..Self::EMPTY };
         let default = Stream::new(Name::default_stream(), Retention::default());
-        catalog.edit(Edit::Insert(DEFAULT_ID, Box::new(default)));
+        catalog.edit(Edit::Stream(StreamEdit::Insert(DEFAULT_ID, Box::new(default))));
         catalog.skip_plain(index, next_seq..next_seq);
         catalog
     }
@@ -172,12 +122,6 @@ impl Catalog {
     /// Returns whether all entries that the catalog has seen are plain.
     pub fn is_plain(&self) -> bool {
         self.since.is_none_or(|since| self.index < since)
-    }
-
-    /// Returns whether an entry has extended the catalog to cluster version 4. It then has groups, settings and
-    /// owners, any text as the name of a consumer, a denser encoding, and more room.
-    pub const fn is_extended(&self) -> bool {
-        self.extended_ms.is_some()
     }
 
     /// Returns whether a named stream was ever created. The records of a deleted one may still be in the log.
@@ -232,38 +176,6 @@ impl Catalog {
     /// Returns the size of all live batches.
     pub(crate) fn live_bytes(&self) -> u64 {
         self.streams.values().fold(0, |sum, stream| sum.saturating_add(stream.extent.live_bytes()))
-    }
-
-    /// Returns about how many bytes the catalog takes in a head.
-    pub(crate) fn bytes(&self) -> usize {
-        if self.is_plain() { 0 } else { self.usages().into_iter().map(Usage::bytes).sum() }
-    }
-
-    const fn usages(&self) -> [&Usage; 4] {
-        [&self.stream_usage, &self.consumers.usage, &self.producers.usage, &self.transactions.usage]
-    }
-
-    /// Checks all invariants. A change checks only those that it could break.
-    pub(crate) fn check(&self) -> Checked {
-        require(self.ids.get(DEFAULT_STREAM) == Some(&DEFAULT_ID), "default is missing")?;
-        require(self.cleaned.max(self.changed) <= self.index, "it knows of later entries")?;
-        let mut bytes = 0;
-        for (id, stream @ Stream { name, extent, .. }) in self.by_id(0) {
-            require(self.ids.get(name) == Some(&id) && id < self.next_id, "an id is not unique")?;
-            require(extent.is_sound(), "a stream begins after its end")?;
-            bytes += stream.bytes(self.is_extended());
-        }
-        let counted = (self.ids.len(), self.stream_usage.bytes());
-        require(counted == (self.streams.len(), bytes), "its size is miscounted")?;
-        self.check_consumers()?;
-        let members = self.consumers.rows.values().filter_map(|row| row.consumer.members());
-        let bases = self.streams.values().flat_map(|stream| stream.compacted().owned());
-        let mut owned: Vec<u64> = members.chain(bases).collect();
-        owned.sort_unstable();
-        let internal = self.by_id(0).filter(|(_, stream)| stream.name.is_internal());
-        require(internal.map(|(id, _)| id).eq(owned), "an internal stream has not one owner")?;
-        self.check_transactions()?;
-        self.check_bases()
     }
 
     /// Moves past plain entries, after which `default` holds these records. Their headers say all, so nobody
@@ -334,48 +246,7 @@ impl Catalog {
             greatest_ms,
             retention: Retention::default(),
         };
-        self.edit(Edit::Extent(DEFAULT_ID, extent));
-    }
-
-    /// Applies a change if it fits, and returns the edit that takes it back.
-    pub(crate) fn change(&mut self, id: u64, change: Change) -> Checked<Edit> {
-        let stream = self.get(id).ok_or("it changes a stream that does not exist");
-        let edit = match change {
-            Change::Create(name, retention) => {
-                require(id >= self.next_id, "it uses the id of an earlier stream")?;
-                require(!self.ids.contains_key(&name), "it creates a stream that exists")?;
-                Edit::Insert(id, Box::new(Stream::new(name, retention)))
-            }
-            Change::Configure(retention) => {
-                Edit::Extent(id, Extent { retention, ..stream?.extent })
-            }
-            Change::Trim(cut) => self.edit_for_trim((id, stream?), cut)?,
-            Change::Pass(step) => self.edit_for_pass((id, stream?), step)?,
-            Change::Offset(consumer, offset) => self.edit_for_offset(id, consumer, offset)?,
-            Change::Consumer(name, consumer) => self.edit_for_consumer(name, consumer)?,
-            Change::Delete => {
-                require(!stream?.name.is_internal(), "it deletes an internal stream")?;
-                let windows = self.producers.forget_stream(id).map(Edit::Producer);
-                let consumers = stream?.offsets.iter().filter_map(|it| self.after_removal(&it.0));
-                let streams = stream?.compacted().owned().chain([id]).map(Edit::Remove);
-                let transactions = self.transactions.forget_stream(id);
-                Edit::All(windows.chain(transactions).chain(streams).chain(consumers).collect())
-            }
-            Change::Transaction(key, change) => self.edit_for_transaction(key, change)?,
-            Change::Producer(key, change) => {
-                Edit::Producer(self.producers.edit_for(key, change, |name| self.id_of(name))?)
-            }
-            Change::Extend(log_ms) => {
-                require(!self.is_extended(), "it extends the catalog again")?;
-                Edit::Extend(Some(log_ms))
-            }
-            Change::Owner(_) | Change::Settings(_) if !self.is_extended() => {
-                return Err(NOT_EXTENDED);
-            }
-            Change::Owner(client) => stream.map(|_| Edit::Owner(id, client))?,
-            Change::Settings(settings) => stream.map(|_| Edit::Settings(id, settings))?,
-        };
-        Ok(self.edit(edit))
+        self.edit(Edit::Stream(StreamEdit::Extent(DEFAULT_ID, extent)));
     }
 
     /// Applies a new batch of this size if it fits, and returns the edit that takes it back.
@@ -391,7 +262,7 @@ impl Catalog {
         }
         extent.next_seq = span.next_seq();
         (extent.total_bytes, extent.greatest_ms) = (span.bytes_before + size, greatest_ms);
-        Ok(Edit::Extent(span.stream, before))
+        Ok(Edit::Stream(StreamEdit::Extent(span.stream, before)))
     }
 
     /// Checks that only an extended catalog gets Kafka's encoding, only a base gets holes, and only an open
@@ -402,7 +273,7 @@ impl Catalog {
             require(is_open, "its transaction is not open")?;
         }
         let Some(embedded) = batch.embedded() else { return Ok(()) };
-        require(self.is_extended(), NOT_EXTENDED)?;
+        self.version().check(Feature::KafkaBatches)?;
         let is_internal = self.get(batch.span.stream).is_some_and(|it| it.name.is_internal());
         require(
             embedded.records_before.is_some() == is_internal,
@@ -415,97 +286,5 @@ impl Catalog {
         let has_had = |stream: &Stream| span.next_seq() <= stream.extent.next_seq;
         let is_old = self.get(span.stream).map_or(span.stream < self.next_id, has_had);
         require(is_old, "it copies records that were never appended")
-    }
-
-    /// Makes an edit, and returns its inverse.
-    pub(crate) fn edit(&mut self, edit: Edit) -> Edit {
-        let is_extended = self.is_extended();
-        match edit {
-            Edit::Insert(id, stream) => {
-                self.next_id = self.next_id.max(id + 1);
-                self.stream_usage.note(&stream.owner, 0, stream.bytes(is_extended));
-                for (name, offset) in &stream.offsets {
-                    self.consumers.note(id, name, [None, Some(offset)]);
-                }
-                let replaced =
-                    (self.ids.insert(stream.name.clone(), id), self.streams.insert(id, *stream));
-                assert!(matches!(replaced, (None, None)), "stream {id} has its own name and id");
-                Edit::Remove(id)
-            }
-            Edit::Remove(id) => {
-                let stream = self.streams.remove(&id).expect(EXISTS);
-                self.ids.remove(&stream.name);
-                self.stream_usage.note(&stream.owner, stream.bytes(is_extended), 0);
-                for (name, offset) in &stream.offsets {
-                    self.consumers.note(id, name, [Some(offset), None]);
-                }
-                Edit::Insert(id, Box::new(stream))
-            }
-            Edit::Extent(id, extent) => {
-                let own = &mut self.streams.get_mut(&id).expect(EXISTS).extent;
-                assert!(own.is_sound() && extent.is_sound(), "stream {id} has sound numbers");
-                Edit::Extent(id, std::mem::replace(own, extent))
-            }
-            Edit::Compacted(id, new) => {
-                let set = |it: &mut Stream| std::mem::replace(&mut it.compacted, new.map(Box::new));
-                Edit::Compacted(id, self.resize(id, set).map(|old| *old))
-            }
-            Edit::Owner(id, new) => {
-                Edit::Owner(id, self.resize(id, |it| std::mem::replace(&mut it.owner, new)))
-            }
-            Edit::Settings(id, new) => {
-                Edit::Settings(id, self.resize(id, |it| std::mem::replace(&mut it.settings, new)))
-            }
-            Edit::Offset(id, name, new) => {
-                let old = self.set_offset(id, &name, new);
-                Edit::Offset(id, name, old)
-            }
-            Edit::Consumer(name, new) => {
-                let old = self.consumers.set(&name, new);
-                Edit::Consumer(name, old)
-            }
-            Edit::Aborted(id, new) => {
-                Edit::Aborted(id, self.resize(id, |it| std::mem::replace(&mut it.aborted_seq, new)))
-            }
-            Edit::Transaction(key, edit) => {
-                let inverse = self.transactions.edit(&key, *edit);
-                Edit::Transaction(key, Box::new(inverse))
-            }
-            Edit::Extend(new) => {
-                let old = std::mem::replace(&mut self.extended_ms, new);
-                self.recount();
-                Edit::Extend(old)
-            }
-            Edit::All(edits) => {
-                let mut inverses: Vec<_> = edits.into_iter().map(|it| self.edit(it)).collect();
-                inverses.reverse();
-                Edit::All(inverses)
-            }
-            Edit::Producer(edit) => Edit::Producer(Box::new(self.producers.edit(*edit))),
-        }
-    }
-
-    /// Changes a part of a stream that counts for its size.
-    fn resize<T>(&mut self, id: u64, change: impl FnOnce(&mut Stream) -> T) -> T {
-        let (is_extended, stream) = (self.is_extended(), self.streams.get_mut(&id).expect(EXISTS));
-        self.stream_usage.note(&stream.owner, stream.bytes(is_extended), 0);
-        let result = change(stream);
-        self.stream_usage.note(&stream.owner, 0, stream.bytes(is_extended));
-        result
-    }
-
-    /// Counts all sizes again, because the encoding has changed.
-    fn recount(&mut self) {
-        let is_extended = self.is_extended();
-        self.stream_usage = Usage::new(Table::Streams, is_extended);
-        for (name, row) in std::mem::replace(&mut self.consumers, Consumers::new(is_extended)).rows
-        {
-            self.consumers.set(&name, Some(row.consumer));
-        }
-        self.ids.clear();
-        for (id, stream) in std::mem::take(&mut self.streams) {
-            self.edit(Edit::Insert(id, Box::new(stream)));
-        }
-        self.producers.recount(is_extended);
     }
 }

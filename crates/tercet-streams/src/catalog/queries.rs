@@ -253,9 +253,4 @@ impl Catalog {
         };
         body.batches().filter_map(|batch| named(batch.span)).collect()
     }
-
-    /// Returns how full each table is.
-    pub fn rooms(&self) -> [Room; 4] {
-        self.usages().map(super::Usage::room)
-    }
 }

@@ -1,9 +1,10 @@
-//! The room in a catalog. A head holds the catalog, so each of its four tables has a limit in encoded bytes.
+//! The room in a catalog. A head holds the catalog, so each table has a limit in encoded bytes.
 //!
 //! A client with a name may fill only a share of what the others leave, so that it cannot lock them out.
 
 use std::collections::BTreeMap;
 
+use super::Version;
 use crate::ClientName;
 
 /// A table of the catalog.
@@ -20,6 +21,9 @@ pub enum Table {
 }
 
 impl Table {
+    /// All tables that have a limit.
+    pub const ALL: [Self; 4] = [Self::Streams, Self::Offsets, Self::Producers, Self::Transactions];
+
     /// Returns the word for it in messages and metrics.
     pub const fn name(self) -> &'static str {
         match self {
@@ -27,18 +31,6 @@ impl Table {
             Self::Offsets => "offsets",
             Self::Producers => "producers",
             Self::Transactions => "transactions",
-        }
-    }
-
-    /// Returns the limit in bytes, and the eighths of the free room that one client may fill.
-    const fn limits(self, is_extended: bool) -> (usize, usize) {
-        match (self, is_extended) {
-            (Self::Streams | Self::Offsets, true) => (5 << 20, 7),
-            (Self::Producers, true) => (4 << 20, 7),
-            (Self::Transactions, _) => (768 << 10, 7),
-            (Self::Streams, false) => (4 << 20, 8),
-            (Self::Offsets, false) => (2 << 20, 8),
-            (Self::Producers, false) => (2 << 20, 4),
         }
     }
 }
@@ -59,16 +51,16 @@ pub struct Room {
 /// The encoded size of a table, and the part of each client with a name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Usage {
-    table: Table,
-    /// Whether the table has the encoding and the limits of cluster version 4.
-    pub(super) is_extended: bool,
+    pub(super) table: Table,
+    /// The version whose sizes and limits count.
+    pub(super) version: Version,
     bytes: usize,
     shares: BTreeMap<ClientName, usize>,
 }
 
 impl Usage {
-    pub(super) const fn new(table: Table, is_extended: bool) -> Self {
-        Self { table, is_extended, bytes: 0, shares: BTreeMap::new() }
+    pub(super) const fn new(table: Table, version: Version) -> Self {
+        Self { table, version, bytes: 0, shares: BTreeMap::new() }
     }
 
     pub(crate) const fn bytes(&self) -> usize {
@@ -86,14 +78,14 @@ impl Usage {
 
     /// Returns whether a client may add so many bytes.
     pub(crate) fn has_room(&self, client: &ClientName, bytes: usize) -> bool {
-        let (limit, eighths) = self.table.limits(self.is_extended);
+        let (limit, eighths) = self.version.limits(self.table);
         let own = self.shares.get(client).copied().unwrap_or(0);
         let left = limit.saturating_sub(self.bytes - own);
         self.bytes + bytes <= limit && (client.is_anonymous() || own + bytes <= left * eighths / 8)
     }
 
     pub(crate) const fn limit(&self) -> usize {
-        self.table.limits(self.is_extended).0
+        self.version.limits(self.table).0
     }
 
     pub(super) fn room(&self) -> Room {

@@ -71,6 +71,11 @@ pub(crate) fn get_varint(rest: &mut &[u8]) -> Option<u64> {
     None
 }
 
+/// Appends the length of a list in a catalog.
+pub(crate) fn put_count(out: &mut Vec<u8>, count: usize) {
+    out.put_u32_le(u32::try_from(count).expect("the tables are limited"));
+}
+
 /// Takes an id, a sequence number, an index, a size or a log time. No log gets near the largest number,
 /// so sums of two cannot overflow.
 pub(crate) fn get_number(rest: &mut &[u8]) -> Option<u64> {

@@ -31,8 +31,8 @@ pub(crate) use self::body::{Beginning, Body, Change};
 pub use self::body::{begins_at, has_invalid_producer, without_limits, without_trims};
 pub(crate) use self::fields::{
     get_client, get_long_text, get_name, get_number, get_position, get_retention, get_settings,
-    get_utf8, get_varint, millis, put_long_text, put_position, put_retention, put_settings,
-    put_varint, varint_bytes,
+    get_utf8, get_varint, millis, put_count, put_long_text, put_position, put_retention,
+    put_settings, put_varint, varint_bytes,
 };
 pub use self::fields::{get_text, put_text};
 pub use self::receipt::{Receipt, digest_of};

@@ -10,11 +10,10 @@
 //!                                  orders goes back to 1..5, and no entry is made
 //! ```
 //! The encoding is chosen last, by [`Draft::finish`] or [`Draft::finish_plain`].
+//!
+//! This file has the decisions on streams. Each other table of the catalog has its own `decisions.rs`.
 
-mod compaction;
-mod consumers;
 mod records;
-mod transactions;
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -22,21 +21,18 @@ use std::sync::Arc;
 use tercet_wal::{KIND_APPEND, KIND_RECORDS};
 
 use super::{Lead, NewEntry, Refusal};
-use crate::catalog::{Catalog, Cut, Edit, Extent, ProducerChange, ProducerKey, Stream, Written};
+use crate::catalog::{Catalog, Cut, Edit, Extent, Feature, Stream, Version};
 use crate::cuts::Unknown;
 use crate::format::{Batch, Body, Change, Content, Receipt, Span, millis, plain};
 use crate::{
-    Action, Appended, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name,
-    OPERATIONS_MAX, Operation, PARTITIONS_MAX, Retention, Sequence, StreamError, StreamRefusal,
-    TrimTo,
+    Action, Compaction, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, Name, OPERATIONS_MAX,
+    Operation, PARTITIONS_MAX, Retention, StreamRefusal, TrimTo,
 };
 
 /// The most settings of a topic, and the most bytes in the name and in the value of one.
 const SETTINGS_MAX: (usize, usize, usize) = (100, 255, 4096);
 /// The maximum length of the body of an entry. A peer receives it in one message.
 const BODY_BYTES_MAX: usize = (16 << 20) - (32 << 10);
-/// The most producers that one entry forgets.
-const FORGOTTEN_MAX: usize = 64;
 /// The last defence against a value that a request can hold, and an entry cannot.
 pub(crate) const UNDECODABLE: StreamRefusal =
     StreamRefusal::Invalid("the log cannot store a value of this request: report this as a bug");
@@ -76,16 +72,16 @@ pub(crate) struct Draft<'a> {
     tip: &'a mut Tip,
     /// The number of the tip's edits before this draft; `None` once the entry is made.
     savepoint: Option<usize>,
-    receipt: Receipt<'a>,
-    log_ms: u64,
-    generation: u64,
-    results: Vec<u64>,
+    pub(crate) receipt: Receipt<'a>,
+    pub(crate) log_ms: u64,
+    pub(crate) generation: u64,
+    pub(crate) results: Vec<u64>,
     changes: Vec<u8>,
     /// Each new batch, with the latest time in its stream.
     batches: Vec<(Span, u64, Content<'a>)>,
     batch_bytes: usize,
     /// If the request repeats a producer's batch: the id of its stream, and its first number there.
-    pub(super) repeats: Option<(u64, u64)>,
+    pub(crate) repeats: Option<(u64, u64)>,
 }
 
 impl Drop for Draft<'_> {
@@ -110,8 +106,8 @@ impl<'a> Draft<'a> {
             batch_bytes: 0,
             repeats: None,
         };
-        if lead.may_extend && !draft.catalog().is_plain() && !draft.catalog().is_extended() {
-            draft.change(DEFAULT_ID, Change::Extend(log_ms));
+        if let Some(change) = draft.catalog().upgrade(lead) {
+            draft.change(DEFAULT_ID, change);
         }
         draft
     }
@@ -161,11 +157,16 @@ impl<'a> Draft<'a> {
         &self.tip.catalog
     }
 
-    pub(crate) const fn log_ms(&self) -> u64 {
-        self.log_ms
+    pub(crate) fn version(&self) -> Version {
+        self.catalog().version()
     }
 
-    fn stream(&self, id: u64) -> &Stream {
+    /// Returns the size of its encoded changes.
+    pub(crate) const fn change_bytes(&self) -> usize {
+        self.changes.len()
+    }
+
+    pub(crate) fn stream(&self, id: u64) -> &Stream {
         self.catalog().get(id).expect("the stream was looked up")
     }
 
@@ -221,7 +222,8 @@ impl<'a> Draft<'a> {
                     Action::Commit { group, generation, next_seq, note, leader_epoch },
                 ) => self.commit(
                     id,
-                    (group, *generation),
+                    group,
+                    *generation,
                     next_seq.map(|seq| (seq, &**note)),
                     *leader_epoch,
                 ),
@@ -267,7 +269,7 @@ impl<'a> Draft<'a> {
                 (Some(_), Action::Partition { create: Some(_), .. }) => Err(StreamRefusal::Exists),
                 (Some((id, _)), Action::Partition { count, .. }) => {
                     let before = operations[..at].last().filter(|it| it.stream == *stream);
-                    self.grow((stream, id), *count, before, id >= first_new_id)
+                    self.grow(stream, id, *count, before, id >= first_new_id)
                 }
             };
             self.results.push(result.map_err(refuse)?);
@@ -285,77 +287,6 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Makes a producer known, unless it is.
-    pub(crate) fn register(&mut self, producer: u64) -> Result<(), StreamRefusal> {
-        let key = (self.receipt.client.clone(), producer);
-        self.admit(&key, None)
-    }
-
-    /// Adds the append of a producer. A repetition adds only the earlier result: when this entry is
-    /// committed, the earlier one is, too.
-    pub(crate) fn add_batch(
-        &mut self,
-        sequence: Sequence,
-        append: &'a Operation,
-        find_cut: &FindCut<'_>,
-    ) -> Result<(), Refusal> {
-        let stream = &append.stream;
-        let refuse = &Refusal::of(stream);
-        let key = (self.receipt.client.clone(), sequence.producer);
-        let count = u32::try_from(append.record_count()).expect("far below 4 billion");
-        let id = self.catalog().id_of(stream.as_str());
-        if id.is_none() && matches!(append.action, Action::Produce { .. }) {
-            return Err(refuse(StreamRefusal::NotFound));
-        }
-        let mut transaction = None;
-        // A fenced producer must not hear that its batch is out of order, or it would try to repair that.
-        if let Action::Produce { batch, .. } = &append.action
-            && let Some(producer) = &batch.transaction
-        {
-            transaction = Some(self.check_holder(producer).map_err(|why| refuse(why.into()))?);
-        }
-        let known = self.catalog().producers.check(&key, id, sequence, count);
-        if let Some((id, first_seq)) = id.zip(known.map_err(refuse)?) {
-            // The open transaction would commit without this batch. Nor can it be appended: it may be a delayed copy.
-            if transaction.is_some_and(|key| self.is_before_transaction(&key, id, first_seq)) {
-                return Err(refuse(StreamRefusal::SequenceReused));
-            }
-            self.repeats = Some((id, first_seq));
-            self.results.extend(Appended { first_seq, append_time_ms: None }.to_results());
-            return Ok(());
-        }
-        self.add_all(std::slice::from_ref(append), find_cut)?;
-        let Appended { first_seq, .. } =
-            Appended::from_results(&self.results).expect("it was appended");
-        let batch = Written { first: sequence.first, count, first_seq };
-        let (log_ms, stream, epoch) = (self.log_ms, stream.clone(), sequence.epoch);
-        let write = ProducerChange::Write { log_ms, stream, epoch, batch };
-        self.admit(&key, Some(write)).map_err(refuse)
-    }
-
-    /// Adds a producer if it is unknown, and then its batch. If it has grown, idle ones must make room.
-    fn admit(
-        &mut self,
-        key: &ProducerKey,
-        write: Option<ProducerChange>,
-    ) -> Result<(), StreamRefusal> {
-        let (before, log_ms) = (self.catalog().producers.usage.bytes(), self.log_ms);
-        let add = ProducerChange::Add { log_ms, is_registered: write.is_none() };
-        for change in (!self.catalog().producers.knows(key)).then_some(add).into_iter().chain(write)
-        {
-            self.change(DEFAULT_ID, Change::Producer(key.clone(), change));
-        }
-        if self.catalog().producers.usage.bytes() <= before {
-            return Ok(());
-        }
-        for _ in 0..FORGOTTEN_MAX {
-            let Some(old) = self.catalog().producers.next_to_forget(key, log_ms) else { break };
-            self.change(DEFAULT_ID, Change::Producer(old, ProducerChange::Forget));
-        }
-        let fits = self.catalog().producers.usage.has_room(&key.0, 0);
-        fits.then_some(()).ok_or(StreamRefusal::TooManyProducers)
-    }
-
     /// Trims a stream or its base, unless it begins later already. Returns its first sequence number.
     pub(crate) fn trim(&mut self, id: u64, cut: Cut) -> u64 {
         let (own, base) = (self.stream(id).extent.cut, self.stream(id).base());
@@ -369,10 +300,22 @@ impl<'a> Draft<'a> {
         cut.first_seq.max(own.first_seq)
     }
 
-    pub(super) fn change(&mut self, id: u64, change: Change) -> u64 {
+    pub(crate) fn change(&mut self, id: u64, change: Change) -> u64 {
         change.encode(id, &mut self.changes);
         self.tip.undo.push(self.tip.catalog.change(id, change).expect("the change was checked"));
         id
+    }
+
+    /// Makes a change, unless its stream would outgrow the share of its owner. Returns whether it was made.
+    pub(crate) fn change_if_it_fits(&mut self, id: u64, change: Change) -> bool {
+        let (savepoint, bytes) = (self.tip.undo.len(), self.changes.len());
+        self.change(id, change);
+        let fits = self.check_room_of(id).is_ok();
+        if !fits {
+            self.tip.roll_back(savepoint);
+            self.changes.truncate(bytes);
+        }
+        fits
     }
 
     /// Makes a change of all partitions of a stream.
@@ -385,7 +328,8 @@ impl<'a> Draft<'a> {
     /// Adds partitions to a stream that exists. `before` is the operation before this one, on that stream.
     fn grow(
         &mut self,
-        (stream, id): (&Name, u64),
+        stream: &Name,
+        id: u64,
         count: u32,
         before: Option<&Operation>,
         is_new: bool,
@@ -413,7 +357,7 @@ impl<'a> Draft<'a> {
 
     fn create(&mut self, name: &Name, retention: Retention) -> Result<u64, StreamRefusal> {
         let id = self.change(self.catalog().next_id, Change::Create(name.clone(), retention));
-        if self.catalog().is_extended() && !self.receipt.client.is_anonymous() {
+        if self.version().has(Feature::Owners) && !self.receipt.client.is_anonymous() {
             self.change(id, Change::Owner(self.receipt.client.clone()));
         }
         self.check_room_of(id)
@@ -437,7 +381,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Checks that a stream that is new or has grown fits into the share of its owner.
-    fn check_room_of(&self, id: u64) -> Result<u64, StreamRefusal> {
+    pub(crate) fn check_room_of(&self, id: u64) -> Result<u64, StreamRefusal> {
         let owner = &self.stream(id).owner;
         self.catalog()
             .stream_usage
@@ -462,9 +406,9 @@ impl<'a> Draft<'a> {
             |(name, value): (&String, &String)| name.len() <= name_max && value.len() <= value_max;
         if new == *old {
             return Ok(id);
-        } else if !self.catalog().is_extended() {
-            return Err(StreamRefusal::UpgradeNeeded);
-        } else if new.len() > count_max || !new.iter().all(fits) {
+        }
+        self.version().require(Feature::Settings)?;
+        if new.len() > count_max || !new.iter().all(fits) {
             return Err(StreamRefusal::Invalid(
                 "a topic has up to 100 settings of 4096 bytes each, and so have all brokers together",
             ));

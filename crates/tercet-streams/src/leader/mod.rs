@@ -37,13 +37,11 @@ use self::expiry::{Expiry, ExpiryJob};
 pub use self::proposal::{NewEntry, Origin, Proposal, Refusal, Write};
 pub use self::view::NodeView;
 use self::view::{Sizes, View};
-use crate::catalog::{Catalog, Cut};
+use crate::catalog::{Catalog, Cut, Feature};
 use crate::cuts::Unknown;
 use crate::format::{BATCH_BYTES_MIN, Beginning, KIND_CATALOG, OVERHEAD_BYTES, Receipt, digest_of};
 use crate::jobs::SLICE;
-use crate::{
-    Failure, FoundRecords, Name, ReadError, Retention, StreamError, StreamRefusal, Streams, TrimTo,
-};
+use crate::{Failure, FoundRecords, Name, ReadError, Retention, StreamError, Streams, TrimTo};
 
 /// A term in which this node may propose, and what its next entry is stamped with.
 #[derive(Clone, Copy, Debug)]
@@ -266,7 +264,7 @@ impl<F: DiskFile> Streams<F> {
         let lead = Lead { log_ms: node.log_ms, ..*lead };
         let mut draft = Draft::new(tip.as_mut()?, Receipt::own(lead.time_of_day_ms), &lead);
         compactor.abort_leftovers(&mut draft);
-        sweep::sweep(&mut draft, node, &census.tally.lost);
+        sweep::Sweep { node, lost: &census.tally.lost }.add_to(&mut draft);
         (!draft.is_empty()).then(|| draft.finish().ok().map(Proposal::Entry))?
     }
 
@@ -296,7 +294,7 @@ impl<F: DiskFile> Streams<F> {
         }
         let index = Some(&self.index).filter(|_| self.applied >= catalog.index);
         leader.expiry.plan(&view, index);
-        if let Some(index) = index.filter(|_| catalog.is_extended()) {
+        if let Some(index) = index.filter(|_| catalog.version().has(Feature::Compaction)) {
             leader.compactor.plan(&view, index);
         }
         if let Some(index) =

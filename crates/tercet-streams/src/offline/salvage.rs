@@ -19,7 +19,7 @@ use tercet_wal::{Disk, Entry, Wal, WalError};
 
 use super::undecided::{Undecided, reopen};
 use crate::catalog::{
-    Catalog, Compacted, Cut, Edit, Extent, PassStep, Producers, Stream, Transactions,
+    Catalog, Compacted, Cut, Edit, Extent, PassStep, Producers, Stream, StreamEdit, Transactions,
 };
 use crate::format::{Body, Change, Span};
 use crate::runs::{Run, Runs};
@@ -115,7 +115,7 @@ impl Salvage {
     /// the next record of `default`, which the headers of the entries fix.
     fn finish(mut self, (term, index): (u64, u64), next_seq: u64) -> (Catalog, Vec<StreamLoss>) {
         // A repetition of a lost batch must not pass for written.
-        self.catalog.producers = Producers::new(self.catalog.is_extended());
+        self.catalog.producers = Producers::new(self.catalog.version());
         // A recovered cluster begins without members.
         for (name, row) in self.catalog.consumers.rows.clone() {
             if row.consumer.members().is_some() {
@@ -171,8 +171,8 @@ impl Salvage {
         };
         for owned in compacted.owned() {
             self.catalog.edit(match base {
-                Some((id, extent)) if id == owned => Edit::Extent(id, extent),
-                Some(_) | None => Edit::Remove(owned),
+                Some((id, extent)) if id == owned => Edit::Stream(StreamEdit::Extent(id, extent)),
+                Some(_) | None => Edit::Stream(StreamEdit::Remove(owned)),
             });
         }
         let kept =
@@ -187,9 +187,9 @@ impl Salvage {
         let has_lost = !had.is_empty() && (kept.start > had.start || kept.end < had.end);
         let loss = has_lost.then(|| StreamLoss { stream: stream.name.clone(), had, kept });
         let undecided = self.undecided.settle(later, id, &mut stream);
-        self.catalog.edit(Edit::Remove(id));
+        self.catalog.edit(Edit::Stream(StreamEdit::Remove(id)));
         let id = if is_confused { self.catalog.next_id } else { id };
-        self.catalog.edit(Edit::Insert(id, Box::new(stream)));
+        self.catalog.edit(Edit::Stream(StreamEdit::Insert(id, Box::new(stream))));
         undecided.into_iter().for_each(|first_seq| reopen(&mut self.catalog, id, first_seq));
         loss
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet_wal::Entry;
 
 use crate::catalog::{
-    Catalog, LastUse, Stream, Transaction, TransactionChange, TransactionEdit, TransactionKey,
+    Catalog, LastUse, RowEdit, Stream, Transaction, TransactionChange, TransactionKey,
     TransactionState, Transactions,
 };
 use crate::format::{Body, Change};
@@ -110,5 +110,5 @@ pub(super) fn reopen(catalog: &mut Catalog, id: u64, first_seq: u64) {
     };
     let key = (ClientName::own("recover"), format!("{id}-{first_seq}").into());
     let open = Transaction { streams: [(id, first_seq)].into(), ..Transaction::new(state) };
-    catalog.transactions.edit(&key, TransactionEdit::Whole(Some(open)));
+    catalog.transactions.edit(&key, RowEdit::Whole(Some(open)));
 }

@@ -135,3 +135,21 @@ fn a_replay_stops_where_a_node_would() {
     assert_eq!(replay.inconsistent().map(|it| it.index), Some(6));
     assert_eq!(replay.catalog_index(), Some(6));
 }
+
+#[test]
+fn sections_that_are_unknown_repeated_or_corrupt_give_no_unsound_catalog() {
+    let mut pair = Pair::extended();
+    pair.store("g", 1, b"members").unwrap();
+    pair.init("t").unwrap();
+    let (catalog, mut bytes) = (pair.follower, Vec::new());
+    catalog.encode_sections(&mut bytes);
+    for more in [&[99, 0, 0, 0, 0][..], &[1, 0, 0, 0, 0], &[6]] {
+        assert_eq!(catalog.with_sections(&[&bytes, more].concat()), None);
+    }
+    for bit in 0..8 * bytes.len() {
+        let mut corrupt = bytes.clone();
+        corrupt[bit / 8] ^= 1 << (bit % 8);
+        assert!(catalog.with_sections(&corrupt).is_none_or(|found| found.check().is_ok()));
+        assert!(catalog.with_sections(&bytes[..bit / 8]).as_ref() != Some(&catalog));
+    }
+}

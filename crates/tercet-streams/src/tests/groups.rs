@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::format::{Body, Receipt, has_new_records};
 use crate::leader::draft::Draft;
-use crate::leader::sweep::sweep;
+use crate::leader::sweep::Sweep;
 use crate::{ClientName, Room};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -45,16 +45,13 @@ impl Pair {
     ) -> bool {
         let (lead, log_ms) = (self.lead(), self.log_ms);
         let mut draft = Draft::new(&mut self.tip, Receipt::own(0), &lead);
-        sweep(
-            &mut draft,
-            &NodeView {
-                log_ms,
-                group_retention,
-                has_unrepairable_entry: true,
-                ..NodeView::default()
-            },
-            lost,
-        );
+        let node = &NodeView {
+            log_ms,
+            group_retention,
+            has_unrepairable_entry: true,
+            ..NodeView::default()
+        };
+        Sweep { node, lost }.add_to(&mut draft);
         let new = (!draft.is_empty()).then(|| draft.finish().unwrap());
         new.map(|new| self.commit(&new)).is_some()
     }

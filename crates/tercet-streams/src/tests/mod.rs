@@ -141,7 +141,9 @@ impl Pair {
         follower.encode(&mut bytes);
         let has_producers = follower.producers.usage.bytes() > 0;
         let header = 64 + 8 * usize::from(has_producers) + 16 * usize::from(follower.is_extended());
-        let header = header + 8 * usize::from(follower.has_transactions());
+        let has_transactions = follower.transactions().next().is_some()
+            || follower.by_id(0).any(|(_, stream)| stream.aborted_seq > 0);
+        let header = header + 8 * usize::from(has_transactions);
         let header = header + 4 * usize::from(follower.by_id(0).any(|it| it.1.compacted.is_some()));
         // The windows of an extended catalog count for more than they take.
         let is_exact = !(follower.is_extended() && has_producers);
@@ -151,5 +153,10 @@ impl Pair {
         assert_eq!(Catalog::skip(&mut rest), follower.is_extended().then_some(outline));
         assert_eq!(rest.len(), if follower.is_extended() { 0 } else { bytes.len() });
         assert!(Catalog::decode(&mut &bytes[..]).as_ref() == Some(follower));
+        if follower.is_extended() {
+            let mut sections = Vec::new();
+            follower.encode_sections(&mut sections);
+            assert!(follower.with_sections(&sections).as_ref() == Some(follower));
+        }
     }
 }

@@ -297,7 +297,7 @@ impl<F: DiskFile> Compactor<F> {
                 let Ok(base) = find_cut(catalog, next, TrimTo::Before(first_seq)) else {
                     return Step::Wait;
                 };
-                let outcome = pass.outcome(draft.log_ms());
+                let outcome = pass.outcome(draft.log_ms);
                 let growth =
                     stream.extent.retention.bytes.and(pass.writer.meter.growth().to_change());
                 draft.change(

@@ -1,8 +1,8 @@
 //! The part of a draft that appends records.
 
 use super::Draft;
-use crate::catalog::Extent;
-use crate::format::{Batch, Content, OVERHEAD_BYTES, Span};
+use crate::catalog::{Extent, Feature};
+use crate::format::{Batch, Content, Marker, OVERHEAD_BYTES, Span};
 use crate::{Appended, DEFAULT_ID, NewRecord, RecordBatch, StreamRefusal};
 
 impl<'a> Draft<'a> {
@@ -24,13 +24,14 @@ impl<'a> Draft<'a> {
         let limit = catalog.extent(id).retention.bytes.filter(|_| !is_kept);
         let is_stamped = catalog.has_append_time(stream);
         // `values.log` is made of slices of the entries, so `default` has only lists.
-        let mut content = if catalog.is_extended() && id != DEFAULT_ID && batch.has_times() {
-            Content::Sent(batch, is_stamped)
-        } else {
-            let mut records = batch.to_records();
-            records.iter_mut().filter(|_| is_stamped).for_each(|record| record.time_ms = None);
-            Content::List(records.into())
-        };
+        let mut content =
+            if self.version().has(Feature::KafkaBatches) && id != DEFAULT_ID && batch.has_times() {
+                Content::Sent(batch, is_stamped)
+            } else {
+                let mut records = batch.to_records();
+                records.iter_mut().filter(|_| is_stamped).for_each(|record| record.time_ms = None);
+                Content::List(records.into())
+            };
         if let Some(producer) = batch.transaction.as_ref() {
             content = Content::Transactional(self.enlist(id, producer)?, Box::new(content));
         }
@@ -52,6 +53,13 @@ impl<'a> Draft<'a> {
         self.append(id, Content::List(records.into()), retention.bytes)
     }
 
+    /// Appends the marker of an abort.
+    pub(crate) fn append_marker(&mut self, id: u64, marker: Marker) {
+        self.append(id, Content::Marker(marker), None).expect("it has no limit");
+        let (span, ..) = self.batches.last().expect("it was appended");
+        self.tip.undo.push(self.tip.catalog.note_marker(span, marker).expect("it follows"));
+    }
+
     /// Checks that the records for a compacted stream have keys.
     fn check_keys(&self, id: u64, have_keys: impl FnOnce() -> bool) -> Result<(), StreamRefusal> {
         let is_compacted =
@@ -60,7 +68,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Appends records, unless they take more than `limit` bytes in the log.
-    pub(super) fn append(
+    pub(crate) fn append(
         &mut self,
         stream: u64,
         content: Content<'a>,

@@ -1,4 +1,4 @@
-//! The part of a draft that opens and ends transactions. The rules, each with its seeded bug:
+//! A leader's decisions on transactions. The rules, each with its seeded bug:
 //! 1. Only the instance that holds a transactional id appends, sends offsets, or ends its transaction.
 //! 2. A new instance aborts what the one before has left open.
 //! 3. A batch or an offset needs an open transaction.
@@ -12,15 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Draft;
 use crate::catalog::{
-    LastUse, Offset, Transaction, TransactionChange, TransactionKey, TransactionState,
+    Feature, LastUse, Offset, Transaction, TransactionChange, TransactionKey, TransactionState,
 };
-use crate::format::{Change, Content, Marker, TransactionPart, millis};
+use crate::format::{Change, Marker, TransactionPart, millis};
 use crate::leader::Refusal;
+use crate::leader::draft::Draft;
 use crate::{
     Action, CONSUMER_BYTES_MAX, Connection, ConsumerName, DEFAULT_ID, GROUP_NOTE_BYTES_MAX, Name,
-    Operation, PendingOffsets, ProducerEpoch, StreamError, StreamRefusal, TRANSACTION_TIMEOUT_MAX,
+    Operation, PendingOffsets, ProducerEpoch, StreamRefusal, TRANSACTION_TIMEOUT_MAX,
     TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,
 };
 
@@ -36,7 +36,7 @@ const SWEPT_MAX: usize = 1024;
 
 /// A change of a stored offset, which supersedes pending ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Superseding {
+pub(crate) enum Superseding {
     /// A transaction has committed an offset of this rank.
     Commit(u32),
     Store,
@@ -89,9 +89,8 @@ impl Draft<'_> {
 
     /// Adds a request about a transaction.
     pub(crate) fn transact(&mut self, request: &TransactionRequest) -> Result<(), Refusal> {
-        if !self.catalog().is_extended() {
-            return Err(Refusal::unnamed(StreamRefusal::UpgradeNeeded));
-        } else if request.id.len() > CONSUMER_BYTES_MAX {
+        self.version().require(Feature::Transactions).map_err(Refusal::unnamed)?;
+        if request.id.len() > CONSUMER_BYTES_MAX {
             return Err(Refusal::unnamed(StreamRefusal::Invalid(
                 "the transactional id is too long",
             )));
@@ -240,7 +239,7 @@ impl Draft<'_> {
     }
 
     /// Supersedes the pending offsets that these operations have overwritten or deleted.
-    pub(super) fn supersede_by(&mut self, operations: &[Operation]) {
+    pub(crate) fn supersede_by(&mut self, operations: &[Operation]) {
         let mut changed = BTreeMap::new();
         for Operation { stream, action, .. } in operations {
             if let Action::Commit { group, next_seq, .. }
@@ -255,7 +254,7 @@ impl Draft<'_> {
     }
 
     /// Supersedes pending offsets. Each change copies its transaction, so a transaction gets only one.
-    pub(super) fn supersede(&mut self, changed: BTreeMap<(u64, ConsumerName), Superseding>) {
+    pub(crate) fn supersede(&mut self, changed: BTreeMap<(u64, ConsumerName), Superseding>) {
         let mut changes = BTreeMap::<_, Vec<_>>::new();
         for (of, by) in changed {
             for (key, old) in self.catalog().transactions.pending_in(&of) {
@@ -331,9 +330,7 @@ impl Draft<'_> {
                 stable_seq: open.unwrap_or(stream.extent.next_seq + 1),
             };
             let marker = Marker { part, after_previous: stream.aborted_seq };
-            self.append(id, Content::Marker(marker), None).expect("it has no limit");
-            let (span, ..) = self.batches.last().expect("it was appended");
-            self.tip.undo.push(self.tip.catalog.note_marker(span, marker).expect("it follows"));
+            self.append_marker(id, marker);
         }
     }
 
@@ -345,7 +342,7 @@ impl Draft<'_> {
     }
 
     /// Checks that an instance of the request's client holds a transactional id.
-    pub(super) fn check_holder(
+    pub(crate) fn check_holder(
         &self,
         (id, instance): &(Arc<str>, ProducerEpoch),
     ) -> Result<TransactionKey, TransactionRefusal> {
@@ -354,13 +351,13 @@ impl Draft<'_> {
     }
 
     /// Returns whether an open transaction has added the stream with an id, and a record there is older than it.
-    pub(super) fn is_before_transaction(&self, key: &TransactionKey, id: u64, seq: u64) -> bool {
+    pub(crate) fn is_before_transaction(&self, key: &TransactionKey, id: u64, seq: u64) -> bool {
         let added = self.transaction(key).and_then(|it| it.streams.get(&id));
         added.is_some_and(|first_seq| !(1..=seq).contains(first_seq))
     }
 
     /// Makes the next batch of the stream with an id a part of a producer's transaction.
-    pub(super) fn enlist(
+    pub(crate) fn enlist(
         &mut self,
         id: u64,
         producer: &(Arc<str>, ProducerEpoch),
@@ -381,7 +378,7 @@ impl Draft<'_> {
 
     /// Returns whether a trim that keeps so many numbers could keep fewer records. Only a read could count
     /// those, which would block the leader.
-    pub(super) fn may_be_aborted(&self, id: u64, count: u64) -> bool {
+    pub(crate) fn may_be_aborted(&self, id: u64, count: u64) -> bool {
         let stream = self.stream(id);
         let cut_seq = stream.extent.next_seq.saturating_sub(count);
         let is_open = || self.catalog().transactions.open_in(id).next().is_some();

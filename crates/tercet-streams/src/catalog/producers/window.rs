@@ -27,13 +27,13 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    pub(super) fn encode(self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
         out.put_u32_le(self.first);
         out.put_u32_le(self.count);
         out.put_u64_le(self.first_seq);
     }
 
-    pub(super) fn decode(rest: &mut &[u8]) -> Option<Self> {
+    pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
         let (first, count) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
         Some(Self { first, count, first_seq: get_number(rest)? })
     }
@@ -49,21 +49,21 @@ impl Written {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Window {
     /// The id of the stream, and the length of its name.
-    pub(super) stream: u64,
-    name_bytes: u16,
-    epoch: u16,
+    pub(crate) stream: u64,
+    pub(crate) name_bytes: u16,
+    pub(crate) epoch: u16,
     /// The newest comes first.
-    batches: [Written; BATCHES_KEPT],
+    pub(crate) batches: [Written; BATCHES_KEPT],
 }
 
 impl Window {
-    pub(super) fn empty(stream: u64, name: &Name, epoch: u16) -> Self {
+    pub(crate) fn empty(stream: u64, name: &Name, epoch: u16) -> Self {
         let name_bytes = u16::try_from(name.as_str().len()).expect("a name is short");
         Self { stream, name_bytes, epoch, batches: Default::default() }
     }
 
     /// Returns the window after one more batch.
-    pub(super) fn with(self, epoch: u16, batch: Written) -> Self {
+    pub(crate) fn with(self, epoch: u16, batch: Written) -> Self {
         let mut batches = if epoch == self.epoch { self.batches } else { Default::default() };
         batches.rotate_right(1);
         batches[0] = batch;
@@ -71,7 +71,7 @@ impl Window {
     }
 
     /// Returns the sequence number that a batch got before, or `None` if it is the next one.
-    pub(super) fn check(&self, batch: Sequence, count: u32) -> Result<Option<u64>, StreamRefusal> {
+    pub(crate) fn check(&self, batch: Sequence, count: u32) -> Result<Option<u64>, StreamRefusal> {
         let [newest, ..] = self.batches;
         let expected = match batch.epoch.cmp(&self.epoch) {
             std::cmp::Ordering::Less => return Err(StreamRefusal::StaleEpoch),
@@ -88,7 +88,7 @@ impl Window {
     }
 
     /// Returns the sequence number of the newest batch.
-    pub(super) const fn last_seq(&self) -> u64 {
+    pub(crate) const fn last_seq(&self) -> u64 {
         self.batches[0].first_seq
     }
 
@@ -109,21 +109,18 @@ impl Window {
     }
 
     /// Returns the size that it counts for in an encoded catalog.
-    pub(super) fn bytes(&self, is_extended: bool) -> usize {
-        if !is_extended {
-            return 1 + usize::from(self.name_bytes) + 2 + 16 * BATCHES_KEPT;
-        }
+    pub(crate) fn bytes(&self) -> usize {
         let mut bytes = 0;
         self.numbers(|number| bytes += varint_bytes(number));
         bytes.max(BYTES_MIN)
     }
 
-    pub(super) fn encode_extended(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         self.numbers(|number| put_varint(out, number));
     }
 
     /// Takes a window of an extended catalog, in which `name_of` finds the stream with an id.
-    pub(super) fn decode_extended<'a>(
+    pub(crate) fn decode<'a>(
         rest: &mut &[u8],
         name_of: impl Fn(u64) -> Option<&'a Name>,
     ) -> Option<Self> {
@@ -138,20 +135,6 @@ impl Window {
             *batch = Written { first, count, first_seq }.relative_to(next);
             next = Some(*batch).filter(|batch| batch.first_seq < u64::MAX / 2);
             next?;
-        }
-        Some(window)
-    }
-
-    /// Appends what follows the name of the stream in a catalog that is not extended.
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u16_le(self.epoch);
-        self.batches.iter().for_each(|batch| batch.encode(out));
-    }
-
-    pub(super) fn decode(rest: &mut &[u8], stream: u64, name: &Name) -> Option<Self> {
-        let mut window = Self::empty(stream, name, rest.try_get_u16_le().ok()?);
-        for batch in &mut window.batches {
-            *batch = Written::decode(rest)?;
         }
         Some(window)
     }

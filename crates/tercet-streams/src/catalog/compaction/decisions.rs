@@ -1,9 +1,9 @@
-//! The part of a draft that begins passes, and appends their survivors.
+//! A leader's decisions that begin passes, and append their survivors.
 
-use super::{Draft, FindCut};
 use crate::catalog::PassStep;
 use crate::format::{Change, Content, Survivors};
 use crate::leader::Refusal;
+use crate::leader::draft::{Draft, FindCut};
 use crate::{Name, StreamRefusal, TrimTo};
 
 const NOT_COMPACTED: &str =
@@ -12,7 +12,7 @@ const LIMIT_OF_RECORDS: &str = "a compacted stream takes limits of age and size,
 
 impl Draft<'_> {
     /// Asks for passes over all partitions of a stream, up to the records that are too young.
-    pub(super) fn want_pass(&mut self, name: &Name, find_cut: &FindCut<'_>) -> Result<(), Refusal> {
+    pub(crate) fn want_pass(&mut self, name: &Name, find_cut: &FindCut<'_>) -> Result<(), Refusal> {
         for id in self.catalog().partitions(name) {
             let (catalog, stream) = (self.catalog(), self.stream(id));
             let settings = catalog.compaction_of(stream);
@@ -36,7 +36,7 @@ impl Draft<'_> {
     }
 
     /// Checks that a stream is not both compacted and limited by number. Only a read can count among holes.
-    pub(super) fn check_limits(&self, name: &Name) -> Result<(), StreamRefusal> {
+    pub(crate) fn check_limits(&self, name: &Name) -> Result<(), StreamRefusal> {
         let limited =
             self.catalog().find(name.as_str()).filter(|it| it.1.extent.retention.records.is_some());
         match limited.and_then(|(_, stream)| self.catalog().compaction_of(stream)) {
@@ -47,14 +47,8 @@ impl Draft<'_> {
 
     /// Creates the next base of a stream, if the catalog has room for it. Returns its id.
     pub(crate) fn begin_pass(&mut self, id: u64) -> Option<u64> {
-        let (next, undone) = (self.catalog().next_id, (self.tip.undo.len(), self.changes.len()));
-        self.change(id, Change::Pass(PassStep::Begin(next)));
-        if self.check_room_of(id).is_ok() {
-            return Some(next);
-        }
-        self.tip.roll_back(undone.0);
-        self.changes.truncate(undone.1);
-        None
+        let next = self.catalog().next_id;
+        self.change_if_it_fits(id, Change::Pass(PassStep::Begin(next))).then_some(next)
     }
 
     /// Appends survivors to the base with this id.

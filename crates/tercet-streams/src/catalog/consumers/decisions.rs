@@ -1,11 +1,12 @@
-//! The part of a draft that stores offsets and groups.
+//! A leader's decisions on offsets and groups.
 
 use std::time::Duration;
 
-use super::Draft;
-use super::transactions::Superseding;
-use crate::catalog::{Consumer, Group, Offset};
+use crate::catalog::transactions::decisions::Superseding;
+use crate::catalog::{Consumer, Feature, Group, Offset};
 use crate::format::{Change, Content};
+use crate::leader::draft::Draft;
+use crate::leader::sweep::Sweep;
 use crate::{
     CONSUMER_BYTES_MAX, ClientName, ConsumerName, DEFAULT_ID, GroupChange, NewRecord,
     StreamRefusal, offset_of_seq,
@@ -14,8 +15,13 @@ use crate::{
 /// The size of an entry's changes from which it expires no more offsets. Each repeats the name of its group.
 const EXPIRY_BYTES_MAX: usize = 4 << 20;
 
+/// How long a group without members and offsets stays, so that tools can see and delete it, as in Kafka.
+const EMPTY_KEPT: Duration = Duration::from_mins(10);
+/// The most groups that one sweep changes.
+const SWEPT_MAX: usize = 256;
+
 /// The new offset of a consumer with its note, or `None` to delete it.
-pub(super) type NewOffset<'a> = Option<(u64, &'a str)>;
+pub(crate) type NewOffset<'a> = Option<(u64, &'a str)>;
 
 impl<'a> Draft<'a> {
     fn consumer(&self, name: &ConsumerName) -> Option<&Consumer> {
@@ -23,7 +29,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Stores the offset of a consumer that is no member of a group.
-    pub(super) fn position(
+    pub(crate) fn position(
         &mut self,
         id: u64,
         consumer: &ConsumerName,
@@ -41,21 +47,22 @@ impl<'a> Draft<'a> {
         }
         // A reset leaves an offset to its group. Without a group, the flag is only a guess of version 3.
         let is_group = self.consumer(consumer).is_some_and(|it| it.group.is_some());
-        let is_of_group =
-            !self.catalog().is_extended() || is_group && old.is_some_and(|old| old.is_of_group);
+        let is_of_group = !self.version().has(Feature::Groups)
+            || is_group && old.is_some_and(|old| old.is_of_group);
         let new = new.map(|(next_seq, note)| Offset::new(next_seq, note, None, is_of_group));
         self.offset(id, consumer, new, false)
     }
 
     /// Stores the offset of a group, if the client still has the partition.
-    pub(super) fn commit(
+    pub(crate) fn commit(
         &mut self,
         id: u64,
-        (name, generation): (&ConsumerName, Option<i32>),
+        name: &ConsumerName,
+        generation: Option<i32>,
         new: NewOffset<'_>,
         leader_epoch: Option<u32>,
     ) -> Result<u64, StreamRefusal> {
-        if !self.catalog().is_extended() {
+        if !self.version().has(Feature::Groups) {
             // Version 3 cannot store a negative offset.
             return self.position(id, name, new.filter(|it| offset_of_seq(it.0) >= 0), None);
         }
@@ -69,7 +76,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Checks that a group has this generation, or with `None` no members.
-    pub(super) fn check_generation(
+    pub(crate) fn check_generation(
         &self,
         name: &ConsumerName,
         generation: Option<i32>,
@@ -82,16 +89,15 @@ impl<'a> Draft<'a> {
         is_current.then_some(()).ok_or(StreamRefusal::OtherGeneration)
     }
 
-    pub(super) fn offset(
+    pub(crate) fn offset(
         &mut self,
         id: u64,
         name: &ConsumerName,
         new: Option<Offset>,
         is_group: bool,
     ) -> Result<u64, StreamRefusal> {
-        let is_simple = name.is_simple() && new.as_ref().is_none_or(Offset::is_simple);
-        if !is_simple && !self.catalog().is_extended() {
-            return Err(StreamRefusal::UpgradeNeeded);
+        if !name.is_simple() || !new.as_ref().is_none_or(Offset::is_simple) {
+            self.version().require(Feature::Groups)?;
         }
         let before = self.catalog().consumers.bytes_of(name);
         // A deletion is no use, or one that is interrupted would make an idle consumer look busy.
@@ -105,7 +111,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Makes a group of a name, unless it is one.
-    pub(super) fn ensure_group(&mut self, name: &ConsumerName) -> Result<(), StreamRefusal> {
+    pub(crate) fn ensure_group(&mut self, name: &ConsumerName) -> Result<(), StreamRefusal> {
         if self.consumer(name).is_some_and(|it| it.group.is_some()) {
             return Ok(());
         }
@@ -140,29 +146,28 @@ impl<'a> Draft<'a> {
             new.owner = client.clone();
             self.restate(name, &new);
         }
-        let owner = if self.catalog().is_extended() { client } else { ClientName::ANONYMOUS };
+        let owner =
+            if self.version().has(Feature::Owners) { client } else { ClientName::ANONYMOUS };
         let fits = self.catalog().consumers.usage.has_room(&owner, 0);
         fits.then_some(()).ok_or(StreamRefusal::TooManyPositions)
     }
 
     fn restate(&mut self, name: &ConsumerName, new: &Consumer) {
-        if self.catalog().is_extended() && self.consumer(name) != Some(new) {
+        if self.version().has(Feature::Groups) && self.consumer(name) != Some(new) {
             self.change(DEFAULT_ID, Change::Consumer(name.clone(), Some(new.clone())));
         }
     }
 
     /// Checks that a consumer has no members and has been idle, and perhaps deletes it. A member learns its
     /// assignment only after it is stored, so it then finds what this request has left.
-    pub(super) fn require_idle(
+    pub(crate) fn require_idle(
         &mut self,
         name: &ConsumerName,
         idle: Duration,
         deletes: bool,
         prefixes: &[String],
     ) -> Result<(), StreamRefusal> {
-        if !self.catalog().is_extended() {
-            return Err(StreamRefusal::UpgradeNeeded);
-        }
+        self.version().require(Feature::Groups)?;
         self.check_generation(name, None).map_err(|_| StreamRefusal::HasMembers)?;
         let Some(known) = self.catalog().consumer(name.as_str()) else { return Ok(()) };
         let is_foreign = |topic: &str| !prefixes.iter().any(|prefix| topic.starts_with(prefix));
@@ -191,7 +196,7 @@ impl<'a> Draft<'a> {
         if rest.is_some() {
             let offsets = self.catalog().consumer(name.as_str()).expect("it has a row").positions();
             for id in Vec::from_iter(offsets.filter(|it| it.is_of_group).map(|it| it.stream_id)) {
-                if self.changes.len() > EXPIRY_BYTES_MAX {
+                if self.change_bytes() > EXPIRY_BYTES_MAX {
                     return false;
                 }
                 self.change(id, Change::Offset(name.clone(), None));
@@ -201,11 +206,35 @@ impl<'a> Draft<'a> {
         true
     }
 
+    /// Removes the groups that are idle, and the members whose record is lost.
+    pub(super) fn sweep_groups(&mut self, Sweep { node, lost }: &Sweep<'_>) {
+        let catalog = self.catalog();
+        let due = catalog.consumers.rows.iter().filter_map(|(name, row)| {
+            if let Some(id) = row.consumer.group.as_ref()?.members {
+                // Such a record would keep the log from being cleaned. Its members can join again.
+                // But a node that is down may have it, and `lost` is not updated after a repair.
+                let is_lost = node.has_unrepairable_entry
+                    && lost.get(&id).is_some_and(|seqs| seqs.end == catalog.extent(id).next_seq);
+                return is_lost.then(|| (name.clone(), Some(row.consumer.without_members())));
+            }
+            let kept = if row.has_group_offsets() { node.group_retention? } else { EMPTY_KEPT };
+            let idle = Duration::from_millis(node.log_ms.saturating_sub(row.consumer.used_ms));
+            let is_due =
+                idle > kept && catalog.transactions.pending.streams_of(name).next().is_none();
+            is_due.then(|| (name.clone(), None))
+        });
+        for (name, emptied) in due.take(SWEPT_MAX).collect::<Vec<_>>() {
+            if emptied.is_some() {
+                self.change(DEFAULT_ID, Change::Consumer(name, emptied));
+            } else if !self.expire_group(&name) {
+                break;
+            }
+        }
+    }
+
     /// Adds a request of the coordinator.
     pub(crate) fn change_group(&mut self, change: &GroupChange) -> Result<(), StreamRefusal> {
-        if !self.catalog().is_extended() {
-            return Err(StreamRefusal::UpgradeNeeded);
-        }
+        self.version().require(Feature::Groups)?;
         match change {
             GroupChange::Store { protocol_type, .. }
                 if protocol_type.len() > CONSUMER_BYTES_MAX =>

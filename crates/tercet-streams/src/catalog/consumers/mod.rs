@@ -7,82 +7,24 @@
 //! The members of a group are too large for the catalog. They are the one record of an *internal stream*,
 //! which exists exactly while the group names it. A consumer exists while it has an offset, or is a group.
 
+mod decisions;
+mod offset;
+
 use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _};
 
-use super::usage::{Table, Usage};
-use super::{Catalog, Checked, Edit, Stream, require};
-use crate::format::{
-    get_client, get_long_text, get_number, get_utf8, get_varint, put_long_text, put_text,
-    put_varint, varint_bytes,
+pub(crate) use self::offset::Offset;
+use super::{
+    Catalog, CatalogTable, Checked, Edit, Stream, StreamEdit, Table, Usage, Version, require,
 };
-use crate::{ClientName, ConsumerName, NOTE_BYTES_MAX, Name, Position, Retention};
-
-/// The position of a consumer in a stream. There may be some 100,000, so it is small.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Offset {
-    pub(crate) next_seq: u64,
-    /// Its note and its leader epoch. Most offsets have neither.
-    extra: Option<Box<(String, Option<u32>)>>,
-    /// Whether a group may have committed it. Cluster version 3 does not say, so then it is true.
-    pub(crate) is_of_group: bool,
-}
-
-impl Offset {
-    pub(crate) fn new(next_seq: u64, note: &str, epoch: Option<u32>, is_of_group: bool) -> Self {
-        let extra = (!note.is_empty() || epoch.is_some()).then(|| (note.to_owned(), epoch).into());
-        Self { next_seq, extra, is_of_group }
-    }
-
-    pub(crate) fn note(&self) -> &str {
-        self.extra.as_ref().map_or("", |extra| &extra.0)
-    }
-
-    pub(crate) fn leader_epoch(&self) -> Option<u32> {
-        self.extra.as_ref()?.1
-    }
-
-    /// Returns whether it names a record. A negative offset of Kafka does not, and other protocols see none.
-    pub(crate) const fn is_position(&self) -> bool {
-        crate::offset_of_seq(self.next_seq) >= 0
-    }
-
-    pub(crate) fn position(&self) -> Position {
-        Position { next_seq: self.next_seq, note: self.note().to_owned() }
-    }
-
-    /// Returns whether cluster version 3 can store it.
-    pub(crate) fn is_simple(&self) -> bool {
-        let fits = self.note().len() <= NOTE_BYTES_MAX && self.next_seq < u64::MAX / 2;
-        fits && self.is_of_group && self.leader_epoch().is_none()
-    }
-
-    fn length_and_flags(&self) -> u64 {
-        let has_epoch = self.leader_epoch().is_some();
-        (self.note().len() as u64) << 2 | u64::from(has_epoch) << 1 | u64::from(self.is_of_group)
-    }
-
-    /// Returns the length of its encoding.
-    pub(crate) fn bytes(&self) -> usize {
-        let epoch = self.leader_epoch().map_or(0, |_| 4);
-        8 + varint_bytes(self.length_and_flags()) + self.note().len() + epoch
-    }
-
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u64_le(self.next_seq);
-        put_varint(out, self.length_and_flags());
-        out.put_slice(self.note().as_bytes());
-        self.leader_epoch().into_iter().for_each(|epoch| out.put_u32_le(epoch));
-    }
-
-    pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let (next_seq, length_and_flags) = (rest.try_get_u64_le().ok()?, get_varint(rest)?);
-        let note = get_utf8(rest, usize::try_from(length_and_flags >> 2).ok()?)?;
-        let epoch = (length_and_flags & 2 != 0).then(|| rest.try_get_u32_le()).transpose().ok()?;
-        Some(Self::new(next_seq, note, epoch, length_and_flags & 1 != 0))
-    }
-}
+use crate::format::{
+    get_client, get_long_text, get_number, get_varint, put_count, put_long_text, put_text,
+    put_varint,
+};
+use crate::leader::draft::Draft;
+use crate::leader::sweep::Sweep;
+use crate::{ClientName, ConsumerName, Name, Retention};
 
 /// The stored state of a consumer, apart from its offsets.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -105,6 +47,12 @@ pub(crate) struct Group {
 impl Consumer {
     pub(crate) fn members(&self) -> Option<u64> {
         self.group.as_ref()?.members
+    }
+
+    /// Returns the length of its encoding.
+    pub(super) fn bytes(&self) -> usize {
+        let of_group = self.group.as_ref().map_or(0, |group| 4 + 2 + group.protocol_type.len() + 8);
+        8 + 1 + self.owner.as_str().len() + 1 + of_group
     }
 
     /// Returns the same consumer after its group has lost all members.
@@ -163,8 +111,8 @@ pub(crate) struct Consumers {
 }
 
 impl Consumers {
-    pub(super) const fn new(is_extended: bool) -> Self {
-        Self { rows: BTreeMap::new(), usage: Usage::new(Table::Offsets, is_extended) }
+    pub(super) const fn new(version: Version) -> Self {
+        Self { rows: BTreeMap::new(), usage: Usage::new(Table::Offsets, version) }
     }
 
     /// Returns whether a group without members has offsets. Only those can expire.
@@ -174,24 +122,13 @@ impl Consumers {
         self.rows.values().filter(is_empty).any(Row::has_group_offsets)
     }
 
-    /// Returns the size of an offset in an encoded catalog. Version 3 repeats the name in each.
-    pub(super) fn offset_bytes(&self, id: u64, name: &ConsumerName, offset: &Offset) -> usize {
-        match self.usage.is_extended {
-            true => varint_bytes(id) + offset.bytes(),
-            false => 1 + name.as_str().len() + 8 + 1 + offset.note().len(),
-        }
-    }
-
-    /// Returns the size there of a consumer with its offsets.
+    /// Returns the encoded size of a consumer with its offsets.
     pub(crate) fn bytes_of(&self, name: &ConsumerName) -> usize {
         self.rows.get(name).map_or(0, |row| self.row_bytes(name, row))
     }
 
-    pub(super) fn row_bytes(&self, name: &ConsumerName, row: &Row) -> usize {
-        let Consumer { owner, group, .. } = &row.consumer;
-        let of_group = group.as_ref().map_or(0, |group| 4 + 2 + group.protocol_type.len() + 8);
-        let own = 2 + name.as_str().len() + 8 + 1 + owner.as_str().len() + 1 + of_group + 4;
-        row.offset_bytes + if self.usage.is_extended { own } else { 0 }
+    fn row_bytes(&self, name: &ConsumerName, row: &Row) -> usize {
+        row.offset_bytes + self.usage.version.consumer_bytes(name, &row.consumer)
     }
 
     /// Adds, changes or removes a consumer, and returns what it was.
@@ -215,7 +152,9 @@ impl Consumers {
 
     /// Records that an offset in the stream with an id has come, changed or gone.
     pub(super) fn note(&mut self, id: u64, name: &ConsumerName, offsets: [Option<&Offset>; 2]) {
-        let bytes = |it: Option<&Offset>| it.map_or(0, |it| self.offset_bytes(id, name, it));
+        let bytes = |offset: Option<&Offset>| {
+            offset.map_or(0, |offset| self.usage.version.offset_bytes(id, name, offset))
+        };
         let [old, new] = offsets.map(bytes);
         let [old_native, new_native] = offsets.map(|it| bytes(it.filter(|it| !it.is_of_group)));
         if (old, old_native) == (new, new_native) {
@@ -271,7 +210,7 @@ impl Catalog {
     pub(super) fn after_removal(&self, name: &ConsumerName) -> Option<Edit> {
         let row = self.consumers.rows.get(name)?;
         let is_last = row.streams.len() == 1 && row.consumer.group.is_none();
-        is_last.then(|| Edit::Consumer(name.clone(), None))
+        is_last.then(|| Edit::Consumer(ConsumerEdit::Row(name.clone(), None)))
     }
 
     /// Returns the edit that stores or removes an offset, if that fits.
@@ -286,18 +225,19 @@ impl Catalog {
         let Some(offset) = &new else {
             let removal = old.and_then(|_| self.after_removal(&name));
             return Ok(Edit::All(
-                [Edit::Offset(id, name, None)].into_iter().chain(removal).collect(),
+                [Edit::Consumer(ConsumerEdit::Offset(id, name, None))]
+                    .into_iter()
+                    .chain(removal)
+                    .collect(),
             ));
         };
         // It may be beyond the end: a group commits what it likes.
         require(offset.next_seq > 0, "it stores a position before the first record")?;
-        let fits = self.is_extended() || name.is_simple() && offset.is_simple();
-        require(fits, super::NOT_EXTENDED)?;
         if old.is_some() || self.consumers.rows.contains_key(&name) {
-            return Ok(Edit::Offset(id, name, new));
+            return Ok(Edit::Consumer(ConsumerEdit::Offset(id, name, new)));
         }
-        let add = Edit::Consumer(name.clone(), Some(Consumer::default()));
-        Ok(Edit::All(vec![add, Edit::Offset(id, name, new)]))
+        let add = Edit::Consumer(ConsumerEdit::Row(name.clone(), Some(Consumer::default())));
+        Ok(Edit::All(vec![add, Edit::Consumer(ConsumerEdit::Offset(id, name, new))]))
     }
 
     /// Returns the edit that changes a consumer, or removes it with its offsets, if that fits. Its internal
@@ -307,42 +247,133 @@ impl Catalog {
         name: ConsumerName,
         new: Option<Consumer>,
     ) -> Checked<Edit> {
-        require(self.is_extended(), super::NOT_EXTENDED)?;
         let (row, mut edits) = (self.consumers.rows.get(&name), Vec::new());
         let streams = row.map_or(&[][..], |row| &row.streams);
         let had = row.and_then(|row| row.consumer.members());
         let has = new.as_ref().and_then(Consumer::members);
-        edits.extend(had.filter(|_| had != has).map(Edit::Remove));
+        edits.extend(had.filter(|_| had != has).map(|id| Edit::Stream(StreamEdit::Remove(id))));
         match &new {
-            None => edits.extend(streams.iter().map(|id| Edit::Offset(*id, name.clone(), None))),
+            None => edits.extend(
+                streams
+                    .iter()
+                    .map(|id| Edit::Consumer(ConsumerEdit::Offset(*id, name.clone(), None))),
+            ),
             Some(new) if new.group.is_none() && streams.is_empty() => {
                 return Err("it keeps a consumer that has nothing");
             }
             Some(Consumer { owner, .. }) => {
                 if let Some(id) = has.filter(|_| had != has) {
-                    require(id >= self.next_id, "it uses the id of an earlier stream")?;
                     let stream = Stream::new(Name::internal(id), Retention::default());
-                    edits.push(Edit::Insert(
-                        id,
-                        Box::new(Stream { owner: owner.clone(), ..stream }),
-                    ));
+                    edits.push(
+                        self.edit_for_creation(id, Stream { owner: owner.clone(), ..stream })?,
+                    );
                 }
             }
         }
-        edits.push(Edit::Consumer(name, new));
+        edits.push(Edit::Consumer(ConsumerEdit::Row(name, new)));
         Ok(Edit::All(edits))
     }
+}
 
-    /// Checks the consumers against the streams.
-    pub(super) fn check_consumers(&self) -> Checked {
+/// `None` removes the offset or the consumer.
+#[derive(Debug)]
+pub(crate) enum ConsumerEdit {
+    /// Sets an offset in the stream with an id.
+    Offset(u64, ConsumerName, Option<Offset>),
+    Row(ConsumerName, Option<Consumer>),
+}
+
+pub(super) struct ConsumerTable;
+
+impl CatalogTable for ConsumerTable {
+    type Edit = ConsumerEdit;
+
+    fn edit(catalog: &mut Catalog, edit: ConsumerEdit) -> ConsumerEdit {
+        match edit {
+            ConsumerEdit::Offset(id, name, new) => {
+                let old = catalog.set_offset(id, &name, new);
+                ConsumerEdit::Offset(id, name, old)
+            }
+            ConsumerEdit::Row(name, new) => {
+                let old = catalog.consumers.set(&name, new);
+                ConsumerEdit::Row(name, old)
+            }
+        }
+    }
+
+    fn tag(&self) -> u8 {
+        2
+    }
+
+    fn is_empty(&self, catalog: &Catalog) -> bool {
+        catalog.consumers.rows.is_empty()
+    }
+
+    fn encode(&self, catalog: &Catalog, out: &mut Vec<u8>) {
+        // The offsets of each stream are in the order of the consumers, so none has to be searched.
+        let mut left: BTreeMap<_, _> =
+            catalog.by_id(0).map(|(id, stream)| (id, stream.offsets.iter())).collect();
+        put_count(out, catalog.consumers.rows.len());
+        for (name, Row { consumer, streams, .. }) in &catalog.consumers.rows {
+            put_long_text(out, name.as_str());
+            consumer.encode(out);
+            put_count(out, streams.len());
+            for id in streams {
+                let next = left.get_mut(id).and_then(Iterator::next).filter(|it| it.0 == *name);
+                put_varint(out, *id);
+                next.expect("a listed stream has the offset").1.encode(out);
+            }
+        }
+    }
+
+    fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
+        for _ in 0..rest.try_get_u32_le().ok()? {
+            let name: ConsumerName = get_long_text(rest)?.parse().ok()?;
+            if catalog.consumers.rows.last_key_value().is_some_and(|(last, _)| *last >= name) {
+                return None;
+            }
+            let mut row = Row { consumer: Consumer::decode(rest)?, ..Row::default() };
+            for _ in 0..rest.try_get_u32_le().ok()? {
+                let (id, offset) = (get_varint(rest)?, Offset::decode(rest)?);
+                let bytes = catalog.version().offset_bytes(id, &name, &offset);
+                row.offset_bytes += bytes;
+                row.native_bytes += if offset.is_of_group { 0 } else { bytes };
+                row.streams.push(id);
+                let stream = catalog.streams.get_mut(&id).filter(|it| !it.name.is_internal())?;
+                stream.offsets.push((name.clone(), offset));
+            }
+            let bytes = catalog.consumers.row_bytes(&name, &row);
+            catalog.consumers.usage.note(&row.consumer.owner, 0, bytes);
+            catalog.consumers.rows.insert(name, row);
+        }
+        Some(())
+    }
+
+    fn check(&self, catalog: &Catalog) -> Checked {
         let mut listed = 0;
-        for Row { consumer, streams, .. } in self.consumers.rows.values() {
+        for Row { consumer, streams, .. } in catalog.consumers.rows.values() {
             require(consumer.group.is_some() || !streams.is_empty(), "a consumer has nothing")?;
             require(streams.is_sorted_by(|a, b| a < b), "a consumer's streams are out of order")?;
             listed += streams.len();
         }
-        let offsets = self.by_id(0).flat_map(|(_, stream)| &stream.offsets);
+        let offsets = catalog.by_id(0).flat_map(|(_, stream)| &stream.offsets);
         let stored = offsets.filter(|(_, offset)| offset.next_seq > 0).count();
         require(stored == listed, "the consumers do not list their offsets")
+    }
+
+    fn usage<'a>(&self, catalog: &'a Catalog) -> Option<&'a Usage> {
+        Some(&catalog.consumers.usage)
+    }
+
+    fn forget_stream(&self, catalog: &Catalog, _: u64, stream: &Stream) -> Vec<Edit> {
+        stream.offsets.iter().filter_map(|(name, _)| catalog.after_removal(name)).collect()
+    }
+
+    fn internal_streams(&self, catalog: &Catalog) -> Vec<u64> {
+        catalog.consumers.rows.values().filter_map(|row| row.consumer.members()).collect()
+    }
+
+    fn sweep(&self, draft: &mut Draft<'_>, sweep: &Sweep<'_>) {
+        draft.sweep_groups(sweep);
     }
 }

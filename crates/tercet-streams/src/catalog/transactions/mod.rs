@@ -10,26 +10,23 @@
 //! A commit only removes the transaction from this table. An abort also appends a *marker* (✗) to each stream,
 //! by which readers know what to skip (`read/aborts.rs`). So the table holds nothing of ended transactions.
 
+pub(super) mod decisions;
+mod encoding;
+mod pending;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _};
-
-use super::pending::PendingIndex;
-use super::usage::{Table, Usage};
-use super::{Catalog, Checked, Edit, Offset, Stream, require};
-use crate::format::{Marker, Span, get_client, get_long_text, get_number, put_long_text, put_text};
+use self::pending::PendingIndex;
+use super::{Catalog, CatalogTable, Checked, Edit, Offset, Stream, Table, Usage, Version, require};
+use crate::format::{Marker, Span};
+use crate::leader::draft::Draft;
+use crate::leader::sweep::Sweep;
 use crate::{ClientName, ConsumerName, ProducerEpoch, TransactionInfo, TransactionPhase};
 
 /// Each client has its own transactional ids, so that it cannot fence the producers of another.
 pub(crate) type TransactionKey = (ClientName, Arc<str>);
-
-/// The phases, in the order of their encoding.
-const PHASES: [TransactionPhase; 7] = {
-    use TransactionPhase::{Aborted, Cancelled, Committed, Empty, Open, Recovered, TimedOut};
-    [Empty, Open, Committed, Aborted, TimedOut, Cancelled, Recovered]
-};
 
 /// The last request of one kind that an instance has sent. It is all zeros before the first.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -78,140 +75,24 @@ pub(crate) enum TransactionChange {
     Offsets(Vec<((u64, ConsumerName), Offset)>),
 }
 
-/// The smallest step by which the table changes. Each one has an inverse.
+/// An edit of the table.
 #[derive(Debug)]
 pub(crate) enum TransactionEdit {
+    Row(TransactionKey, Box<RowEdit>),
+    /// Sets [`Stream::aborted_seq`] of the stream with an id.
+    Aborted(u64, u64),
+}
+
+/// An edit of one transactional id.
+#[derive(Debug)]
+pub(crate) enum RowEdit {
     Whole(Option<Transaction>),
     First(u64, u64),
 }
 
 impl TransactionState {
-    const BYTES: usize = 10 + 11 + 8 + 4 + 1 + 6 * 8;
-
     pub(crate) fn is_open(&self) -> bool {
         self.phase == TransactionPhase::Open
-    }
-
-    fn encode(&self, out: &mut Vec<u8>) {
-        for instance in [self.holder, self.previous.unwrap_or(self.holder)] {
-            out.put_u64_le(instance.producer());
-            out.put_u16_le(instance.epoch());
-        }
-        out.put_u8(u8::from(self.previous.is_some()));
-        out.put_u64_le(self.generation);
-        out.put_u32_le(self.timeout_ms);
-        out.extend((0..).zip(PHASES).find(|(_, phase)| *phase == self.phase).map(|it| it.0));
-        out.put_u64_le(self.since_ms.0);
-        out.put_u64_le(self.since_ms.1);
-        for LastUse { connection, index } in [self.last_control, self.last_offsets] {
-            out.put_u64_le(connection);
-            out.put_u64_le(index);
-        }
-    }
-
-    fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let instance = |rest: &mut &[u8]| {
-            // A single node of release 0.3.0 may have stored any id that a client named.
-            let producer = rest.try_get_u64_le().ok()?;
-            let epoch = rest.try_get_i16_le().ok()?.try_into().ok()?;
-            Some(ProducerEpoch::new(producer, epoch))
-        };
-        let last_use = |rest: &mut &[u8]| {
-            Some(LastUse { connection: rest.try_get_u64_le().ok()?, index: get_number(rest)? })
-        };
-        let (holder, previous) = (instance(rest)?, instance(rest)?);
-        Some(Self {
-            holder,
-            previous: (rest.try_get_u8().ok()? != 0).then_some(previous),
-            generation: rest.try_get_u64_le().ok()?,
-            timeout_ms: rest.try_get_u32_le().ok()?,
-            phase: *PHASES.get(usize::from(rest.try_get_u8().ok()?))?,
-            since_ms: (get_number(rest)?, rest.try_get_u64_le().ok()?),
-            last_control: last_use(rest)?,
-            last_offsets: last_use(rest)?,
-        })
-    }
-}
-
-fn put_list<T>(
-    out: &mut Vec<u8>,
-    items: impl ExactSizeIterator<Item = T>,
-    put: impl Fn(&mut Vec<u8>, T),
-) {
-    out.put_u32_le(u32::try_from(items.len()).expect("the table is limited"));
-    items.for_each(|item| put(out, item));
-}
-
-fn get_list<T, C: FromIterator<T>>(
-    rest: &mut &[u8],
-    get: impl Fn(&mut &[u8]) -> Option<T>,
-) -> Option<C> {
-    (0..rest.try_get_u32_le().ok()?).map(|_| get(rest)).collect()
-}
-
-fn put_key(out: &mut Vec<u8>, (client, id): &TransactionKey) {
-    put_text(out, client.as_str());
-    put_long_text(out, id);
-}
-
-fn get_key(rest: &mut &[u8]) -> Option<TransactionKey> {
-    Some((get_client(rest)?, get_long_text(rest)?.into()))
-}
-
-fn put_pair(out: &mut Vec<u8>, (id, seq): (u64, u64)) {
-    out.put_u64_le(id);
-    out.put_u64_le(seq);
-}
-
-fn get_pair(rest: &mut &[u8]) -> Option<(u64, u64)> {
-    Some((get_number(rest)?, get_number(rest)?))
-}
-
-fn put_offset(out: &mut Vec<u8>, ((id, group), offset): (&(u64, ConsumerName), &Offset)) {
-    out.put_u64_le(*id);
-    put_long_text(out, group.as_str());
-    offset.encode(out);
-}
-
-fn get_offset(rest: &mut &[u8]) -> Option<((u64, ConsumerName), Offset)> {
-    Some(((get_number(rest)?, get_long_text(rest)?.parse().ok()?), Offset::decode(rest)?))
-}
-
-impl TransactionChange {
-    pub(crate) fn encode(&self, key: &TransactionKey, out: &mut Vec<u8>) {
-        put_key(out, key);
-        match self {
-            Self::Forget => out.put_u8(0),
-            Self::State(state) => {
-                out.put_u8(1);
-                state.encode(out);
-            }
-            Self::Add(ids) => {
-                out.put_u8(2);
-                put_list(out, ids.iter(), |out, id| out.put_u64_le(*id));
-            }
-            Self::Write(id, first_seq) => {
-                out.put_u8(3);
-                put_pair(out, (*id, *first_seq));
-            }
-            Self::Offsets(offsets) => {
-                out.put_u8(4);
-                put_list(out, offsets.iter().map(|(of, offset)| (of, offset)), put_offset);
-            }
-        }
-    }
-
-    pub(crate) fn decode(rest: &mut &[u8]) -> Option<(TransactionKey, Self)> {
-        let key = get_key(rest)?;
-        let change = match rest.try_get_u8().ok()? {
-            0 => Self::Forget,
-            1 => Self::State(Box::new(TransactionState::decode(rest)?)),
-            2 => Self::Add(get_list(rest, get_number)?),
-            3 => get_pair(rest).map(|(id, first_seq)| Self::Write(id, first_seq))?,
-            4 => Self::Offsets(get_list(rest, get_offset)?),
-            _ => return None,
-        };
-        Some((key, change))
     }
 }
 
@@ -244,7 +125,7 @@ pub(crate) struct Transactions {
 
 impl Transactions {
     pub(crate) const fn new() -> Self {
-        let usage = Usage::new(Table::Transactions, true);
+        let usage = Usage::new(Table::Transactions, Version::Four);
         Self {
             by_key: BTreeMap::new(),
             firsts: BTreeSet::new(),
@@ -276,23 +157,10 @@ impl Transactions {
         open.map(|it| Duration::from_millis(it.state.timeout_ms.into())).min()
     }
 
-    /// Returns the edits that take a deleted stream out of the open transactions.
-    pub(super) fn forget_stream(&self, id: u64) -> impl Iterator<Item = Edit> {
-        let uses = move |it: &Transaction| {
-            it.streams.contains_key(&id) || it.offsets.keys().any(|of| of.0 == id)
-        };
-        self.by_key.iter().filter(move |(_, it)| uses(it)).map(move |(key, old)| {
-            let mut new = old.clone();
-            new.streams.remove(&id);
-            new.offsets.retain(|of, _| of.0 != id);
-            Edit::Transaction(key.clone(), Box::new(TransactionEdit::Whole(Some(new))))
-        })
-    }
-
     /// Makes an edit, and returns its inverse.
-    pub(crate) fn edit(&mut self, key: &TransactionKey, edit: TransactionEdit) -> TransactionEdit {
+    pub(crate) fn edit(&mut self, key: &TransactionKey, edit: RowEdit) -> RowEdit {
         match edit {
-            TransactionEdit::Whole(new) => {
+            RowEdit::Whole(new) => {
                 let old = self.by_key.remove(key);
                 for first in old.iter().flat_map(Transaction::written) {
                     self.firsts.remove(&first);
@@ -302,14 +170,14 @@ impl Transactions {
                 let size = |it: &Option<Transaction>| it.as_ref().map_or(0, |it| it.bytes(key));
                 self.usage.note(&key.0, size(&old), size(&new));
                 self.by_key.extend(new.map(|new| (key.clone(), new)));
-                TransactionEdit::Whole(old)
+                RowEdit::Whole(old)
             }
-            TransactionEdit::First(id, new) => {
+            RowEdit::First(id, new) => {
                 let own = self.by_key.get_mut(key).and_then(|it| it.streams.get_mut(&id));
                 let old = std::mem::replace(own.expect("the stream was added"), new);
                 self.firsts.remove(&(id, old));
                 self.firsts.extend((new > 0).then_some((id, new)));
-                TransactionEdit::First(id, old)
+                RowEdit::First(id, old)
             }
         }
     }
@@ -335,15 +203,14 @@ impl Catalog {
         key: TransactionKey,
         change: TransactionChange,
     ) -> Checked<Edit> {
-        require(self.is_extended(), super::NOT_EXTENDED)?;
         let (old, mut edits) = (self.transactions.by_key.get(&key), Vec::new());
         let open = old.filter(|it| it.state.is_open()).ok_or("its transaction is not open");
         let edit = match change {
             TransactionChange::Forget => {
                 require(old.is_some() && open.is_err(), "it forgets no idle transactional id")?;
-                TransactionEdit::Whole(None)
+                RowEdit::Whole(None)
             }
-            TransactionChange::State(state) => TransactionEdit::Whole(Some(match open {
+            TransactionChange::State(state) => RowEdit::Whole(Some(match open {
                 Ok(open) if state.is_open() => Transaction { state: *state, ..open.clone() },
                 Ok(_) | Err(_) => Transaction::new(*state),
             })),
@@ -352,17 +219,20 @@ impl Catalog {
                 for id in ids {
                     let stream = self.for_transaction(id)?;
                     require(!stream.name.is_default(), "it adds default to a transaction")?;
-                    edits.extend((stream.aborted_seq == 0).then_some(Edit::Aborted(id, 1)));
+                    edits.extend(
+                        (stream.aborted_seq == 0)
+                            .then_some(Edit::Transaction(TransactionEdit::Aborted(id, 1))),
+                    );
                     require(new.streams.insert(id, 0).is_none(), "it adds a stream again")?;
                 }
-                TransactionEdit::Whole(Some(new))
+                RowEdit::Whole(Some(new))
             }
             TransactionChange::Write(id, first_seq) => {
                 let is_first = open?.streams.get(&id) == Some(&0)
                     && self.extent(id).next_seq == first_seq
                     && !self.transactions.is_open_in(id, first_seq);
                 require(is_first, "its transaction does not begin there")?;
-                TransactionEdit::First(id, first_seq)
+                RowEdit::First(id, first_seq)
             }
             TransactionChange::Offsets(offsets) => {
                 let mut new = open?.clone();
@@ -371,10 +241,10 @@ impl Catalog {
                     require(offset.next_seq > 0, "it stores a position before the first record")?;
                     new.offsets.insert(of, offset);
                 }
-                TransactionEdit::Whole(Some(new))
+                RowEdit::Whole(Some(new))
             }
         };
-        edits.push(Edit::Transaction(key, Box::new(edit)));
+        edits.push(Edit::Transaction(TransactionEdit::Row(key, Box::new(edit))));
         Ok(Edit::All(edits))
     }
 
@@ -384,67 +254,11 @@ impl Catalog {
         require(follows, "its marker does not follow the last one")?;
         let has_ended = !self.transactions.is_open_in(span.stream, marker.part.first_seq);
         require(has_ended, "its marker is for a transaction that stays open")?;
-        Ok(self.edit(Edit::Aborted(span.stream, span.next_seq())))
-    }
-
-    /// Checks the transactions against the streams.
-    pub(super) fn check_transactions(&self) -> Checked {
-        let mut firsts = 0;
-        for transaction @ Transaction { state, streams, offsets } in
-            self.transactions.by_key.values()
-        {
-            let is_empty = streams.is_empty() && offsets.is_empty();
-            require(state.is_open() || is_empty, "a transaction has ended, and has content")?;
-            for (id, first_seq) in streams {
-                let stream = self.for_transaction(*id)?;
-                let fits = stream.aborted_seq > 0 && *first_seq < stream.extent.next_seq;
-                require(fits, "a transaction begins beyond the end of its stream")?;
-            }
-            for ((id, _), offset) in offsets {
-                self.for_transaction(*id)?;
-                require(offset.next_seq > 0, "a pending offset is before the first record")?;
-            }
-            firsts += transaction.written().count();
-        }
-        require(firsts == self.transactions.firsts.len(), "two transactions share a record")?;
-        let is_sound = |(_, it): (u64, &Stream)| {
-            it.aborted_seq == 0 || it.aborted_seq <= it.extent.next_seq && !it.name.is_default()
-        };
-        require(self.by_id(0).all(is_sound), "a marker is beyond the end of its stream")
+        Ok(self.edit(Edit::Transaction(TransactionEdit::Aborted(span.stream, span.next_seq()))))
     }
 
     fn aborted_seqs(&self) -> impl Iterator<Item = (u64, u64)> {
         self.by_id(0).map(|(id, stream)| (id, stream.aborted_seq)).filter(|(_, seq)| *seq > 0)
-    }
-
-    /// Returns whether an encoded catalog needs the part for transactions.
-    pub(crate) fn has_transactions(&self) -> bool {
-        !self.transactions.by_key.is_empty() || self.aborted_seqs().next().is_some()
-    }
-
-    pub(super) fn encode_transactions(&self, out: &mut Vec<u8>) {
-        put_list(out, Vec::from_iter(self.aborted_seqs()).into_iter(), put_pair);
-        put_list(out, self.transactions.by_key.iter(), |out, (key, it)| {
-            put_key(out, key);
-            it.state.encode(out);
-            put_list(out, it.streams.iter().map(|(id, first_seq)| (*id, *first_seq)), put_pair);
-            put_list(out, it.offsets.iter(), put_offset);
-        });
-    }
-
-    pub(super) fn decode_transactions(&mut self, rest: &mut &[u8]) -> Option<()> {
-        self.is_extended().then_some(())?;
-        for (id, seq) in get_list::<_, Vec<_>>(rest, get_pair)? {
-            self.for_transaction(id).ok()?;
-            self.edit(Edit::Aborted(id, seq));
-        }
-        for _ in 0..rest.try_get_u32_le().ok()? {
-            let (key, state) = (get_key(rest)?, TransactionState::decode(rest)?);
-            let (streams, offsets) = (get_list(rest, get_pair)?, get_list(rest, get_offset)?);
-            let new = Transaction { state, streams, offsets };
-            self.transactions.edit(&key, TransactionEdit::Whole(Some(new)));
-        }
-        Some(())
     }
 
     /// Describes the transactional ids, in the order of their clients and their names.
@@ -489,5 +303,86 @@ impl Catalog {
             .into_iter()
             .flat_map(|it| self.transactions.pending.streams_of(&it));
         ids.map(|id| &self.streams[&id].name).collect()
+    }
+}
+
+pub(super) struct TransactionTable;
+
+impl CatalogTable for TransactionTable {
+    type Edit = TransactionEdit;
+
+    fn edit(catalog: &mut Catalog, edit: TransactionEdit) -> TransactionEdit {
+        match edit {
+            TransactionEdit::Row(key, edit) => {
+                let inverse = catalog.transactions.edit(&key, *edit);
+                TransactionEdit::Row(key, Box::new(inverse))
+            }
+            TransactionEdit::Aborted(id, new) => {
+                let old = catalog.replace_part(id, |stream| &mut stream.aborted_seq, new);
+                TransactionEdit::Aborted(id, old)
+            }
+        }
+    }
+
+    fn tag(&self) -> u8 {
+        5
+    }
+
+    fn is_empty(&self, catalog: &Catalog) -> bool {
+        catalog.transactions.by_key.is_empty() && catalog.aborted_seqs().next().is_none()
+    }
+
+    fn encode(&self, catalog: &Catalog, out: &mut Vec<u8>) {
+        catalog.encode_transactions(out);
+    }
+
+    fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
+        catalog.decode_transactions(rest)
+    }
+
+    fn check(&self, catalog: &Catalog) -> Checked {
+        let mut firsts = 0;
+        for transaction @ Transaction { state, streams, offsets } in
+            catalog.transactions.by_key.values()
+        {
+            let is_empty = streams.is_empty() && offsets.is_empty();
+            require(state.is_open() || is_empty, "a transaction has ended, and has content")?;
+            for (id, first_seq) in streams {
+                let stream = catalog.for_transaction(*id)?;
+                let fits = stream.aborted_seq > 0 && *first_seq < stream.extent.next_seq;
+                require(fits, "a transaction begins beyond the end of its stream")?;
+            }
+            for ((id, _), offset) in offsets {
+                catalog.for_transaction(*id)?;
+                require(offset.next_seq > 0, "a pending offset is before the first record")?;
+            }
+            firsts += transaction.written().count();
+        }
+        require(firsts == catalog.transactions.firsts.len(), "two transactions share a record")?;
+        let is_sound = |(_, it): (u64, &Stream)| {
+            it.aborted_seq == 0 || it.aborted_seq <= it.extent.next_seq && !it.name.is_default()
+        };
+        require(catalog.by_id(0).all(is_sound), "a marker is beyond the end of its stream")
+    }
+
+    fn usage<'a>(&self, catalog: &'a Catalog) -> Option<&'a Usage> {
+        Some(&catalog.transactions.usage)
+    }
+
+    fn forget_stream(&self, catalog: &Catalog, id: u64, _: &Stream) -> Vec<Edit> {
+        let users = catalog.transactions.by_key.iter().filter(|(_, old)| {
+            old.streams.contains_key(&id) || old.offsets.keys().any(|of| of.0 == id)
+        });
+        let edits = users.map(|(key, old)| {
+            let mut new = old.clone();
+            new.streams.remove(&id);
+            new.offsets.retain(|of, _| of.0 != id);
+            TransactionEdit::Row(key.clone(), Box::new(RowEdit::Whole(Some(new))))
+        });
+        edits.map(Edit::Transaction).collect()
+    }
+
+    fn sweep(&self, draft: &mut Draft<'_>, _: &Sweep<'_>) {
+        draft.sweep_transactions();
     }
 }

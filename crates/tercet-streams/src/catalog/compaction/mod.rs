@@ -12,12 +12,16 @@
 //!  base.cut.first_seq  <  base.next_seq  =  horizon  =  tail.cut.first_seq  ≤  tail.next_seq
 //! ```
 
+mod decisions;
+
 use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _};
 
-use super::{Catalog, Checked, Cut, Edit, Extent, Stream, require};
-use crate::format::get_number;
+use super::{
+    Catalog, CatalogTable, Checked, Cut, Edit, Extent, Feature, Stream, StreamEdit, Usage, require,
+};
+use crate::format::{get_number, put_count};
 use crate::{Compaction, CompactionInfo, Name, Retention};
 
 /// The state of a stream's compaction, from its first pass on.
@@ -173,7 +177,9 @@ impl Catalog {
     /// Returns the compaction that the settings of a stream's topic ask for.
     pub(crate) fn compaction_of(&self, stream: &Stream) -> Option<Compaction> {
         let topic = match stream.name.split() {
-            _ if !self.is_extended() || stream.name.is_default() => return None,
+            _ if !self.version().has(Feature::Compaction) || stream.name.is_default() => {
+                return None;
+            }
             (_, 0) => stream,
             (topic, _) => self.find(topic)?.1,
         };
@@ -203,37 +209,37 @@ impl Catalog {
     }
 
     /// Returns the edit that moves the cut of a stream, if that fits. A trim of the tail deletes the base.
-    pub(super) fn edit_for_trim(&self, (id, stream): (u64, &Stream), cut: Cut) -> Checked<Edit> {
+    pub(super) fn edit_for_trim(&self, id: u64, stream: &Stream, cut: Cut) -> Checked<Edit> {
         let (old, new) = (stream.extent, Extent { cut, ..stream.extent });
         require(cut.first_seq >= old.cut.first_seq, "it brings trimmed records back")?;
         require(new.is_sound(), "it trims beyond the end of a stream")?;
-        let Some(base) = stream.base() else { return Ok(Edit::Extent(id, new)) };
-        let state = Edit::Compacted(id, Some(stream.compacted().without_base()));
-        Ok(Edit::All(vec![Edit::Extent(id, new), state, Edit::Remove(base.id)]))
+        let Some(base) = stream.base() else {
+            return Ok(Edit::Stream(StreamEdit::Extent(id, new)));
+        };
+        let state = Edit::Compaction(SetCompacted(id, Some(stream.compacted().without_base())));
+        Ok(Edit::All(vec![
+            Edit::Stream(StreamEdit::Extent(id, new)),
+            state,
+            Edit::Stream(StreamEdit::Remove(base.id)),
+        ]))
     }
 
     /// Returns the edit that makes a step of a compaction, if that fits.
-    pub(super) fn edit_for_pass(
-        &self,
-        (id, stream): (u64, &Stream),
-        step: PassStep,
-    ) -> Checked<Edit> {
-        require(self.is_extended(), super::NOT_EXTENDED)?;
+    pub(super) fn edit_for_pass(&self, id: u64, stream: &Stream, step: PassStep) -> Checked<Edit> {
         require(!stream.name.is_internal(), "it compacts an internal stream")?;
         let (old, first_seq) = (stream.compacted(), self.seqs_of(stream).start);
         let (new, mut edits) = match (step, old.next) {
             (PassStep::Want(wanted_seq), _) => (Compacted { wanted_seq, ..old }, Vec::new()),
             (PassStep::Begin(_), Some(_)) => return Err("it begins a pass during another"),
             (PassStep::Begin(next), None) => {
-                require(next >= self.next_id, "it uses the id of an earlier stream")?;
                 let mut base = Stream::new(Name::internal(next), Retention::default());
                 (base.extent.cut.first_seq, base.extent.next_seq) = (first_seq, first_seq);
                 base.owner = stream.owner.clone();
-                (Compacted { next: Some(next), ..old }, vec![Edit::Insert(next, Box::new(base))])
+                (Compacted { next: Some(next), ..old }, vec![self.edit_for_creation(next, base)?])
             }
             (_, None) => return Err("it ends a pass that has not begun"),
             (PassStep::Abort, Some(next)) => {
-                (Compacted { next: None, ..old }, vec![Edit::Remove(next)])
+                (Compacted { next: None, ..old }, vec![Edit::Stream(StreamEdit::Remove(next))])
             }
             (PassStep::Switch { base, tail, outcome }, Some(next)) => {
                 let base = Extent { cut: base, ..self.extent(next) };
@@ -242,23 +248,84 @@ impl Catalog {
                     && tail.cut.first_seq >= stream.extent.cut.first_seq;
                 require(covers, "its base does not cover what it replaces")?;
                 require(base.is_sound() && tail.is_sound(), "it trims beyond the end of a stream")?;
-                let mut edits = vec![Edit::Extent(next, base), Edit::Extent(id, tail)];
-                edits.extend(old.base.map(Edit::Remove));
+                let mut edits = vec![
+                    Edit::Stream(StreamEdit::Extent(next, base)),
+                    Edit::Stream(StreamEdit::Extent(id, tail)),
+                ];
+                edits.extend(old.base.map(|id| Edit::Stream(StreamEdit::Remove(id))));
                 (Compacted { base: Some(next), next: None, outcome, ..old }, edits)
             }
         };
-        edits.push(Edit::Compacted(id, Some(new)));
+        edits.push(Edit::Compaction(SetCompacted(id, Some(new))));
         Ok(Edit::All(edits))
     }
+}
 
-    /// Checks that each base ends where its tail begins. Each internal stream is known to exist.
-    pub(super) fn check_bases(&self) -> Checked {
-        for (id, stream) in self.by_id(0).filter(|(_, stream)| stream.compacted.is_some()) {
+/// Sets the state of the stream with an id.
+#[derive(Debug)]
+pub(crate) struct SetCompacted(u64, Option<Compacted>);
+
+fn rows(catalog: &Catalog) -> impl Iterator<Item = (u64, &Compacted)> {
+    catalog.by_id(0).filter_map(|(id, stream)| Some((id, stream.compacted.as_deref()?)))
+}
+
+pub(super) struct CompactionTable;
+
+impl CatalogTable for CompactionTable {
+    type Edit = SetCompacted;
+
+    fn edit(catalog: &mut Catalog, edit: SetCompacted) -> SetCompacted {
+        let SetCompacted(id, new) = edit;
+        let old = catalog.replace_part(id, |stream| &mut stream.compacted, new.map(Box::new));
+        SetCompacted(id, old.map(|old| *old))
+    }
+
+    fn tag(&self) -> u8 {
+        3
+    }
+
+    fn is_empty(&self, catalog: &Catalog) -> bool {
+        rows(catalog).next().is_none()
+    }
+
+    fn encode(&self, catalog: &Catalog, out: &mut Vec<u8>) {
+        put_count(out, rows(catalog).count());
+        for (id, state) in rows(catalog) {
+            out.put_u64_le(id);
+            state.encode(out);
+        }
+    }
+
+    fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
+        for _ in 0..rest.try_get_u32_le().ok()? {
+            let id = get_number(rest).filter(|id| catalog.get(*id).is_some())?;
+            Self::edit(catalog, SetCompacted(id, Some(Compacted::decode(rest)?)));
+        }
+        Some(())
+    }
+
+    fn check(&self, catalog: &Catalog) -> Checked {
+        for (id, stream) in catalog.by_id(0).filter(|(_, stream)| stream.compacted.is_some()) {
             let may_compact = id != crate::DEFAULT_ID && !stream.name.is_internal();
-            require(may_compact && self.is_extended(), "such a stream cannot be compacted")?;
-            let meets = |base: Base| self.extent(base.id).next_seq == base.horizon;
+            require(
+                may_compact && catalog.version().has(Feature::Compaction),
+                "such a stream cannot be compacted",
+            )?;
+            let meets = |base: Base| catalog.extent(base.id).next_seq == base.horizon;
             require(stream.base().is_none_or(meets), "a base does not end where its tail begins")?;
         }
         Ok(())
+    }
+
+    fn usage<'a>(&self, _: &'a Catalog) -> Option<&'a Usage> {
+        None
+    }
+
+    fn forget_stream(&self, _: &Catalog, _: u64, stream: &Stream) -> Vec<Edit> {
+        stream.compacted().owned().map(|base| Edit::Stream(StreamEdit::Remove(base))).collect()
+    }
+
+    fn internal_streams(&self, catalog: &Catalog) -> Vec<u64> {
+        rows(catalog).flat_map(|(_, state)| state.owned()).collect()
     }
 }

@@ -8,14 +8,21 @@
 //! The replica's table of requests cannot do this. It changes before a commit, and a truncation could not
 //! bring back a batch that a newer one has displaced.
 
+mod decisions;
+mod window;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf as _, BufMut as _};
 
-use super::usage::{Table, Usage};
-use super::window::{Window, Written};
-use super::{Catalog, Checked, require};
-use crate::format::{get_client, get_name, get_number, put_text};
+pub(crate) use self::window::{Window, Written};
+use super::{
+    Catalog, CatalogTable, Checked, Edit, Feature, Stream, StreamEdit, Table, Usage, Version,
+    require,
+};
+use crate::format::{get_client, get_name, get_number, put_count, put_text};
+use crate::leader::draft::Draft;
+use crate::leader::sweep::Sweep;
 use crate::{ClientName, Name, Sequence, StreamRefusal};
 
 /// The log time for which an unused producer is remembered, in milliseconds.
@@ -35,9 +42,9 @@ pub(crate) struct Producer {
     used_ms: u64,
     /// Whether `windows` has each stream that it has ever written to. Otherwise its first batch for a
     /// stream may have any sequence.
-    is_registered: bool,
+    pub(super) is_registered: bool,
     /// Its windows, in the order of their streams' ids. Only streams that exist have one.
-    windows: Vec<Window>,
+    pub(super) windows: Vec<Window>,
 }
 
 impl Producer {
@@ -124,8 +131,8 @@ pub(crate) struct Producers {
 }
 
 impl Producers {
-    pub(crate) const fn new(is_extended: bool) -> Self {
-        let usage = Usage::new(Table::Producers, is_extended);
+    pub(crate) const fn new(version: Version) -> Self {
+        let usage = Usage::new(Table::Producers, version);
         Self { by_key: BTreeMap::new(), by_age: BTreeSet::new(), usage }
     }
 
@@ -164,7 +171,7 @@ impl Producers {
         let mut own = older_than(KEPT_FOR_RETRIES_MS).filter(|other| other.0 == key.0);
         older_than(KEPT_WHEN_FULL_MS)
             .next()
-            .or_else(|| own.find(|_| self.usage.is_extended))
+            .or_else(|| own.find(|_| self.usage.version.has(Feature::Sweeps)))
             .cloned()
     }
 
@@ -175,54 +182,11 @@ impl Producers {
         (is_short && used_ms + KEPT_WHEN_FULL_MS < log_ms).then(|| oldest.clone())
     }
 
-    /// Returns the edit that makes a change, if the change fits. `id_of` finds a stream.
-    pub(super) fn edit_for(
-        &self,
-        key: ProducerKey,
-        change: ProducerChange,
-        id_of: impl Fn(&str) -> Option<u64>,
-    ) -> Checked<Box<ProducerEdit>> {
-        let (known, is_new) = (self.by_key.get(&key), matches!(change, ProducerChange::Add { .. }));
-        require(known.is_none() == is_new, "it adds a known producer, or changes an unknown one")?;
-        Ok(Box::new(match change {
-            ProducerChange::Forget => ProducerEdit::Whole(key, None),
-            ProducerChange::Add { log_ms: used_ms, is_registered } => {
-                let windows = Vec::new();
-                ProducerEdit::Whole(key, Some(Producer { used_ms, is_registered, windows }))
-            }
-            ProducerChange::Write { log_ms: used_ms, stream: name, epoch, batch } => {
-                let stream = id_of(name.as_str()).filter(|_| batch.count > 0);
-                let stream = stream.ok_or("its producer writes nothing, or to no stream")?;
-                let old = known.and_then(|producer| producer.window(stream)).copied();
-                let window = old.unwrap_or_else(|| Window::empty(stream, &name, epoch));
-                ProducerEdit::Window {
-                    key,
-                    used_ms,
-                    stream,
-                    window: Some(window.with(epoch, batch)),
-                }
-            }
-        }))
-    }
-
-    /// Returns the edits that forget the batches of a deleted stream. In a new stream of that name, some
-    /// clients count on and others begin at 0.
-    pub(super) fn forget_stream(&self, stream: u64) -> impl Iterator<Item = Box<ProducerEdit>> {
-        let writers = self.by_key.iter().filter(move |(_, it)| it.window(stream).is_some());
-        let forget = move |(key, &Producer { used_ms, .. }): (&ProducerKey, &Producer)| {
-            [
-                ProducerEdit::Registered(key.clone(), false),
-                ProducerEdit::Window { key: key.clone(), used_ms, stream, window: None },
-            ]
-        };
-        writers.flat_map(forget).map(Box::new)
-    }
-
     /// Makes an edit, and returns its inverse.
     pub(super) fn edit(&mut self, edit: ProducerEdit) -> ProducerEdit {
         const KNOWN: &str = "an edit is for a producer that is known";
-        let is_extended = self.usage.is_extended;
-        let window_bytes = |window: &Window| window.bytes(is_extended);
+        let version = self.usage.version;
+        let window_bytes = |window: &Window| version.window_bytes(window);
         match edit {
             ProducerEdit::Registered(key, new) => {
                 let old = std::mem::replace(
@@ -271,57 +235,133 @@ impl Producers {
     }
 
     /// Counts the sizes for another encoding.
-    pub(super) fn recount(&mut self, is_extended: bool) {
-        for (key, producer) in std::mem::replace(self, Self::new(is_extended)).by_key {
+    pub(super) fn recount(&mut self, version: Version) {
+        for (key, producer) in std::mem::replace(self, Self::new(version)).by_key {
             self.edit(ProducerEdit::Whole(key, Some(producer)));
         }
     }
+}
 
-    /// Appends the producers to `out`. `name_of` finds the stream with an id.
-    pub(super) fn encode<'a>(&self, out: &mut Vec<u8>, name_of: impl Fn(u64) -> &'a Name) {
-        out.put_u64_le(self.by_key.len() as u64);
-        for (key, Producer { used_ms, is_registered, windows }) in &self.by_key {
+impl Catalog {
+    /// Returns the edit that makes a change, if the change fits.
+    pub(super) fn edit_for_producer(
+        &self,
+        key: ProducerKey,
+        change: ProducerChange,
+    ) -> Checked<Edit> {
+        let (known, is_new) =
+            (self.producers.by_key.get(&key), matches!(change, ProducerChange::Add { .. }));
+        require(known.is_none() == is_new, "it adds a known producer, or changes an unknown one")?;
+        Ok(Edit::Producer(Box::new(match change {
+            ProducerChange::Forget => ProducerEdit::Whole(key, None),
+            ProducerChange::Add { log_ms: used_ms, is_registered } => {
+                let windows = Vec::new();
+                ProducerEdit::Whole(key, Some(Producer { used_ms, is_registered, windows }))
+            }
+            ProducerChange::Write { log_ms: used_ms, stream: name, epoch, batch } => {
+                let stream = self.id_of(name.as_str()).filter(|_| batch.count > 0);
+                let stream = stream.ok_or("its producer writes nothing, or to no stream")?;
+                let old = known.and_then(|producer| producer.window(stream)).copied();
+                let window = old.unwrap_or_else(|| Window::empty(stream, &name, epoch));
+                ProducerEdit::Window {
+                    key,
+                    used_ms,
+                    stream,
+                    window: Some(window.with(epoch, batch)),
+                }
+            }
+        })))
+    }
+}
+
+pub(super) struct ProducerTable;
+
+impl CatalogTable for ProducerTable {
+    type Edit = ProducerEdit;
+
+    fn edit(catalog: &mut Catalog, edit: ProducerEdit) -> ProducerEdit {
+        catalog.producers.edit(edit)
+    }
+
+    fn tag(&self) -> u8 {
+        4
+    }
+
+    fn is_empty(&self, catalog: &Catalog) -> bool {
+        catalog.producers.by_key.is_empty()
+    }
+
+    fn encode(&self, catalog: &Catalog, out: &mut Vec<u8>) {
+        Self::encode_with(catalog, out, |_, window, out| window.encode(out));
+    }
+
+    fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
+        Self::decode_with(catalog, rest, |catalog, producer, rest| {
+            producer.windows.push(Window::decode(rest, |id| Some(&catalog.get(id)?.name))?);
+            Some(())
+        })
+    }
+
+    fn check(&self, catalog: &Catalog) -> Checked {
+        let Producers { by_key, by_age, .. } = &catalog.producers;
+        require(by_key.len() == by_age.len(), "the producers are not all listed by their age")
+    }
+
+    fn usage<'a>(&self, catalog: &'a Catalog) -> Option<&'a Usage> {
+        Some(&catalog.producers.usage)
+    }
+
+    fn forget_stream(&self, catalog: &Catalog, id: u64, _: &Stream) -> Vec<Edit> {
+        let writers =
+            catalog.producers.by_key.iter().filter(|(_, producer)| producer.window(id).is_some());
+        let edits = writers.flat_map(|(key, &Producer { used_ms, .. })| {
+            [
+                // In a new topic of that name, some clients count on and others begin at 0.
+                ProducerEdit::Registered(key.clone(), false),
+                ProducerEdit::Window { key: key.clone(), used_ms, stream: id, window: None },
+            ]
+        });
+        edits.map(|edit| Edit::Producer(Box::new(edit))).collect()
+    }
+
+    fn sweep(&self, draft: &mut Draft<'_>, _: &Sweep<'_>) {
+        draft.sweep_producers();
+    }
+}
+
+/// The versions differ only in the encoding of a window.
+impl ProducerTable {
+    pub(super) fn encode_with(
+        catalog: &Catalog,
+        out: &mut Vec<u8>,
+        put_window: impl Fn(&Catalog, &Window, &mut Vec<u8>),
+    ) {
+        out.put_u64_le(catalog.producers.by_key.len() as u64);
+        for (key, Producer { used_ms, is_registered, windows }) in &catalog.producers.by_key {
             put_key(out, key);
             out.put_u64_le(*used_ms);
             out.put_u8(u8::from(*is_registered));
-            out.put_u32_le(u32::try_from(windows.len()).expect("windows are limited"));
-            for window in windows {
-                if self.usage.is_extended {
-                    window.encode_extended(out);
-                } else {
-                    put_text(out, name_of(window.stream).as_str());
-                    window.encode(out);
-                }
-            }
+            put_count(out, windows.len());
+            windows.iter().for_each(|window| put_window(catalog, window, out));
         }
     }
 
-    /// Takes the producers of a catalog from the beginning of `rest`.
-    pub(super) fn decode(rest: &mut &[u8], catalog: &Catalog) -> Option<Self> {
-        let mut producers = Self::new(catalog.is_extended());
+    pub(super) fn decode_with(
+        catalog: &mut Catalog,
+        rest: &mut &[u8],
+        add_window: impl Fn(&Catalog, &mut Producer, &mut &[u8]) -> Option<()>,
+    ) -> Option<()> {
         for _ in 0..get_number(rest)? {
             let (key, used_ms) = (get_key(rest)?, get_number(rest)?);
-            let (mut is_registered, mut windows) = (rest.try_get_u8().ok()? == 1, Vec::new());
+            let is_registered = rest.try_get_u8().ok()? == 1;
+            let mut producer = Producer { used_ms, is_registered, windows: Vec::new() };
             for _ in 0..rest.try_get_u32_le().ok()? {
-                if catalog.is_extended() {
-                    windows.push(Window::decode_extended(rest, |id| Some(&catalog.get(id)?.name))?);
-                    continue;
-                }
-                let name = get_name(rest)?;
-                let found = catalog.find(name.as_str());
-                let window = Window::decode(rest, found.map_or(0, |(id, _)| id), &name)?;
-                // A tolerance for release 0.2.0, which kept the windows of deleted streams.
-                if found.is_some_and(|(_, stream)| window.last_seq() < stream.extent.next_seq) {
-                    windows.push(window);
-                } else {
-                    is_registered = false;
-                }
+                add_window(catalog, &mut producer, rest)?;
             }
-            windows.sort_by_key(|window| window.stream);
-            windows.dedup_by_key(|window| window.stream);
-            let producer = Producer { used_ms, is_registered, windows };
-            producers.edit(ProducerEdit::Whole(key, Some(producer)));
+            producer.windows.sort_by_key(|window| window.stream);
+            producer.windows.dedup_by_key(|window| window.stream);
+            catalog.producers.edit(ProducerEdit::Whole(key, Some(producer)));
         }
-        Some(producers)
+        Some(())
     }
 }

@@ -1,0 +1,92 @@
+//! A leader's decisions on idempotent producers.
+
+use crate::catalog::{ProducerChange, ProducerKey, Written};
+use crate::format::Change;
+use crate::leader::Refusal;
+use crate::leader::draft::{Draft, FindCut};
+use crate::{Action, Appended, DEFAULT_ID, Operation, Sequence, StreamRefusal};
+
+/// The most producers that one request forgets.
+const FORGOTTEN_MAX: usize = 64;
+/// The most that one sweep forgets.
+const SWEPT_MAX: usize = 256;
+
+impl<'a> Draft<'a> {
+    /// Makes a producer known, unless it is.
+    pub(crate) fn register(&mut self, producer: u64) -> Result<(), StreamRefusal> {
+        let key = (self.receipt.client.clone(), producer);
+        self.admit(&key, None)
+    }
+
+    /// Adds the append of a producer. A repetition adds only the earlier result: when this entry is
+    /// committed, the earlier one is, too.
+    pub(crate) fn add_batch(
+        &mut self,
+        sequence: Sequence,
+        append: &'a Operation,
+        find_cut: &FindCut<'_>,
+    ) -> Result<(), Refusal> {
+        let stream = &append.stream;
+        let refuse = &Refusal::of(stream);
+        let key = (self.receipt.client.clone(), sequence.producer);
+        let count = u32::try_from(append.record_count()).expect("far below 4 billion");
+        let id = self.catalog().id_of(stream.as_str());
+        if id.is_none() && matches!(append.action, Action::Produce { .. }) {
+            return Err(refuse(StreamRefusal::NotFound));
+        }
+        let mut transaction = None;
+        // A fenced producer must not hear that its batch is out of order, or it would try to repair that.
+        if let Action::Produce { batch, .. } = &append.action
+            && let Some(producer) = &batch.transaction
+        {
+            transaction = Some(self.check_holder(producer).map_err(|why| refuse(why.into()))?);
+        }
+        let known = self.catalog().producers.check(&key, id, sequence, count);
+        if let Some((id, first_seq)) = id.zip(known.map_err(refuse)?) {
+            // The open transaction would commit without this batch. Nor can it be appended: it may be a delayed copy.
+            if transaction.is_some_and(|key| self.is_before_transaction(&key, id, first_seq)) {
+                return Err(refuse(StreamRefusal::SequenceReused));
+            }
+            self.repeats = Some((id, first_seq));
+            self.results.extend(Appended { first_seq, append_time_ms: None }.to_results());
+            return Ok(());
+        }
+        self.add_all(std::slice::from_ref(append), find_cut)?;
+        let Appended { first_seq, .. } =
+            Appended::from_results(&self.results).expect("it was appended");
+        let batch = Written { first: sequence.first, count, first_seq };
+        let (log_ms, stream, epoch) = (self.log_ms, stream.clone(), sequence.epoch);
+        let write = ProducerChange::Write { log_ms, stream, epoch, batch };
+        self.admit(&key, Some(write)).map_err(refuse)
+    }
+
+    /// Adds a producer if it is unknown, and then its batch. If it has grown, idle ones must make room.
+    pub(crate) fn admit(
+        &mut self,
+        key: &ProducerKey,
+        write: Option<ProducerChange>,
+    ) -> Result<(), StreamRefusal> {
+        let (before, log_ms) = (self.catalog().producers.usage.bytes(), self.log_ms);
+        let add = ProducerChange::Add { log_ms, is_registered: write.is_none() };
+        for change in (!self.catalog().producers.knows(key)).then_some(add).into_iter().chain(write)
+        {
+            self.change(DEFAULT_ID, Change::Producer(key.clone(), change));
+        }
+        if self.catalog().producers.usage.bytes() <= before {
+            return Ok(());
+        }
+        for _ in 0..FORGOTTEN_MAX {
+            let Some(old) = self.catalog().producers.next_to_forget(key, log_ms) else { break };
+            self.change(DEFAULT_ID, Change::Producer(old, ProducerChange::Forget));
+        }
+        let fits = self.catalog().producers.usage.has_room(&key.0, 0);
+        fits.then_some(()).ok_or(StreamRefusal::TooManyProducers)
+    }
+
+    pub(super) fn sweep_producers(&mut self) {
+        for _ in 0..SWEPT_MAX {
+            let Some(idle) = self.catalog().producers.next_to_sweep(self.log_ms) else { break };
+            self.change(DEFAULT_ID, Change::Producer(idle, ProducerChange::Forget));
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! The table of streams: each has an id, a name, its numbers, an owner and settings. Other tables keep parts of
+//! their rows in a [`Stream`], so that a read or an append finds them without a second search.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf as _, BufMut as _};
+
+use super::{Catalog, CatalogTable, Checked, Compacted, Cut, Edit, Extent, Offset, Usage, require};
+use crate::format::{
+    get_client, get_name, get_number, get_retention, get_settings, put_retention, put_settings,
+    put_text,
+};
+use crate::{ClientName, ConsumerName, DEFAULT_ID, DEFAULT_STREAM, Name, Retention};
+
+const EXISTS: &str = "an edit is for a stream that exists";
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Stream {
+    pub(crate) name: Name,
+    /// Its own records. If it has a [`Base`], they are only its tail.
+    pub(crate) extent: Extent,
+    pub(crate) compacted: Option<Box<Compacted>>,
+    /// The number after its last marker of an abort, or 1 if it has none. It is 0 until a transaction adds it.
+    pub(crate) aborted_seq: u64,
+    /// The offsets of its consumers, in the order of their names.
+    pub(crate) offsets: Vec<(ConsumerName, Offset)>,
+    /// The client in whose share it counts.
+    pub(crate) owner: ClientName,
+    /// The settings of the topic, if this is its partition 0. `default` has those of Kafka's brokers.
+    pub(crate) settings: BTreeMap<String, String>,
+}
+
+impl Stream {
+    pub(super) const fn new(name: Name, retention: Retention) -> Self {
+        let (extent, owner) = (Extent::empty(retention), ClientName::ANONYMOUS);
+        Self {
+            name,
+            extent,
+            compacted: None,
+            aborted_seq: 0,
+            offsets: Vec::new(),
+            owner,
+            settings: BTreeMap::new(),
+        }
+    }
+
+    /// The name of an internal stream follows from its id.
+    fn stored_name(&self) -> &str {
+        if self.name.is_internal() { "" } else { self.name.as_str() }
+    }
+
+    /// Returns the size of the fields that every version has.
+    pub(super) fn common_bytes(&self) -> usize {
+        8 + 1 + self.stored_name().len() + 6 * 8 + 3 * 8
+    }
+
+    /// Returns its size in an encoded catalog, with the parts of other tables but without its offsets.
+    pub(super) fn bytes(&self) -> usize {
+        let settings = self.settings.iter().map(|(name, value)| 1 + name.len() + 2 + value.len());
+        let compacted = self.compacted.as_ref().map_or(0, |_| Compacted::BYTES);
+        let parts = settings.sum::<usize>() + compacted + if self.aborted_seq > 0 { 16 } else { 0 };
+        self.common_bytes() + 1 + self.owner.as_str().len() + 1 + parts
+    }
+
+    /// Appends the fields that every version has.
+    pub(super) fn encode_common(&self, id: u64, out: &mut Vec<u8>) {
+        let Extent { cut, next_seq, total_bytes, greatest_ms, retention } = self.extent;
+        out.put_u64_le(id);
+        put_text(out, self.stored_name());
+        cut.encode(out);
+        for number in [next_seq, total_bytes, greatest_ms] {
+            out.put_u64_le(number);
+        }
+        put_retention(out, &retention);
+    }
+
+    /// Takes these fields, unless the catalog has the id or the name already.
+    pub(super) fn decode_common(catalog: &Catalog, rest: &mut &[u8]) -> Option<(u64, Self)> {
+        let id = get_number(rest)?;
+        let name = match rest.strip_prefix(&[0]) {
+            Some(after) => {
+                *rest = after;
+                Name::internal(id)
+            }
+            None => get_name(rest)?,
+        };
+        let extent = Extent {
+            cut: Cut::decode(rest)?,
+            next_seq: get_number(rest)?,
+            total_bytes: get_number(rest)?,
+            greatest_ms: rest.try_get_u64_le().ok()?,
+            retention: get_retention(rest)?,
+        };
+
+        let is_new = catalog.get(id).is_none() && !catalog.ids.contains_key(&name);
+        is_new.then(|| (id, Self { extent, ..Self::new(name, extent.retention) }))
+    }
+}
+
+/// An edit of the stream with an id.
+#[derive(Debug)]
+pub(crate) enum StreamEdit {
+    Insert(u64, Box<Stream>),
+    Remove(u64),
+    Extent(u64, Extent),
+    Owner(u64, ClientName),
+    Settings(u64, BTreeMap<String, String>),
+}
+
+pub(super) struct StreamTable;
+
+impl StreamTable {
+    pub(super) fn decode_row(catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
+        let (id, mut stream) = Stream::decode_common(catalog, rest)?;
+        (stream.owner, stream.settings) = (get_client(rest)?, get_settings(rest)?);
+        Self::edit(catalog, StreamEdit::Insert(id, Box::new(stream)));
+        Some(())
+    }
+}
+
+impl CatalogTable for StreamTable {
+    type Edit = StreamEdit;
+
+    fn edit(catalog: &mut Catalog, edit: StreamEdit) -> StreamEdit {
+        let version = catalog.version();
+        match edit {
+            StreamEdit::Insert(id, stream) => {
+                catalog.next_id = catalog.next_id.max(id + 1);
+                catalog.stream_usage.note(&stream.owner, 0, version.stream_bytes(&stream));
+                for (name, offset) in &stream.offsets {
+                    catalog.consumers.note(id, name, [None, Some(offset)]);
+                }
+                let replaced = (
+                    catalog.ids.insert(stream.name.clone(), id),
+                    catalog.streams.insert(id, *stream),
+                );
+                assert!(matches!(replaced, (None, None)), "stream {id} has its own name and id");
+                StreamEdit::Remove(id)
+            }
+            StreamEdit::Remove(id) => {
+                let stream = catalog.streams.remove(&id).expect(EXISTS);
+                catalog.ids.remove(&stream.name);
+                catalog.stream_usage.note(&stream.owner, version.stream_bytes(&stream), 0);
+                for (name, offset) in &stream.offsets {
+                    catalog.consumers.note(id, name, [Some(offset), None]);
+                }
+                StreamEdit::Insert(id, Box::new(stream))
+            }
+            StreamEdit::Extent(id, extent) => {
+                let own = &mut catalog.streams.get_mut(&id).expect(EXISTS).extent;
+                assert!(own.is_sound() && extent.is_sound(), "stream {id} has sound numbers");
+                StreamEdit::Extent(id, std::mem::replace(own, extent))
+            }
+            StreamEdit::Owner(id, new) => {
+                StreamEdit::Owner(id, catalog.replace_part(id, |stream| &mut stream.owner, new))
+            }
+            StreamEdit::Settings(id, new) => {
+                let old = catalog.replace_part(id, |stream| &mut stream.settings, new);
+                StreamEdit::Settings(id, old)
+            }
+        }
+    }
+
+    fn tag(&self) -> u8 {
+        1
+    }
+
+    fn is_empty(&self, catalog: &Catalog) -> bool {
+        catalog.streams.is_empty()
+    }
+
+    fn encode(&self, catalog: &Catalog, out: &mut Vec<u8>) {
+        for (id, stream) in catalog.by_id(0) {
+            stream.encode_common(id, out);
+            put_text(out, stream.owner.as_str());
+            put_settings(out, &stream.settings);
+        }
+    }
+
+    /// This section has no count, so `rest` must end with it.
+    fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()> {
+        while !rest.is_empty() {
+            Self::decode_row(catalog, rest)?;
+        }
+        Some(())
+    }
+
+    fn check(&self, catalog: &Catalog) -> Checked {
+        let Catalog { ids, streams, next_id, stream_usage, .. } = catalog;
+        require(ids.get(DEFAULT_STREAM) == Some(&DEFAULT_ID), "default is missing")?;
+        let mut bytes = 0;
+        for (id, stream) in streams {
+            require(ids.get(&stream.name) == Some(id) && id < next_id, "an id is not unique")?;
+            require(stream.extent.is_sound(), "a stream begins after its end")?;
+            bytes += catalog.version().stream_bytes(stream);
+        }
+        require(
+            (ids.len(), stream_usage.bytes()) == (streams.len(), bytes),
+            "its size is miscounted",
+        )
+    }
+
+    fn usage<'a>(&self, catalog: &'a Catalog) -> Option<&'a Usage> {
+        Some(&catalog.stream_usage)
+    }
+
+    fn forget_stream(&self, _: &Catalog, id: u64, _: &Stream) -> Vec<Edit> {
+        vec![Edit::Stream(StreamEdit::Remove(id))]
+    }
+}
+
+impl Catalog {
+    /// Returns the edit that adds a stream, if its id and its name are new.
+    pub(super) fn edit_for_creation(&self, id: u64, stream: Stream) -> Checked<Edit> {
+        require(id >= self.next_id, "it uses the id of an earlier stream")?;
+        require(!self.ids.contains_key(&stream.name), "it creates a stream that exists")?;
+        Ok(Edit::Stream(StreamEdit::Insert(id, Box::new(stream))))
+    }
+
+    /// Replaces a part of a stream that counts for its size, and returns what it was.
+    pub(super) fn replace_part<T>(
+        &mut self,
+        id: u64,
+        part: fn(&mut Stream) -> &mut T,
+        new: T,
+    ) -> T {
+        let (version, stream) = (self.version(), self.streams.get_mut(&id).expect(EXISTS));
+        self.stream_usage.note(&stream.owner, version.stream_bytes(stream), 0);
+        let old = std::mem::replace(part(stream), new);
+        self.stream_usage.note(&stream.owner, 0, version.stream_bytes(stream));
+        old
+    }
+}

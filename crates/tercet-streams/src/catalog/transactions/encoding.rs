@@ -1,0 +1,169 @@
+//! The bytes of a transaction, in an entry and in a catalog.
+
+use bytes::{Buf as _, BufMut as _};
+
+use super::{
+    LastUse, RowEdit, Transaction, TransactionChange, TransactionEdit, TransactionKey,
+    TransactionState,
+};
+use crate::catalog::{Catalog, Edit, Offset};
+use crate::format::{get_client, get_long_text, get_number, put_count, put_long_text, put_text};
+use crate::{ConsumerName, ProducerEpoch, TransactionPhase};
+
+/// The phases, in the order of their encoding.
+const PHASES: [TransactionPhase; 7] = {
+    use TransactionPhase::{Aborted, Cancelled, Committed, Empty, Open, Recovered, TimedOut};
+    [Empty, Open, Committed, Aborted, TimedOut, Cancelled, Recovered]
+};
+
+impl TransactionState {
+    pub(super) const BYTES: usize = 10 + 11 + 8 + 4 + 1 + 6 * 8;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        for instance in [self.holder, self.previous.unwrap_or(self.holder)] {
+            out.put_u64_le(instance.producer());
+            out.put_u16_le(instance.epoch());
+        }
+        out.put_u8(u8::from(self.previous.is_some()));
+        out.put_u64_le(self.generation);
+        out.put_u32_le(self.timeout_ms);
+        out.extend((0..).zip(PHASES).find(|(_, phase)| *phase == self.phase).map(|it| it.0));
+        out.put_u64_le(self.since_ms.0);
+        out.put_u64_le(self.since_ms.1);
+        for LastUse { connection, index } in [self.last_control, self.last_offsets] {
+            out.put_u64_le(connection);
+            out.put_u64_le(index);
+        }
+    }
+
+    fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let instance = |rest: &mut &[u8]| {
+            // A single node of release 0.3.0 may have stored any id that a client named.
+            let producer = rest.try_get_u64_le().ok()?;
+            let epoch = rest.try_get_i16_le().ok()?.try_into().ok()?;
+            Some(ProducerEpoch::new(producer, epoch))
+        };
+        let last_use = |rest: &mut &[u8]| {
+            Some(LastUse { connection: rest.try_get_u64_le().ok()?, index: get_number(rest)? })
+        };
+        let (holder, previous) = (instance(rest)?, instance(rest)?);
+        Some(Self {
+            holder,
+            previous: (rest.try_get_u8().ok()? != 0).then_some(previous),
+            generation: rest.try_get_u64_le().ok()?,
+            timeout_ms: rest.try_get_u32_le().ok()?,
+            phase: *PHASES.get(usize::from(rest.try_get_u8().ok()?))?,
+            since_ms: (get_number(rest)?, rest.try_get_u64_le().ok()?),
+            last_control: last_use(rest)?,
+            last_offsets: last_use(rest)?,
+        })
+    }
+}
+
+fn put_list<T>(
+    out: &mut Vec<u8>,
+    items: impl ExactSizeIterator<Item = T>,
+    put: impl Fn(&mut Vec<u8>, T),
+) {
+    put_count(out, items.len());
+    items.for_each(|item| put(out, item));
+}
+
+fn get_list<T, C: FromIterator<T>>(
+    rest: &mut &[u8],
+    get: impl Fn(&mut &[u8]) -> Option<T>,
+) -> Option<C> {
+    (0..rest.try_get_u32_le().ok()?).map(|_| get(rest)).collect()
+}
+
+fn put_key(out: &mut Vec<u8>, (client, id): &TransactionKey) {
+    put_text(out, client.as_str());
+    put_long_text(out, id);
+}
+
+fn get_key(rest: &mut &[u8]) -> Option<TransactionKey> {
+    Some((get_client(rest)?, get_long_text(rest)?.into()))
+}
+
+fn put_pair(out: &mut Vec<u8>, (id, seq): (u64, u64)) {
+    out.put_u64_le(id);
+    out.put_u64_le(seq);
+}
+
+fn get_pair(rest: &mut &[u8]) -> Option<(u64, u64)> {
+    Some((get_number(rest)?, get_number(rest)?))
+}
+
+fn put_offset(out: &mut Vec<u8>, ((id, group), offset): (&(u64, ConsumerName), &Offset)) {
+    out.put_u64_le(*id);
+    put_long_text(out, group.as_str());
+    offset.encode(out);
+}
+
+fn get_offset(rest: &mut &[u8]) -> Option<((u64, ConsumerName), Offset)> {
+    Some(((get_number(rest)?, get_long_text(rest)?.parse().ok()?), Offset::decode(rest)?))
+}
+
+impl TransactionChange {
+    pub(crate) fn encode(&self, key: &TransactionKey, out: &mut Vec<u8>) {
+        put_key(out, key);
+        match self {
+            Self::Forget => out.put_u8(0),
+            Self::State(state) => {
+                out.put_u8(1);
+                state.encode(out);
+            }
+            Self::Add(ids) => {
+                out.put_u8(2);
+                put_list(out, ids.iter(), |out, id| out.put_u64_le(*id));
+            }
+            Self::Write(id, first_seq) => {
+                out.put_u8(3);
+                put_pair(out, (*id, *first_seq));
+            }
+            Self::Offsets(offsets) => {
+                out.put_u8(4);
+                put_list(out, offsets.iter().map(|(of, offset)| (of, offset)), put_offset);
+            }
+        }
+    }
+
+    pub(crate) fn decode(rest: &mut &[u8]) -> Option<(TransactionKey, Self)> {
+        let key = get_key(rest)?;
+        let change = match rest.try_get_u8().ok()? {
+            0 => Self::Forget,
+            1 => Self::State(Box::new(TransactionState::decode(rest)?)),
+            2 => Self::Add(get_list(rest, get_number)?),
+            3 => get_pair(rest).map(|(id, first_seq)| Self::Write(id, first_seq))?,
+            4 => Self::Offsets(get_list(rest, get_offset)?),
+            _ => return None,
+        };
+        Some((key, change))
+    }
+}
+
+impl Catalog {
+    pub(super) fn encode_transactions(&self, out: &mut Vec<u8>) {
+        put_list(out, Vec::from_iter(self.aborted_seqs()).into_iter(), put_pair);
+        put_list(out, self.transactions.by_key.iter(), |out, (key, it)| {
+            put_key(out, key);
+            it.state.encode(out);
+            put_list(out, it.streams.iter().map(|(id, first_seq)| (*id, *first_seq)), put_pair);
+            put_list(out, it.offsets.iter(), put_offset);
+        });
+    }
+
+    pub(super) fn decode_transactions(&mut self, rest: &mut &[u8]) -> Option<()> {
+        for (id, seq) in get_list::<_, Vec<_>>(rest, get_pair)? {
+            self.for_transaction(id).ok()?;
+            self.edit(Edit::Transaction(TransactionEdit::Aborted(id, seq)));
+        }
+        for _ in 0..rest.try_get_u32_le().ok()? {
+            let (key, state) = (get_key(rest)?, TransactionState::decode(rest)?);
+            let (streams, offsets) = (get_list(rest, get_pair)?, get_list(rest, get_offset)?);
+            let new = Transaction { state, streams, offsets };
+            self.transactions.edit(&key, RowEdit::Whole(Some(new)));
+        }
+        Some(())
+    }
+}
