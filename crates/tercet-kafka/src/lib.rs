@@ -7,26 +7,29 @@
 //! Nothing here trusts a length: memory is taken only for bytes that have arrived, and the number of
 //! elements in a request and the size of a decompressed batch are limited.
 //!
-//! [`Api::ALL`] lists the versions, and [`Api::codes`] the error codes that a response may have.
+//! [`requests`] has the table of all requests, and a file for each.
 //! docs/reference/kafka.md says how Kafka's terms map to streams.
 
 pub mod admin;
-mod api;
 pub mod cluster;
 mod code;
 pub mod coordinator;
 pub mod data;
 mod expected;
 mod fetched;
+mod frame;
 pub mod groups;
 mod records;
+pub mod requests;
 pub mod transactions;
+pub mod unsupported;
 mod wire;
 
-pub use api::{Api, DecodeError, Header, Request, Response, decode};
 pub use code::{Code, Refusal};
 pub use fetched::{cut_batches, encode_batch, encode_marker, encode_page};
+pub use frame::{DecodeError, Header, decode};
 pub use records::{Batch, BatchLimits, RawBatch};
+pub use requests::{Api, Request, Response};
 pub use tercet_streams::format::kafka::{
     HEAD_BYTES as BATCH_HEAD_BYTES, RECORD_BYTES_MIN, is_padded,
 };

@@ -5,8 +5,8 @@
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-use crate::api::Api;
 use crate::code::{Code, Refusal};
+use crate::requests::Api;
 
 /// The most elements in all arrays of a request. An element takes more memory than bytes on the wire.
 pub const ELEMENTS_MAX: usize = 1 << 16;

@@ -11,6 +11,7 @@ mod assignments;
 mod cluster;
 mod configs;
 mod coordination;
+mod dispatch;
 mod errors;
 mod fetch;
 mod fill;
@@ -29,7 +30,6 @@ mod settings;
 mod topic_id;
 mod transactions;
 mod turns;
-mod unsupported;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -144,93 +144,6 @@ impl Client {
     /// Returns whether the cluster's version stores groups and settings.
     fn is_upgraded(&self) -> bool {
         self.node().condition.borrow().version >= VERSION_GROUPS
-    }
-
-    /// Carries out a request, except `Produce`, which does not wait for its turn.
-    async fn answer(&self, header: &Header, request: Request) -> Reply {
-        Reply::from(match request {
-            Request::ApiVersions => Response::ApiVersions,
-            Request::SaslHandshake(_) => Response::SaslHandshake(Code::IllegalSaslState),
-            Request::SaslAuthenticate(_) => Response::SaslAuthenticate(Err(
-                Code::IllegalSaslState.because("a login comes first")
-            )),
-            Request::Produce(_) => unreachable!("the connection submits it when it arrives"),
-            Request::Metadata(request) => return self.metadata(request).await,
-            Request::DescribeCluster(request) => return self.describe_cluster(request).await,
-            Request::FindCoordinator(request) => self.find_coordinator(request).await,
-            Request::InitProducerId(request) if request.id.is_empty() => {
-                return self.register_producer().await;
-            }
-            Request::InitProducerId(request) => self.init_transactions(request).await,
-            Request::AddPartitionsToTxn(by, topics) => {
-                return self.add_to_transaction(&by, topics).await;
-            }
-            Request::AddOffsetsToTxn(by, group) => {
-                return self.add_group_to_transaction(&by, &group).await;
-            }
-            Request::TxnOffsetCommit(by, of, offsets) => {
-                let codes = self.commit(&of, Some(&by), offsets).await;
-                return transactions::reply_with(codes, Response::TxnOffsetCommit);
-            }
-            Request::EndTxn(by, commits) => return self.end_transaction(&by, commits).await,
-            Request::ListTransactions(filter) => {
-                Response::ListTransactions(self.list_transactions(filter).await)
-            }
-            Request::DescribeTransactions(ids) => {
-                Response::DescribeTransactions(self.describe_transactions(ids).await)
-            }
-            Request::Fetch(request) => Response::Fetch(self.fetch(request, header.version).await),
-            Request::ListOffsets(isolation, seeks) => {
-                Response::ListOffsets(self.list_offsets(isolation, seeks).await)
-            }
-            Request::JoinGroup(request) => {
-                Response::JoinGroup(self.join(&header.client_id, request).await)
-            }
-            Request::SyncGroup(request) => Response::SyncGroup(self.sync(request).await),
-            Request::Heartbeat(of) => Response::Heartbeat(self.heartbeat(&of).await),
-            Request::LeaveGroup(group, members) => {
-                Response::LeaveGroup(self.leave(&group, members).await)
-            }
-            Request::OffsetCommit(of, offsets) => {
-                Response::OffsetCommit(self.commit(&of, None, offsets).await)
-            }
-            Request::OffsetFetch(groups, must_be_stable) => {
-                Response::OffsetFetch(self.committed(groups, must_be_stable).await)
-            }
-            Request::OffsetDelete(group, topics) => {
-                Response::OffsetDelete(self.delete_offsets(&group, topics).await)
-            }
-            Request::ListGroups(filter) => Response::ListGroups(self.list_groups(&filter).await),
-            Request::DescribeGroups { names, with_operations } => {
-                Response::DescribeGroups(self.describe_groups(names, with_operations).await)
-            }
-            Request::DeleteGroups(names) => Response::DeleteGroups(self.delete_groups(names).await),
-            Request::CreateTopics(topics) => {
-                Response::CreateTopics(self.create_topics(topics).await)
-            }
-            Request::CreatePartitions(topics) => {
-                Response::CreatePartitions(self.add_partitions(topics).await)
-            }
-            Request::DeleteTopics(topics) => {
-                Response::DeleteTopics(self.delete_topics(topics).await)
-            }
-            Request::DescribeLogDirs(of) => {
-                Response::DescribeLogDirs(self.describe_log_dirs(of).await)
-            }
-            Request::ElectLeaders(of) => self.elect_leaders(of).await,
-            Request::ListPartitionReassignments => {
-                Response::ListPartitionReassignments(self.allow(Right::Read, Scope::Any))
-            }
-            Request::DeleteRecords(cuts) => {
-                Response::DeleteRecords(self.delete_records(cuts).await)
-            }
-            Request::DescribeConfigs(of) => {
-                Response::DescribeConfigs(self.describe_configs(of).await)
-            }
-            Request::AlterConfigs(changes) => {
-                Response::AlterConfigs(self.alter_configs(changes).await)
-            }
-        })
     }
 
     /// Returns the stream of a partition for which the client has a right.

@@ -16,14 +16,14 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tercet_client::{ApiError, ClusterUrl, Reason, random_u64};
 use tercet_kafka::cluster::Login;
-use tercet_kafka::{Api, Code, DecodeError, Header, Request, Response, decode};
+use tercet_kafka::{Api, Code, DecodeError, Header, Request, Response, decode, unsupported};
 use tercet_replica::{ClientName, Connection};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::frames::{self, Input, LOGIN_BYTES_MAX, Output};
 use super::produce::Pipeline;
-use super::{Client, Endpoint, Reply, unsupported};
+use super::{Client, Endpoint, Reply};
 use crate::budget::Reservation;
 use crate::net::{Arrival, Socket};
 use crate::security::Proof;

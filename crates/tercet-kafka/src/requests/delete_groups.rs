@@ -1,0 +1,24 @@
+//! Deletes the offsets of groups. The response has the result for each group.
+
+use super::Request;
+use crate::code::Code;
+use crate::wire::{Reader, Writer};
+
+/// As in Java's `DeleteConsumerGroupsHandler`.
+pub(super) const CODES: &[Code] = &[
+    Code::NotCoordinator,
+    Code::CoordinatorNotAvailable,
+    Code::CoordinatorLoadInProgress,
+    Code::GroupAuthorizationFailed,
+    Code::InvalidGroupId,
+    Code::GroupIdNotFound,
+    Code::NonEmptyGroup,
+];
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::DeleteGroups(r.array(Reader::string)?))
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, results: &[(String, Code)]) -> &'w mut Writer {
+    w.throttle(0).structs(results, |w, (name, code)| w.string(name).code(*code))
+}

@@ -1,0 +1,29 @@
+//! Deletes the records before an offset, or all with -1. The response has the first offset that is
+//! left in each partition.
+
+use super::Request;
+use crate::code::{Code, Refusal};
+use crate::wire::{Reader, Topics, Writer};
+
+/// As in Java's `DeleteRecordsHandler`.
+pub(super) const CODES: &[Code] = &[
+    Code::NotLeaderOrFollower,
+    Code::RequestTimedOut,
+    Code::KafkaStorageError,
+    Code::UnknownTopicOrPartition,
+    Code::TopicAuthorizationFailed,
+    Code::OffsetOutOfRange,
+    Code::PolicyViolation,
+];
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::DeleteRecords(r.topics(Reader::i64)?))
+}
+
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    topics: &Topics<Result<u64, Refusal>>,
+) -> &'w mut Writer {
+    w.throttle(0)
+        .topics(topics, |w, result| w.number(result.as_ref().ok().copied()).code_of(result))
+}

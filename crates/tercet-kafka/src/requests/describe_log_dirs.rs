@@ -1,0 +1,37 @@
+//! Asks for the sizes of these partitions, or of all. The response has the one directory of the
+//! node.
+
+use super::Request;
+use crate::code::{Code, code_of};
+use crate::wire::{Reader, Topics, Writer};
+
+/// As in Java's `KafkaAdminClient`.
+pub(super) const CODES: &[Code] = &[Code::KafkaStorageError, Code::ClusterAuthorizationFailed];
+
+/// The directory in which a node keeps its partitions.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LogDir {
+    /// Its name.
+    pub path: String,
+    /// The size of each partition, in bytes.
+    pub sizes: Topics<u64>,
+    /// The size of its volume in bytes, if that is known.
+    pub total_bytes: Option<u64>,
+    /// The free space of its volume in bytes, if that is known.
+    pub usable_bytes: Option<u64>,
+}
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::DescribeLogDirs(r.selection()?))
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<LogDir, Code>) -> &'w mut Writer {
+    let w = w.throttle(0).since(3, |w| w.code(code_of(result)));
+    w.structs(result.as_ref().ok().as_slice(), |w, it| {
+        // No partition lags behind another copy on this node, or is being moved.
+        w.code(Code::None)
+            .string(&it.path)
+            .topics(&it.sizes, |w, size| w.number(Some(*size)).i64(0).bool(false))
+            .since(4, |w| w.number(it.total_bytes).number(it.usable_bytes))
+    })
+}

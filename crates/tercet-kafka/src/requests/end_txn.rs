@@ -1,0 +1,28 @@
+//! Commits a transaction, or else aborts it. The response says whether the transaction has ended as
+//! asked.
+
+use super::Request;
+use crate::code::Code;
+use crate::transactions::Transactor;
+use crate::wire::{Reader, Writer};
+
+/// As in Java's `TransactionManager`.
+pub(super) const CODES: &[Code] = &[
+    Code::NotCoordinator,
+    Code::CoordinatorNotAvailable,
+    Code::TransactionalIdAuthorizationFailed,
+    Code::GroupAuthorizationFailed,
+    Code::InvalidProducerIdMapping,
+    Code::InvalidTxnState,
+    Code::ProducerFenced,
+    Code::InvalidProducerEpoch,
+    Code::PolicyViolation,
+];
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::EndTxn(Transactor::decode(r)?, r.bool()?))
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, code: &Code) -> &'w mut Writer {
+    w.throttle(0).code(*code)
+}

@@ -1,0 +1,115 @@
+//! Reads records. The response has the records, by the topics as the request names them, or an
+//! error of its session.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tercet_streams::Isolation;
+
+use super::Request;
+use crate::code::{Code, Refusal, code_of};
+use crate::data::{decode_isolation, millis};
+use crate::wire::{Reader, Topic, Topics, Writer};
+
+/// As in Java's `FetchCollector` and `FetchSessionHandler`.
+pub(super) const CODES: &[Code] = &[
+    Code::NotLeaderOrFollower,
+    Code::KafkaStorageError,
+    Code::OffsetNotAvailable,
+    Code::UnknownTopicOrPartition,
+    Code::UnknownTopicId,
+    Code::OffsetOutOfRange,
+    Code::TopicAuthorizationFailed,
+    Code::CorruptMessage,
+    Code::FetchSessionIdNotFound,
+    Code::InvalidFetchSessionEpoch,
+];
+
+/// A request to read records.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Fetch {
+    /// How long to wait for `bytes_min`.
+    pub wait: Duration,
+    /// The size of all records for which the client waits. With 0 it does not wait.
+    pub bytes_min: usize,
+    /// The size of all records.
+    pub bytes_max: usize,
+    /// The records of transactions that the client wants.
+    pub isolation: Isolation,
+    /// The fetch session that the client continues or closes, or 0. No response opens one.
+    pub session_id: i32,
+    /// 0 or -1 if the request names all its partitions. Otherwise it names only those that changed.
+    pub session_epoch: i32,
+    /// The first offset to read in each partition, and the size of its records. Topics are named by
+    /// their ids from version 13 on.
+    pub from: Topics<(i64, usize), Topic>,
+}
+
+impl Fetch {
+    fn decode(r: &mut Reader) -> Option<Self> {
+        fn size(r: &mut Reader) -> Option<usize> {
+            r.i32().map(|size| size.try_into().unwrap_or(0))
+        }
+        if r.version < 15 {
+            let _replica = r.i32()?;
+        }
+        let (wait, bytes_min, bytes_max) = (millis(r.i32()?), size(r)?, size(r)?);
+        let isolation = decode_isolation(r, 4)?;
+        let (session_id, session_epoch) =
+            if r.version >= 7 { (r.i32()?, r.i32()?) } else { (0, -1) };
+        let from = r.structs(|r| {
+            let topic =
+                if r.version >= 13 { Topic::Id(r.topic_id()?) } else { Topic::Name(r.string()?) };
+            let partitions = r.partitions(|r| {
+                let (_leader_epoch, offset) = (r.since(9, Reader::i32)?, r.i64()?);
+                let (_last_epoch, _first_offset) =
+                    (r.since(12, Reader::i32)?, r.since(5, Reader::i64)?);
+                Some((offset, size(r)?))
+            })?;
+            Some((topic, partitions))
+        })?;
+        Some(Self { wait, bytes_min, bytes_max, isolation, session_id, session_epoch, from })
+    }
+}
+
+/// Records of a partition.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Fetched {
+    /// The first offset that the partition keeps.
+    pub first_offset: u64,
+    /// The offset after its last record.
+    pub end_offset: u64,
+    /// The first offset of its oldest open transaction, or else `end_offset`.
+    pub stable_offset: u64,
+    /// Consecutive batches that [`encode_batch`](crate::encode_batch) has made.
+    pub records: Vec<Bytes>,
+}
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::Fetch(Fetch::decode(r)?))
+}
+
+/// Session 0 tells the client to name all partitions in each request.
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    result: &Result<Topics<Result<Fetched, Refusal>, Topic>, Code>,
+) -> &'w mut Writer {
+    let w = w.throttle(1).since(7, |w| w.code(code_of(result)).i32(0));
+    w.structs(result.as_deref().unwrap_or_default(), |w, (topic, partitions)| {
+        let w = match topic {
+            Topic::Name(name) => w.string(name),
+            Topic::Id(id) => w.topic_id(*id),
+        };
+        w.partitions(partitions, |w, result| {
+            let fetched = result.as_ref().ok();
+            // A consumer of committed records gets no aborted ones, so it needs no list of them.
+            w.code_of(result)
+                .number(fetched.map(|fetched| fetched.end_offset))
+                .number(fetched.map(|fetched| fetched.stable_offset))
+                .since(5, |w| w.number(fetched.map(|fetched| fetched.first_offset)))
+                .empty_array()
+                .since(11, |w| w.i32(-1))
+                .joined(fetched.map_or(&[][..], |fetched| &fetched.records))
+        })
+    })
+}

@@ -1,0 +1,63 @@
+//! Asks for the names of the groups. The response has the groups.
+
+use super::Request;
+use crate::code::{Code, code_of};
+use crate::wire::{Reader, Writer};
+
+/// As in Java's `KafkaAdminClient`.
+pub(super) const CODES: &[Code] = &[
+    Code::CoordinatorNotAvailable,
+    Code::CoordinatorLoadInProgress,
+    Code::GroupAuthorizationFailed,
+];
+
+/// The type of all groups: they do not speak the new group protocol (KIP-848).
+const CLASSIC: &str = "classic";
+
+/// The groups that a client wants listed. An empty list allows all.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Filter {
+    /// Their states.
+    pub states: Vec<String>,
+    /// Their types.
+    pub types: Vec<String>,
+}
+
+impl Filter {
+    fn decode(r: &mut Reader) -> Option<Self> {
+        let words = |r: &mut Reader| r.array(Reader::string);
+        Some(Self { states: r.since(4, words)?, types: r.since(5, words)? })
+    }
+
+    /// Returns whether a group in this state is wanted.
+    pub fn allows(&self, state: &str) -> bool {
+        let has = |words: &[String], word| {
+            words.is_empty() || words.iter().any(|it| it.trim().eq_ignore_ascii_case(word))
+        };
+        has(&self.states, state) && has(&self.types, CLASSIC)
+    }
+}
+
+/// A group in a list.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listed {
+    /// Its name.
+    pub group: String,
+    /// The type of its protocol.
+    pub protocol_type: String,
+    /// Kafka's word for its state, such as `Stable`.
+    pub state: &'static str,
+}
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::ListGroups(Filter::decode(r)?))
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Vec<Listed>, Code>) -> &'w mut Writer {
+    w.throttle(1).code(code_of(result)).structs(result.as_deref().unwrap_or_default(), |w, it| {
+        w.string(&it.group)
+            .string(&it.protocol_type)
+            .since(4, |w| w.string(it.state))
+            .since(5, |w| w.string(CLASSIC))
+    })
+}

@@ -1,0 +1,78 @@
+//! Asks for offsets by time. The response has the offsets.
+
+use super::Request;
+use crate::code::{Code, Refusal};
+use crate::data::decode_isolation;
+use crate::wire::{Reader, Topics, Writer};
+
+/// As in Java's `OffsetFetcherUtils` and `ListOffsetsHandler`.
+pub(super) const CODES: &[Code] = &[
+    Code::NotLeaderOrFollower,
+    Code::LeaderNotAvailable,
+    Code::KafkaStorageError,
+    Code::OffsetNotAvailable,
+    Code::UnknownTopicOrPartition,
+    Code::TopicAuthorizationFailed,
+    Code::UnsupportedVersion,
+    Code::InvalidRequest,
+];
+
+/// The place in a partition whose offset is wanted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Seek {
+    /// The first record. No record is in remote storage, so it is also the first local one.
+    First,
+    /// The end.
+    End,
+    /// The first record with this time or a later one, in milliseconds since 1970.
+    Since(u64),
+    /// The first of the records with the greatest time.
+    GreatestTime,
+    /// The last record in remote storage. There is none.
+    LastTiered,
+    /// A place that the version of the request does not have.
+    Unknown,
+}
+
+fn decode_seeks(r: &mut Reader) -> Option<Topics<Seek>> {
+    r.topics(|r| {
+        let (_leader_epoch, time_ms) = (r.since(4, Reader::i32)?, r.i64()?);
+        if r.version == 0 {
+            let _offsets_max = r.i32()?;
+        }
+        Some(match (time_ms, r.version) {
+            (-1, _) => Seek::End,
+            (-2, _) | (-4, 8..) => Seek::First,
+            (-3, 7..) => Seek::GreatestTime,
+            (-5, 9..) => Seek::LastTiered,
+            _ => time_ms.try_into().map_or(Seek::Unknown, Seek::Since),
+        })
+    })
+}
+
+/// The answer to a [`Seek`].
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Found {
+    /// The offset; `None` if no record is as late as the time.
+    pub offset: Option<u64>,
+    /// The time of that record, if it was sought by time.
+    pub time_ms: Option<u64>,
+}
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    let (_replica, isolation) = (r.i32()?, decode_isolation(r, 2)?);
+    Some(Request::ListOffsets(isolation, decode_seeks(r)?))
+}
+
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    topics: &Topics<Result<Found, Refusal>>,
+) -> &'w mut Writer {
+    w.throttle(2).topics(topics, |w, result| {
+        let Found { offset, time_ms } = result.as_ref().copied().unwrap_or_default();
+        if w.version == 0 {
+            return w.code_of(result).array(offset.as_slice(), |w, it| w.number(Some(*it)));
+        }
+        w.code_of(result).number(time_ms).number(offset).since(4, |w| w.i32(-1))
+    })
+}

@@ -1,0 +1,17 @@
+//! Asks for the partitions that are being moved to other nodes. The response says whether the
+//! client may know that no partition is being moved.
+
+use super::Request;
+use crate::code::{Code, Refusal};
+use crate::wire::{Reader, Writer};
+
+/// As in Java's `KafkaAdminClient`.
+pub(super) const CODES: &[Code] = &[Code::NotController, Code::ClusterAuthorizationFailed];
+
+pub(super) fn decode(_: &mut Reader) -> Option<Request> {
+    Some(Request::ListPartitionReassignments)
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<(), Refusal>) -> &'w mut Writer {
+    w.throttle(0).code_of(result).message_of(result).empty_array()
+}

@@ -1,0 +1,52 @@
+//! Asks for the transactional ids. The response has the transactional ids.
+
+use std::time::Duration;
+
+use super::Request;
+use crate::code::{Code, code_of};
+use crate::wire::{Reader, Writer};
+
+/// As in Java's `ListTransactionsHandler`.
+pub(super) const CODES: &[Code] = &[Code::CoordinatorNotAvailable, Code::CoordinatorLoadInProgress];
+
+/// The transactional ids that a client wants listed. An empty list allows all.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Filter {
+    /// Some of [`STATES`](crate::transactions::STATES).
+    pub states: Vec<String>,
+    /// Producer ids.
+    pub producers: Vec<i64>,
+    /// If set, the latest transaction must have begun longer ago than this.
+    pub older_than: Option<Duration>,
+}
+
+impl Filter {
+    fn decode(r: &mut Reader) -> Option<Self> {
+        let (states, producers) = (r.array(Reader::string)?, r.array(Reader::i64)?);
+        let older_than =
+            r.since(1, |r| Some(r.i64()?.try_into().ok().map(Duration::from_millis)))?;
+        Some(Self { states, producers, older_than })
+    }
+}
+
+/// The answer to a [`Filter`].
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Listed {
+    /// The states of the filter that Kafka does not have.
+    pub unknown_states: Vec<String>,
+    /// The transactional ids, each with its producer id and its state.
+    pub ids: Vec<(String, u64, &'static str)>,
+}
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::ListTransactions(Filter::decode(r)?))
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Listed, Code>) -> &'w mut Writer {
+    let none = Listed::default();
+    let Listed { unknown_states, ids } = result.as_ref().unwrap_or(&none);
+    w.throttle(0)
+        .code(code_of(result))
+        .array(unknown_states, |w, state| w.string(state))
+        .structs(ids, |w, (id, producer, state)| w.string(id).number(Some(*producer)).string(state))
+}

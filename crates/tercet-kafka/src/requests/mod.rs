@@ -1,0 +1,199 @@
+//! The table of all requests. Each has a row here, and a file with three items:
+//! - `CODES`: the errors that clients expect in its response;
+//! - `decode`, which may leave the last fields of a request unread;
+//! - `encode`, which takes the fields of its response.
+//!
+//! CONTRIBUTING.md says how to add one.
+
+#[macro_use]
+mod table;
+
+pub mod add_offsets_to_txn;
+pub mod add_partitions_to_txn;
+pub mod alter_configs;
+pub mod api_versions;
+pub mod create_partitions;
+pub mod create_topics;
+pub mod delete_groups;
+pub mod delete_records;
+pub mod delete_topics;
+pub mod describe_cluster;
+pub mod describe_configs;
+pub mod describe_groups;
+pub mod describe_log_dirs;
+pub mod describe_transactions;
+pub mod elect_leaders;
+pub mod end_txn;
+pub mod fetch;
+pub mod find_coordinator;
+pub mod heartbeat;
+pub mod incremental_alter_configs;
+pub mod init_producer_id;
+pub mod join_group;
+pub mod leave_group;
+pub mod list_groups;
+pub mod list_offsets;
+pub mod list_partition_reassignments;
+pub mod list_transactions;
+pub mod metadata;
+pub mod offset_commit;
+pub mod offset_delete;
+pub mod offset_fetch;
+pub mod produce;
+pub mod sasl_authenticate;
+pub mod sasl_handshake;
+pub mod sync_group;
+pub mod txn_offset_commit;
+
+use tercet_streams::{Isolation, ProducerEpoch};
+
+use crate::code::{Code, Refusal};
+use crate::wire::{Topic, Topics};
+use crate::{admin, cluster, data, groups, transactions};
+
+/// Stands for the first flexible version of a request that has none.
+const NEVER: i16 = i16::MAX;
+
+// Name = key, versions, first flexible version, file
+//     => [fields of the request] -> (fields of the response);
+requests! {
+    Produce = 0, 0..=11, 9, produce
+        => [(data::Produce)] -> (topics: Topics<Result<data::Produced, Refusal>>);
+    Fetch = 1, 4..=17, 12, fetch
+        => [(data::Fetch)] -> (result: Result<Topics<Result<data::Fetched, Refusal>, Topic>, Code>);
+    ListOffsets = 2, 0..=9, 6, list_offsets
+        => [(Isolation, Topics<data::Seek>)] -> (topics: Topics<Result<data::Found, Refusal>>);
+    Metadata = 3, 0..=12, 9, metadata
+        => [(cluster::MetadataRequest)] -> (metadata: cluster::Metadata);
+    OffsetCommit = 8, 1..=9, 8, offset_commit
+        => [(groups::Membership, Topics<groups::Committed>)] -> (topics: Topics<Code>);
+    OffsetFetch = 9, 1..=9, 6, offset_fetch
+        => [(Vec<(String, Option<Topics<()>>)>, bool)] -> (groups: Vec<groups::Offsets>);
+    FindCoordinator = 10, 0..=6, 3, find_coordinator
+        => [(cluster::FindCoordinator)] -> (keys: Vec<String>, result: Result<cluster::Broker, Refusal>);
+    JoinGroup = 11, 0..=9, 6, join_group
+        => [(groups::Join)] -> (result: Result<groups::Joined, groups::NotJoined>);
+    Heartbeat = 12, 0..=4, 4, heartbeat
+        => [(groups::Membership)] -> (code: Code);
+    LeaveGroup = 13, 0..=5, 4, leave_group
+        => [(String, Vec<groups::MemberId>)] -> (result: Result<Vec<(groups::MemberId, Code)>, Code>);
+    SyncGroup = 14, 0..=5, 4, sync_group
+        => [(groups::SyncRequest)] -> (result: Result<groups::Synced, Code>);
+    DescribeGroups = 15, 0..=5, 5, describe_groups
+        => [{ names: Vec<String>, with_operations: bool }] -> (groups: Vec<(String, Result<groups::Description, Code>)>);
+    ListGroups = 16, 0..=5, 3, list_groups
+        => [(groups::Filter)] -> (result: Result<Vec<groups::Listed>, Code>);
+    SaslHandshake = 17, 0..=1, NEVER, sasl_handshake
+        => [(String)] -> (code: Code);
+    ApiVersions = 18, 0..=4, 3, api_versions
+        => [];
+    CreateTopics = 19, 0..=7, 5, create_topics
+        => [(admin::Changes<admin::NewTopic>)] -> (results: Vec<(String, Result<admin::Created, Refusal>)>);
+    DeleteTopics = 20, 0..=6, 4, delete_topics
+        => [(Vec<admin::Deletion>)] -> (results: Vec<(admin::Deletion, Result<(), Refusal>)>);
+    DeleteRecords = 21, 0..=2, 2, delete_records
+        => [(Topics<i64>)] -> (topics: Topics<Result<u64, Refusal>>);
+    InitProducerId = 22, 0..=5, 2, init_producer_id
+        => [(transactions::Init)] -> (result: Result<ProducerEpoch, Code>);
+    AddPartitionsToTxn = 24, 0..=3, 3, add_partitions_to_txn
+        => [(transactions::Transactor, Topics<()>)] -> (topics: Topics<Code>);
+    AddOffsetsToTxn = 25, 0..=4, 3, add_offsets_to_txn
+        => [(transactions::Transactor, String)] -> (code: Code);
+    EndTxn = 26, 0..=4, 3, end_txn
+        => [(transactions::Transactor, bool)] -> (code: Code);
+    TxnOffsetCommit = 28, 0..=4, 3, txn_offset_commit
+        => [(transactions::Transactor, groups::Membership, Topics<groups::Committed>)] -> (topics: Topics<Code>);
+    DescribeConfigs = 32, 0..=4, 4, describe_configs
+        => [(admin::DescribeConfigs)] -> (results: Vec<(admin::Resource, Result<Vec<admin::Setting>, Refusal>)>);
+    AlterConfigs = 33, 0..=2, 2, alter_configs
+        => [(admin::Changes<admin::Alteration>)] -> (results: Vec<(admin::Resource, Result<(), Refusal>)>);
+    DescribeLogDirs = 35, 0..=4, 2, describe_log_dirs
+        => [(Option<Topics<()>>)] -> (result: Result<admin::LogDir, Code>);
+    SaslAuthenticate = 36, 0..=2, 2, sasl_authenticate
+        => [(cluster::Login)] -> (result: Result<(), Refusal>);
+    CreatePartitions = 37, 0..=3, 2, create_partitions
+        => [(admin::Changes<admin::NewPartitions>)] -> (results: Vec<(String, Result<(), Refusal>)>);
+    DeleteGroups = 42, 0..=2, 2, delete_groups
+        => [(Vec<String>)] -> (results: Vec<(String, Code)>);
+    ElectLeaders = 43, 0..=2, 2, elect_leaders
+        => [(Option<Topics<()>>)] -> (code: Code, topics: Topics<Refusal>);
+    IncrementalAlterConfigs = 44, 0..=1, 1, incremental_alter_configs;
+    ListPartitionReassignments = 46, 0..=0, 0, list_partition_reassignments
+        => [] -> (result: Result<(), Refusal>);
+    OffsetDelete = 47, 0..=0, NEVER, offset_delete
+        => [(String, Topics<()>)] -> (result: Result<Topics<Code>, Code>);
+    DescribeCluster = 60, 0..=1, 0, describe_cluster
+        => [(cluster::DescribeCluster)] -> (result: Result<cluster::Metadata, Refusal>);
+    DescribeTransactions = 65, 0..=0, 0, describe_transactions
+        => [(Vec<String>)] -> (results: Vec<(String, Result<transactions::Description, Code>)>);
+    ListTransactions = 66, 0..=1, 0, list_transactions
+        => [(transactions::Filter)] -> (result: Result<transactions::Listed, Code>);
+}
+
+/// The features of Kafka that Tercet lacks: what to do instead, and the keys and names of their requests.
+pub(crate) const LACKING: &[(&str, &[(i16, &str)])] = &[
+    (
+        "no transaction can hang in one partition: see and abort them with tercet transactions",
+        &[(27, "WriteTxnMarkers"), (61, "DescribeProducers")],
+    ),
+    (
+        "there are no ACLs: limit a client with tercet token --may and --prefix",
+        &[(29, "DescribeAcls"), (30, "CreateAcls"), (31, "DeleteAcls")],
+    ),
+    (
+        "there is no SCRAM: use the mechanism PLAIN, with a token as the password",
+        &[(50, "DescribeUserScramCredentials"), (51, "AlterUserScramCredentials")],
+    ),
+    (
+        "there are no delegation tokens: make a token with tercet token",
+        &[
+            (38, "CreateDelegationToken"),
+            (39, "RenewDelegationToken"),
+            (40, "ExpireDelegationToken"),
+            (41, "DescribeDelegationToken"),
+        ],
+    ),
+    (
+        "the new group protocol is missing: set group.protocol=classic",
+        &[(68, "ConsumerGroupHeartbeat"), (69, "ConsumerGroupDescribe")],
+    ),
+    (
+        "there are no share groups: use a consumer group",
+        &[
+            (76, "ShareGroupHeartbeat"),
+            (77, "ShareGroupDescribe"),
+            (78, "ShareFetch"),
+            (79, "ShareAcknowledge"),
+        ],
+    ),
+    (
+        "there are no quotas: the table [limits] of the configuration limits clients",
+        &[(48, "DescribeClientQuotas"), (49, "AlterClientQuotas")],
+    ),
+    (
+        "each node holds all partitions in one directory: see tercet members and tercet status",
+        &[(34, "AlterReplicaLogDirs"), (45, "AlterPartitionReassignments")],
+    ),
+    (
+        "the cluster is managed with its own commands: see tercet members and tercet upgrade",
+        &[
+            (55, "DescribeQuorum"),
+            (57, "UpdateFeatures"),
+            (64, "UnregisterBroker"),
+            (80, "AddRaftVoter"),
+            (81, "RemoveRaftVoter"),
+        ],
+    ),
+    (
+        "metrics of clients are not collected: set enable.metrics.push=false",
+        &[
+            (71, "GetTelemetrySubscriptions"),
+            (72, "PushTelemetry"),
+            (74, "ListClientMetricsResources"),
+        ],
+    ),
+    (
+        "docs/reference/kafka.md lists the requests that are",
+        &[(23, "OffsetForLeaderEpoch"), (75, "DescribeTopicPartitions")],
+    ),
+];

@@ -1,0 +1,97 @@
+//! Appends batches. The response has the result for each batch. librdkafka compresses only if the
+//! versions begin at 0, but the batches of versions before 3 are refused.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::Request;
+use crate::code::{Code, Refusal};
+use crate::data::millis;
+use crate::wire::{Reader, Topics, Writer};
+
+/// As in Java's `Sender`. It hands the codes that it does not retry to the program.
+pub(super) const CODES: &[Code] = &[
+    Code::NotLeaderOrFollower,
+    Code::RequestTimedOut,
+    Code::KafkaStorageError,
+    Code::UnknownTopicOrPartition,
+    Code::InvalidTopic,
+    Code::TopicAuthorizationFailed,
+    Code::ClusterAuthorizationFailed,
+    Code::TransactionalIdAuthorizationFailed,
+    Code::CorruptMessage,
+    Code::InvalidRecord,
+    Code::InvalidTimestamp,
+    Code::MessageTooLarge,
+    Code::RecordListTooLarge,
+    Code::InvalidRequiredAcks,
+    Code::UnsupportedVersion,
+    Code::UnsupportedForMessageFormat,
+    Code::UnsupportedCompressionType,
+    Code::OutOfOrderSequenceNumber,
+    Code::DuplicateSequenceNumber,
+    Code::InvalidProducerEpoch,
+    Code::InvalidProducerIdMapping,
+    Code::InvalidTxnState,
+    Code::UnknownProducerId,
+    Code::InvalidRequest,
+    Code::PolicyViolation,
+];
+
+/// A request to append one batch to each of some partitions.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Produce {
+    /// The transactional id of the producer; empty if it has none.
+    pub transactional_id: String,
+    /// 0 if the client wants no response, and otherwise 1 or -1.
+    pub acks: i16,
+    /// How long the client waits.
+    pub timeout: Duration,
+    /// The batches, for [`RawBatch`](crate::RawBatch).
+    pub batches: Topics<Bytes>,
+}
+
+impl Produce {
+    fn decode(r: &mut Reader) -> Option<Self> {
+        Some(Self {
+            transactional_id: r.since(3, Reader::string)?,
+            acks: r.i16()?,
+            timeout: millis(r.i32()?),
+            batches: r.topics(Reader::bytes)?,
+        })
+    }
+}
+
+/// A batch that was appended.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Produced {
+    /// The offset of its first record.
+    pub offset: u64,
+    /// The time of its records, if they got the leader's (`LogAppendTime`).
+    pub time_ms: Option<u64>,
+    /// The first offset that the partition keeps, if it is known.
+    pub first_offset: Option<u64>,
+}
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    Some(Request::Produce(Produce::decode(r)?))
+}
+
+pub(super) fn encode<'w>(
+    w: &'w mut Writer,
+    topics: &Topics<Result<Produced, Refusal>>,
+) -> &'w mut Writer {
+    w.topics(topics, |w, result| {
+        let produced = result.as_ref().ok();
+        let records = result.as_ref().err().map_or(&[][..], |refusal| &refusal.records);
+        w.code_of(result)
+            .number(produced.map(|it| it.offset))
+            .since(2, |w| w.number(produced.and_then(|it| it.time_ms)))
+            .since(5, |w| w.number(produced.and_then(|it| it.first_offset)))
+            .since(8, |w| {
+                w.structs(records, |w, at| w.i32(*at).nullable_string(None)).message_of(result)
+            })
+    })
+    .throttle(1)
+}

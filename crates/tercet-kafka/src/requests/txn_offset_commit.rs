@@ -1,0 +1,48 @@
+//! Adds offsets of a group to a transaction. The response has the result for each offset.
+
+use super::Request;
+use crate::code::Code;
+use crate::groups::{Committed, MemberId, Membership};
+use crate::transactions::{Transactor, instance};
+use crate::wire::{Reader, Topics, Writer};
+
+/// As in Java's `TransactionManager`.
+pub(super) const CODES: &[Code] = &[
+    Code::NotCoordinator,
+    Code::CoordinatorNotAvailable,
+    Code::CoordinatorLoadInProgress,
+    Code::TransactionalIdAuthorizationFailed,
+    Code::GroupAuthorizationFailed,
+    Code::TopicAuthorizationFailed,
+    Code::UnknownTopicOrPartition,
+    Code::OffsetMetadataTooLarge,
+    Code::InvalidCommitOffsetSize,
+    Code::InvalidGroupId,
+    Code::UnknownMemberId,
+    Code::IllegalGeneration,
+    Code::FencedInstanceId,
+    Code::InvalidProducerIdMapping,
+    Code::InvalidTxnState,
+    Code::InvalidProducerEpoch,
+];
+
+pub(super) fn decode(r: &mut Reader) -> Option<Request> {
+    // Before version 3 it names no member.
+    let (id, group, instance) = (r.string()?, r.string()?, instance(r)?);
+    let generation = if r.version >= 3 { r.i32()? } else { -1 };
+    let member = r.since(3, |r| MemberId::decode(r, 3))?;
+    let offsets = r.topics(|r| {
+        let offset = Some(r.i64()?);
+        let leader_epoch = r.since(2, |r| Some(r.i32()?.try_into().ok()))?;
+        Some(Committed { offset, leader_epoch, note: r.string()? })
+    })?;
+    Some(Request::TxnOffsetCommit(
+        Transactor { id, instance },
+        Membership { group, generation, member },
+        offsets,
+    ))
+}
+
+pub(super) fn encode<'w>(w: &'w mut Writer, topics: &Topics<Code>) -> &'w mut Writer {
+    w.throttle(0).topics(topics, |w, code| w.code(*code))
+}

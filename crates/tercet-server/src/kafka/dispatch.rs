@@ -1,0 +1,150 @@
+//! The handler of each request, and the memory that its response needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tercet_kafka::{Code, Header, Request, Response};
+
+use super::configs::RESOURCES_MAX;
+use super::memory::{
+    TOPIC_MEMORY, of_all_groups, of_all_topics, of_offsets, of_protocol_types, of_settings,
+};
+use super::{Client, Reply, transactions};
+use crate::budget::SMALL_BYTES;
+use crate::command::transactions::transactions_memory;
+use crate::security::{Right, Scope};
+
+impl Client {
+    /// Carries out a request, except `Produce`, which does not wait for its turn.
+    pub(super) async fn answer(&self, header: &Header, request: Request) -> Reply {
+        Reply::from(match request {
+            Request::ApiVersions => Response::ApiVersions,
+            Request::SaslHandshake(_) => Response::SaslHandshake(Code::IllegalSaslState),
+            Request::SaslAuthenticate(_) => Response::SaslAuthenticate(Err(
+                Code::IllegalSaslState.because("a login comes first")
+            )),
+            Request::Produce(_) => unreachable!("the connection submits it when it arrives"),
+            Request::Metadata(request) => return self.metadata(request).await,
+            Request::DescribeCluster(request) => return self.describe_cluster(request).await,
+            Request::FindCoordinator(request) => self.find_coordinator(request).await,
+            Request::InitProducerId(request) if request.id.is_empty() => {
+                return self.register_producer().await;
+            }
+            Request::InitProducerId(request) => self.init_transactions(request).await,
+            Request::AddPartitionsToTxn(by, topics) => {
+                return self.add_to_transaction(&by, topics).await;
+            }
+            Request::AddOffsetsToTxn(by, group) => {
+                return self.add_group_to_transaction(&by, &group).await;
+            }
+            Request::TxnOffsetCommit(by, of, offsets) => {
+                let codes = self.commit(&of, Some(&by), offsets).await;
+                return transactions::reply_with(codes, Response::TxnOffsetCommit);
+            }
+            Request::EndTxn(by, commits) => return self.end_transaction(&by, commits).await,
+            Request::ListTransactions(filter) => {
+                Response::ListTransactions(self.list_transactions(filter).await)
+            }
+            Request::DescribeTransactions(ids) => {
+                Response::DescribeTransactions(self.describe_transactions(ids).await)
+            }
+            Request::Fetch(request) => Response::Fetch(self.fetch(request, header.version).await),
+            Request::ListOffsets(isolation, seeks) => {
+                Response::ListOffsets(self.list_offsets(isolation, seeks).await)
+            }
+            Request::JoinGroup(request) => {
+                Response::JoinGroup(self.join(&header.client_id, request).await)
+            }
+            Request::SyncGroup(request) => Response::SyncGroup(self.sync(request).await),
+            Request::Heartbeat(of) => Response::Heartbeat(self.heartbeat(&of).await),
+            Request::LeaveGroup(group, members) => {
+                Response::LeaveGroup(self.leave(&group, members).await)
+            }
+            Request::OffsetCommit(of, offsets) => {
+                Response::OffsetCommit(self.commit(&of, None, offsets).await)
+            }
+            Request::OffsetFetch(groups, must_be_stable) => {
+                Response::OffsetFetch(self.committed(groups, must_be_stable).await)
+            }
+            Request::OffsetDelete(group, topics) => {
+                Response::OffsetDelete(self.delete_offsets(&group, topics).await)
+            }
+            Request::ListGroups(filter) => Response::ListGroups(self.list_groups(&filter).await),
+            Request::DescribeGroups { names, with_operations } => {
+                Response::DescribeGroups(self.describe_groups(names, with_operations).await)
+            }
+            Request::DeleteGroups(names) => Response::DeleteGroups(self.delete_groups(names).await),
+            Request::CreateTopics(topics) => {
+                Response::CreateTopics(self.create_topics(topics).await)
+            }
+            Request::CreatePartitions(topics) => {
+                Response::CreatePartitions(self.add_partitions(topics).await)
+            }
+            Request::DeleteTopics(topics) => {
+                Response::DeleteTopics(self.delete_topics(topics).await)
+            }
+            Request::DescribeLogDirs(of) => {
+                Response::DescribeLogDirs(self.describe_log_dirs(of).await)
+            }
+            Request::ElectLeaders(of) => self.elect_leaders(of).await,
+            Request::ListPartitionReassignments => {
+                Response::ListPartitionReassignments(self.allow(Right::Read, Scope::Any))
+            }
+            Request::DeleteRecords(cuts) => {
+                Response::DeleteRecords(self.delete_records(cuts).await)
+            }
+            Request::DescribeConfigs(of) => {
+                Response::DescribeConfigs(self.describe_configs(of).await)
+            }
+            Request::AlterConfigs(changes) => {
+                Response::AlterConfigs(self.alter_configs(changes).await)
+            }
+        })
+    }
+
+    /// Returns the memory of a response whose size follows from the catalog or the groups.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "most responses are as long as their requests"
+    )]
+    pub(super) async fn response_memory(&self, request: &Request) -> usize {
+        match request {
+            Request::Metadata(request) => {
+                let most = request.topics.as_ref().map_or(usize::MAX, |it| it.len() * TOPIC_MEMORY);
+                // The usual request, for a few topics, is not worth a question to the driver.
+                if most <= SMALL_BYTES / 2 {
+                    most
+                } else {
+                    most.min(self.weigh(of_all_topics).await)
+                }
+            }
+            Request::DescribeLogDirs(_) | Request::ElectLeaders(_) => {
+                self.weigh(of_all_topics).await
+            }
+            Request::CreateTopics(topics) => topics.each.len().min(RESOURCES_MAX) * TOPIC_MEMORY,
+            Request::DescribeConfigs(request) => {
+                let names =
+                    BTreeSet::from_iter(request.resources.iter().map(|(it, _)| it.name.clone()));
+                self.weigh(move |catalog| of_settings(catalog, &names)).await
+            }
+            Request::ListGroups(_) => self.weigh(of_all_groups).await,
+            Request::DescribeGroups { names, .. } => {
+                let names = BTreeSet::from_iter(names.iter().cloned());
+                let members: usize = self
+                    .port
+                    .coordinate(|groups, _| names.iter().map(|it| groups.bytes_of(it)).sum());
+                2 * members + self.weigh(move |catalog| of_protocol_types(catalog, &names)).await
+            }
+            Request::OffsetFetch(wanted, _) => {
+                let mut groups = BTreeMap::new();
+                for (name, topics) in wanted {
+                    *groups.entry(name.clone()).or_insert(false) |= topics.is_none();
+                }
+                self.weigh(move |catalog| of_offsets(catalog, &groups)).await
+            }
+            Request::ListTransactions(_) | Request::DescribeTransactions(_) => {
+                self.weigh(transactions_memory).await
+            }
+            _ => 0,
+        }
+    }
+}
