@@ -1,7 +1,7 @@
 //! The part of Kafka's protocol that Tercet speaks, without sockets, clocks or a log.
 //!
 //! ```text
-//!  frame ─► decode ─► Request ─► (the server, or the Coordinator) ─► Response ─► encode ─► frame
+//!  frame ─► decode ─► Request ─► (the server, with a Host and a Pipeline) ─► Response ─► encode ─► frame
 //! ```
 //!
 //! Nothing here trusts a length: memory is taken only for bytes that have arrived, and the number of
@@ -16,9 +16,12 @@ mod code;
 pub mod coordinator;
 pub mod data;
 mod expected;
+mod failure;
 mod fetched;
 mod frame;
 pub mod groups;
+pub mod host;
+pub mod pipeline;
 mod records;
 pub mod requests;
 pub mod transactions;
@@ -26,6 +29,7 @@ pub mod unsupported;
 mod wire;
 
 pub use code::{Code, Refusal};
+pub use failure::{Failure, OLD_CONNECTION};
 pub use fetched::{cut_batches, encode_batch, encode_marker, encode_page};
 pub use frame::{DecodeError, Header, decode};
 pub use records::{Batch, BatchLimits, RawBatch};

@@ -241,7 +241,10 @@ pub(crate) fn answer(command: Command) {
         Command::Interfere { reply, .. } => drop(reply.send(Ok(()))),
         Command::Entries { reply, .. } => drop(reply.send(Err(crate::command::stopping()))),
         Command::Upgrade { reply } => drop(reply.send(Err(crate::command::stopping()))),
-        Command::Suspect { .. } | Command::Topology { .. } | Command::Partitions { .. } => {}
+        Command::SubmitHere { .. }
+        | Command::Suspect { .. }
+        | Command::Topology { .. }
+        | Command::Partitions { .. } => {}
         Command::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
     }
 }

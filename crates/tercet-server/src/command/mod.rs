@@ -20,8 +20,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, v1};
+use tercet_kafka::Failure;
 use tercet_raft::{NodeId, NodeSet};
-use tercet_replica::{ClientName, Name, Request, Upgrade};
+use tercet_replica::{ClientName, Name, Request, Submitted, Upgrade};
 use tokio::sync::oneshot;
 
 use crate::config::KafkaAddresses;
@@ -45,11 +46,13 @@ pub(crate) use self::submission::{Answered, Memory, Submission};
 #[derive(Debug)]
 pub(crate) enum Command {
     /// Carry out a request, if this node leads. `handed_over` is when the command was sent.
-    Submit {
+    Submit { request: Request, handed_over: Instant, reply: oneshot::Sender<Answered> },
+    /// Do the same, and answer with the replica's own reason. Kafka has more codes than the API has reasons.
+    SubmitHere {
         request: Request,
         memory: Option<Arc<Memory>>,
         handed_over: Instant,
-        reply: oneshot::Sender<Answered>,
+        reply: oneshot::Sender<Result<Submitted, Failure>>,
     },
     /// Forward a request to this peer, which is believed to lead.
     Forward { to: u8, request: Request, deadline: Instant, reply: oneshot::Sender<Answered> },

@@ -6,9 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tercet_client::ApiError;
-use tercet_replica::{
-    Operation, Request, RequestId, RequestName, Submitted, TransactionRefusal, Unlisted,
-};
+use tercet_replica::{Operation, Request, RequestId, RequestName, Submitted, Unlisted};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::budget::Reservation;
@@ -76,15 +74,13 @@ impl From<Submit> for Submission {
 #[derive(Debug)]
 pub(crate) struct Answered {
     pub(crate) result: Result<Submitted, ApiError>,
-    /// The cause of an error that only a transactional producer gets. Kafka has more codes for it than the API.
-    pub(crate) transaction: Option<TransactionRefusal>,
     /// When the driver answered; `None` unless the stages of this submit are measured.
     pub(crate) at: Option<Instant>,
 }
 
 impl From<Result<Submitted, ApiError>> for Answered {
     fn from(result: Result<Submitted, ApiError>) -> Self {
-        Self { result, transaction: None, at: None }
+        Self { result, at: None }
     }
 }
 

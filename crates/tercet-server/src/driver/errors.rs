@@ -2,9 +2,7 @@
 
 use tercet_client::{ApiError, Reason};
 use tercet_raft::{NodeId, Profile, RoleKind, TransferError};
-use tercet_replica::{
-    CleaningStatus, MemberError, StreamError, StreamRefusal, SubmitError, TransactionRefusal,
-};
+use tercet_replica::{CleaningStatus, MemberError, SubmitError};
 
 use super::{Driver, replica_config};
 use crate::command::stream_error;
@@ -28,15 +26,6 @@ fn or_delete(cleaning: &CleaningStatus) -> String {
         ", or, if the cluster refuses records, delete at least {amount} (tercet streams, then tercet trim \
          --stream or tercet stream delete)"
     )
-}
-
-/// Returns the cause of an error that only a transactional producer gets.
-pub(super) const fn of_transaction(error: &SubmitError) -> Option<TransactionRefusal> {
-    let SubmitError::Stream(StreamError { why: StreamRefusal::Transaction(why), .. }) = error
-    else {
-        return None;
-    };
-    Some(*why)
 }
 
 impl Driver<'_> {

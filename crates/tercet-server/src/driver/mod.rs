@@ -41,10 +41,11 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tercet_client::ApiError;
+use tercet_kafka::Failure;
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_replica::{
     CompletedJob, CompletedRead, Effect, Fatal, Identity, Isolation, Migration, Notice, OpenError,
-    PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig, Request,
+    PendingJob, PendingRead, PendingRecords, Reading, Replica, ReplicaConfig, Request, Submitted,
 };
 use tercet_wal::{FileDisk, WalOptions};
 use tokio::net::TcpListener;
@@ -136,7 +137,9 @@ pub(crate) enum DriverError {
 #[derive(Debug)]
 enum ReplyTo {
     /// A client of this node.
-    Here { reply: oneshot::Sender<Answered>, _memory: Option<Arc<Memory>> },
+    Api(oneshot::Sender<Answered>),
+    /// A client of its Kafka port.
+    Kafka { reply: oneshot::Sender<Result<Submitted, Failure>>, _memory: Option<Arc<Memory>> },
     /// A peer that forwarded the submit. `id` is the peer's number for it.
     Peer { node: NodeId, id: u64, _taken: Reservation },
 }
@@ -522,9 +525,13 @@ impl Driver<'_> {
 
     fn on_command(&mut self, command: Command) -> Result<(), Fatal> {
         match command {
-            Command::Submit { request, memory, handed_over, reply } => {
+            Command::Submit { request, handed_over, reply } => {
                 self.stopwatch.queued.get_or_insert((self.next_tag + 1, handed_over));
-                self.enqueue(request, ReplyTo::Here { reply, _memory: memory });
+                self.enqueue(request, ReplyTo::Api(reply));
+            }
+            Command::SubmitHere { request, memory, handed_over, reply } => {
+                self.stopwatch.queued.get_or_insert((self.next_tag + 1, handed_over));
+                self.enqueue(request, ReplyTo::Kafka { reply, _memory: memory });
             }
             Command::Forward { to, request, deadline, reply } => {
                 self.forward(to, &request, deadline, reply);
@@ -599,22 +606,7 @@ impl Driver<'_> {
             match effect {
                 Effect::Send { to, message } => self.desk.lab.send(&self.links, to, message),
                 Effect::SendOut { to, home, message } => self.links.send_to(to, home, &message),
-                Effect::Submitted { tag, result } => {
-                    let Some((reply, records)) = self.replies.remove(&tag) else {
-                        continue;
-                    };
-                    let result = result.inspect_err(|error| self.log_lack_of_room(error));
-                    let transaction = result.as_ref().err().and_then(errors::of_transaction);
-                    let result = result.map_err(|error| self.submit_error(error));
-                    self.desk.metrics.count_submit(&result, records);
-                    match reply {
-                        ReplyTo::Here { reply, .. } => {
-                            let at = self.stopwatch.answered(tag, &self.desk.metrics);
-                            let _ = reply.send(Answered { result, transaction, at });
-                        }
-                        ReplyTo::Peer { node, id, .. } => self.answer_forwarded(node, id, &result),
-                    }
-                }
+                Effect::Submitted { tag, result } => self.answer_submit(tag, result),
                 Effect::BarrierDone { tag, confirmed } => {
                     let error = || self.needs_a_record().unwrap_or_else(|| self.no_leader());
                     let done = if confirmed { Ok(()) } else { Err(error()) };

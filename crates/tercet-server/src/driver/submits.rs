@@ -1,8 +1,10 @@
 //! The submits that wait for the replica. A turn takes only so many that heartbeats are not late.
 
-use tercet_replica::{Action, Fatal, NewRecord, Operation, Request};
+use tercet_kafka::Failure;
+use tercet_replica::{Action, Fatal, NewRecord, Operation, Request, SubmitError, Submitted};
 
-use super::{DRAIN_BYTES, Driver};
+use super::{DRAIN_BYTES, Driver, ReplyTo};
+use crate::command::Answered;
 
 /// A leader takes no more submits once this many bytes are staged. If its followers are faster,
 /// they commit entries that its disk does not have yet. Without this limit, clients would continue
@@ -16,6 +18,32 @@ impl Driver<'_> {
             && self.leads()
             && self.replica.staged_bytes() >= STAGED_BYTES_MAX;
         !self.submits.is_empty() && !is_outrun
+    }
+
+    /// Gives the replica's answer to whoever waits for it.
+    pub(super) fn answer_submit(&mut self, tag: u64, result: Result<Submitted, SubmitError>) {
+        let Some((reply, records)) = self.replies.remove(&tag) else { return };
+        let refusal = result.as_ref().err().cloned().inspect(|why| self.log_lack_of_room(why));
+        let result = result.map_err(|why| self.submit_error(why));
+        self.desk.metrics.count_submit(&result, records);
+        match reply {
+            ReplyTo::Api(reply) => {
+                let at = self.stopwatch.answered(tag, &self.desk.metrics);
+                let _ = reply.send(Answered { result, at });
+            }
+            ReplyTo::Kafka { reply, .. } => {
+                self.stopwatch.answered(tag, &self.desk.metrics);
+                let _ = reply.send(result.map_err(|error| {
+                    let why = refusal.expect("it is an error");
+                    // A leader does not catch up past an entry of which no copy is left.
+                    let is_stuck =
+                        why == SubmitError::CatchingUp && self.unrepairable_error().is_some();
+                    let why = if is_stuck { SubmitError::Repairing } else { why };
+                    Failure::Refused { why, message: error.message }
+                }));
+            }
+            ReplyTo::Peer { node, id, .. } => self.answer_forwarded(node, id, &result),
+        }
     }
 
     /// Hands the oldest submits to the replica.

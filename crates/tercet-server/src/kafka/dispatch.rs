@@ -129,9 +129,7 @@ impl Client {
             Request::ListGroups(_) => self.weigh(of_all_groups).await,
             Request::DescribeGroups { names, .. } => {
                 let names = BTreeSet::from_iter(names.iter().cloned());
-                let members: usize = self
-                    .port
-                    .coordinate(|groups, _| names.iter().map(|it| groups.bytes_of(it)).sum());
+                let members: usize = names.iter().map(|name| self.port.host.bytes_of(name)).sum();
                 2 * members + self.weigh(move |catalog| of_protocol_types(catalog, &names)).await
             }
             Request::OffsetFetch(wanted, _) => {

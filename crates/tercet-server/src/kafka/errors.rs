@@ -1,6 +1,7 @@
-//! Kafka's codes for the errors of a node. Clients act on the code alone.
+//! Kafka's codes for the errors of reads, and of the requests that any node takes and forwards. Peers send those in
+//! the words of the API. The requests that only a leader takes get a [`Failure`](tercet_kafka::Failure) instead.
 
-#![expect(clippy::wildcard_enum_match_arm, reason = "most reasons and codes cannot occur here")]
+#![expect(clippy::wildcard_enum_match_arm, reason = "most reasons cannot occur here")]
 
 use tercet_client::{ApiError, Outcome, Reason};
 use tercet_kafka::{Code, Refusal};
@@ -17,9 +18,6 @@ pub(super) fn refusal_of(error: ApiError) -> Refusal {
         Reason::Invalid => Code::InvalidRequest,
         Reason::TooMany | Reason::UpgradeNeeded => Code::PolicyViolation,
         Reason::Forbidden | Reason::Unauthenticated => Code::TopicAuthorizationFailed,
-        // A batch has no condition and no key, so these two come from its sequence.
-        Reason::Conflict => Code::OutOfOrderSequenceNumber,
-        Reason::KeyReused => Code::InvalidProducerEpoch,
         Reason::Overloaded | Reason::DiskFull | Reason::Repairing | Reason::Internal => {
             Code::KafkaStorageError
         }
@@ -27,14 +25,4 @@ pub(super) fn refusal_of(error: ApiError) -> Refusal {
         _ => Code::NotLeaderOrFollower,
     };
     code.because(error.message)
-}
-
-/// Returns the code for a request to the coordinator, where clients know other ones.
-pub(super) fn group_code(refusal: &Refusal) -> Code {
-    match refusal.code {
-        Code::NotLeaderOrFollower => Code::NotCoordinator,
-        Code::KafkaStorageError | Code::RequestTimedOut => Code::CoordinatorNotAvailable,
-        Code::PolicyViolation => Code::InvalidCommitOffsetSize,
-        other => other,
-    }
 }

@@ -10,14 +10,13 @@ mod admin;
 mod assignments;
 mod cluster;
 mod configs;
-mod coordination;
 mod dispatch;
 mod errors;
 mod fetch;
 mod fill;
 mod frames;
-mod gaps;
 mod groups;
+mod host;
 mod listener;
 mod memory;
 mod metadata;
@@ -35,27 +34,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Once};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tercet_client::ApiError;
-use tercet_kafka::{Code, Header, Refusal, Request, Response, Topics};
+use tercet_kafka::host::{BARRIER_TIMEOUT, Host};
+use tercet_kafka::pipeline::Gaps;
+use tercet_kafka::{Code, Refusal, Response, Topics};
 use tercet_replica::{Catalog, Connection, Name, VERSION_GROUPS};
 use tokio::sync::watch;
 
-use self::coordination::Groups;
 use self::errors::refusal_of;
-use self::gaps::Gaps;
+use self::host::ServerNode;
 use crate::command::Query;
 use crate::command::steps::name_of;
 use crate::config::KafkaOptions;
-use crate::security::{Principal, Right, Scope};
+use crate::security::{Principal, Right};
 use crate::service::{Context, NodeHandle, rights};
 
 pub(crate) use self::listener::{Endpoint, Listeners};
 pub(crate) use self::serve::serve;
 
-/// How long a request waits for a leader to confirm a read. An election fits into it.
-const BARRIER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The most partitions of a request that get an error message for a wrong name or a missing permission.
 const EXPLAINED_MAX: usize = 256;
 /// The bytes of a topic's name that are looked at. No valid one is as long, and it is checked for each partition.
@@ -66,7 +64,7 @@ const CHECKED_BYTES_MAX: usize = 512;
 pub(crate) struct Port {
     context: Context,
     options: KafkaOptions,
-    groups: Groups,
+    host: Arc<Host<ServerNode>>,
     gaps: Gaps,
     /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
     is_open: watch::Receiver<bool>,
@@ -76,17 +74,16 @@ pub(crate) struct Port {
 
 impl Port {
     fn start(context: Context, options: KafkaOptions, is_open: watch::Receiver<bool>) -> Arc<Self> {
-        let (groups, gaps) = (Groups::new(options.initial_rebalance_delay), Gaps::default());
+        let host = Host::start(ServerNode::of(&context), options.initial_rebalance_delay);
         let port = Arc::new(Self {
             context,
             options,
-            groups,
-            gaps,
+            host,
+            gaps: Gaps::default(),
             is_open,
             old_before: watch::Sender::new(0),
         });
         tokio::spawn(transactions::end_old_connections(Arc::clone(&port)));
-        tokio::spawn(coordination::keep_time(Arc::clone(&port)));
         port
     }
 

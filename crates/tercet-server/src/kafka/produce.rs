@@ -1,32 +1,23 @@
-//! Appends the batches of a producer, each as one entry, in the order of its connection.
-//!
-//! A client sends a batch again after a refusal. So no later batch of the connection may be appended, or it
-//! would overtake the first. Only a new connection shows where the repetition begins. A refusal that concerns
-//! one partition alone, such as of a batch that is too large, leaves the connection and its other batches alone.
+//! Checks the batches of a producer, and submits each as one entry. Its [`Pipeline`] keeps them in order.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tercet_client::{ApiError, Reason, random_u64};
+use tercet_client::random_u64;
 use tercet_kafka::data::{Produce, Produced};
+use tercet_kafka::pipeline::{NotProduced, Pipeline};
 use tercet_kafka::{BatchLimits, Code, RawBatch, Refusal, Response, Topics};
-use tercet_replica::{
-    Action, Command, Name, Operation, Order, ProducerEpoch, Request, RequestName, Submitted,
-};
+use tercet_replica::{Action, Command, Name, Operation, ProducerEpoch, Request, RequestName};
 use tercet_text::shortened;
 use tokio::sync::Semaphore;
 
 use super::errors::refusal_of;
-use super::gaps::Attempt;
-use super::transactions;
 use super::{BARRIER_TIMEOUT, Client, Reply, map_partitions, partitions, with_values};
 use crate::budget::Reservation;
 use crate::command::{Memory, Submission, of_stream};
 use crate::net::body::run_decompression;
 use crate::security::{Right, Scope};
-use crate::service::submit::Failure;
 use crate::service::{rights, submit};
 
 /// The bytes of a connection's batches that may wait for their commit. A client without a limit of its own
@@ -42,23 +33,19 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The batches of one connection.
-pub(super) struct Pipeline {
-    /// The name of the connection in an [`Order`], and the number of its next batch.
-    place: (u64, u64),
-    /// Each request without a response holds a clone. It is set when a batch has failed.
-    has_failed: Arc<AtomicBool>,
+pub(super) struct Producer {
+    pipeline: Pipeline,
     in_flight: Arc<Semaphore>,
     /// Whether a batch was refused here for a reason that ends the connection.
     is_broken: bool,
     has_warned_of_time: bool,
 }
 
-impl Pipeline {
+impl Producer {
     pub(super) fn new() -> Self {
         let in_flight = Semaphore::new(IN_FLIGHT_BYTES as usize).into();
         Self {
-            place: (random_u64(), 0),
-            has_failed: Arc::default(),
+            pipeline: Pipeline::new(random_u64()),
             in_flight,
             is_broken: false,
             has_warned_of_time: false,
@@ -82,7 +69,7 @@ impl Pipeline {
                     Err(Code::InvalidRequiredAcks.because("acks is 0, 1 or all"))
                 }
                 Ok((stream, bytes)) => {
-                    self.check(client, (&transactional_id, stream, bytes), &mut taken, &mut decoded)
+                    self.check(client, &transactional_id, stream, bytes, &mut taken, &mut decoded)
                         .await
                 }
                 Err(refusal) => Err(refusal.clone()),
@@ -91,61 +78,30 @@ impl Pipeline {
         let share = u32::try_from(taken.bytes()).unwrap_or(u32::MAX).min(IN_FLIGHT_BYTES);
         let permit = Arc::clone(&self.in_flight).acquire_many_owned(share).await.ok();
         let memory = Memory { _taken: taken, _permit: permit };
-        if self.has_failed.load(Ordering::Relaxed) {
-            // No leader admits a batch after a number that is left out.
-            self.place.1 += 1;
-        } else if Arc::strong_count(&self.has_failed) == 1 {
-            self.place.1 = 0;
-        }
         let (memory, taken) =
             (Arc::new(memory), client.node().budget.take_anyway(requests.len() * ANSWER_BYTES));
         let term = client.node().progress.borrow().term;
-        let mut submit = |request: Request| {
-            let request =
-                Request { order: Order { term: None, place: Some(self.place) }, ..request };
-            self.place.1 += 1;
-            (
-                (attempt_of(&request, term), keyless_of(&request)),
-                submit::hand_over(client.node(), request, Some(Arc::clone(&memory))),
-            )
+        let mut submit = |mut request: Request| {
+            let placed = self.pipeline.place(&mut request, term);
+            (placed, submit::hand_over(client.node(), request, Some(Arc::clone(&memory))))
         };
         let answers: Vec<_> = requests.into_iter().map(|it| it.map(&mut submit)).collect();
         let deadline = client.context.deadline(Some(timeout.max(TIMEOUT_MIN)));
-        let (has_failed, mut is_last) = (Arc::clone(&self.has_failed), self.is_broken);
+        let mut is_last = self.is_broken;
         let (topics, client) = (map_partitions(batches, |_, _, _| ()), Arc::clone(client));
         async move {
             let (_held, mut offsets) = (taken, Vec::new());
             for answer in answers {
                 offsets.push(match answer {
-                    Ok((attempt, sent)) => match sent.outcome(deadline).await {
-                        Ok(Submitted { results, .. }) => {
-                            let (offset, time_ms) = (results[0] - 1, results.get(1).copied());
-                            Ok(Produced { offset, time_ms, first_offset: None })
-                        }
-                        Err(Failure { error, transaction: Some(why) }) => {
-                            let message = format!(
-                                "the transactional id {:?}: {}",
-                                shortened(&transactional_id),
-                                error.message
-                            );
-                            Err(client.logged(transactions::code_of(why).because(message)))
-                        }
-                        Err(Failure { error, .. })
-                            if matches!(
-                                error.reason,
-                                Reason::NotFound | Reason::TooLarge | Reason::Invalid
-                            ) =>
-                        {
-                            Err(client.refusal_of_batch(error, attempt))
-                        }
-                        Err(Failure { error, .. }) => {
-                            is_last = true;
-                            if !has_failed.swap(true, Ordering::Relaxed) {
-                                client.await_handover(&error).await;
+                    Ok((placed, sent)) => {
+                        match placed.answer(sent.outcome(deadline).await, &client.port.gaps) {
+                            Ok(produced) => Ok(produced),
+                            Err(refused) => {
+                                is_last |= refused.ends_connection;
+                                Err(client.refuse_batch(refused, &transactional_id).await)
                             }
-                            Err(client.refusal_of_batch(error, attempt))
                         }
-                    },
+                    }
                     Err(refusal) => Err(refusal),
                 });
             }
@@ -158,7 +114,9 @@ impl Pipeline {
     async fn check(
         &mut self,
         client: &Client,
-        (transactional_id, stream, bytes): (&str, &Name, &Bytes),
+        transactional_id: &str,
+        stream: &Name,
+        bytes: &Bytes,
         taken: &mut Reservation,
         decoded: &mut usize,
     ) -> Result<Request, Refusal> {
@@ -207,21 +165,8 @@ impl Pipeline {
         let append = Action::Produce { batch: Box::new(batch.records), sent_bytes: bytes.len() };
         let operations = [Operation::new(stream.clone(), append)];
         let name = batch.sequence.map_or(RequestName::None, RequestName::Producer);
-        Ok(Request { name, ..Request::of(operations) })
+        Ok(Request { name, client: client.node().client.clone(), ..Request::of(operations) })
     }
-}
-
-fn attempt_of(request: &Request, term: u64) -> Option<Attempt> {
-    let RequestName::Producer(sequence) = request.name else { return None };
-    Some(Attempt { term, sequence, stream: request.operations().first()?.stream.clone() })
-}
-
-/// Returns the records to name if the stream turns out to be compacted.
-fn keyless_of(request: &Request) -> Vec<i32> {
-    let [Operation { action: Action::Produce { batch, .. }, .. }] = request.operations() else {
-        return Vec::new();
-    };
-    batch.keyless.clone()
 }
 
 /// A client that wants no response learns of an error only by the end of its connection.
@@ -233,39 +178,21 @@ fn reply(acks: i16, offsets: Topics<Result<Produced, Refusal>>, is_last: bool) -
 }
 
 impl Client {
-    /// During a transfer, the leader refuses batches and still names itself in `Metadata`. A client that heard
-    /// of the refusal at once would come back here, and back off a second time.
-    async fn await_handover(&self, error: &ApiError) {
-        if error.reason == Reason::NoLeader {
+    async fn refuse_batch(&self, refused: NotProduced, transactional_id: &str) -> Refusal {
+        let NotProduced { mut refusal, is_lasting, awaits_handover, .. } = refused;
+        if awaits_handover {
             let (mut progress, own) = (self.node().progress(), Some(self.node().id()));
             let is_over = progress.wait_for(|progress| progress.leader != own);
             let _ = tokio::time::timeout(HANDOVER_TIMEOUT, is_over).await;
         }
-    }
-
-    fn refusal_of_batch(
-        &self,
-        error: ApiError,
-        (attempt, keyless): (Option<Attempt>, Vec<i32>),
-    ) -> Refusal {
         if matches!(
-            error.reason,
-            Reason::DiskFull
-                | Reason::TooMany
-                | Reason::TooLarge
-                | Reason::UpgradeNeeded
-                | Reason::Invalid
+            refusal.code,
+            Code::InvalidProducerIdMapping | Code::ProducerFenced | Code::InvalidTxnState
         ) {
-            self.log(&error.message);
+            refusal.message =
+                format!("the transactional id {:?}: {refusal}", shortened(transactional_id));
         }
-        if error.reason == Reason::Invalid {
-            return Refusal { records: keyless, ..Code::InvalidRecord.because(error.message) };
-        }
-        let refusal = refusal_of(error);
-        match attempt.filter(|_| refusal.code == Code::OutOfOrderSequenceNumber) {
-            Some(attempt) => self.refusal_of_gap(refusal, attempt),
-            None => refusal,
-        }
+        if is_lasting { self.logged(refusal) } else { refusal }
     }
 
     /// Gives a producer its id. Clients ask any node for it, so this request is forwarded.

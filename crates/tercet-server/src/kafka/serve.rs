@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::frames::{self, Input, LOGIN_BYTES_MAX, Output};
-use super::produce::Pipeline;
+use super::produce::Producer;
 use super::{Client, Endpoint, Reply};
 use crate::budget::Reservation;
 use crate::net::{Arrival, Socket};
@@ -215,7 +215,7 @@ async fn take_requests(
     input: &mut Input,
     queue: mpsc::Sender<Queued>,
 ) -> io::Result<()> {
-    let (mut pipeline, mut next) = (Pipeline::new(), io::Result::Ok(first));
+    let (mut producer, mut next) = (Producer::new(), io::Result::Ok(first));
     let (mut old_before, opened_at) =
         (client.port.old_before.subscribe(), client.connection.opened_at);
     let mut is_old = std::pin::pin!(old_before.wait_for(|index| opened_at < *index).map(drop));
@@ -230,7 +230,7 @@ async fn take_requests(
             Err(error) => return Err(error),
         };
         let reply = if let Request::Produce(request) = request {
-            pipeline.submit(&client, request, taken).await.map(|reply| (reply, None)).boxed()
+            producer.submit(&client, request, taken).await.map(|reply| (reply, None)).boxed()
         } else {
             let (client, header) = (Arc::clone(&client), header.clone());
             Box::pin(async move {

@@ -7,22 +7,16 @@ use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, Reason, random_u64};
 use tercet_kafka::transactions::{Description, Filter, Init, Listed, STATES, Transactor};
-use tercet_kafka::{Code, Refusal, Response, Topics};
+use tercet_kafka::{Code, OLD_CONNECTION, Refusal, Response, Topics};
 use tercet_replica::{
     Catalog, Command, Name, ProducerEpoch, Request, Submitted, TransactionInfo, TransactionPhase,
     TransactionRefusal, TransactionRequest, TransactionStep,
 };
 use tercet_text::shortened;
 
-use super::errors::{group_code, refusal_of};
 use super::{BARRIER_TIMEOUT, Client, Port, Reply, distinct, map_partitions, partitions};
 use crate::security::{Right, Scope};
 use crate::service::rights;
-use crate::service::submit::{Failure, hand_over};
-
-/// Stands for a request that may be a delayed one. No response has it: the connection ends instead, so that a
-/// client which is still there repeats the request on a new one.
-pub(super) const OLD_CONNECTION: Code = Code::NetworkException;
 
 /// How often a node looks whether it has become the leader.
 const TICK: Duration = Duration::from_millis(20);
@@ -45,15 +39,15 @@ pub(super) async fn end_old_connections(port: Arc<Port>) {
     }
 }
 
-/// Returns the code for a refusal that only a transactional producer gets.
-pub(super) const fn code_of(why: TransactionRefusal) -> Code {
-    match why {
-        TransactionRefusal::UnknownId => Code::InvalidProducerIdMapping,
-        TransactionRefusal::Fenced(_) => Code::ProducerFenced,
-        TransactionRefusal::NotOpen | TransactionRefusal::Ended => Code::InvalidTxnState,
-        TransactionRefusal::OldConnection => OLD_CONNECTION,
-        TransactionRefusal::Timeout => Code::InvalidTransactionTimeout,
-        TransactionRefusal::TooMany => Code::PolicyViolation,
+/// The refusal of a request, with the stream whose absence has caused it.
+struct Refused {
+    code: Code,
+    missing: Option<Name>,
+}
+
+impl From<Code> for Refused {
+    fn from(code: Code) -> Self {
+        Self { code, missing: None }
     }
 }
 
@@ -63,8 +57,8 @@ pub(super) fn reply_with(codes: Topics<Code>, response: fn(Topics<Code>) -> Resp
     if is_old { Reply::HANG_UP } else { response(codes).into() }
 }
 
-fn reply_to<T>(result: Result<T, (Code, Option<String>)>, response: fn(Code) -> Response) -> Reply {
-    let code = result.map_or_else(|(code, _)| code, |_| Code::None);
+fn reply_to<T>(result: Result<T, Refused>, response: fn(Code) -> Response) -> Reply {
+    let code = result.map_or_else(|refused| refused.code, |_| Code::None);
     if code == OLD_CONNECTION { Reply::HANG_UP } else { response(code).into() }
 }
 
@@ -115,34 +109,12 @@ impl Client {
         by.instance.ok_or(Code::InvalidProducerIdMapping)
     }
 
-    /// Returns the code for a request that the log has refused, and logs it unless a retry helps by itself.
-    pub(super) fn transaction_failure(&self, id: &str, failure: Failure) -> Code {
-        let Failure { error, transaction } = failure;
-        let is_lasting =
-            matches!(error.reason, Reason::TooMany | Reason::Invalid | Reason::DiskFull);
-        if is_lasting || transaction.is_some() {
-            self.log(&format_args!("the transactional id {:?}: {}", shortened(id), error.message));
-        }
-        transaction.map_or_else(|| group_code(&refusal_of(error)), code_of)
-    }
-
-    /// Carries out a request. A refusal comes with the stream that has caused it, if any.
-    async fn transact(
-        &self,
-        id: &str,
-        step: TransactionStep,
-    ) -> Result<Submitted, (Code, Option<String>)> {
-        // A client that is sent away during an election comes back here after its backoff.
-        if !self.port.settles_as_leader().await {
-            return Err((Code::NotCoordinator, None));
-        }
-        let request =
-            Request::new(Command::Transaction(TransactionRequest { id: id.into(), step }));
-        hand_over(self.node(), request, None).outcome(self.deadline()).await.map_err(|failure| {
-            let stream =
-                failure.error.stream().filter(|_| failure.error.reason == Reason::NotFound);
-            let stream = stream.map(str::to_owned);
-            (self.transaction_failure(id, failure), stream)
+    async fn transact(&self, id: &str, step: TransactionStep) -> Result<Submitted, Refused> {
+        let request = TransactionRequest { id: id.into(), step };
+        self.port.host.transact(self, request).await.map_err(|failure| {
+            let code = failure.coordinator_code();
+            let missing = failure.stream().filter(|_| code == Code::UnknownTopicOrPartition);
+            Refused { code, missing: missing.cloned() }
         })
     }
 
@@ -151,15 +123,13 @@ impl Client {
         let done = async {
             self.allow_transactions().map_err(|refusal| refusal.code)?;
             let step = TransactionStep::Init { timeout, new_producer: random_u64() >> 2, holds };
-            let results = self.transact(&id, step).await.map_err(|(code, _)| code)?.results;
-            let epoch = u16::try_from(results[1]).expect("the second result is an epoch");
-            Ok(ProducerEpoch::new(results[0], epoch))
+            Ok(self.transact(&id, step).await.map_err(|refused| refused.code)?.instance())
         };
         Response::InitProducerId(done.await)
     }
 
-    async fn add(&self, by: &Transactor, streams: Vec<Name>) -> Result<(), (Code, Option<String>)> {
-        let instance = self.instance_of(by).map_err(|code| (code, None))?;
+    async fn add(&self, by: &Transactor, streams: Vec<Name>) -> Result<(), Refused> {
+        let instance = self.instance_of(by)?;
         let step = TransactionStep::Add(instance, self.connection, streams);
         self.transact(&by.id, step).await.map(drop)
     }
@@ -169,15 +139,13 @@ impl Client {
         let streams = self.streams(Right::Append, topics);
         let names: Result<_, _> =
             partitions(&streams).cloned().map(|it| it.map(|it| it.0)).collect();
-        let (code, culprit) = match names {
-            Ok(names) => self.add(by, names).await.err().unwrap_or((Code::None, None)),
-            Err(_) => (Code::OperationNotAttempted, None),
+        let Refused { code, missing } = match names {
+            Ok(names) => self.add(by, names).await.err().unwrap_or(Code::None.into()),
+            Err(_) => Code::OperationNotAttempted.into(),
         };
-        let codes = map_partitions(streams, |_, _, stream| match (stream, &culprit) {
+        let codes = map_partitions(streams, |_, _, stream| match (stream, &missing) {
             (Err(refusal), _) => refusal.code,
-            (Ok((name, ())), Some(culprit)) if name.as_str() != culprit => {
-                Code::OperationNotAttempted
-            }
+            (Ok((name, ())), Some(missing)) if name != *missing => Code::OperationNotAttempted,
             (Ok(_), _) => code,
         });
         reply_with(codes, Response::AddPartitionsToTxn)
@@ -186,7 +154,7 @@ impl Client {
     /// This only opens the transaction. The group is named again with its offsets.
     pub(super) async fn add_group_to_transaction(&self, by: &Transactor, group: &str) -> Reply {
         let done = async {
-            self.group(group).map_err(|code| (code, None))?;
+            self.group(group)?;
             self.add(by, Vec::new()).await
         };
         reply_to(done.await, Response::AddOffsetsToTxn)
@@ -194,7 +162,7 @@ impl Client {
 
     pub(super) async fn end_transaction(&self, by: &Transactor, commits: bool) -> Reply {
         let done = async {
-            let instance = self.instance_of(by).map_err(|code| (code, None))?;
+            let instance = self.instance_of(by)?;
             self.transact(&by.id, TransactionStep::End(instance, self.connection, commits)).await
         };
         reply_to(done.await, Response::EndTxn)

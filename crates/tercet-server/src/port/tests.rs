@@ -123,7 +123,7 @@ fn answer(command: Command, unanswered: &mpsc::UnboundedSender<Command>) {
                 .send(Ok(Page::of_stand_in(&range, NEXT_SEQ, |_| vec![b'x'; RECORD_BYTES].into())));
         }
         Command::Status { reply } => drop(reply.send(v1::StatusResponse::default())),
-        Command::Submit { .. } => drop(unanswered.send(command)),
+        Command::Submit { .. } | Command::SubmitHere { .. } => drop(unanswered.send(command)),
         Command::Bounds { reply, .. } => drop(reply.send(Ok(vec![None]))),
         Command::Inspect { look, .. } => look.0(Ok((&tercet_replica::Catalog::plain(0, 1), 0))),
         Command::Audit { .. } => {}

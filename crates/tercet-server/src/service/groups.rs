@@ -16,6 +16,7 @@ use prost::Message as _;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_kafka::coordinator::{InLog, Phase, Rights, Snapshot};
 use tercet_kafka::groups::{CONSUMER, assigned};
+use tercet_kafka::host::in_log;
 use tercet_replica::{
     CONSUMER_BYTES_MAX, Catalog, ConsumerInfo, ConsumerName, GroupInfo, Name, Start, StreamInfo,
     VERSION_GROUPS, offset_of_seq,
@@ -60,23 +61,6 @@ pub(super) struct Group {
     members: Option<Snapshot>,
     /// Their size in the log.
     members_bytes: usize,
-}
-
-/// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out,
-/// and let nobody in.
-pub(crate) fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
-    let Some(consumer) = consumer else { return InLog::Missing };
-    let readable = || consumer.streams().filter(|(stream, _)| rights.may_read(stream.split().0));
-    // A consumer that is in use keeps a deleted group of its name from being swept.
-    let exists = |group: GroupInfo| group.members.is_some() || consumer.streams().next().is_none();
-    let is_of_group = |(_, is_of_group)| is_of_group;
-    if consumer.streams().any(is_of_group) && !readable().any(is_of_group) {
-        InLog::Foreign
-    } else if readable().next().is_some() || consumer.group().is_some_and(exists) {
-        InLog::Visible
-    } else {
-        InLog::Missing
-    }
 }
 
 pub(crate) fn rights_of(principal: &Principal) -> Rights {

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use tercet_client::v1::reset_group_request::To;
 use tercet_client::{ApiError, Outcome, Reason, v1};
 use tercet_kafka::coordinator::InLog;
+use tercet_kafka::host::in_log;
 use tercet_replica::{
     Action, Catalog, ConsumerName, Name, OPERATIONS_MAX, Operation, RequestName, Start,
     StreamError, StreamInfo, StreamRefusal, VERSION_GROUPS,
 };
 use tercet_text::show_time;
 
-use super::groups::{Group, in_log, rights_of};
+use super::groups::{Group, rights_of};
 use super::topics::no_such_topic;
 use super::warnings::warn;
 use super::{Context, Cursor, Mode};

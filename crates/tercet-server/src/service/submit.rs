@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use tercet_client::v1::Trim;
 use tercet_client::{ApiError, Outcome, Reason, random_u64};
+use tercet_kafka::Failure;
 use tercet_replica::{
-    self as replica, MemberRequest, Numbered, Operation, Request, RequestName, Submitted,
-    TransactionRefusal, session_id,
+    self as replica, MemberRequest, Numbered, Operation, Request, RequestName, SubmitError,
+    Submitted, session_id,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -101,35 +102,24 @@ pub(crate) fn hand_over(
     memory: Option<Arc<Memory>>,
 ) -> InFlight {
     let ((reply, answer), handed_over) = (oneshot::channel(), Instant::now());
-    let request = Request { client: node.client.clone(), ..request };
     // If the driver has ended, the channel of the answer says so.
-    let _ = node.commands.send(Command::Submit { request, memory, handed_over, reply });
+    let _ = node.commands.send(Command::SubmitHere { request, memory, handed_over, reply });
     InFlight(answer)
 }
 
 /// A request that the driver has got.
-pub(crate) struct InFlight(oneshot::Receiver<Answered>);
-
-/// The error of a request, with [its cause](Answered::transaction) if that concerns a transaction.
-pub(crate) struct Failure {
-    pub(crate) error: ApiError,
-    pub(crate) transaction: Option<TransactionRefusal>,
-}
+pub(crate) struct InFlight(oneshot::Receiver<Result<Submitted, Failure>>);
 
 impl InFlight {
-    pub(crate) async fn answer(self, deadline: Instant) -> Result<Submitted, ApiError> {
-        self.outcome(deadline).await.map_err(|failure| failure.error)
-    }
-
     pub(crate) async fn outcome(self, deadline: Instant) -> Result<Submitted, Failure> {
-        let error = match tokio::time::timeout_at(deadline.into(), self.0).await {
-            Ok(Ok(Answered { result, transaction, .. })) => {
-                return result.map_err(|error| Failure { error, transaction });
-            }
-            Ok(Err(_)) => stopping(),
-            Err(_) => ApiError::new(Reason::Deadline, "no majority has it on disk yet"),
-        };
-        Err(Failure { error: error.with_outcome(Outcome::Unknown), transaction: None })
+        match tokio::time::timeout_at(deadline.into(), self.0).await {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(_)) => Err(Failure::Refused {
+                why: SubmitError::LeadershipLost,
+                message: stopping().message,
+            }),
+            Err(_) => Err(Failure::TimedOut),
+        }
     }
 }
 
@@ -232,13 +222,7 @@ async fn repeat(
                 node.ask(deadline, |reply| Command::Forward { to, request, deadline, reply }).await
             }
             Some(_) | None => {
-                node.ask(deadline, |reply| Command::Submit {
-                    request,
-                    memory: None,
-                    handed_over,
-                    reply,
-                })
-                .await
+                node.ask(deadline, |reply| Command::Submit { request, handed_over, reply }).await
             }
         };
         let answered = attempt.and_then(|answered: Answered| {

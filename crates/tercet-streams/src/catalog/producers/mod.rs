@@ -17,8 +17,7 @@ use bytes::{Buf as _, BufMut as _};
 
 pub(crate) use self::window::{Window, Written};
 use super::{
-    Catalog, CatalogTable, Checked, Edit, Feature, Stream, StreamEdit, Table, Usage, Version,
-    require,
+    Catalog, CatalogTable, Checked, Edit, Feature, Stream, Table, Usage, Version, require,
 };
 use crate::format::{get_client, get_name, get_number, put_count, put_text};
 use crate::leader::draft::Draft;
@@ -39,7 +38,7 @@ pub(crate) type ProducerKey = (ClientName, u64);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Producer {
     /// The log time of its last batch.
-    used_ms: u64,
+    pub(super) used_ms: u64,
     /// Whether `windows` has each stream that it has ever written to. Otherwise its first batch for a
     /// stream may have any sequence.
     pub(super) is_registered: bool,
@@ -125,7 +124,7 @@ fn producer_bytes((client, _): &ProducerKey) -> usize {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Producers {
-    by_key: BTreeMap<ProducerKey, Producer>,
+    pub(super) by_key: BTreeMap<ProducerKey, Producer>,
     by_age: BTreeSet<(u64, ProducerKey)>,
     pub(crate) usage: Usage,
 }

@@ -1,0 +1,173 @@
+//! The requests about the members of groups. Each becomes a call of the coordinator, with the client's rights
+//! and what the catalog says.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tercet_streams::{Catalog, ConsumerInfo, GroupInfo};
+use tercet_text::shortened;
+
+use super::{Client, Host, Node, Outcome};
+use crate::Code;
+use crate::coordinator::{Answer, Ask, Call, InLog, Joiner, Rights, TICK, WAIT_MAX};
+use crate::groups::{CONSUMER, Description, Listed};
+
+/// Returns what a client may know of a consumer. The positions of other protocols' readers keep nobody out,
+/// and let nobody in.
+pub fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
+    let Some(consumer) = consumer else { return InLog::Missing };
+    let readable = || consumer.streams().filter(|(stream, _)| rights.may_read(stream.split().0));
+    // A consumer that is in use keeps a deleted group of its name from being swept.
+    let exists = |group: GroupInfo| group.members.is_some() || consumer.streams().next().is_none();
+    let is_of_group = |(_, is_of_group)| is_of_group;
+    if consumer.streams().any(is_of_group) && !readable().any(is_of_group) {
+        InLog::Foreign
+    } else if readable().next().is_some() || consumer.group().is_some_and(exists) {
+        InLog::Visible
+    } else {
+        InLog::Missing
+    }
+}
+
+/// A consumer that the log does not know as a group may have been one before cluster version 4.
+fn protocol_type(consumer: ConsumerInfo<'_>) -> String {
+    consumer.group().map_or_else(|| CONSUMER.to_owned(), |group| group.protocol_type)
+}
+
+/// Returns the code of an answer that refuses, and logs it if a person must act.
+pub fn refusal_code(client: &dyn Client, group: &str, answer: Answer) -> Code {
+    match answer {
+        Answer::Refused(code) => code,
+        Answer::Denied(refusal) => {
+            client.log(&format_args!("the group {:?}: {refusal}", shortened(group)));
+            refusal.code
+        }
+        Answer::MemberIdRequired(_) => Code::MemberIdRequired,
+        Answer::Joined(_)
+        | Answer::Synced(_)
+        | Answer::Alive
+        | Answer::Left(_)
+        | Answer::Described(_) => {
+            unreachable!("each call gets its own kind of answer")
+        }
+    }
+}
+
+impl<N: Node> Host<N> {
+    /// Returns what `look` finds in the catalog for a client.
+    ///
+    /// # Errors
+    /// `NotCoordinator` if the catalog cannot be read now.
+    pub async fn find<T: Send + 'static>(
+        &self,
+        client: &dyn Client,
+        is_linearizable: bool,
+        look: impl Fn(&Catalog, &Rights) -> T + Send + Sync + 'static,
+    ) -> Result<T, Code> {
+        let rights = client.rights();
+        let found = self.node.inspect(is_linearizable, move |catalog| look(catalog, &rights));
+        found.await.ok().filter(|_| client.is_served()).ok_or(Code::NotCoordinator)
+    }
+
+    /// Calls the coordinator, and again if this node turns out to lead the next term.
+    async fn repeat(
+        self: &Arc<Self>,
+        client: &dyn Client,
+        group: &str,
+        in_log: InLog,
+        mut ask: impl FnMut() -> Ask,
+    ) -> Answer {
+        loop {
+            let call =
+                Call { group: group.to_owned(), rights: client.rights(), in_log, ask: ask() };
+            let Outcome::Answered(answer) = self.call(call, None).await else {
+                unreachable!("the call has no change")
+            };
+            if answer != Answer::Refused(Code::NotCoordinator) || !self.settles_as_leader().await {
+                return answer;
+            }
+        }
+    }
+
+    /// Carries out a sync, a heartbeat or a leave. These need nothing from the catalog: only a member knows its
+    /// id, and the members' topics decide who may remove one.
+    pub async fn ask(self: &Arc<Self>, client: &dyn Client, group: &str, ask: Ask) -> Answer {
+        self.repeat(client, group, InLog::Visible, || ask.clone()).await
+    }
+
+    /// Lets a member join. This fills in [`Joiner::topic_ids`], and for each attempt [`Joiner::new_id`].
+    pub async fn join(
+        self: &Arc<Self>,
+        client: &dyn Client,
+        mut joiner: Joiner,
+        mut new_id: impl FnMut() -> String,
+    ) -> Answer {
+        let (group, topics) = (joiner.request.group.clone(), joiner.request.topics());
+        let look = move |catalog: &Catalog, rights: &Rights| {
+            let ids =
+                topics.iter().filter_map(|topic| Some((topic.clone(), catalog.id_of(topic)?)));
+            (in_log(catalog.consumer(&group), rights), ids.collect())
+        };
+        let in_log;
+        (in_log, joiner.topic_ids) = match self.find(client, true, look).await {
+            Ok(found) => found,
+            Err(code) => return Answer::Refused(code),
+        };
+        let ask = || Ask::Join(Joiner { new_id: new_id(), ..joiner.clone() });
+        self.repeat(client, &joiner.request.group, in_log, ask).await
+    }
+
+    /// Describes a group.
+    ///
+    /// # Errors
+    /// Returns the code for the client.
+    pub async fn describe(
+        self: &Arc<Self>,
+        client: &dyn Client,
+        group: &str,
+    ) -> Result<Description, Code> {
+        let name = group.to_owned();
+        let look = move |catalog: &Catalog, rights: &Rights| {
+            let consumer = catalog.consumer(&name);
+            (in_log(consumer, rights), consumer.map(protocol_type).unwrap_or_default())
+        };
+        let (in_log, protocol_type) = self.find(client, true, look).await?;
+        let answer = self.repeat(client, group, in_log, || Ask::Describe).await;
+        let Answer::Described(found) = answer else {
+            return Err(refusal_code(client, group, answer));
+        };
+        Ok(if found.state == "Empty" { Description { protocol_type, ..found } } else { found })
+    }
+
+    /// Lists the groups that a client may see. Clients ask all nodes, so only the leader has any.
+    ///
+    /// # Errors
+    /// Returns the code for the client.
+    pub async fn list(self: &Arc<Self>, client: &dyn Client) -> Result<Vec<Listed>, Code> {
+        let leads = self.settles_as_leader().await;
+        let look = move |catalog: &Catalog, rights: &Rights| {
+            let entry = |consumer: ConsumerInfo<'_>| {
+                (
+                    consumer.name.to_string(),
+                    (in_log(Some(consumer), rights), protocol_type(consumer)),
+                )
+            };
+            leads.then(|| BTreeMap::from_iter(catalog.consumers().map(entry)))
+        };
+        let found = self.find(client, true, look).await.map_err(|_| Code::CoordinatorNotAvailable);
+        let Some(stored) = found? else { return Ok(Vec::new()) };
+        let (rights, deadline) = (client.rights(), self.node.now() + WAIT_MAX);
+        loop {
+            let listed = self.step(|state, _| state.coordinator.list(&rights, &stored));
+            if listed.is_ok() || self.node.now() >= deadline {
+                return listed;
+            }
+            self.node.sleep(TICK).await;
+        }
+    }
+
+    /// Returns the size of a group's members and assignments, or 0 if it is not in memory.
+    pub fn bytes_of(&self, group: &str) -> usize {
+        self.lock().coordinator.bytes_of(group)
+    }
+}

@@ -1,0 +1,266 @@
+//! Connects the coordinator of groups to the log. The server and the simulator run this same code:
+//!
+//! ```text
+//!  join, ask, describe, list ──►┌──────── Host ────────┐── submit, inspect ──►┌──────┐
+//!  change_offsets, transact ───►│ Coordinator, retries │◄─ leadership, time ──│ Node │
+//!                               └──────────────────────┘                      └──────┘
+//! ```
+//! A mutex guards the coordinator. Stores and writes are submitted under it, so they reach the log in its order.
+
+mod groups;
+mod node;
+mod offsets;
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use tercet_replica::{Command, Order, Request, SubmitError, Submitted};
+use tercet_streams::{Catalog, ClientName, GroupChange, GroupInfo, TransactionRequest};
+use tercet_text::shortened;
+
+pub use self::groups::{in_log, refusal_code};
+pub use self::node::{BARRIER_TIMEOUT, Client, Event, InFlight, Node, Unavailable};
+pub use self::offsets::{InTransaction, OffsetChange, Purpose};
+use crate::coordinator::{Answer, Call, Coordinator, Loaded, Output, Permit, Stored, TICK, Ticket};
+use crate::{Code, Failure};
+
+/// The most groups that are read at once. A new leader may have thousands.
+pub const LOADS_MAX: usize = 64;
+/// The number of failures after which a store is logged. Its backoff has then outlasted a transfer.
+const LOGGED_FAILURES: u32 = 6;
+
+/// The coordinator of one node, with all that it asks of the log.
+#[derive(Debug)]
+pub struct Host<N> {
+    node: N,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    coordinator: Coordinator<Waiter>,
+    calls: u64,
+    /// The groups that wait to be read, and the number of those that are being read.
+    loads: VecDeque<Load>,
+    loading: usize,
+}
+
+#[derive(Debug)]
+struct Load {
+    ticket: Ticket,
+    group: String,
+    term: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    number: u64,
+    reply: oneshot::Sender<Outcome>,
+    write: Option<Box<offsets::Write>>,
+}
+
+/// The end of a call: an answer, or the requests of its write.
+enum Outcome {
+    Answered(Answer),
+    Written(Permit, Vec<InFlight>),
+}
+
+fn client_name(name: &str) -> ClientName {
+    ClientName::new(name).unwrap_or(ClientName::ANONYMOUS)
+}
+
+impl<N: Node> Host<N> {
+    /// Starts the host of a node. See [`Coordinator::new`] for the delay.
+    pub fn start(node: N, initial_delay: Duration) -> Arc<Self> {
+        let coordinator = Coordinator::new(initial_delay);
+        let state = State { coordinator, calls: 0, loads: VecDeque::new(), loading: 0 };
+        let host = Arc::new(Self { node, state: Mutex::new(state) });
+        host.node.spawn(Arc::clone(&host).keep_time());
+        host
+    }
+
+    /// Carries out a request about a transaction. Its coordinator has no state outside of the log.
+    ///
+    /// # Errors
+    /// Returns a failure, whose [`Failure::coordinator_code`] the client gets.
+    pub async fn transact(
+        &self,
+        client: &dyn Client,
+        request: TransactionRequest,
+    ) -> Result<Submitted, Failure> {
+        if !self.settles_as_leader().await {
+            let message = "this node does not lead".to_owned();
+            return Err(Failure::Refused { why: SubmitError::NotLeader, message });
+        }
+        let (id, name) = (Arc::clone(&request.id), client_name(&client.rights().name));
+        let request = Request { client: name, ..Request::new(Command::Transaction(request)) };
+        let outcome = self.node.submit(request, self.deadline()).await;
+        outcome.inspect_err(|failure| log_transaction(client, &id, failure))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn deadline(&self) -> Duration {
+        self.node.now() + self.node.timeout()
+    }
+
+    fn term(&self) -> Option<u64> {
+        self.node.leadership().map(|lead| lead.term)
+    }
+
+    async fn keep_time(self: Arc<Self>) {
+        loop {
+            self.node.sleep(TICK).await;
+            self.step(|state, now| {
+                state.coordinator.tick(now, |waiter| waiter.reply.is_canceled());
+            });
+        }
+    }
+
+    /// Gives the coordinator an input, and does what follows from it.
+    fn step<T>(self: &Arc<Self>, input: impl FnOnce(&mut State, Duration) -> T) -> T {
+        let state = &mut *self.lock();
+        let now = self.node.now();
+        state.coordinator.lead(now, self.node.leadership());
+        let result = input(state, now);
+        while let Some(output) = state.coordinator.poll() {
+            self.act(state, output);
+        }
+        while state.loading < LOADS_MAX
+            && let Some(load) = state.loads.pop_front()
+        {
+            state.loading += 1;
+            self.node.spawn(Arc::clone(self).load(load));
+        }
+        result
+    }
+
+    async fn call(self: &Arc<Self>, call: Call, write: Option<Box<offsets::Write>>) -> Outcome {
+        let (reply, outcome) = oneshot::channel();
+        self.step(|state, now| {
+            state.calls += 1;
+            self.node.observe(|| Event::Called(state.calls, Box::new(call.clone())));
+            state.coordinator.call(now, call, Waiter { number: state.calls, reply, write });
+        });
+        outcome.await.unwrap_or(Outcome::Answered(Answer::Refused(Code::NotCoordinator)))
+    }
+
+    /// Returns whether this node leads. It says no only when another leader is confirmed, or none is found: a
+    /// client that is sent away too early is sent back here, and librdkafka repeats a commit only once.
+    async fn settles_as_leader(&self) -> bool {
+        if self.term().is_none() {
+            let _ = self.node.inspect(true, |_| ()).await;
+        }
+        self.term().is_some()
+    }
+
+    /// A client may have gone away, so nobody need take its outcome.
+    fn act(self: &Arc<Self>, state: &mut State, output: Output<Waiter>) {
+        match output {
+            Output::Respond(waiter, answer) => {
+                self.node.observe(|| Event::Answered(waiter.number, answer.clone()));
+                drop(waiter.reply.send(Outcome::Answered(answer)));
+            }
+            Output::Write(Waiter { number, reply, write }, permit) => {
+                self.node.observe(|| Event::Permitted(number));
+                let write = write.expect("such a call comes with its change");
+                let requests = write.submit(&self.node, &permit);
+                drop(reply.send(Outcome::Written(permit, requests)));
+            }
+            Output::Store { ticket, term, group, owner, stored, failures } => {
+                self.node.observe(|| Event::Stores(group.clone(), stored.clone()));
+                let attempt = self.submit_group(term, &group, &owner, stored);
+                self.node.spawn(Arc::clone(self).await_store(ticket, group, attempt, failures));
+            }
+            Output::Load { ticket, group } => {
+                state.loads.push_back(Load { ticket, group, term: self.term() });
+            }
+            Output::Discover(ticket) => self.node.spawn(Arc::clone(self).discover(ticket)),
+            Output::MembersLost { group, why } => {
+                self.node.warn(&format_args!(
+                    "the members of the Kafka group {:?} must join again: {why}",
+                    shortened(&group)
+                ));
+                self.node.observe(|| Event::MembersLost(group, why));
+            }
+        }
+    }
+
+    fn submit_group(&self, term: u64, group: &str, owner: &str, stored: Stored) -> InFlight {
+        let Stored { generation, protocol_type, members } = stored;
+        let group = group.parse().expect("its name was checked");
+        let command =
+            Command::Group(GroupChange::Store { group, generation, protocol_type, members });
+        // The log takes nothing from a revoked name, but the other members must go on.
+        let owner = ClientName::new(owner).filter(|name| !self.node.is_revoked(name));
+        let (client, order) =
+            (owner.unwrap_or(ClientName::ANONYMOUS), Order { term: Some(term), place: None });
+        self.node.submit(Request { client, order, ..Request::new(command) }, self.deadline())
+    }
+
+    async fn await_store(
+        self: Arc<Self>,
+        ticket: Ticket,
+        group: String,
+        attempt: InFlight,
+        failures: u32,
+    ) {
+        let result = attempt.await;
+        if let Err(why) = &result
+            && failures % 64 == LOGGED_FAILURES
+        {
+            self.node.warn(&format_args!(
+                "the Kafka group {:?} cannot be stored, so its members wait: {why}",
+                shortened(&group)
+            ));
+        }
+        self.step(|state, now| state.coordinator.stored(now, ticket, &group, result.is_ok()));
+    }
+
+    async fn discover(self: Arc<Self>, ticket: Ticket) {
+        let with_members = |catalog: &Catalog| {
+            let has_members = |group: GroupInfo| group.members.is_some();
+            let groups =
+                catalog.consumers().filter(|consumer| consumer.group().is_some_and(has_members));
+            groups.map(|consumer| consumer.name.to_string()).collect()
+        };
+        let names = self.node.inspect(true, with_members).await.ok();
+        self.step(|state, now| state.coordinator.discovered(now, ticket, names));
+    }
+
+    async fn load(self: Arc<Self>, Load { ticket, group, term }: Load) {
+        let loaded = self.read_group(group.clone()).await.unwrap_or(Loaded::Failed);
+        self.step(|state, now| {
+            state.loading -= 1;
+            if self.term() == term {
+                self.node.observe(|| Event::Loaded(group.clone(), loaded.clone()));
+            }
+            state.coordinator.loaded(now, ticket, &group, loaded);
+        });
+    }
+
+    /// Nothing can change between the two reads, because only the coordinator that waits for them stores members.
+    async fn read_group(&self, name: String) -> Result<Loaded, Unavailable> {
+        let found =
+            self.node.inspect(true, move |catalog| catalog.consumer(&name)?.group()).await?;
+        let Some(GroupInfo { generation, protocol_type, members }) = found else {
+            return Ok(Loaded::Missing);
+        };
+        let stored = Stored { generation, protocol_type, members: None };
+        let Some(stream) = members else { return Ok(Loaded::Found(stored)) };
+        Ok(match self.node.read_members(stream).await? {
+            Some(members) => Loaded::Found(Stored { members: Some(members), ..stored }),
+            None => Loaded::Unreadable(stored),
+        })
+    }
+}
+
+fn log_transaction(client: &dyn Client, id: &str, failure: &Failure) {
+    if failure.is_lasting() {
+        client.log(&format_args!("the transactional id {:?}: {failure}", shortened(id)));
+    }
+}

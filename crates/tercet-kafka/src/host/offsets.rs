@@ -1,0 +1,336 @@
+//! Commits and deletes the offsets of a group.
+//!
+//! A change needs the coordinator's permit. It is repeated while this node leads, also if its outcome is
+//! unknown, because storing an offset twice does no harm. In a transaction it takes the same way, and waits there
+//! for the commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tercet_replica::{Command, Order, Request, SubmitError};
+use tercet_streams::{
+    Action, Catalog, Connection, ConsumerName, GroupChange, Name, OPERATIONS_MAX, Operation,
+    PendingOffset, PendingOffsets, ProducerEpoch, TransactionRequest, TransactionStep,
+    seq_of_offset,
+};
+use tercet_text::shortened;
+
+use super::{
+    Client, Host, InFlight, Node, Outcome, client_name, in_log, log_transaction, refusal_code,
+};
+use crate::coordinator::{Ask, Call, InLog, Permit, Rights};
+use crate::groups::{Committed, Membership};
+use crate::{Code, Failure};
+
+/// The backoff before a change is repeated.
+const BACKOFF: Duration = Duration::from_millis(10);
+/// The log repeats the name of a group with each offset. This limits what one small request can write that way.
+const NAMES_BYTES_MAX: usize = 16 << 20;
+
+/// The reason why offsets are changed.
+#[derive(Clone, Debug)]
+pub enum Purpose {
+    /// A client commits them.
+    Commit(Membership),
+    /// It does so in a transaction.
+    CommitPending(Membership, InTransaction),
+    /// It deletes them.
+    DeleteOffsets,
+    /// It deletes their group. The change needs no offsets.
+    DeleteGroup,
+}
+
+/// The producer that sends offsets in its transaction.
+#[derive(Clone, Debug)]
+pub struct InTransaction {
+    /// Its transactional id.
+    pub id: Arc<str>,
+    /// Its instance.
+    pub by: ProducerEpoch,
+    /// Its connection.
+    pub over: Connection,
+}
+
+/// A change in progress.
+#[derive(Debug)]
+pub struct OffsetChange {
+    group: ConsumerName,
+    purpose: Purpose,
+    left: BTreeMap<Name, Committed>,
+    failed: BTreeMap<Name, Code>,
+}
+
+/// The facts from the catalog that a change depends on.
+struct Facts {
+    in_log: InLog,
+    /// The ids of the streams that exist, and of their topics.
+    stream_ids: BTreeMap<Name, u64>,
+    topic_ids: BTreeMap<String, u64>,
+    /// For the deletion of the group: the streams of its offsets, if they must be deleted one by one.
+    own_streams: Option<Vec<Name>>,
+}
+
+/// One attempt of a change, while it waits for its permit.
+#[derive(Debug)]
+pub(super) struct Write {
+    group: ConsumerName,
+    rights: Rights,
+    offsets: BTreeMap<Name, Committed>,
+    stream_ids: BTreeMap<Name, u64>,
+    transaction: Option<InTransaction>,
+    deletes_group: bool,
+    deadline: Duration,
+}
+
+/// The end of an attempt.
+enum Attempt {
+    Done,
+    /// One stream has failed, and with it the others in its entry.
+    Partial,
+    /// Another attempt may succeed, with new facts and perhaps in another term.
+    Outdated,
+}
+
+impl OffsetChange {
+    /// Returns the change of these offsets. For a deletion they have their default value.
+    pub const fn new(
+        group: ConsumerName,
+        purpose: Purpose,
+        offsets: BTreeMap<Name, Committed>,
+    ) -> Self {
+        Self { group, purpose, left: offsets, failed: BTreeMap::new() }
+    }
+
+    const fn membership(&self) -> Option<&Membership> {
+        match &self.purpose {
+            Purpose::Commit(of) | Purpose::CommitPending(of, _) => Some(of),
+            Purpose::DeleteOffsets | Purpose::DeleteGroup => None,
+        }
+    }
+
+    fn fail(&mut self, code_of: impl Fn(&Name) -> Option<Code>) {
+        self.failed
+            .extend(self.left.keys().filter_map(|stream| Some((stream.clone(), code_of(stream)?))));
+        self.left.retain(|stream, _| !self.failed.contains_key(stream));
+    }
+
+    /// Returns the function that finds the facts for the rest of it.
+    fn look(&self) -> impl Fn(&Catalog, &Rights) -> Facts + use<> {
+        let (group, streams) = (self.group.clone(), Vec::from_iter(self.left.keys().cloned()));
+        let deletes = matches!(self.purpose, Purpose::DeleteGroup);
+        move |catalog, rights| {
+            let consumer = catalog.consumer(group.as_str());
+            let stream_ids = streams
+                .iter()
+                .filter_map(|name| Some((name.clone(), catalog.id_of(name.as_str())?)));
+            let topics: BTreeSet<_> = streams.iter().map(|name| name.split().0).collect();
+            let topic_ids =
+                topics.into_iter().filter_map(|name| Some((name.to_owned(), catalog.id_of(name)?)));
+            let positions =
+                || consumer.iter().flat_map(|own| own.streams()).map(|(stream, _)| stream);
+            let may_read = |stream: &Name| rights.may_read(stream.split().0);
+            // A client deletes no offsets that it may not read.
+            let is_piecewise = deletes && !(catalog.is_extended() && positions().all(may_read));
+            Facts {
+                in_log: in_log(consumer, rights),
+                stream_ids: stream_ids.collect(),
+                topic_ids: topic_ids.collect(),
+                own_streams: is_piecewise
+                    .then(|| positions().filter(|stream| may_read(stream)).cloned().collect()),
+            }
+        }
+    }
+
+    /// Takes the failure of an entry. An error is for all that is left.
+    fn note_failure(&mut self, client: &dyn Client, failure: &Failure) -> Result<Attempt, Code> {
+        let code = failure.coordinator_code();
+        if matches!(code, Code::NotCoordinator | Code::UnknownTopicOrPartition)
+            || failure.why() == Some(&SubmitError::LeadershipLost)
+        {
+            return Ok(Attempt::Outdated);
+        }
+        if let Purpose::CommitPending(_, transaction) = &self.purpose {
+            log_transaction(client, &transaction.id, failure);
+            return Err(code);
+        }
+        if failure.is_lasting() {
+            let is_beyond = code == Code::OffsetOutOfRange;
+            let hint =
+                if is_beyond { ": an offset beyond the end needs tercet upgrade" } else { "" };
+            client.log(&format_args!(
+                "the group {:?}: {failure}{hint}",
+                shortened(self.group.as_str())
+            ));
+        }
+        let culprit =
+            failure.stream().filter(|stream| self.left.contains_key(*stream)).ok_or(code)?;
+        self.fail(|stream| (stream == culprit).then_some(code));
+        Ok(Attempt::Partial)
+    }
+}
+
+impl Write {
+    /// Submits what a permit allows, in as few entries as possible.
+    pub(super) fn submit(self, node: &impl Node, permit: &Permit) -> Vec<InFlight> {
+        let Self { group, rights, offsets, stream_ids, transaction, deletes_group, deadline } =
+            self;
+        let (order, generation) =
+            (Order { term: Some(permit.term), place: None }, permit.generation);
+        let submit = |command| {
+            let client = client_name(&rights.name);
+            node.submit(Request { client, order, ..Request::new(command) }, deadline)
+        };
+        if deletes_group {
+            return vec![submit(Command::Group(GroupChange::Delete(group, rights.prefixes)))];
+        }
+        let allowed = offsets
+            .into_iter()
+            .filter(|(stream, _)| !permit.refused.contains_key(stream.split().0));
+        if let Some(InTransaction { id, by, over }) = transaction {
+            let offsets =
+                allowed.filter_map(|(stream, Committed { offset, leader_epoch, note })| {
+                    let (stream_id, next_seq) =
+                        (stream_ids.get(&stream).copied(), seq_of_offset(offset?));
+                    Some(PendingOffset { stream, stream_id, next_seq, note, leader_epoch })
+                });
+            let offsets = PendingOffsets { group, generation, offsets: offsets.collect() };
+            let step = TransactionStep::Offsets(by, over, offsets);
+            return vec![submit(Command::Transaction(TransactionRequest { id, step }))];
+        }
+        let operations = allowed.map(|(stream, Committed { offset, leader_epoch, note })| {
+            let (group, next_seq) = (group.clone(), offset.map(seq_of_offset));
+            let action = Action::Commit { group, generation, next_seq, note, leader_epoch };
+            Operation { stream_id: stream_ids.get(&stream).copied(), stream, action }
+        });
+        let operations = Vec::from_iter(operations);
+        operations
+            .chunks(OPERATIONS_MAX)
+            .map(|chunk| submit(Command::Operations(chunk.into())))
+            .collect()
+    }
+}
+
+impl<N: Node> Host<N> {
+    /// Makes a change, and returns the streams in which it has failed.
+    ///
+    /// # Errors
+    /// Returns the code for a deletion that has failed as a whole. A commit fails stream by stream.
+    pub async fn change_offsets(
+        self: &Arc<Self>,
+        client: &dyn Client,
+        mut change: OffsetChange,
+    ) -> Result<BTreeMap<Name, Code>, Code> {
+        match self.carry_out(client, &mut change).await {
+            Err(code) if change.membership().is_some() => change.fail(|_| Some(code)),
+            ended => ended?,
+        }
+        Ok(change.failed)
+    }
+
+    /// An error is for all that is left of the change.
+    async fn carry_out(
+        self: &Arc<Self>,
+        client: &dyn Client,
+        change: &mut OffsetChange,
+    ) -> Result<(), Code> {
+        if change.left.len() * change.group.as_str().len() > NAMES_BYTES_MAX {
+            client
+                .log(&"the name of a group is too long for so many partitions: send fewer at once");
+            return Err(Code::InvalidCommitOffsetSize);
+        }
+        let deadline = self.deadline();
+        // Most commits need no read barrier: the log checks the ids, and the coordinator the rights of a member.
+        let is_checked = |of: &Membership| of.generation >= 0 || client.rights().may_read("");
+        let mut is_linearizable = !change.membership().is_some_and(is_checked);
+        loop {
+            let facts = self.find(client, is_linearizable, change.look()).await?;
+            if facts.stream_ids.len() < change.left.len()
+                && !std::mem::replace(&mut is_linearizable, true)
+            {
+                continue;
+            }
+            if let Purpose::DeleteGroup = change.purpose {
+                let streams = facts.own_streams.iter().flatten();
+                let untried = streams.filter(|stream| !change.failed.contains_key(*stream));
+                change.left =
+                    untried.map(|stream| (stream.clone(), Committed::default())).collect();
+            } else {
+                change.fail(|stream| {
+                    (!facts.stream_ids.contains_key(stream))
+                        .then_some(Code::UnknownTopicOrPartition)
+                });
+            }
+            if change.membership().is_some() && change.left.is_empty() {
+                return Ok(());
+            }
+            match self.attempt(client, change, facts, deadline).await? {
+                Attempt::Done => return Ok(()),
+                Attempt::Partial => {}
+                Attempt::Outdated if self.node.now() >= deadline => {
+                    return Err(Code::NotCoordinator);
+                }
+                Attempt::Outdated => {
+                    self.node.sleep(BACKOFF).await;
+                    is_linearizable = true;
+                    if !self.settles_as_leader().await {
+                        return Err(Code::NotCoordinator);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Tries the rest of a change once.
+    async fn attempt(
+        self: &Arc<Self>,
+        client: &dyn Client,
+        change: &mut OffsetChange,
+        facts: Facts,
+        deadline: Duration,
+    ) -> Result<Attempt, Code> {
+        let Facts { in_log, stream_ids, topic_ids, own_streams } = facts;
+        let (ask, transaction) = match change.purpose.clone() {
+            Purpose::Commit(of) => (Ask::Commit(of, topic_ids), None),
+            Purpose::CommitPending(of, by) => (Ask::CommitPending(of, topic_ids), Some(by)),
+            Purpose::DeleteOffsets => (Ask::DeleteOffsets(topic_ids.into_keys().collect()), None),
+            Purpose::DeleteGroup => (Ask::Delete, None),
+        };
+        let write = Write {
+            group: change.group.clone(),
+            rights: client.rights(),
+            offsets: change.left.clone(),
+            stream_ids,
+            transaction,
+            deletes_group: matches!(ask, Ask::Delete) && own_streams.is_none(),
+            deadline,
+        };
+        let call = Call { group: change.group.to_string(), rights: client.rights(), in_log, ask };
+        let (permit, requests) = match self.call(call, Some(Box::new(write))).await {
+            Outcome::Written(permit, requests) => (permit, requests),
+            Outcome::Answered(answer) => {
+                let code = refusal_code(client, change.group.as_str(), answer);
+                return if code == Code::NotCoordinator {
+                    Ok(Attempt::Outdated)
+                } else {
+                    Err(code)
+                };
+            }
+        };
+        let recreated = permit.refused.iter().find(|(_, code)| **code == Code::IllegalGeneration);
+        if let Some((topic, _)) = recreated {
+            client.log(&format_args!(
+                "the topic {topic} was created again, so the group {:?} must join again before it commits",
+                shortened(change.group.as_str())
+            ));
+        }
+        change.fail(|stream| permit.refused.get(stream.split().0).copied());
+        for request in requests {
+            if let Err(failure) = request.await {
+                return change.note_failure(client, &failure);
+            }
+            (0..OPERATIONS_MAX).for_each(|_| drop(change.left.pop_first()));
+        }
+        Ok(Attempt::Done)
+    }
+}
