@@ -13,6 +13,8 @@
 //! ```
 //! This crate uses no real clock, socket, file, thread or hash map.
 
+#[cfg(not(target_family = "wasm"))]
+pub mod broker;
 mod clock;
 mod flight;
 pub mod history;

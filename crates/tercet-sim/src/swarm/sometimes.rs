@@ -128,6 +128,7 @@ pub const RARE_WITH_GROUPS: &[&str] = &[
     "a commit of a member",
     "an assignment given",
     "a store of a group failed",
+    "an attempt to change offsets failed",
     "a stable group loaded",
     "a group loaded before its assignments",
     "a group loaded while its members join",

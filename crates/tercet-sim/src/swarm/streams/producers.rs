@@ -6,7 +6,7 @@
 //!  connection 2, to n3        B  C  D     B is a repetition, and gets its first number again
 //! ```
 //! Beside that they send single requests that nobody repeats: stray copies of batches, commits of offsets, and
-//! changes of the topics. The oracle checks every answer.
+//! changes of the topics. The oracle checks every answer. Each connection has the server's [`Pipeline`].
 //!
 //! The oracle learns only the client and the label of a request from its entry, and these name no stream. So
 //! no two partitions of a producer share an epoch, and each unnamed attempt has a client name of its own.
@@ -14,6 +14,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use tercet_kafka::Code;
+use tercet_kafka::pipeline::{Gaps, Pipeline, Placed};
 use tercet_raft::{NodeId, Random, Time};
 use tercet_replica::{
     Action, ClientName, Command, Name, NewRecord, Operation, Order, RecordBatch, Request,
@@ -56,6 +58,7 @@ struct Shared {
     attempts: BTreeMap<OpId, (u64, Request, u64)>,
     /// The last number that a connection or an unnamed attempt has got.
     serial: u64,
+    gaps: Gaps,
     pause_ms: u64,
 }
 
@@ -94,11 +97,12 @@ struct Partition {
 
 #[derive(Debug)]
 struct Connection {
-    id: u64,
     to: NodeId,
-    next_number: u64,
-    /// An attempt for each of the first open batches, with its answer if that has come early.
-    in_flight: VecDeque<(OpId, Option<Answer>)>,
+    pipeline: Pipeline,
+    /// The attempts that the node has not answered yet, each with its outcome if that has come early.
+    in_flight: VecDeque<(OpId, Placed, Option<Answer>)>,
+    /// The responses that the producer has missed, from a refusal on. It goes on sending until its timeout.
+    missed: usize,
     /// The last attempt for the topic that is never deleted.
     last_sent: Option<Label>,
     timeout_at: Time,
@@ -113,7 +117,13 @@ impl Producers {
         let requests = Requests::new(random);
         Self {
             producers,
-            shared: Shared { requests, attempts: BTreeMap::new(), serial: 0, pause_ms },
+            shared: Shared {
+                requests,
+                attempts: BTreeMap::new(),
+                serial: 0,
+                gaps: Gaps::default(),
+                pause_ms,
+            },
         }
     }
 
@@ -155,7 +165,7 @@ impl Producers {
             oracle.check_attempt((op, &request, before), &answer, world)?;
             rare_state(&request, &answer).into_iter().for_each(|state| watch.count(state));
             let producer = self.producers.iter_mut().find(|it| it.id == id).expect("it stays");
-            producer.take_answer(op, &request, answer, world.now());
+            producer.take_answer(op, &request, answer, world.now(), &mut self.shared);
         }
         Ok(())
     }
@@ -245,7 +255,7 @@ impl Producer {
         oracle: &mut Oracle,
     ) {
         let now = world.now();
-        let is_late = |it: &mut Connection| !it.in_flight.is_empty() && it.timeout_at <= now;
+        let is_late = |open: &mut Connection| open.unanswered() > 0 && open.timeout_at <= now;
         if self.connection.take_if(is_late).is_some() {
             self.timeout = (self.timeout * 2).min(TIMEOUT.1);
         } else if makes_more && shared.chance(4) {
@@ -253,24 +263,23 @@ impl Producer {
         }
         let mut connection = self.connection.take().unwrap_or_else(|| self.connect(shared, world));
         let route = (self.id, connection.to);
+        let term = world.status(connection.to).map(|raft| raft.hard_state.term.0);
         let mut singles = self.prerequisites(shared);
         if makes_more && !self.must_register {
             for _ in 0..shared.any_of(IN_FLIGHT_MAX - self.open.len() + 1) {
                 self.make_batch(shared, oracle);
             }
-            let term = world.status(connection.to).map(|raft| raft.hard_state.term.0);
             singles.extend(self.draw_single(term, shared, oracle));
         }
         let singles = singles.into_iter().map(|request| shared.attempt(request)).collect();
         shared.send(route, singles, world, oracle);
-        if connection.in_flight.is_empty() {
-            (connection.next_number, connection.timeout_at) = (0, now.after(self.timeout));
+        if connection.unanswered() == 0 {
+            connection.timeout_at = now.after(self.timeout);
         }
-        let mut attempts = Vec::new();
-        for (at, batch) in self.open.iter().skip(connection.in_flight.len()) {
-            let order = Order { term: None, place: Some((connection.id, connection.next_number)) };
-            let attempt = shared.attempt(Request { order, ..batch.clone() });
-            connection.next_number += 1;
+        let (mut attempts, mut places) = (Vec::new(), Vec::new());
+        for (at, batch) in self.open.iter().skip(connection.unanswered()) {
+            let mut attempt = shared.attempt(batch.clone());
+            places.push(connection.pipeline.place(&mut attempt, term.unwrap_or(0)));
             if !self.is_idempotent {
                 oracle.delivery.expect_after(connection.last_sent.clone(), &attempt);
                 // A batch for a deleted topic is refused, and holds up no other.
@@ -281,7 +290,9 @@ impl Producer {
             attempts.push(attempt);
         }
         let ops = shared.send(route, attempts, world, oracle);
-        connection.in_flight.extend(ops.into_iter().map(|op| (op, None)));
+        connection
+            .in_flight
+            .extend(ops.into_iter().zip(places).map(|(op, placed)| (op, placed, None)));
         self.connection = Some(connection);
     }
 
@@ -289,9 +300,9 @@ impl Producer {
         let known = self.leader.take().or_else(|| leader(world).filter(|_| shared.chance(60)));
         let ids = world.node_ids();
         Connection {
-            id: shared.new_serial(),
+            pipeline: Pipeline::new(shared.new_serial()),
             to: known.unwrap_or_else(|| ids[shared.any_of(ids.len())]),
-            next_number: 0,
+            missed: 0,
             in_flight: VecDeque::new(),
             last_sent: None,
             timeout_at: world.now(),
@@ -398,7 +409,14 @@ impl Producer {
         })
     }
 
-    fn take_answer(&mut self, op: OpId, request: &Request, answer: Answer, now: Time) {
+    fn take_answer(
+        &mut self,
+        op: OpId,
+        request: &Request,
+        answer: Answer,
+        now: Time,
+        shared: &mut Shared,
+    ) {
         match (&request.command, &answer) {
             (Command::Register { .. }, Answer::Submitted(_)) => self.must_register = false,
             (Command::Register { .. }, _) => self.connection = None,
@@ -406,36 +424,52 @@ impl Producer {
             _ => {}
         }
         let Some(connection) = &mut self.connection else { return };
-        let Some(slot) = connection.in_flight.iter_mut().find(|(own, _)| *own == op) else {
+        let Some(slot) = connection.in_flight.iter_mut().find(|(own, ..)| *own == op) else {
             return;
         };
-        slot.1 = Some(answer);
+        slot.2 = Some(answer);
         // A connection delivers its answers in the order of the requests.
-        while let Some(answer) = connection.in_flight.front_mut().and_then(|it| it.1.take()) {
-            let Answer::Submitted(done) = answer else { return self.disconnect(answer) };
-            connection.in_flight.pop_front();
+        while let Some((_, placed, Some(answer))) =
+            connection.in_flight.pop_front_if(|(.., answer)| answer.is_some())
+        {
+            if let Answer::Refused { leader, .. } = answer {
+                self.leader = leader;
+            }
+            let produced =
+                match (placed.answer(answer.into_outcome(), &shared.gaps), connection.missed) {
+                    (Ok(produced), 0) => produced,
+                    (Err(refused), 0) if !refused.ends_connection || shared.chance(80) => {
+                        return self.disconnect(refused.refusal.code);
+                    }
+                    _ => {
+                        connection.missed += 1;
+                        continue;
+                    }
+                };
             let (at, batch) = self.open.pop_front().expect("an attempt is for an open batch");
-            let end = done.results.first().map(|first| first + batch.record_count() as u64);
-            self.partitions[at].acknowledged_end = end;
+            self.partitions[at].acknowledged_end =
+                Some(produced.offset + 1 + batch.record_count() as u64);
             (self.timeout, connection.timeout_at) = (TIMEOUT.0, now.after(TIMEOUT.0));
         }
     }
 
-    /// Ends the connection, whose first open batch has got this answer.
-    fn disconnect(&mut self, answer: Answer) {
+    /// Ends the connection, whose first open batch has got this code.
+    fn disconnect(&mut self, code: Code) {
         self.connection = None;
-        let Answer::Refused { why, leader } = answer else { return };
-        self.leader = leader;
-        let SubmitError::Stream(StreamError { stream, why }) = why else { return };
         let at = self.open[0].0;
-        if why == StreamRefusal::NotFound {
-            self.missing = stream.partition(0);
-        } else if matches!(why, StreamRefusal::OutOfOrder { .. })
-            && !self.partitions[at].is_lasting()
-        {
+        if code == Code::UnknownTopicOrPartition {
+            self.missing = self.partitions[at].stream.partition(0);
+        } else if code == Code::OutOfOrderSequenceNumber && !self.partitions[at].is_lasting() {
             // The topic was deleted between two batches, and the new one begins with the later of them.
             self.raise_epoch(at);
         }
+    }
+}
+
+impl Connection {
+    /// Returns how many of the first open batches were sent on it.
+    fn unanswered(&self) -> usize {
+        self.missed + self.in_flight.len()
     }
 }
 

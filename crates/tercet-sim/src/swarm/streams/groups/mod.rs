@@ -1,7 +1,7 @@
-//! Consumer groups among all faults. The coordinator is the production one, and each node has its own.
+//! Consumer groups among all faults. The coordinator and its host are those of the server, and each node has its own.
 //!
 //! ```text
-//!  members.rs ── calls, late or lost ──► host.rs: Coordinator ── stores, commits, loads ──► replica
+//!  members.rs ── calls, late or lost ──► process.rs: Host ────── stores, commits, loads ──► replica
 //!       ▲                                   │         │                                        │
 //!       └───── answers, or none ────────────┤     causes.rs: has each                          ▼
 //!                                           │     store a reason?                           oracle
@@ -11,8 +11,8 @@
 
 mod causes;
 mod history;
-mod host;
 mod members;
+mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,8 +22,8 @@ use tercet_raft::{Invariant, NodeId, Profile, Random, Time, Violation};
 use tercet_wal::CrashSurvival;
 
 use self::history::History;
-use self::host::{Context, Host, Reply};
 use self::members::{Member, SESSION_TIMEOUTS};
+use self::process::{Context, Process, Reply};
 use super::PATIENCE;
 use super::oracle::{Oracle, ensure};
 use crate::swarm::faults::leader;
@@ -59,7 +59,7 @@ struct Envelope {
 pub(super) struct Groups {
     random: Random,
     members: Vec<Member>,
-    hosts: BTreeMap<NodeId, Host>,
+    processes: BTreeMap<NodeId, Process>,
     envelopes: Vec<Envelope>,
     history: History,
     initial_delay: Duration,
@@ -84,7 +84,7 @@ impl Groups {
         }
         Some(Self {
             members,
-            hosts: BTreeMap::new(),
+            processes: BTreeMap::new(),
             envelopes: Vec::new(),
             history: History::default(),
             initial_delay: Duration::from_millis(random.below(3) * 100),
@@ -120,19 +120,25 @@ impl Groups {
         let mut replies = Vec::new();
         for id in world.node_ids() {
             let life = world.life(id);
-            if self.hosts.get(&id).is_some_and(|host| host.life != life || !world.is_up(id)) {
-                self.hosts.remove(&id).into_iter().for_each(|host| host.end(world));
+            if self.processes.get(&id).is_some_and(|process| !process.broker.is_alive(world)) {
+                self.processes
+                    .remove(&id)
+                    .into_iter()
+                    .for_each(|process| process.broker.end(world));
             }
             if !world.is_up(id) || world.is_paused(id) {
                 continue;
             }
-            let host =
-                self.hosts.entry(id).or_insert_with(|| Host::new(id, life, self.initial_delay));
+            let process = self
+                .processes
+                .entry(id)
+                .or_insert_with(|| Process::start(world, id, self.initial_delay));
             let arrived = self.envelopes.extract_if(.., |it| it.to.0 == id && it.due <= now);
             let calls = arrived.filter(|it| it.to.1 == life).map(|it| (it.from, it.call)).collect();
             let (history, serial, replies) = (&mut self.history, &mut self.serial, &mut replies);
-            let context = &mut Context { world, oracle, watch, history, serial, replies };
-            host.act(context, calls, |it| self.members[it.member].has_closed(it.serial))?;
+            let context = &mut Context { oracle, watch, history, serial, replies };
+            process
+                .act(world, context, calls, |it| self.members[it.member].has_closed(it.serial))?;
         }
         self.history.follow(oracle, watch)?;
         for (Caller { member, serial }, reply) in replies {
@@ -198,7 +204,7 @@ impl SimulationRun<'_> {
             self.watch.count("a group outlived its leader");
         }
         let groups = self.clients().groups.take().expect("the run has groups");
-        groups.hosts.into_values().for_each(|host| host.end(&mut self.world));
+        groups.processes.into_values().for_each(|process| process.broker.end(&mut self.world));
         self.agree()
     }
 
