@@ -21,6 +21,7 @@ pub mod describe_cluster;
 pub mod describe_configs;
 pub mod describe_groups;
 pub mod describe_log_dirs;
+pub mod describe_producers;
 pub mod describe_transactions;
 pub mod elect_leaders;
 pub mod end_txn;
@@ -124,6 +125,8 @@ requests! {
         => [(String, Topics<()>)] -> (result: Result<Topics<Code>, Code>);
     DescribeCluster = 60, 0..=1, 0, describe_cluster
         => [(cluster::DescribeCluster)] -> (result: Result<cluster::Metadata, Refusal>);
+    DescribeProducers = 61, 0..=0, 0, describe_producers
+        => [(Topics<()>)] -> (described: describe_producers::Described);
     DescribeTransactions = 65, 0..=0, 0, describe_transactions
         => [(Vec<String>)] -> (results: Vec<(String, Result<transactions::Description, Code>)>);
     ListTransactions = 66, 0..=1, 0, list_transactions
@@ -134,7 +137,7 @@ requests! {
 pub(crate) const LACKING: &[(&str, &[(i16, &str)])] = &[
     (
         "no transaction can hang in one partition: see and abort them with tercet transactions",
-        &[(27, "WriteTxnMarkers"), (61, "DescribeProducers")],
+        &[(27, "WriteTxnMarkers")],
     ),
     (
         "there are no ACLs: limit a client with tercet token --may and --prefix",

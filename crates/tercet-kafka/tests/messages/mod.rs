@@ -216,6 +216,7 @@ impl Case {
             Api::TxnOffsetCommit => self.txn_offset_commit(),
             Api::ListTransactions => self.list_transactions(),
             Api::DescribeTransactions => self.describe_transactions(),
+            Api::DescribeProducers => self.describe_producers(),
             Api::DescribeConfigs => self.describe_configs(),
             Api::AlterConfigs => self.alter_configs(),
             Api::SaslAuthenticate => self.sasl_authenticate(),

@@ -1,7 +1,8 @@
 //! The cases for the requests of transactional producers, and for those that list them.
 
+use tercet_kafka::requests::describe_producers::Described;
 use tercet_kafka::transactions::{self as ours, Init, Transactor};
-use tercet_streams::ProducerEpoch;
+use tercet_streams::{ProducerEpoch, ProducerInfo};
 
 use super::*;
 
@@ -183,6 +184,48 @@ impl Case {
             Response::ListTransactions(Err(Code::CoordinatorNotAvailable)),
             make!(ListTransactionsResponse { error_code: 15 }),
         );
+    }
+
+    pub(super) fn describe_producers(&mut self) {
+        let wanted = make!(describe_producers_request::TopicRequest {
+            name: text("t"),
+            partition_indexes: vec![3]
+        });
+        self.reads(
+            make!(DescribeProducersRequest { topics: vec![wanted] }),
+            Request::DescribeProducers(topic([()])),
+        );
+        let producer = make!(describe_producers_response::ProducerState {
+            producer_id: PRODUCER,
+            producer_epoch: 6,
+            last_sequence: 9,
+            last_timestamp: 480,
+            coordinator_epoch: -1,
+            current_txn_start_offset: 70
+        });
+        let partitions = vec![
+            make!(describe_producers_response::PartitionResponse {
+                partition_index: 3,
+                error_message: None,
+                active_producers: vec![producer]
+            }),
+            make!(describe_producers_response::PartitionResponse {
+                partition_index: 4,
+                error_code: REFUSED,
+                error_message: Some(text("why"))
+            }),
+        ];
+        let topics =
+            vec![make!(describe_producers_response::TopicResponse { name: text("t"), partitions })];
+        let ours = ProducerInfo {
+            id: 77,
+            epoch: 6,
+            last_sequence: Some(9),
+            idle_ms: 20,
+            open_seq: Some(71),
+        };
+        let ours = Described { topics: topic([Ok(vec![ours]), Err(refusal())]), time_ms: 500 };
+        self.writes(Response::DescribeProducers(ours), make!(DescribeProducersResponse { topics }));
     }
 
     pub(super) fn describe_transactions(&mut self) {

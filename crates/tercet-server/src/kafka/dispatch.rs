@@ -47,6 +47,9 @@ impl Client {
             Request::DescribeTransactions(ids) => {
                 Response::DescribeTransactions(self.describe_transactions(ids).await)
             }
+            Request::DescribeProducers(topics) => {
+                Response::DescribeProducers(self.describe_producers(topics).await)
+            }
             Request::Fetch(request) => Response::Fetch(self.fetch(request, header.version).await),
             Request::ListOffsets(isolation, seeks) => {
                 Response::ListOffsets(self.list_offsets(isolation, seeks).await)
@@ -142,6 +145,7 @@ impl Client {
             Request::ListTransactions(_) | Request::DescribeTransactions(_) => {
                 self.weigh(transactions_memory).await
             }
+            Request::DescribeProducers(_) => self.weigh(transactions::producers_memory).await,
             _ => 0,
         }
     }

@@ -3,18 +3,22 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use tercet_client::{ApiError, Reason, random_u64};
+use tercet_client::{ApiError, random_u64};
+use tercet_kafka::requests::describe_producers::Described;
 use tercet_kafka::transactions::{Description, Filter, Init, Listed, STATES, Transactor};
 use tercet_kafka::{Code, OLD_CONNECTION, Refusal, Response, Topics};
 use tercet_replica::{
-    Catalog, Command, Name, ProducerEpoch, Request, Submitted, TransactionInfo, TransactionPhase,
-    TransactionRefusal, TransactionRequest, TransactionStep,
+    Catalog, Name, ProducerEpoch, Submitted, Table, TransactionInfo, TransactionPhase,
+    TransactionRequest, TransactionStep,
 };
-use tercet_text::shortened;
 
-use super::{BARRIER_TIMEOUT, Client, Port, Reply, distinct, map_partitions, partitions};
+use super::{
+    BARRIER_TIMEOUT, Client, Port, Reply, distinct, map_partitions, no_such_partition, partitions,
+    remove_repeated_partitions,
+};
+use crate::command::steps::millis;
 use crate::security::{Right, Scope};
 use crate::service::rights;
 
@@ -86,6 +90,11 @@ fn description_of(info: &TransactionInfo) -> Description {
         begun_ms: (info.phase == TransactionPhase::Open).then_some(info.since_ms.1),
         topics: topics.into_iter().map(|(topic, all)| (topic.to_owned(), all)).collect(),
     }
+}
+
+/// Returns the most memory for describing producers. The catalog has 32 bytes or more for each in a partition.
+pub(super) fn producers_memory(catalog: &Catalog) -> usize {
+    5 * catalog.room(Table::Producers).used + 16 * catalog.room(Table::Transactions).used
 }
 
 impl Client {
@@ -204,6 +213,23 @@ impl Client {
         };
         let ids = all.iter().filter(|_| leads).filter(is_wanted).map(entry).collect();
         Ok(Listed { unknown_states, ids })
+    }
+
+    pub(super) async fn describe_producers(&self, mut topics: Topics<()>) -> Described {
+        remove_repeated_partitions(&mut topics);
+        let streams = self.streams(Right::Read, topics);
+        let names = Vec::from_iter(partitions(&streams).flatten().map(|(name, ())| name.clone()));
+        let look = move |catalog: &Catalog, log_ms| catalog.producers_of(&names, log_ms);
+        let mut found =
+            self.node().inspect_with_time(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        let topics = map_partitions(streams, |_, _, stream| {
+            let (name, ()) = stream?;
+            let found = found
+                .as_mut()
+                .map_err(|_| Code::NotLeaderOrFollower.because("no leader confirms this node"))?;
+            found.remove(&name).ok_or_else(no_such_partition)
+        });
+        Described { topics, time_ms: millis(UNIX_EPOCH.elapsed().unwrap_or_default()) }
     }
 
     pub(super) async fn describe_transactions(

@@ -1,4 +1,4 @@
-//! Views of the topics and the consumers in a catalog. Unlike a [`StreamInfo`](crate::StreamInfo), they copy
+//! Views of the topics, consumers and producers in a catalog. Unlike a [`StreamInfo`](crate::StreamInfo), they copy
 //! no offsets that were not asked for.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tercet_wal::Entry;
 
 use super::consumers::{Offset, Row};
-use super::{Catalog, Room, Stream};
+use super::{Catalog, Stream, Written};
 use crate::format::{Body, Span, has_new_records};
 use crate::{ConsumerName, Name, Position, Retention, StreamInfo};
 
@@ -73,6 +73,21 @@ pub struct OffsetInfo<'a> {
     pub leader_epoch: Option<u32>,
     /// Whether a group may have committed it. That is true of all offsets from before cluster version 4.
     pub is_of_group: bool,
+}
+
+/// A producer that has written to a stream.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ProducerInfo {
+    /// Its id.
+    pub id: u64,
+    /// The epoch of its last batch there.
+    pub epoch: u16,
+    /// Its own number for its last record there; `None` if only its open transaction is remembered.
+    pub last_sequence: Option<u32>,
+    /// The log time since its last batch for any stream, or else since that transaction began.
+    pub idle_ms: u64,
+    /// The first record of its open transaction there.
+    pub open_seq: Option<u64>,
 }
 
 impl<'a> ConsumerInfo<'a> {
@@ -238,6 +253,44 @@ impl Catalog {
     ) -> impl Iterator<Item = ConsumerInfo<'_>> + use<'_> {
         let rows = self.consumers.rows.range::<str, _>((from, Bound::Unbounded));
         rows.map(|(name, row)| ConsumerInfo { name, row, catalog: self })
+    }
+
+    /// Describes the producers of those of these streams that exist, at a log time.
+    pub fn producers_of(&self, streams: &[Name], log_ms: u64) -> BTreeMap<Name, Vec<ProducerInfo>> {
+        let ids = streams.iter().filter_map(|stream| self.id_of(stream.as_str()));
+        let mut found = BTreeMap::from_iter(ids.map(|id| (id, Vec::new())));
+        let mut open = BTreeMap::new();
+        for ((client, _), transaction) in &self.transactions.by_key {
+            let state = &transaction.state;
+            let key = |stream| (stream, state.holder.producer(), client);
+            open.extend(transaction.written().map(|(stream, seq)| (key(stream), (seq, state))));
+        }
+        for ((client, id), producer) in &self.producers.by_key {
+            for window in &producer.windows {
+                let Some(list) = found.get_mut(&window.stream) else { continue };
+                let [Written { first, count, .. }, ..] = window.batches;
+                list.push(ProducerInfo {
+                    id: *id,
+                    epoch: window.epoch,
+                    last_sequence: Some(first.wrapping_add(count).wrapping_sub(1) % (1 << 31)),
+                    idle_ms: log_ms.saturating_sub(producer.used_ms),
+                    open_seq: open.remove(&(window.stream, *id, client)).map(|(seq, _)| seq),
+                });
+            }
+        }
+        // A full table may have forgotten the producer of an open transaction.
+        for ((stream, id, _), (seq, state)) in open {
+            let Some(list) = found.get_mut(&stream) else { continue };
+            let (epoch, idle_ms) = (state.holder.epoch(), log_ms.saturating_sub(state.since_ms.0));
+            list.push(ProducerInfo {
+                id,
+                epoch,
+                last_sequence: None,
+                idle_ms,
+                open_seq: Some(seq),
+            });
+        }
+        found.into_iter().map(|(id, list)| (self.streams[&id].name.clone(), list)).collect()
     }
 
     /// Returns the streams to which an entry appends, each with the number of its records. It leaves out those

@@ -134,6 +134,10 @@ fn an_operator_sees_and_aborts_a_transaction() {
         let described = ask(cluster, leader, (65, 0), b"\x02\x02p\0")?;
         ensure!(described.contains("\x02p\x08Ongoing"), "{described:?}");
         ensure!(described.contains("\x02a\x02\0\0\0\0"), "partition 0 of a: {described:?}");
+        // `DescribeProducers` of that partition: one producer, whose transaction is open from offset 0.
+        let producers = ask(cluster, leader, (61, 0), b"\x02\x02a\x02\0\0\0\0\0\0")?;
+        ensure!(producers.contains("\x02a\x02\0\0\0\0\0\0\0\x02"), "{producers:?}");
+        ensure!(producers.ends_with(&"\0".repeat(8 + 4)), "{producers:?}");
         soon(|| says(&format!("explain {nodes}"), 0, "The transaction of \"p\" has been open"))?;
         says(&format!("transactions abort q {nodes}"), 1, "has no open transaction")?;
         says(&format!("transactions abort p {nodes}"), 0, "is aborted")?;

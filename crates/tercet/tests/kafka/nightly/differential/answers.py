@@ -12,7 +12,7 @@ KEYS = ["name", "topic", "partition_index", "index", "member_id", "transactional
 # A broker chooses these, so they are numbered in the order in which they appear.
 CHOSEN = {"topic_id": "topic", "producer_id": "producer", "producer_epoch": "epoch"}
 CHOSEN |= {"member_id": "member", "leader": "member"}
-TIMES = {"timestamp", "log_append_time_ms", "transaction_start_time_ms"}
+TIMES = {"timestamp", "log_append_time_ms", "transaction_start_time_ms", "last_timestamp"}
 
 
 class Normaliser:

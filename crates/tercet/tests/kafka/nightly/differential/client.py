@@ -26,7 +26,7 @@ RETRIABLE = {
     "NOT_LEADER_OR_FOLLOWER",
 }
 OFFSETS = {"offset", "base_offset", "log_start_offset", "last_stable_offset"}
-OFFSETS |= {"low_watermark", "high_watermark"}
+OFFSETS |= {"low_watermark", "high_watermark", "current_txn_start_offset"}
 TOPIC_RESOURCE = 2
 # No session or transaction times out during a sequence.
 LONG_MS = 600_000
@@ -371,3 +371,7 @@ class Client:
 
     def list_txns(self, by="p", **more):
         return self.request("ListTransactions", more, producer_id_filters=[self.producers[by].id])
+
+    def describe_producers(self, topic="t", partition=0, **more):
+        fields = {"name": self.prefix + topic, "partition_indexes": [partition]}
+        return self._to_counts(topic, partition, self.request("DescribeProducers", more, **fields))

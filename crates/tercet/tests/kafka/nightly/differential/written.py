@@ -326,6 +326,21 @@ def search_among_aborted_records(both):
 
 
 @sequence
+def producers_of_a_partition(both):
+    begin(both)
+    both.describe_producers()
+    both.describe_producers(partition=9)
+    both.describe_producers("u")
+    for commits in [True, False]:
+        both.add_to_txn()
+        both.produce(by="p")
+        both.produce(by="p")
+        both.describe_producers()
+        both.end_txn(committed=commits)
+        both.describe_producers()
+
+
+@sequence
 def fencing(both):
     begin(both)
     both.produce(by="p")
