@@ -5,6 +5,7 @@ mod compaction;
 mod corrupt;
 mod full;
 mod outages;
+mod scripts;
 mod times;
 mod transactions;
 

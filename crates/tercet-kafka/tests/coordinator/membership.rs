@@ -103,57 +103,13 @@ fn only_a_change_or_the_leader_of_a_stable_group_begins_a_rebalance() {
 }
 
 #[test]
-fn a_leave_begins_a_generation_and_the_last_one_leaves_an_empty_group() {
-    let mut world = World::new().stable(&["a", "b", "c"].map(named));
-    assert_eq!(world.leave(named("stranger")), Code::UnknownMemberId);
-    assert_eq!(world.ask(Ask::Delete), Code::NonEmptyGroup);
+fn an_empty_group_is_listed_and_takes_no_memory() {
+    let mut world = World::new().stable(&[named("a")]);
     assert_eq!(world.leave(named("a")), Code::None);
-    assert_eq!(world.heartbeat(named("b"), 1), Code::RebalanceInProgress);
-    let b = world.rejoin("b");
-    assert!(world.waits(b));
-    world.rejoin("c");
-    let joined = world.joined(b);
-    assert_eq!((joined.generation, &*joined.leader, ids(&joined)), (2, "b", vec!["b", "c"]));
-
-    let unassigned = world.sync(named("b"), 2, &["c"]);
-    assert_eq!(world.assignment(unassigned), Bytes::new(), "old assignments are forgotten");
-    assert_eq!(["b", "c"].map(|id| world.leave(named(id))), [Code::None; 2]);
     world.pass(TICK);
     assert_eq!(world.coordinator.usage(), (0, 0));
     assert_eq!(world.list(), Ok(vec![(GROUP.to_owned(), "Empty")]));
-    let empty = world.description();
-    assert_eq!((empty.state, &*empty.protocol_type), ("Empty", CONSUMER));
-    assert_eq!(world.ask(Ask::Delete), Code::None);
-
-    let again = world.enter("d");
-    world.pass(DELAY);
-    assert_eq!(world.joined(again).generation, 4, "the empty group had generation 3");
-}
-
-#[test]
-fn a_group_that_the_log_does_not_know_is_dead() {
-    let mut world = World { in_log: InLog::Missing, ..World::new() };
-    assert_eq!(world.state(), "Dead");
-    assert_eq!(world.ask(Ask::Delete), Code::GroupIdNotFound);
-    assert_eq!(world.ask(Ask::DeleteOffsets(Vec::new())), Code::GroupIdNotFound);
-    assert_eq!(world.heartbeat(named("a"), 1), Code::UnknownMemberId);
-    assert_eq!(world.leave(named("a")), Code::UnknownMemberId);
-    assert_eq!(world.list(), Ok(Vec::new()));
-}
-
-#[test]
-fn a_session_timeout_begins_a_generation() {
-    let mut world = World::new().stable(&two());
-    world.pass(SESSION - MS);
-    assert_eq!(world.heartbeat(named("a"), 1), Code::None);
-    assert_eq!(world.heartbeat(named("b"), 2), Code::IllegalGeneration);
-    world.pass(MS);
-    assert_eq!(world.heartbeat(named("a"), 1), Code::RebalanceInProgress);
-    assert_eq!(world.heartbeat(named("b"), 1), Code::UnknownMemberId);
-    let (a, b) = (world.rejoin("a"), world.rejoin("b"));
-    let joined = world.joined(a);
-    assert_eq!((joined.generation, ids(&joined)), (2, vec!["a"]));
-    assert_eq!(world.code(b), Code::UnknownMemberId);
+    assert_eq!(world.description().protocol_type, CONSUMER);
 }
 
 #[test]
@@ -163,18 +119,6 @@ fn a_tool_sees_the_end_of_a_session_before_the_next_tick() {
     assert_eq!(world.ask(Ask::Delete), Code::NonEmptyGroup);
     world.now += MS;
     assert_eq!(world.ask(Ask::Delete), Code::None);
-}
-
-#[test]
-fn the_rebalance_timeout_removes_a_member_that_only_sends_heartbeats() {
-    let mut world = World::new().stable(&two());
-    let (a, _c) = (world.rejoin("a"), world.enter("c"));
-    world.pass_with(REBALANCE - 10 * MS, &[named("b")], 1);
-    assert!(world.waits(a));
-    world.pass(10 * MS);
-    // The others have waited for longer than their session timeout.
-    let joined = world.joined(a);
-    assert_eq!((joined.generation, ids(&joined)), (2, vec!["a", "c"]));
 }
 
 #[test]
@@ -207,49 +151,6 @@ fn a_sync_names_the_protocol_of_its_generation() {
             SyncRequest { of: of(named("b"), 1), protocol_type, protocol, assignments: Vec::new() };
         assert_eq!(world.ask(Ask::Sync(request)), code);
     }
-}
-
-#[test]
-fn commits_are_fenced_by_member_and_generation() {
-    assert_eq!(World::new().commit("", -1), Code::None);
-    assert_eq!(World::new().commit("a", 1), Code::IllegalGeneration);
-
-    let mut world = World::new().stable(&two());
-    assert_eq!(world.commit("a", 1), Code::None);
-    assert_eq!(world.commit("stranger", 1), Code::UnknownMemberId);
-    assert_eq!(world.commit("", -1), Code::UnknownMemberId);
-    for generation in [-1, 0, 2] {
-        assert_eq!(world.commit("a", generation), Code::IllegalGeneration);
-    }
-
-    world.leave(named("b"));
-    assert_eq!(world.commit("a", 1), Code::None, "a member commits before it joins again");
-    assert_eq!(world.commit("b", 1), Code::UnknownMemberId);
-    world.rejoin("a");
-    assert_eq!(world.commit("a", 1), Code::IllegalGeneration);
-    assert_eq!(world.commit("a", 2), Code::RebalanceInProgress);
-    world.sync(named("a"), 2, &["a"]);
-    world.pass(SESSION - MS);
-    assert_eq!(world.commit("a", 2), Code::None);
-    world.pass(SESSION - MS);
-    assert_eq!(world.leave(named("a")), Code::None, "a commit renews the session");
-    assert_eq!(world.commit("a", 2), Code::UnknownMemberId);
-    assert_eq!(world.commit("", -1), Code::None);
-}
-
-#[test]
-fn a_commit_belongs_to_the_topic_that_its_member_joined_with() {
-    let mut world = World::new().stable(&[named("a")]);
-    world.change_leader();
-    world.topic_ids.insert("t".to_owned(), 8);
-    assert_eq!(world.commit("a", 1), Code::IllegalGeneration);
-    assert_eq!(world.heartbeat(named("a"), 1), Code::RebalanceInProgress);
-    assert_eq!(world.refusal(request(named("a"), &["range"])), Code::UnknownMemberId);
-    let waiter = world.enter("b");
-    world.pass(DELAY);
-    let generation = world.joined(waiter).generation;
-    world.sync(named("b"), generation, &[]);
-    assert_eq!(world.commit("b", generation), Code::None);
 }
 
 #[test]

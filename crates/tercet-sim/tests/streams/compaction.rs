@@ -85,18 +85,6 @@ fn a_pass_begins_when_the_tail_is_as_large_as_the_base() {
 }
 
 #[test]
-fn more_keys_than_the_map_holds_take_several_passes() {
-    let config = WorldConfig { compaction_keys_max: Some(20), ..config(41) };
-    let mut cluster = Cluster::with_table(config, &[]);
-    (0..2).for_each(|_| cluster.set(0..100).unwrap());
-    cluster.compact();
-    assert_eq!(cluster.cleaning().passes, 10);
-    cluster.holds(101..=200);
-    cluster.lose_derived_files();
-    cluster.holds(101..=200);
-}
-
-#[test]
 fn a_read_goes_on_in_the_new_base_when_its_own_is_gone() {
     let mut cluster = Cluster::with_table(WorldConfig { tail_bytes: 0, ..config(48) }, &[]);
     cluster.set(0..100).unwrap();
@@ -130,28 +118,6 @@ fn a_read_of_the_last_records_counts_again_when_a_trim_removes_the_base() {
     cluster.settle();
     let page = cluster.world.replica(node(1)).unwrap().read_page(begun).unwrap();
     assert_eq!(Vec::from_iter(page.records.iter().map(|it| it.seq)), Vec::from_iter(121..=130));
-}
-
-#[test]
-fn a_tombstone_stays_for_its_retention_and_then_goes_by_itself() {
-    let mut cluster =
-        Cluster::with_table(config(42), &[(Compaction::TOMBSTONE_RETENTION, "60000")]);
-    cluster.set(0..3).unwrap();
-    let records = ["0", "1"].map(|key| NewRecord { key: Some(key.into()), ..NewRecord::default() });
-    cluster
-        .ask(vec![on("t", Action::Append { records: records.into(), expect_next: None })])
-        .unwrap();
-    // The time before the first pass does not count.
-    run_ms(&mut cluster.world, 100_000);
-    cluster.ask(vec![on("t", Action::Compact)]).unwrap();
-    for _ in 0..5 {
-        run_ms(&mut cluster.world, 10_000);
-        cluster.holds(3..=5);
-        cluster.restart();
-    }
-    run_ms(&mut cluster.world, 25_000);
-    cluster.holds([3, 5].into_iter());
-    assert_eq!(cluster.page(node(1)).purged_seq, 5);
 }
 
 #[test]

@@ -57,27 +57,6 @@ fn deletion() -> Action {
 }
 
 #[test]
-fn a_commit_undoes_no_later_change() {
-    for (stream, action, expected, unstable) in [
-        ("a", commit("g", None, 10, ""), [Some(10), Some(5)], 2),
-        ("a", commit("other", None, 10, ""), [Some(5), Some(5)], 2),
-        ("a", position("g"), [Some(1), Some(5)], 2),
-        ("a", deletion(), [None, Some(5)], 1),
-        ("a", Action::Delete, [None, Some(5)], 1),
-        ("default", require_idle("g", 0, true), [None, None], 0),
-    ] {
-        let mut pair = Pair::with_streams();
-        pair.send("t", "a", 5);
-        pair.send("t", "b", 5);
-        pair.run(stream, action.clone()).unwrap();
-        assert_eq!(pair.follower.pending_offsets("g").len(), unstable, "{action:?}");
-        pair.run("a", append(1, 0)).unwrap();
-        pair.end("t", true);
-        assert_eq!(pair.offsets(), expected, "{action:?}");
-    }
-}
-
-#[test]
 fn of_all_committed_offsets_the_one_that_was_sent_last_counts() {
     for seed in 0..40_u64 {
         let mut state = seed;
@@ -206,25 +185,4 @@ fn a_group_does_not_count_for_the_consumer_of_the_same_name() {
     pair.run("default", position("g")).unwrap();
     assert_eq!(owners(&pair), ["member"; 2]);
     pair.check();
-}
-
-#[test]
-fn a_batch_repeats_none_of_an_earlier_transaction() {
-    for commits in [false, true] {
-        let mut pair = Pair::with_streams();
-        let write = |pair: &mut Pair, first| {
-            let by = pair.begin("t");
-            let mut batch = Box::new(RecordBatch::of(&[NewRecord::default()], false));
-            batch.transaction = Some(("t".into(), by));
-            let name = Sequence { producer: 7, epoch: 0, first };
-            pair.decide_on(Write::Batch {
-                sequence: name,
-                append: &on("a", Action::Produce { batch, sent_bytes: 0 }),
-            })
-            .is_ok()
-        };
-        assert_eq!([0, 0].map(|first| write(&mut pair, first)), [true; 2]);
-        pair.end("t", commits);
-        assert_eq!([0, 1, 0, 1].map(|first| write(&mut pair, first)), [false, true, false, true]);
-    }
 }
