@@ -37,7 +37,6 @@ test('a compacted stream shows its true count, and pages across its holes', asyn
   await append(node, [{ stream: 'table', records: range(1, 6001).map(record) }])
   await send(node, 'POST', 'streams/table/compact')
   const { page, failed, close } = await open(`${cluster.page}#streams`)
-  context.after(close)
   await has(page, 'tr', /^table161.*compacted/)
   await page.getByRole('link', { name: 'table' }).click()
   await has(page, 'footer', /offsets 1.199 to 5.999\..*up to 1.199 older/)
@@ -48,6 +47,7 @@ test('a compacted stream shows its true count, and pages across its holes', asyn
   await jump(page, '150')
   await has(page, '*', 'Compaction has removed the record at offset 150 (#151).')
   assert.deepEqual(failed, [])
+  await close()
 })
 
 test('a stream shows what transactions have committed, and says why it shows no more', async context => {
@@ -56,7 +56,6 @@ test('a stream shows what transactions have committed, and says why it shows no 
   await fill(node, 'orders', 1, 3)
   await transact(node, 'orders', 5000, 'abort')
   const { page, failed, close } = await open(`${cluster.page}#stream=orders`)
-  context.after(close)
   await has(page, 'td', 'value 2;')
   await has(page, 'dd', /up to 5.003/)
   await jump(page, '150')
@@ -71,6 +70,7 @@ test('a stream shows what transactions have committed, and says why it shows no 
   await has(page, 'dd', /up to 5.005/)
   assert.doesNotMatch(await page.innerText('#streams'), /There is no record|newer/)
   assert.deepEqual(failed, [])
+  await close()
 })
 
 test('the console is loaded when it is opened, changes nothing by itself, and shows a cluster with only default', async context => {
