@@ -23,17 +23,24 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
         step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))?;
         let with_streams = ["sim", "--streams", "--seeds", "1..500"];
         step("simulator, with streams", Command::new(program()?).args(with_streams))?;
-        let ignored = |test| cargo(&["test", "--test", test, "--locked", "--", "--ignored"]);
-        step("long searches", &mut ignored("tests"))?;
-        faults(|| ignored("faults"))?;
-        python::check()?;
-        deploy::run(&deploy::Args::default())
+        step("long tests of the crates", &mut long_tests())?;
+        faults(|| cargo(&["test", "--test", "faults", "--locked", "--", "--ignored"]))?;
+        // Both mostly wait.
+        std::thread::scope(|scope| {
+            let deployed = scope.spawn(|| deploy::run(&deploy::Args::default()));
+            python::check().and(deployed.join().expect("the check does not panic"))
+        })
     })
 }
 
 pub(crate) fn verify() -> anyhow::Result<()> {
     cargo_test()?;
     beside_lints(|| wasm::check().and_then(|()| page::check()))
+}
+
+/// The tests of the crates that `cargo test` ignores.
+pub(crate) fn long_tests() -> Command {
+    cargo(&["test", "--lib", "--test=tests", "--test=kv", "--locked", "--quiet", "--", "--ignored"])
 }
 
 fn cargo_test() -> anyhow::Result<()> {
@@ -88,5 +95,5 @@ fn faults(command: impl Fn() -> Command) -> anyhow::Result<()> {
 
 fn run(name: &str, mut command: Command, filters: &[&str]) -> anyhow::Result<()> {
     // They mostly wait for elections and disks.
-    step(name, command.args(["--test-threads=3", "--nocapture"]).args(filters))
+    step(name, command.args(["--test-threads=4", "--nocapture"]).args(filters))
 }

@@ -49,7 +49,9 @@ fn rust() -> anyhow::Result<()> {
         clippy("lints without features", &["--package=tercet-server", "--no-default-features"])?;
     }
     let docs = ["doc", "--workspace", "--no-deps", "--locked", "--quiet"];
-    step("docs", compile(&docs).env("RUSTDOCFLAGS", warnings))
+    // With these, the dependencies have the features with which clippy has just built them.
+    let as_linted = ["--lib", "--bins", "--examples", "--features=tercet/s3"];
+    step("docs", compile(&docs).args(as_linted).env("RUSTDOCFLAGS", warnings))
 }
 
 /// The lints have a directory of their own, so that tests need not wait for Cargo's lock.

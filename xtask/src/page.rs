@@ -47,7 +47,10 @@ fn students_nodes() -> anyhow::Result<()> {
 pub(crate) const NO_CHROMIUM: &str = "chromium is not on the PATH, and CHROMIUM is not set";
 
 pub(crate) fn chromium() -> Option<PathBuf> {
-    std::env::var_os("CHROMIUM").map(PathBuf::from).or_else(|| find("chromium"))
+    std::env::var_os("CHROMIUM")
+        .map(PathBuf::from)
+        .or_else(|| find("chromium-headless-shell"))
+        .or_else(|| find("chromium"))
 }
 
 pub(crate) fn npm(name: &str, arguments: &[&str]) -> anyhow::Result<()> {

@@ -94,6 +94,7 @@ fn verified(backup: &Path) -> Result<Contents, String> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn each_file_that_is_missing_cut_or_corrupt_is_named() {
     let (_dir, backup) = three_files("x");
     let contents = verified(&backup).unwrap();

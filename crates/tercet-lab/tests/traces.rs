@@ -293,6 +293,7 @@ fn a_failed_step_says_what_was_found() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn an_endless_run_is_cut_off() {
     let trace = simulate("cluster n1 n2 n3\nwait leader != none\nrun 100h\nsettle", None);
     let last = trace.iter().rfind(|item| matches!(item, Item::Step { .. }));

@@ -44,11 +44,16 @@ fn main() -> ExitCode {
         };
     }
     // As in other tests, the first word chooses among the tests.
-    for (name, test) in TESTS {
-        if first.starts_with('-') || name.contains(&first) {
-            test();
-            println!("test {name} ... ok");
+    let is_wanted = std::env::args().any(|word| word.ends_with("-ignored"));
+    for (name, test) in
+        TESTS.into_iter().filter(|(name, _)| first.starts_with('-') || name.contains(&first))
+    {
+        if !is_wanted {
+            println!("test {name} ... ignored, run by cargo xtask test");
+            continue;
         }
+        test();
+        println!("test {name} ... ok");
     }
     ExitCode::SUCCESS
 }

@@ -50,12 +50,11 @@ impl Clock {
     }
 }
 
-#[cfg(test)]
-mod tests {
+#[cfg(feature = "unit-tests")]
+pub(crate) mod tests {
     use super::*;
 
-    #[test]
-    fn a_clock_goes_on_from_where_it_is() {
+    pub(crate) fn a_clock_goes_on_from_where_it_is() {
         let mut clock = Clock::default();
         assert_eq!((clock.local(Time(500)), clock.global(Time(900))), (Time(500), Some(Time(900))));
         clock.set_rate(Time(1_000), 2_000);

@@ -3,6 +3,7 @@
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "a test reports to people")]
 
 mod addresses;
+mod checker;
 mod clients;
 mod copies;
 mod determinism;
@@ -29,6 +30,7 @@ mod swarm;
 mod tables;
 mod trim;
 mod undecodable;
+mod units;
 mod unrepairable;
 mod values;
 mod versions;

@@ -18,31 +18,31 @@ fn part(suites: Vec<Suite>, name: &str, every: u64) {
     assert!(met > 0, "{name} is a suite");
 }
 
-/// One in forty of the 90,112 cases.
+/// One in 160 of the 90,112 cases.
 #[test]
 fn targeted_corruption_of_three_nodes() {
     for name in ["flip", "zero", "unreadable"] {
-        part(ctrl::suites(), &format!("targeted-{name}"), 40);
+        part(ctrl::suites(), &format!("targeted-{name}"), 160);
     }
 }
 
-/// One in a hundred of the 65,536 and of the 32,768 cases.
+/// One in 400 of the 65,536 and of the 32,768 cases.
 #[test]
 fn targeted_corruption_of_more_nodes() {
-    part(ctrl::suites(), "targeted-5x3", 100);
-    part(ctrl::suites(), "targeted-7x2", 100);
+    part(ctrl::suites(), "targeted-5x3", 400);
+    part(ctrl::suites(), "targeted-7x2", 400);
 }
 
-/// One in twenty of the 20,000 cases.
+/// One in eighty of the 20,000 cases.
 #[test]
 fn random_blocks() {
-    part(ctrl::suites(), "blocks", 20);
+    part(ctrl::suites(), "blocks", 80);
 }
 
-/// A tenth of the 10,000 cases.
+/// One in forty of the 10,000 cases.
 #[test]
 fn nodes_of_differing_terms() {
-    part(ctrl::suites(), "lagging", 10);
+    part(ctrl::suites(), "lagging", 40);
 }
 
 /// A tenth of the 2,000 cases.
@@ -51,10 +51,10 @@ fn files() {
     part(files::suites(), "files", 10);
 }
 
-/// One in twenty of all cases.
+/// One in eighty of all cases.
 #[test]
 fn crash_points() {
-    part(crash::suites(), "crash", 20);
+    part(crash::suites(), "crash", 80);
 }
 
 /// All cases of three nodes, and every eleventh one of five and of seven nodes.

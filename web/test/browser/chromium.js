@@ -2,10 +2,11 @@
 import { existsSync } from 'node:fs'
 import { chromium } from 'playwright-core'
 
+// The headless shell is the same engine without the browser's own windows, and takes half the processor time.
 const CHROMIUM =
   process.env.CHROMIUM ??
-  process.env.PATH?.split(':')
-    .map(dir => `${dir}/chromium`)
+  ['chromium-headless-shell', 'chromium']
+    .flatMap(name => process.env.PATH?.split(':').map(dir => `${dir}/${name}`) ?? [])
     .find(existsSync)
 
 /** @param {string} tests what needs it */

@@ -1,4 +1,4 @@
-/** Every step of every scenario, measured as the browser draws it. */
+/** Every step of a scenario, measured as the browser draws it. The nightly takes all scenarios. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { simulator } from '../../simulator.js'
@@ -9,7 +9,8 @@ import { servePage } from './server.js'
 const { address, stop } = await servePage()
 after(stop)
 
-const scenarios = await (await simulator(await simulatorBytes())).scenarios()
+const library = await (await simulator(await simulatorBytes())).scenarios()
+const scenarios = library.filter((_, at) => process.env.TERCET_FULL || at % 6 === 0)
 
 /** Runs in the page before it loads: `drawFrame` draws at once, also what a resized board needs. */
 function takeFrames() {

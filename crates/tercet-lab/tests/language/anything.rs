@@ -124,6 +124,7 @@ fn cpu_time() -> Duration {
 /// Large and hostile texts are parsed in a moment. The limit is generous: it is there to find
 /// quadratic algorithms, not small regressions.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn large_texts_are_fast() {
     let head = "cluster n1 n2 n3\n";
     let many = 20_000;

@@ -167,8 +167,9 @@ const fn invariant_of(violation: &ClientViolation) -> Invariant {
     }
 }
 
-#[cfg(test)]
-mod tests {
+#[cfg(feature = "unit-tests")]
+#[allow(clippy::unwrap_used, reason = "a test fails loudly")]
+pub(crate) mod tests {
     use super::*;
     use crate::swarm::load::Request;
     use crate::swarm::run::SimulationRun;
@@ -192,8 +193,7 @@ mod tests {
     }
 
     /// Checks the checker: a good run passes, and the same run with one change does not.
-    #[test]
-    fn a_life_with_one_thing_changed_is_refused() {
+    pub(crate) fn a_life_with_one_thing_changed_is_refused() {
         let breaks: [(Invariant, &str, Break); 11] = [
             (Invariant::Durability, "was acknowledged as", |_, load, random| {
                 let mut lost = any(load, random, is_answered).clone();

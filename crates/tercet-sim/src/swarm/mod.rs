@@ -40,3 +40,11 @@ pub use streams::StreamOptions;
 pub use trials::Trial;
 pub use watch::Watch;
 pub(crate) use watch::identity;
+
+/// The tests of this crate's private parts. `tests/` runs them, so that the crate is not compiled a second time.
+#[cfg(feature = "unit-tests")]
+pub const UNIT_TESTS: &[fn()] = &[
+    crate::clock::tests::a_clock_goes_on_from_where_it_is,
+    check::tests::a_life_with_one_thing_changed_is_refused,
+    watch::tests::who_was_down_when_it_became_a_suspect_is_one_until_it_is_looked_at,
+];

@@ -843,8 +843,8 @@ fn has_corrupt_entry(world: &World, id: NodeId) -> bool {
     log.iter().flatten().any(|entry| entry.content == LoggedContent::Damaged)
 }
 
-#[cfg(test)]
-mod tests {
+#[cfg(feature = "unit-tests")]
+pub(crate) mod tests {
     use std::time::Duration;
 
     use super::*;
@@ -852,8 +852,7 @@ mod tests {
 
     // A node that was down when its log was put in doubt stays in doubt until it has read the log
     // again.
-    #[test]
-    fn who_was_down_when_it_became_a_suspect_is_one_until_it_is_looked_at() {
+    pub(crate) fn who_was_down_when_it_became_a_suspect_is_one_until_it_is_looked_at() {
         let mut world = World::new(WorldConfig::new(3, 1));
         let ids = world.node_ids();
         for id in &ids {

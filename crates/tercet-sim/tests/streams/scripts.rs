@@ -291,6 +291,7 @@ impl Player {
             Some(Reply::Alive) => "ok".to_owned(),
             Some(Reply::Left(codes)) => format!("{:?}", codes[0]).replace("None", "ok"),
             Some(Reply::Refused(code)) => format!("{code:?}"),
+            Some(Reply::Denied(refusal)) => format!("{:?}", refusal.code),
             Some(other) => format!("{other:?}"),
         }
     }
@@ -388,7 +389,7 @@ fn joiner(member: MemberId, topic: &str) -> Joiner {
 }
 
 fn play_folder(folder: &str) {
-    let pages = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(folder);
+    let pages = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts").join(folder);
     let (mut played, mut wrong) = (0, Vec::new());
     for path in pages.read_dir().unwrap().map(|page| page.unwrap().path()) {
         let (mut player, text) = (Player::new(), std::fs::read_to_string(&path).unwrap());

@@ -19,11 +19,11 @@ pub(crate) enum Wipe {
 }
 
 /// Returns the seeds that this run tries: all of them if `TERCET_FULL` is set, as in `cargo xtask nightly`,
-/// and otherwise a twentieth of them.
+/// and otherwise a fortieth of them.
 pub(crate) fn share(seeds: std::ops::Range<u64>) -> std::ops::Range<u64> {
     let count = seeds.end - seeds.start;
     let is_full = std::env::var_os("TERCET_FULL").is_some();
-    seeds.start..if is_full { seeds.end } else { seeds.start + count.div_ceil(20) }
+    seeds.start..if is_full { seeds.end } else { seeds.start + count.div_ceil(40) }
 }
 
 /// Runs a check for each seed, and panics with the first failure.

@@ -4,10 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use proptest::collection::vec;
-use proptest::option;
-use proptest::prelude::*;
-use proptest::sample::select;
+use tercet_raft::Random;
 
 use super::*;
 use crate::leader::draft::UNDECODABLE;
@@ -23,200 +20,199 @@ enum Request {
     Sweep(u32),
 }
 
-/// Half of the numbers are small, so that requests also succeed.
-fn number() -> BoxedStrategy<u64> {
-    let near_limit = (select(&[8, 15, 16, 31, 32, 62, 63, 63, 64]), -1..=1_i64)
-        .prop_map(|(bits, by)| (u64::MAX >> (64 - bits)).wrapping_add_signed(by));
-    prop_oneof![0..3_u64, near_limit].boxed()
-}
-
-/// Returns numbers of a smaller type, whose greatest is `max`.
-fn up_to<T: TryFrom<u64> + Copy + std::fmt::Debug + 'static>(max: T) -> BoxedStrategy<T> {
-    number().prop_map(move |number| number.try_into().unwrap_or(max)).boxed()
-}
-
-fn duration() -> BoxedStrategy<Duration> {
-    let odd = select(&[Duration::MAX, TRANSACTION_TIMEOUT_MAX]);
-    prop_oneof![
-        number().prop_map(Duration::from_millis),
-        number().prop_map(Duration::from_nanos),
-        odd
-    ]
-    .boxed()
-}
-
-fn text() -> BoxedStrategy<String> {
-    let long = select(&[0, 249, 255, 256, 4096, 4097, 32_767, 32_768, 65_536]);
-    prop_oneof![
-        3 => Just("t".to_owned()),
-        2 => (long, select(&["t", "é", "\0"])).prop_map(|(bytes, of)| of.repeat(bytes / of.len())),
-    ]
-    .boxed()
-}
-
-fn stream() -> BoxedStrategy<Name> {
-    let long = "s".repeat(249);
-    let names = ["s", "s", "s", "s:1", "default", "default:1", &long, &format!("{long}:99")];
-    select(names.map(|name| name.parse().unwrap()).to_vec()).boxed()
-}
-
-fn consumer() -> BoxedStrategy<ConsumerName> {
-    text().prop_filter_map("it is too long", |text| text.parse().ok()).boxed()
-}
-
-fn generation() -> BoxedStrategy<i32> {
-    up_to(u32::MAX).prop_map(u32::cast_signed).boxed()
-}
-
 /// The instance that holds the transactional id `t` at first.
 const HOLDER: ProducerEpoch = ProducerEpoch::new(1, 0);
 
-fn instance() -> BoxedStrategy<ProducerEpoch> {
-    let any = (number(), up_to(u16::MAX))
-        .prop_map(|(producer, epoch)| ProducerEpoch::new(producer, epoch));
-    prop_oneof![2 => Just(HOLDER), 1 => any].boxed()
-}
+/// Draws requests. The same strategies of proptest are very slow to compile with optimisation.
+struct Draw(Random);
 
-fn rarely<S: Strategy>(values: S) -> option::OptionStrategy<S> {
-    option::weighted(0.15, values)
-}
+impl Draw {
+    fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
+        all[usize::try_from(self.0.below(all.len() as u64)).unwrap()]
+    }
 
-fn appends() -> BoxedStrategy<Action> {
-    let bytes = || option::of(text().prop_map(Bytes::from));
-    let headers = vec((text(), bytes()).prop_map(|(name, value)| Header { name, value }), 0..2);
-    let record = (bytes(), bytes(), headers, option::of(number()))
-        .prop_map(|(value, key, headers, time_ms)| NewRecord {
-            value,
-            key,
-            headers: headers.into(),
-            time_ms,
-        })
-        .boxed();
-    let produce = (vec(record.clone(), 1..3), up_to(usize::MAX), option::of((text(), instance())));
-    let produce = produce.prop_map(|(records, sent_bytes, by)| {
-        let mut batch = Box::new(RecordBatch::of(&records, false));
-        batch.transaction = by.map(|(id, instance)| (id.into(), instance));
-        Action::Produce { batch, sent_bytes }
-    });
-    let append = (vec(record, 0..3), rarely(number()));
-    let append = append.prop_map(|(records, expect_next)| Action::Append { records, expect_next });
-    prop_oneof![append, produce].boxed()
-}
+    fn maybe<T>(&mut self, draw: fn(&mut Self) -> T) -> Option<T> {
+        self.0.chance(50).then(|| draw(self))
+    }
 
-fn action() -> BoxedStrategy<Action> {
-    let limits = || {
-        (option::of(duration()), rarely(number()), rarely(number()))
-            .prop_map(|(age, bytes, records)| Retention { age, bytes, records })
-    };
-    let settings = || {
-        let known =
-            select(&[Compaction::MIN_LAG, Compaction::TOMBSTONE_RETENTION, "max.message.bytes"]);
-        let known =
-            (known, number()).prop_map(|(name, value)| (name.into(), Some(value.to_string())));
-        let modes =
-            select(&[(Compaction::POLICY, "compact"), ("message.timestamp.type", "LogAppendTime")]);
-        let modes = modes.prop_map(|(name, value)| (name.into(), Some(value.into())));
-        vec(prop_oneof![(text(), option::of(text())), known, modes], 0..3)
-    };
-    let position = (consumer(), option::of(number()), rarely(number()), text()).prop_map(
-        |(consumer, next_seq, expect_seq, note)| Action::Position {
-            consumer,
-            next_seq,
-            expect_seq,
-            note,
-        },
-    );
-    let commit = (
-        consumer(),
-        rarely(generation()),
-        option::of(number()),
-        text(),
-        option::of(up_to(u32::MAX)),
-    );
-    let commit = commit.prop_map(|(group, generation, next_seq, note, leader_epoch)| {
-        Action::Commit { group, generation, next_seq, note, leader_epoch }
-    });
-    let idle = (consumer(), duration(), any::<bool>()).prop_map(|(group, idle, deletes)| {
-        Action::RequireIdle { group, idle, deletes, prefixes: Vec::new() }
-    });
-    let trim = prop_oneof![
-        number().prop_map(TrimTo::Before),
-        number().prop_map(TrimTo::Keep),
-        duration().prop_map(TrimTo::OlderThan)
-    ];
-    let partition = (prop_oneof![up_to(u32::MAX), Just(PARTITIONS_MAX)], option::of(limits()))
-        .prop_map(|(count, create)| Action::Partition { count, create });
-    prop_oneof![
-        appends(),
-        position,
-        commit,
-        idle,
-        partition,
-        trim.prop_map(Action::Trim),
-        limits().prop_map(Action::Create),
-        limits().prop_map(Action::Configure),
-        settings().prop_map(Action::Settings),
-        (limits(), settings()).prop_map(|(limits, settings)| Action::CreateWith(limits, settings)),
-        select(vec![Action::Compact, Action::Delete]),
-    ]
-    .boxed()
-}
+    fn rarely<T>(&mut self, draw: fn(&mut Self) -> T) -> Option<T> {
+        self.0.chance(15).then(|| draw(self))
+    }
 
-fn transaction_step() -> BoxedStrategy<TransactionStep> {
-    let by = || (instance(), number().prop_map(|id| Connection { id, opened_at: u64::MAX }));
-    let offset = (stream(), rarely(number()), number(), text(), option::of(up_to(u32::MAX)));
-    let offset = offset.prop_map(|(stream, stream_id, next_seq, note, leader_epoch)| {
-        PendingOffset { stream, stream_id, next_seq, note, leader_epoch }
-    });
-    let offsets = (consumer(), rarely(generation()), vec(offset, 0..3))
-        .prop_map(|(group, generation, offsets)| PendingOffsets { group, generation, offsets });
-    let init = (duration(), 0..1_u64 << 62, option::of(instance())).prop_map(
-        |(timeout, new_producer, holds)| TransactionStep::Init { timeout, new_producer, holds },
-    );
-    prop_oneof![
-        init,
-        (by(), vec(stream(), 0..3))
-            .prop_map(|((by, over), all)| TransactionStep::Add(by, over, all)),
-        (by(), offsets).prop_map(|((by, over), all)| TransactionStep::Offsets(by, over, all)),
-        (by(), any::<bool>())
-            .prop_map(|((by, over), commits)| TransactionStep::End(by, over, commits)),
-        instance().prop_map(|of| TransactionStep::Cancel(ClientName::ANONYMOUS, of)),
-    ]
-    .boxed()
-}
+    /// Returns from `least` to two values.
+    fn few<T>(&mut self, least: u64, draw: fn(&mut Self) -> T) -> Vec<T> {
+        (0..least + self.0.below(3 - least)).map(|_| draw(self)).collect()
+    }
 
-fn request() -> impl Strategy<Value = Request> {
-    let operation = |action| {
-        (stream(), rarely(number()), action).prop_map(|(stream, stream_id, action)| Operation {
-            stream,
-            stream_id,
-            action,
-        })
-    };
-    let sequence = (number(), up_to(u16::MAX), up_to(u32::MAX))
-        .prop_map(|(producer, epoch, first)| Sequence { producer, epoch, first });
-    let store = (consumer(), generation(), text(), option::of(text().prop_map(Bytes::from)));
-    let store = store.prop_map(|(group, generation, protocol_type, members)| GroupChange::Store {
-        group,
-        generation,
-        protocol_type,
-        members,
-    });
-    let transaction = (text(), transaction_step())
-        .prop_map(|(id, step)| TransactionRequest { id: id.into(), step });
-    prop_oneof![
-        8 => vec(operation(action()), 1..3).prop_map(Request::Operations),
-        1 => number().prop_map(Request::Register),
-        3 => (sequence, operation(appends())).prop_map(|(name, append)| Request::Batch(name, append)),
-        2 => prop_oneof![store, consumer().prop_map(|it| GroupChange::Delete(it, Vec::new()))].prop_map(Request::Group),
-        // Only a new transactional id stores the instance that a client names.
-        1 => (any::<u64>(), instance()).prop_map(|(id, holds)| {
-            let step = TransactionStep::Init { timeout: TRANSACTION_TIMEOUT_MAX, new_producer: 2, holds: Some(holds) };
-            Request::Transaction(TransactionRequest { id: id.to_string().into(), step })
-        }),
-        8 => transaction.prop_map(Request::Transaction),
-        1 => up_to(u32::MAX).prop_map(Request::Sweep),
-    ]
+    /// Half of the numbers are small, so that requests also succeed.
+    fn number(&mut self) -> u64 {
+        let limit = u64::MAX >> (64 - self.one_of(&[8, 15, 16, 31, 32, 62, 63, 63, 64]));
+        self.one_of(&[0, 1, 2, limit - 1, limit, limit.wrapping_add(1)])
+    }
+
+    fn u32(&mut self) -> u32 {
+        self.number().try_into().unwrap_or(u32::MAX)
+    }
+
+    fn epoch(&mut self) -> u16 {
+        self.number().try_into().unwrap_or(u16::MAX)
+    }
+
+    fn generation(&mut self) -> i32 {
+        self.u32().cast_signed()
+    }
+
+    fn duration(&mut self) -> Duration {
+        let (number, odd) = (self.number(), self.one_of(&[Duration::MAX, TRANSACTION_TIMEOUT_MAX]));
+        self.one_of(&[Duration::from_millis(number), Duration::from_nanos(number), odd])
+    }
+
+    fn text(&mut self) -> String {
+        let bytes = self.one_of(&[0, 249, 255, 256, 4096, 4097, 32_767, 32_768, 65_536]);
+        let letter = self.one_of(&["t", "é", "\0"]);
+        if self.0.chance(60) { "t".to_owned() } else { letter.repeat(bytes / letter.len()) }
+    }
+
+    fn bytes(&mut self) -> Option<Bytes> {
+        self.maybe(Self::text).map(Bytes::from)
+    }
+
+    fn stream(&mut self) -> Name {
+        let long = "s".repeat(249);
+        let names = ["s", "s", "s", "s:1", "default", "default:1", &long, &format!("{long}:99")];
+        self.one_of(&names).parse().unwrap()
+    }
+
+    fn consumer(&mut self) -> ConsumerName {
+        self.text().parse().unwrap_or_else(|_| self.consumer())
+    }
+
+    fn instance(&mut self) -> ProducerEpoch {
+        if self.0.chance(66) { HOLDER } else { ProducerEpoch::new(self.number(), self.epoch()) }
+    }
+
+    fn record(&mut self) -> NewRecord {
+        let headers = self.few(0, |draw| Header { name: draw.text(), value: draw.bytes() }).into();
+        NewRecord {
+            value: self.bytes(),
+            key: self.bytes(),
+            headers,
+            time_ms: self.maybe(Self::number),
+        }
+    }
+
+    fn append(&mut self) -> Action {
+        if self.0.chance(50) {
+            let records = self.few(0, Self::record);
+            return Action::Append { records, expect_next: self.rarely(Self::number) };
+        }
+        let mut batch = Box::new(RecordBatch::of(&self.few(1, Self::record), false));
+        batch.transaction = self.maybe(|draw| (draw.text().into(), draw.instance()));
+        Action::Produce { batch, sent_bytes: self.number().try_into().unwrap_or(usize::MAX) }
+    }
+
+    fn limits(&mut self) -> Retention {
+        let age = self.maybe(Self::duration);
+        Retention { age, bytes: self.rarely(Self::number), records: self.rarely(Self::number) }
+    }
+
+    fn setting(&mut self) -> (String, Option<String>) {
+        let numeric = [Compaction::MIN_LAG, Compaction::TOMBSTONE_RETENTION, "max.message.bytes"];
+        match self.0.below(6) {
+            0..2 => (self.text(), self.maybe(Self::text)),
+            2..4 => (self.one_of(&numeric).into(), Some(self.number().to_string())),
+            4 => (Compaction::POLICY.into(), Some("compact".into())),
+            _ => ("message.timestamp.type".into(), Some("LogAppendTime".into())),
+        }
+    }
+
+    fn action(&mut self) -> Action {
+        let (group, next_seq, note) = (self.consumer(), self.maybe(Self::number), self.text());
+        let (generation, leader_epoch) = (self.rarely(Self::generation), self.maybe(Self::u32));
+        let (number, age, expect_seq) = (self.number(), self.duration(), self.rarely(Self::number));
+        let (count, deletes) = (self.maybe(Self::u32).unwrap_or(PARTITIONS_MAX), self.0.chance(50));
+        let trims = [TrimTo::Before(number), TrimTo::Keep(number), TrimTo::OlderThan(age)];
+        match self.0.below(11) {
+            0 => self.append(),
+            1 => Action::Position { consumer: group, next_seq, expect_seq, note },
+            2 => Action::Commit { group, generation, next_seq, note, leader_epoch },
+            3 => Action::RequireIdle { group, idle: age, deletes, prefixes: Vec::new() },
+            4 => Action::Partition { count, create: self.maybe(Self::limits) },
+            5 => Action::Trim(self.one_of(&trims)),
+            6 => Action::Create(self.limits()),
+            7 => Action::Configure(self.limits()),
+            8 => Action::Settings(self.few(0, Self::setting)),
+            9 => Action::CreateWith(self.limits(), self.few(0, Self::setting)),
+            _ if deletes => Action::Delete,
+            _ => Action::Compact,
+        }
+    }
+
+    fn operation(&mut self, action: fn(&mut Self) -> Action) -> Operation {
+        Operation {
+            stream: self.stream(),
+            stream_id: self.rarely(Self::number),
+            action: action(self),
+        }
+    }
+
+    fn offsets(&mut self) -> PendingOffsets {
+        let offsets = self.few(0, |draw| PendingOffset {
+            stream: draw.stream(),
+            stream_id: draw.rarely(Self::number),
+            next_seq: draw.number(),
+            note: draw.text(),
+            leader_epoch: draw.maybe(Self::u32),
+        });
+        PendingOffsets {
+            group: self.consumer(),
+            generation: self.rarely(Self::generation),
+            offsets,
+        }
+    }
+
+    fn transaction(&mut self) -> TransactionRequest {
+        let (by, over) = (self.instance(), Connection { id: self.number(), opened_at: u64::MAX });
+        let (new_producer, holds) = (self.0.below(1 << 62), self.maybe(Self::instance));
+        let step = match self.0.below(6) {
+            0 => TransactionStep::Init { timeout: self.duration(), new_producer, holds },
+            1 => TransactionStep::Add(by, over, self.few(0, Self::stream)),
+            2 => TransactionStep::Offsets(by, over, self.offsets()),
+            3 => TransactionStep::End(by, over, self.0.chance(50)),
+            4 => TransactionStep::Cancel(ClientName::ANONYMOUS, by),
+            // Only a new transactional id stores the instance that a client names.
+            _ => {
+                let step = TransactionStep::Init {
+                    timeout: TRANSACTION_TIMEOUT_MAX,
+                    new_producer,
+                    holds: Some(by),
+                };
+                return TransactionRequest { id: new_producer.to_string().into(), step };
+            }
+        };
+        TransactionRequest { id: self.text().into(), step }
+    }
+
+    fn request(&mut self) -> Request {
+        let sequence = Sequence { producer: self.number(), epoch: self.epoch(), first: self.u32() };
+        match self.0.below(24) {
+            0..8 => Request::Operations(self.few(1, |draw| draw.operation(Self::action))),
+            8 => Request::Register(self.number()),
+            9..12 => match self.operation(Self::append) {
+                append if append.record_count() > 0 => Request::Batch(sequence, append),
+                empty => Request::Operations(vec![empty]),
+            },
+            12 => Request::Group(GroupChange::Store {
+                group: self.consumer(),
+                generation: self.generation(),
+                protocol_type: self.text(),
+                members: self.bytes(),
+            }),
+            13 => Request::Group(GroupChange::Delete(self.consumer(), Vec::new())),
+            14 => Request::Sweep(self.u32()),
+            _ => Request::Transaction(self.transaction()),
+        }
+    }
 }
 
 impl Pair {
@@ -248,21 +244,19 @@ fn init(holds: Option<ProducerEpoch>) -> Request {
     step(TransactionStep::Init { timeout: TRANSACTION_TIMEOUT_MAX, new_producer: 1, holds })
 }
 
-proptest! {
-    #![proptest_config(decisions::seeded())]
-
-    #[test]
-    fn extreme_requests_make_entries_that_every_node_applies(
-        requests in vec(request(), 1..40),
-        upgrade_at in select(&[0, 0, 0, 20]),
-    ) {
+#[test]
+fn extreme_requests_make_entries_that_every_node_applies() {
+    for seed in 0..256 {
+        let mut draw = Draw(Random::new(seed));
+        let upgrade_at = draw.one_of(&[0, 0, 0, 20]);
+        let requests = (0..=seed % 40).map(|_| draw.request());
         let over = Connection { id: 1, opened_at: u64::MAX };
         let create = Request::Operations(vec![on("s", Action::Create(Retention::default()))]);
         let open = step(TransactionStep::Add(HOLDER, over, vec!["s".parse().unwrap()]));
         let mut pair = Pair::new();
         for (at, request) in [create, init(None), open].into_iter().chain(requests).enumerate() {
             pair.may_extend = at >= upgrade_at;
-            prop_assert_ne!(pair.refusal_of(request), Some(UNDECODABLE));
+            assert_ne!(pair.refusal_of(request), Some(UNDECODABLE), "seed {seed}, request {at}");
             pair.check();
         }
     }

@@ -32,6 +32,7 @@ pub(crate) fn restore(cluster: &mut Cluster, nodes: &[usize], flags: &str) -> an
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_restore_keeps_numbers_keys_and_revocations() {
     on_three("a_restore_keeps_numbers_keys_and_revocations", 1, |cluster, _| {
         let before = [

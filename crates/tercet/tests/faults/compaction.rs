@@ -51,6 +51,7 @@ const WRITE: &str = "for it in a:1 b:2 c:3 a:4 c d:6; do case $it in \
     *) tercet submit --stream t --record-key $it --tombstone;; esac; done >/dev/null";
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_command_line_compacts_a_stream() {
     on_three("the_command_line_compacts_a_stream", 1, |cluster, _| {
         let invalid = |why: &str| format!("error: [..]{why}[..](INVALID[..]\n[exit 1]");

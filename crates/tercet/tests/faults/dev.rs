@@ -74,6 +74,7 @@ fn dev_changes_members() {
 
 /// The followers learn of a commit later than the client does.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn dev_leaves_equal_files_right_after_a_submit() {
     let dir = memory_dir().expect("a directory");
     let line = format!("submit{}\n", " x".repeat(500));
@@ -88,6 +89,7 @@ fn dev_leaves_equal_files_right_after_a_submit() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn dev_takes_its_lines_from_a_pipe() {
     let dir = memory_dir().expect("a directory");
     let output = piped(dir.path(), "submit 1\nsubmit a b \"two words\"\nstatus\nread\nexplain\n");

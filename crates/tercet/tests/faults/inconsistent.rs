@@ -24,6 +24,7 @@ fn repeat_last_append(data: &Path) -> anyhow::Result<u64> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_node_stops_at_an_entry_that_does_not_fit() {
     const NAME: &str = "a_node_stops_at_an_entry_that_does_not_fit";
     let options = Options { nodes: 1, ..Options::three("") };
@@ -50,6 +51,7 @@ fn a_node_stops_at_an_entry_that_does_not_fit() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_checkpoint_that_contradicts_the_log_is_made_again() {
     const NAME: &str = "a_checkpoint_that_contradicts_the_log_is_made_again";
     let options = Options { nodes: 1, ..Options::three("") };

@@ -112,6 +112,7 @@ fn check_goes_on(cluster: &mut Cluster) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn directories_of_71271f5_are_migrated() {
     on_three_with("directories_of_71271f5_are_migrated", 1, &["--segment=1MiB"], |cluster, _| {
         install(cluster, "71271f5")?;
@@ -127,6 +128,7 @@ fn directories_of_71271f5_are_migrated() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn directories_of_7b2ceea_open() {
     on_three("directories_of_7b2ceea_open", 1, |cluster, _| {
         install(cluster, "7b2ceea")?;
@@ -204,6 +206,7 @@ fn check_streams_go_on(cluster: &mut Cluster, kafka: &[String]) -> anyhow::Resul
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn directories_of_0_2_0_open() {
     on_three("directories_of_0_2_0_open", 1, |cluster, _| {
         let kafka = cluster.enable_kafka()?;
@@ -227,6 +230,7 @@ fn directories_of_0_2_0_open() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_backup_of_0_2_0_is_restored() {
     on_three("a_backup_of_0_2_0_is_restored", 1, |cluster, _| {
         let kafka = cluster.enable_kafka()?;
@@ -243,6 +247,7 @@ fn a_backup_of_0_2_0_is_restored() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_migration_that_is_refused_changes_nothing() {
     on_three("a_migration_that_is_refused_changes_nothing", 1, |cluster, _| {
         install(cluster, "71271f5")?;

@@ -9,6 +9,7 @@ use crate::operator::{at, says, soon};
 use crate::{await_logged_anywhere, eventually, on_three};
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn offsets_fill_their_room_and_are_pruned() {
     on_three("offsets_fill_their_room_and_are_pruned", 1, |cluster, _| {
         expect_of(cluster, &[("tercet submit --stream s a", &appended(1))])?;

@@ -184,11 +184,13 @@ fn all_pairs_of_items_work_in_the_paper() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn all_pairs_of_items_work_with_a_node_down() {
     all_pairs(Profile::Modern, &A_NODE_DOWN);
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn all_pairs_of_items_work_in_the_paper_with_a_node_down() {
     all_pairs(Profile::Paper, &A_NODE_DOWN);
 }

@@ -58,6 +58,7 @@ fn each_submission_gets_a_row_and_a_report() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_build_that_fails_scores_nothing_and_what_hangs_gets_no_grade() {
     let teacher = Student::new();
     hand_in(&teacher, "broken/build", "echo no such type; exit 1");

@@ -1,6 +1,6 @@
 //! Correct nodes pass, however they use the freedom that the paper leaves.
 
-use super::{Student, class_file};
+use super::{Student, class_file, is_full};
 use crate::{has, not_run};
 
 const ALL_PASSED: &[&str] = &["7 of 7 stages passed"];
@@ -15,13 +15,18 @@ const VARIANTS: [&str; 6] = [
     "one-entry pipeline",
 ];
 
-/// Grades each variant with seeds of its own. The nightly has more, and new ones each time.
-fn grade_each(student: &Student, command: &str, variants: &[&str]) {
+/// Grades the `usual` variants, each with seeds of its own. The nightly grades all. With a scale, there are more seeds.
+fn grade_each(student: &Student, command: &str, variants: &[&str], usual: &[&str]) {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<f64>().ok());
     let count = if number("TERCET_E2E_SCALE").is_some() { 300 } else { 10 };
     let seed =
         std::env::var("TERCET_E2E_SEED").map_or(0, |seed| seed.parse::<u64>().unwrap() % (1 << 40));
-    for (variant, place) in VARIANTS.iter().chain(variants).zip(1..) {
+    for (variant, place) in VARIANTS
+        .iter()
+        .chain(variants)
+        .zip(1..)
+        .filter(|(variant, _)| is_full() || usual.contains(variant))
+    {
         let first = seed + 1000 * place;
         let line = format!("grade --seeds {first}..{} -- {command} {variant}", first + count - 1);
         println!("tercet lab {line}");
@@ -37,7 +42,8 @@ fn variants_in_python_pass() {
     }
     let student = Student::with(&[]);
     student.lab("grade -- PY").expect(0, ALL_PASSED);
-    grade_each(&student, "PY", &["coarse-backup announce-commit check-quorum"]);
+    let own = "coarse-backup announce-commit check-quorum";
+    grade_each(&student, "PY", &[own], &[own, "fast-backup", "one-entry heartbeats-only no-op"]);
     assert!(!student.0.path().join("failures").exists());
 }
 
@@ -55,7 +61,12 @@ fn variants_in_javascript_pass() {
         isolate n4; elect n3; run 55ms; submit d via=n3 nowait; isolate n2; elect n1; restart n5";
     student.write("deposed.lab", &deposed.replace("; ", "\n"));
     student.lab("run deposed.lab -- node node.js one-entry").expect(0, &[]);
-    grade_each(&student, "node node.js", &["", "concede cut-early"]);
+    grade_each(
+        &student,
+        "node node.js",
+        &["", "concede cut-early"],
+        &["concede cut-early", "one-entry pipeline"],
+    );
 }
 
 #[test]

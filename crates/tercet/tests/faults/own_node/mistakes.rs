@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use tercet_class::Rule;
 
-use super::{Student, class_file};
+use super::{Student, class_file, is_full};
 use crate::{has, not_run};
 
 /// An item of `mistakes.json`.
@@ -50,7 +50,8 @@ fn typical_mistakes_are_named_and_shrunk() {
     if !has("python3") {
         return not_run("typical_mistakes_are_named_and_shrunk", "python3 is not installed");
     }
-    let all = mistakes();
+    let (mut all, mut rules) = (mistakes(), BTreeSet::new());
+    all.retain(|mistake| rules.insert(mistake.rule.clone()) || is_full());
     let mut lines: Vec<usize> = std::thread::scope(|scope| {
         let half = |first| {
             let all = &all;

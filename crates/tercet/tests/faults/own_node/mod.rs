@@ -112,3 +112,8 @@ impl Student {
         assert!(status.unwrap().success(), "{line}");
     }
 }
+
+/// Returns whether to grade every variant and every mistake, and not only one of each kind.
+fn is_full() -> bool {
+    ["TERCET_FULL", "TERCET_E2E_SCALE"].iter().any(|name| std::env::var_os(name).is_some())
+}

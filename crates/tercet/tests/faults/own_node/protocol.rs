@@ -123,6 +123,7 @@ fn a_kill_or_two_stalls_at_different_inputs_blame_nobody() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_start_has_three_times_as_long() {
     let student = Student::new();
     student.write("node.sh", "echo started >> starts; sleep 600");

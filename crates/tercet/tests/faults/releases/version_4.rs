@@ -125,6 +125,7 @@ fn directories_of_0_3_0_open() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_backup_of_0_3_0_is_restored() {
     on_three("a_backup_of_0_3_0_is_restored", 1, |cluster, _| {
         unpack_backup(cluster)?;
@@ -136,6 +137,7 @@ fn a_backup_of_0_3_0_is_restored() {
 
 /// After the last record come a commit with an offset, a new stream, its limit, this time, and a deletion.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_restore_by_time_keeps_what_followed_the_last_record() {
     on_three("a_restore_by_time_keeps_what_followed_the_last_record", 1, |cluster, _| {
         unpack_backup(cluster)?;
