@@ -269,7 +269,7 @@ impl Member {
                     pause_ms = HEARTBEAT_MS;
                 }
             }
-            (Reply::Written, _) => pause_ms = HEARTBEAT_MS,
+            (Reply::Committed(_) | Reply::Written, _) => pause_ms = HEARTBEAT_MS,
             (Reply::Answer(Answer::Refused(code)), _) => self.take_refusal(code),
             (Reply::Answer(answer), _) => panic!("{self:?} gets {answer:?}"),
         }

@@ -1,6 +1,6 @@
 //! Gives the members' calls to the broker of one process, and shows all that it does to the checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use tercet_kafka::Code;
 use tercet_kafka::coordinator::{Answer, Ask, Call, GAP_MAX, Leadership, Loaded};
 use tercet_kafka::groups::Committed;
 use tercet_kafka::host::{Event, Host, OffsetChange, Purpose};
-use tercet_raft::NodeId;
-use tercet_replica::{ClientName, Name, offset_of_seq};
+use tercet_raft::{Invariant, NodeId};
+use tercet_replica::{Action, ClientName, Name, Operation, offset_of_seq};
 
 use super::Caller;
 use super::causes::Causes;
 use super::history::{History, Response};
 use crate::broker::{Anonymous, Broker, SimNode, Step, leadership};
 use crate::swarm::run::Found;
-use crate::swarm::streams::oracle::{Oracle, Seen};
+use crate::swarm::streams::oracle::{Oracle, Seen, ensure};
 use crate::swarm::watch::Watch;
 use crate::world::{Answer as Outcome, World};
 
@@ -25,7 +25,9 @@ use crate::world::{Answer as Outcome, World};
 #[derive(Debug)]
 pub(super) enum Reply {
     Answer(Answer),
-    /// The log has taken or refused the change.
+    /// The commit with this note is acknowledged.
+    Committed(String),
+    /// The group is deleted, or the log has refused a change for good.
     Written,
 }
 
@@ -67,6 +69,8 @@ struct Checks {
     permitted: Option<Call>,
     /// That call for each request in flight, and the index that was committed before it.
     requests: BTreeMap<ClientName, (Option<Call>, u64)>,
+    /// The notes of the commits that the log has taken.
+    notes: BTreeSet<String>,
     /// The node's clock, and the part of it in which the process was not paused.
     now: Duration,
     awake: Duration,
@@ -75,6 +79,7 @@ struct Checks {
 /// Carries out a call as the server does. A commit stores `offset` in `default`.
 #[allow(clippy::wildcard_enum_match_arm, reason = "the other calls change no offsets")]
 async fn serve(host: Arc<Host<SimNode>>, call: Call, offset: Committed) -> Reply {
+    let note = matches!(call.ask, Ask::Commit(..)).then(|| offset.note.clone());
     let (purpose, offsets) = match call.ask {
         Ask::Commit(of, _) => (Purpose::Commit(of), [(Name::default_stream(), offset)].into()),
         Ask::Delete => (Purpose::DeleteGroup, BTreeMap::new()),
@@ -91,18 +96,19 @@ async fn serve(host: Arc<Host<SimNode>>, call: Call, offset: Committed) -> Reply
     let change = OffsetChange::new(call.group.parse().expect("it is a name"), purpose, offsets);
     let failed = host.change_offsets(&Anonymous, change).await;
     match failed.map_or_else(Some, |failed| failed.into_values().next()) {
+        None => note.map_or(Reply::Written, Reply::Committed),
         // Versions before 4 cannot store every offset.
-        None | Some(Code::InvalidCommitOffsetSize | Code::OffsetOutOfRange) => Reply::Written,
+        Some(Code::InvalidCommitOffsetSize | Code::OffsetOutOfRange) => Reply::Written,
         Some(code) => Reply::Answer(Answer::Refused(code)),
     }
 }
 
 impl Process {
     pub(super) fn start(world: &World, id: NodeId, initial_delay: Duration) -> Self {
-        let (lead, is_upgraded, causes, calls, permitted, requests, now, awake) =
+        let (lead, is_upgraded, causes, calls, permitted, requests, notes, now, awake) =
             Default::default();
         let checks =
-            Checks { id, lead, is_upgraded, causes, calls, permitted, requests, now, awake };
+            Checks { id, lead, is_upgraded, causes, calls, permitted, requests, notes, now, awake };
         Self { broker: Broker::start(world, id, initial_delay), open: Vec::new(), checks }
     }
 
@@ -125,13 +131,17 @@ impl Process {
             self.open.push(Open { caller, waits_for_others, reply });
         }
         self.broker.act(world, &mut |world, step| self.checks.step(step, world, context))?;
-        self.open.retain_mut(|open| {
-            let Ok(Some(reply)) = open.reply.try_recv() else {
-                return !(open.waits_for_others && has_closed(open.caller));
-            };
-            context.replies.push((open.caller, reply));
-            false
-        });
+        for mut open in std::mem::take(&mut self.open) {
+            match open.reply.try_recv() {
+                Ok(Some(reply)) => {
+                    let is_true = !matches!(&reply, Reply::Committed(note) if !self.checks.notes.contains(note));
+                    ensure(is_true, Invariant::Durability, || format!("no entry backs {reply:?}"))?;
+                    context.replies.push((open.caller, reply));
+                }
+                _ if open.waits_for_others && has_closed(open.caller) => {}
+                _ => self.open.push(open),
+            }
+        }
         Ok(())
     }
 }
@@ -167,6 +177,11 @@ impl Checks {
                 }
                 match (call, outcome) {
                     (Some(call), Some(Outcome::Submitted(done))) => {
+                        if let [Operation { action: Action::Commit { note, .. }, .. }] =
+                            request.operations()
+                        {
+                            self.notes.insert(note.clone());
+                        }
                         let term = request.order.term.expect("a permit is for one term");
                         context.history.expect(done.index, Response { call, answer: None, term });
                     }
