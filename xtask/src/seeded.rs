@@ -278,7 +278,7 @@ impl Scratch {
         let (verb, arguments): (_, &[&str]) = match search {
             Search::Simulator { preset, profile } => ("run", &[preset, profile, &first, &most]),
             Search::Model { suite } => ("run", &["--suite", suite, "--states", &most, "--out=.."]),
-            Search::Test { name, .. } => ("test", &[name, "--color=never"]),
+            Search::Test { name, .. } => ("test", &[name, "--color=never", "--include-ignored"]),
         };
         let output = self.cargo(verb, search.program()).arg("--").args(arguments).output()?;
         let text = String::from_utf8_lossy(&output.stdout);

@@ -192,6 +192,7 @@ fn the_same_script_and_seed_give_the_same_bytes() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_trace_can_be_read_again() {
     for scenario in SCENARIOS {
         let items = simulate(scenario.text, None);

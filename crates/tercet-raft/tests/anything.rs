@@ -346,7 +346,7 @@ fn a_core_survives_anything() {
     let inputs = prop::collection::vec((input(), any::<bool>(), any::<bool>(), 0_u64..400), 1..60);
     let start = (any::<bool>(), prop::bool::weighted(0.2), any::<bool>(), inputs);
     let config =
-        ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() };
+        ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() };
     let met: RefCell<BTreeSet<&str>> = RefCell::default();
     let survives = |(is_modern, quarantined, leads, inputs): (bool, bool, bool, Vec<_>)| {
         let profile = if is_modern { Profile::Modern } else { Profile::Paper };
@@ -410,7 +410,7 @@ fn a_core_survives_anything() {
         "never_committed",
         "drop",
     ];
-    for _ in 0..50 {
+    for _ in 0..200 {
         if let Err(failure) = TestRunner::new(config.clone()).run(&start, survives) {
             panic!("{failure}");
         }

@@ -86,6 +86,7 @@ fn check_whole(disk: &MemDisk, segment_bytes: u64, count: u64) {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_crash_at_any_step_loses_nothing() {
     // The new log has fewer segments than the old one, and more.
     for (old_bytes, new_bytes) in [(0, 256 << 10), (512 << 10, 0)] {

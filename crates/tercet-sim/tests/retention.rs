@@ -129,6 +129,7 @@ fn a_wrong_clock_trims_nothing() {
 /// A leader keeps what a node needs that is being filled, and trims it afterwards. It does not wait
 /// for a node that is down.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_node_is_filled_before_the_log_is_trimmed() {
     let mut world = with(Retention { bytes: Some(24 << 20), ..Retention::default() });
     let mut records = Vec::new();

@@ -83,6 +83,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_leader_whose_disk_becomes_slow_hands_over() {
     for seed in 0..10 {
         let mut cluster = Cluster::new(seed);

@@ -23,6 +23,7 @@ fn every_invariant_holds() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_same_seed_gives_the_same_life() {
     let mut hashes = BTreeSet::new();
     for seed in 5_000..5_010 {
@@ -128,6 +129,7 @@ fn under_a_bridge(seed: u64, profile: Profile, rules: Rules) -> (Outcome, BTreeS
 /// Pre-vote prevents the campaign as long as another node hears a leader, and check-quorum makes
 /// sure that this leader can still commit. The paper's Raft has neither.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn leaders_that_change_for_ever_under_a_bridge_are_found() {
     let is_found = |outcome: &Outcome| {
         let failure = outcome.failure.as_ref();
@@ -170,6 +172,7 @@ fn a_failure_is_made_smaller() {
 /// After a log was replaced by an older copy, records, votes and leaders may be lost, and a node
 /// cannot always notice. But a node whose `values.log` proves it must report it.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn who_can_prove_that_its_log_is_old_says_so() {
     let faults = [Fault::OldLog, Fault::Transfer, Fault::Crash, Fault::CrashLeader];
     let limits = Limits { faults: Some(faults.into()), ..Limits::default() };

@@ -155,6 +155,7 @@ fn an_intact_copy_undoes_a_cut() {
 
 /// Each kind of damage, before and after a start has moved the log to `lost/`, with a crash at each step.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_recovery_keeps_all_before_the_damage() {
     let id = node(1);
     let (mut whole, records) = filled(1, 1, 150);

@@ -73,6 +73,7 @@ fn texts(page: &RecordPage) -> Vec<String> {
 
 /// A read keeps only so many aborts in memory, and needs the last marker first.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_long_transaction_among_very_many_aborts_is_read_rightly() {
     for commits in [true, false] {
         let mut cluster = Cluster::with_streams(config(50), &["s"]);
@@ -99,6 +100,7 @@ fn a_long_transaction_among_very_many_aborts_is_read_rightly() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_page_ends_within_a_very_large_abort_and_the_next_goes_on() {
     let mut cluster = Cluster::with_streams(WorldConfig::new(3, 51), &["s"]);
     let producer = cluster.producer("a");

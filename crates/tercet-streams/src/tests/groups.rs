@@ -224,6 +224,7 @@ fn only_idle_groups_expire_and_only_on_request() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn three_thousand_groups_fit_on_a_hundred_partitions_and_leave_room() {
     let mut pair = Pair::extended();
     pair.run("a", topic(100)).unwrap();

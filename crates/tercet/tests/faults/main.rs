@@ -333,3 +333,9 @@ fn has(program: &str) -> bool {
 fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
+
+/// Tests start in the order of their names. This is the longest of `cargo test`, so it comes first.
+#[test]
+fn a_class_walks_through_the_lab_sheet() {
+    sheet::walk_through_the_sheet("modern");
+}

@@ -208,17 +208,12 @@ impl Drop for Windows {
 }
 
 #[test]
-fn the_lab_sheet_in_three_windows() {
-    walk_through_the_sheet("modern");
-}
-
-#[test]
 #[ignore = "run by cargo xtask test"]
 fn the_lab_sheet_in_the_paper_profile() {
     walk_through_the_sheet("paper");
 }
 
-fn walk_through_the_sheet(profile: &'static str) {
+pub(crate) fn walk_through_the_sheet(profile: &'static str) {
     let dir = memory_dir().expect("a directory");
     let walk = || -> anyhow::Result<()> {
         let mut windows = Windows::open(dir.path(), profile)?;

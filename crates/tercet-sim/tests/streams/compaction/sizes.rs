@@ -153,6 +153,7 @@ fn a_size_limit_deletes_nothing_that_fitted_before_a_pass() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn grown_batches_still_fit_when_older_ones_make_way_for_new_ones() {
     let mut cluster = Cluster::with_table(config(56), &[]);
     let fill = |it: &mut Cluster, keys: Range<u64>| keys.for_each(|key| it.put([key], 20_000));

@@ -179,6 +179,7 @@ fn all_pairs_of_items_work() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn all_pairs_of_items_work_in_the_paper() {
     all_pairs(Profile::Paper, &[&[], &["submit 11"]]);
 }
