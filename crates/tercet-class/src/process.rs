@@ -204,6 +204,10 @@ impl Process {
     fn explain_end(&mut self) -> Breach {
         self.end_input();
         let status = self.kill().map(|status| (status.code(), status.signal()));
+        if status == Some((None, Some(Signal::INT.as_raw()))) {
+            // Ctrl-C also hits a program that has not left our process group yet. Our own handler is about to run.
+            std::thread::sleep(ENDING);
+        }
         // The kernel kills a process if memory runs out. A shell reports that as an exit code.
         self.needs_retry = self.stderr.is_none()
             && matches!(status, Some((None, Some(SIGKILL)) | (Some(EXIT_BY_SIGKILL), None)));
