@@ -49,6 +49,7 @@ fn inputs(target: &Target) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn every_stored_input_is_read() {
     let _alone = alone();
     memory_is_counted();

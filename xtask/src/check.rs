@@ -23,8 +23,8 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
         step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))?;
         let with_streams = ["sim", "--streams", "--seeds", "1..500"];
         step("simulator, with streams", Command::new(program()?).args(with_streams))?;
-        step("long tests of the crates", &mut long_tests())?;
-        faults(|| cargo(&["test", "--test", "faults", "--locked", "--", "--ignored"]))?;
+        // The first of these steps also has the slow tests of the crates.
+        faults(|| cargo(&["test", "--tests", "--locked", "--", "--ignored"]))?;
         // Both mostly wait.
         std::thread::scope(|scope| {
             let deployed = scope.spawn(|| deploy::run(&deploy::Args::default()));
@@ -36,11 +36,6 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
 pub(crate) fn verify() -> anyhow::Result<()> {
     cargo_test()?;
     beside_lints(|| wasm::check().and_then(|()| page::check()))
-}
-
-/// The tests of the crates that `cargo test` ignores.
-pub(crate) fn long_tests() -> Command {
-    cargo(&["test", "--lib", "--test=tests", "--test=kv", "--locked", "--quiet", "--", "--ignored"])
 }
 
 fn cargo_test() -> anyhow::Result<()> {

@@ -14,8 +14,8 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use crate::{
-    cargo, check, comparisons, contract, deploy, dist, e2e_command, exists, fuzz, guard, kafka,
-    lint, model_command, page, release, s3, seeded, semver, site, swarm_command, tables_command,
+    cargo, comparisons, contract, deploy, dist, e2e_command, exists, fuzz, guard, kafka, lint,
+    model_command, page, release, s3, seeded, semver, site, swarm_command, tables_command,
 };
 
 /// The tests of `crates/tercet/tests/faults` that are counted: those that end with a line `table:`.
@@ -459,19 +459,8 @@ fn seeded_bugs(ends: Instant, out: &mut Outcome) -> anyhow::Result<()> {
 
 fn tests_in_full(out: &mut Outcome) -> anyhow::Result<()> {
     out.asked = "all crates, all scenarios".to_owned();
-    if !cargo(&["test", "--locked", "--quiet"]).env("TERCET_FULL", "1").status()?.success() {
-        out.fail("the tests at their full counts", "TERCET_FULL=1 cargo test");
-    }
-    if !check::long_tests().env("TERCET_FULL", "1").status()?.success() {
-        out.fail("the long tests at their full counts", "TERCET_FULL=1 cargo xtask test");
-    }
-    for task in [&["page"][..], &["e2e", "own_node::"]] {
-        if !cargo(&["xtask"]).args(task).env("TERCET_FULL", "1").status()?.success() {
-            out.fail(
-                "the checks at their full counts",
-                format!("TERCET_FULL=1 cargo xtask {}", task.join(" ")),
-            );
-        }
+    if !cargo(&["xtask", "test"]).env("TERCET_FULL", "1").status()?.success() {
+        out.fail("the tests at their full counts", "TERCET_FULL=1 cargo xtask test");
     }
     let scenarios =
         ["run", "--release", "--locked", "--quiet", "--", "lab", "run", "--all", "--real"];

@@ -123,6 +123,7 @@ fn check_events(board: &Board, events: &[&Event]) {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn traces_agree_with_the_simulator() {
     for scenario in SCENARIOS {
         let name = scenario.name;

@@ -43,11 +43,14 @@ fn main() -> ExitCode {
             }
         };
     }
-    // As in other tests, the first word chooses among the tests.
-    let is_wanted = std::env::args().any(|word| word.ends_with("-ignored"));
-    for (name, test) in
-        TESTS.into_iter().filter(|(name, _)| first.starts_with('-') || name.contains(&first))
-    {
+    // As in other tests, a word that belongs to no option chooses among them.
+    let words = Vec::from_iter(std::env::args());
+    let filter = words.windows(2).find(|pair| pair[0] != "--skip" && !pair[1].starts_with('-'));
+    let is_wanted = words.iter().any(|word| word.ends_with("-ignored"));
+    for (name, test) in TESTS {
+        if filter.is_some_and(|pair| !name.contains(&pair[1])) {
+            continue;
+        }
         if !is_wanted {
             println!("test {name} ... ignored, run by cargo xtask test");
             continue;

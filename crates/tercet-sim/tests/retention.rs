@@ -191,6 +191,7 @@ fn fewest_kept_after(keys: usize) -> u64 {
 
 /// Each trim stores the keys, which take more than a segment here. It must not cause the next trim.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn keys_do_not_push_the_records_out() {
     let (few_keys, many_keys) = (fewest_kept_after(0), fewest_kept_after(5_000));
     assert!(many_keys * 2 >= few_keys, "{many_keys} records were left, of {few_keys}");

@@ -150,6 +150,7 @@ fn what_the_leaders_disk_lacks_is_answered_and_kept() {
 
 /// A majority does not need the slow disk. (A leader with a slow disk hands over after a while.)
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn one_slow_disk_does_not_slow_the_others() {
     for seed in 0..5 {
         for (leads, sync_ms) in [(true, 100), (false, 40), (false, 500), (false, 20_000)] {

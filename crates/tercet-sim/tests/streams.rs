@@ -524,6 +524,7 @@ fn a_recovery_keeps_what_an_incomplete_survivor_has() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn streams_and_positions_are_limited() {
     assert_eq!(fill_the_catalog(VERSION_GROUPS), (15_791, 9_873), "5 MiB each");
 }

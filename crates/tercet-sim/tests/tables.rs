@@ -20,6 +20,7 @@ fn part(suites: Vec<Suite>, name: &str, every: u64) {
 
 /// One in 160 of the 90,112 cases.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn targeted_corruption_of_three_nodes() {
     for name in ["flip", "zero", "unreadable"] {
         part(ctrl::suites(), &format!("targeted-{name}"), 160);
@@ -41,6 +42,7 @@ fn random_blocks() {
 
 /// One in forty of the 10,000 cases.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn nodes_of_differing_terms() {
     part(ctrl::suites(), "lagging", 40);
 }
@@ -59,6 +61,7 @@ fn crash_points() {
 
 /// All cases of three nodes, and every eleventh one of five and of seven nodes.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_wipe_matrix() {
     for (name, every) in [("wiped-3", 1), ("wiped-5", 11), ("wiped-7", 11)] {
         part(wipe_matrix::suites(), name, every);

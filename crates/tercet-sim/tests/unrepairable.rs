@@ -208,6 +208,7 @@ fn a_recovery_keeps_all_before_the_damage() {
 
 /// The cut may fall before the copies of old records, or before the catalog of the head.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn streams_go_on_after_a_cut_anywhere_in_a_cleaned_log() {
     let (id, mut keys, mut cuts) = (node(1), 0_u128.., 0);
     let mut ask = |world: &mut World, stream: &str, action| {

@@ -72,6 +72,7 @@ fn mixed(nodes: u8, segment_bytes: u64, goes: &str) -> (Cluster, Vec<Bytes>) {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn corrupt_deleted_records_are_trimmed() {
     // In the large segment, the entries are neither sealed nor before a regular checkpoint.
     for (nodes, segment_bytes) in

@@ -130,6 +130,7 @@ mod tour;
 
 /// Runs the example from the documentation of the Rust client.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_rust_example_runs() {
     on_three("the_rust_example_runs", 1, |cluster, _| {
         cluster.start_all()?;
@@ -246,6 +247,7 @@ fn python_calls_by_reflection() {
 /// Checks that other programs can use what `read` and `tail` print, and that `submit` can append it
 /// again without a change.
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn values_go_through_pipes() {
     on_three("values_go_through_pipes", 1, |cluster, _| {
         cluster.start_all()?;
@@ -332,6 +334,7 @@ fn a_backup_has_every_record() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn the_metrics_are_as_documented() {
     on_three("the_metrics_are_as_documented", 1, |cluster, _| {
         cluster.start_all()?;

@@ -180,6 +180,7 @@ fn set(key: u64, value: u64) -> NewRecord {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn readers_and_counts_are_right_among_holes() {
     with_client("readers_and_counts_are_right_among_holes", async |client| {
         let stream = client.stream("t");
@@ -222,6 +223,7 @@ fn readers_and_counts_are_right_among_holes() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_state_notices_the_tombstones_that_it_has_missed() {
     with_client("a_state_notices_the_tombstones_that_it_has_missed", async |client| {
         let stream = client.stream("t");

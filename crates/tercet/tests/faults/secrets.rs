@@ -377,6 +377,7 @@ fn a_name_has_its_own_keys_until_it_is_revoked() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_rust_client_needs_only_the_url() {
     let dir = tempfile::tempdir().expect("a directory");
     init(dir.path(), "demo").expect("a file is written");

@@ -436,6 +436,7 @@ fn a_suspended_node_is_not_called_down() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_missing_value_and_a_crash_name_the_next_command() -> anyhow::Result<()> {
     let dir = memory_dir()?;
     let windows = Windows::open(dir.path(), "modern")?;

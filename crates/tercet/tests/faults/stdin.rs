@@ -10,6 +10,7 @@ use crate::foreign::expect_of;
 use crate::{TERCET, on_three};
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn lines_are_submitted_while_the_pipe_stays_open() {
     on_three("lines_are_submitted_while_the_pipe_stays_open", 1, |cluster, _| {
         cluster.start_all()?;
@@ -42,6 +43,7 @@ fn lines_are_submitted_while_the_pipe_stays_open() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_backup_from_windows_has_the_same_values() {
     on_three("a_backup_from_windows_has_the_same_values", 1, |cluster, _| {
         let restore = |bytes: &str| format!("printf '{bytes}' | tercet submit --escaped -");

@@ -12,6 +12,7 @@ use crate::secrets::{init, told};
 use crate::{TERCET, on_three, on_three_with};
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn streams_on_the_command_line() {
     on_three("streams_on_the_command_line", 1, |cluster, _| {
         let headers = r#"[{"name":"a","value":"1"},{"name":"a","value":"x=y"}]"#;
@@ -79,6 +80,7 @@ fn streams_on_the_command_line() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn streams_are_created_configured_and_deleted() {
     on_three("streams_are_created_configured_and_deleted", 1, |cluster, _| {
         let create = "tercet stream create s --retention-age 7d --retention-size 1MiB";
@@ -134,6 +136,7 @@ fn streams_are_created_configured_and_deleted() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_consumer_goes_on_where_it_ended() {
     on_three("a_consumer_goes_on_where_it_ended", 1, |cluster, _| {
         let read = |options: &str| format!("tercet read --stream s --consumer c {options}");

@@ -311,6 +311,7 @@ fn read_of(stream: &str, start: Option<Start>, follow: bool) -> v1::ReadRecordsR
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn streams_work_with_the_generated_grpc_client() {
     const COUNT: u64 = 30;
     let name = "streams_work_with_the_generated_grpc_client";

@@ -42,6 +42,7 @@ pub(crate) fn with_client(name: &str, body: impl AsyncFnOnce(&Client) -> anyhow:
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_request_changes_all_its_streams_or_none() {
     with_client("a_request_changes_all_its_streams_or_none", async |client| {
         let [a, b] = ["a", "b"].map(|name| client.stream(name));
@@ -158,6 +159,7 @@ fn refusing_node(cluster: &Cluster, status: Status) -> anyhow::Result<String> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_node_that_cannot_serve_streams_is_passed_over() {
     on_three("a_node_that_cannot_serve_streams_is_passed_over", 1, |cluster, _| {
         cluster.start_all()?;
@@ -192,6 +194,7 @@ fn text_of(stream: &StreamHandle) -> Replicated<Text> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_state_begins_with_the_latest_whole_snapshot() {
     with_client("a_state_begins_with_the_latest_whole_snapshot", async |client| {
         let [source, snapshots] = ["s", "s.snapshot"].map(|name| client.stream(name));
@@ -238,6 +241,7 @@ fn a_state_begins_with_the_latest_whole_snapshot() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_snapshot_deletes_nothing_but_older_snapshots() {
     with_client("a_snapshot_deletes_nothing_but_older_snapshots", async |client| {
         let [source, other, used] = ["s", "other", "used"].map(|name| client.stream(name));

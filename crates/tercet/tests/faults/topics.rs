@@ -29,6 +29,7 @@ async fn fill(client: &Client, topic: &str, count: u64) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_topic_is_one_thing_on_the_command_line() {
     on_three("a_topic_is_one_thing_on_the_command_line", 1, |cluster, _| {
         let create = "tercet stream create t --partitions 3";
@@ -227,6 +228,7 @@ fn a_token_sees_and_changes_only_its_own_topics_and_groups() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn of_two_consumers_with_one_name_only_one_gets_its_results_in() {
     with_client("of_two_consumers_with_one_name_only_one_gets_its_results_in", async |client| {
         let [orders, results] = ["orders", "results"].map(|name| client.stream(name));
@@ -263,6 +265,7 @@ fn of_two_consumers_with_one_name_only_one_gets_its_results_in() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn long_lists_of_groups_and_of_offsets_take_several_requests() {
     with_client("long_lists_of_groups_and_of_offsets_take_several_requests", async |client| {
         let mut settings = StreamSettings::default();

@@ -113,6 +113,7 @@ fn small_batches_are_merged_if_they_have_the_same_codec() {
 }
 
 #[test]
+#[ignore = "run by cargo xtask test"]
 fn a_size_limit_deletes_nothing_that_fitted_before_a_pass() {
     let unchanged: fn(&mut Cluster, u64) = |it, first| it.produce(dense_batch(first..first + 5));
     for (what, write, keys) in [
