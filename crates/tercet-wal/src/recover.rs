@@ -719,8 +719,7 @@ pub(crate) fn read_segment_file<F: DiskFile>(
     bytes: &mut Vec<u8>,
 ) -> Result<Vec<Range<u64>>, WalError> {
     let length = file.len().map_err(io_error("look at", name))?;
-    bytes.clear();
-    bytes.resize(usize::try_from(length).expect("a segment fits into memory"), 0);
+    set_to_zeros(bytes, usize::try_from(length).expect("a segment fits into memory"));
     let lost = || WalError::Lost { path: name.to_owned() };
     match read_full(file, bytes, 0) {
         Ok(true) => return Ok(Vec::new()),
@@ -747,6 +746,12 @@ pub(crate) fn read_segment_file<F: DiskFile>(
         return Err(io_error("read", name)(unreadable_error()));
     }
     Ok(unreadable)
+}
+
+/// This is not generic, so that it is optimised with this crate. Otherwise a test build fills a segment byte by byte.
+fn set_to_zeros(bytes: &mut Vec<u8>, length: usize) {
+    bytes.clear();
+    bytes.resize(length, 0);
 }
 
 /// Returns the header that the segment after the previous ones must have.
