@@ -66,7 +66,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if !exists("c++") {
         bail!(
             "a C++ compiler is missing, which builds libFuzzer: apt-get install g++. (The stored \
-             inputs are replayed without it: cargo test --test replay)"
+             inputs are replayed without it: cargo test --test replay -- --ignored)"
         );
     }
     let targets = build(&options.targets)?;
@@ -289,7 +289,7 @@ fn keep(target: &Target, crash: &Path) -> anyhow::Result<()> {
     let root = target.crashes.ancestors().nth(3).unwrap_or(Path::new(""));
     let shown = kept.strip_prefix(root).unwrap_or(&kept);
     bail!(
-        "an input of {} bytes breaks a promise. It is kept, and every test run replays it from now \
+        "an input of {} bytes breaks a promise. It is kept, and every full check replays it from now \
          on. Repeat it with\n\n       cargo run --profile bench -p tercet-fuzz -- replay {} {}\n",
         input.len(),
         target.name,

@@ -7,6 +7,14 @@ import { launch } from './chromium.js'
 const browser = await launch('the page in a browser')
 after(() => browser.close())
 
+/**
+ * Returns the first variants of a test, or all of them with `TERCET_FULL`, as in the nightly.
+ * @template T
+ * @param {number} count
+ * @param {T[]} all
+ */
+export const variants = (count, all) => (process.env.TERCET_FULL ? all : all.slice(0, count))
+
 /** What the browser itself says when a node is dead. */
 const EXPECTED = /ERR_CONNECTION_REFUSED|ERR_INCOMPLETE_CHUNKED_ENCODING|ERR_NETWORK_CHANGED/
 

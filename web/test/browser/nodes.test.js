@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { choose, open, says } from './browser.js'
+import { choose, open, says, variants } from './browser.js'
 import { startNodes } from './nodes.js'
 /** @import { Page } from 'playwright-core' */
 
@@ -198,7 +198,7 @@ async function tells(page, text) {
   }
 }
 
-for (const way of ['clicks', 'keys']) {
+for (const way of variants(1, ['clicks', 'keys'])) {
   test(`the lab sheet can be played on live nodes by ${way} alone`, async context => {
     const cluster = await startNodes(context, '--lab', '--profile', 'paper')
     const { page, close } = await open(cluster.page)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { after, test } from 'node:test'
-import { choose, enter, frame, open as openPage, says } from './browser.js'
+import { choose, enter, frame, open as openPage, says, variants } from './browser.js'
 import { servePage } from './server.js'
 /** @import { Page } from 'playwright-core' */
 
@@ -41,7 +41,7 @@ const isOver = page =>
     return lanes?.getAttribute('aria-valuenow') === lanes?.getAttribute('aria-valuemax')
   })
 
-for (const way of ['clicks', 'keys']) {
+for (const way of variants(1, ['keys', 'clicks'])) {
   test(`the lab sheet can be played by ${way} alone`, async () => {
     const { page, close } = await open()
     for (const name of LAB_SHEET) {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { range } from '../random.js'
-import { choose, enter, open, says } from './browser.js'
+import { choose, enter, open, says, variants } from './browser.js'
 import {
   PHONE,
   REFUSALS,
@@ -321,7 +321,7 @@ test('streams and records', async context => {
   })
 })
 
-for (const server of ['a node', 'tercet dev', 'tercet page']) {
+for (const server of variants(2, ['a node', 'tercet page', 'tercet dev'])) {
   test(`on the page of ${server}, following goes on when nodes are killed`, async context => {
     const cluster = await startNodes(context)
     await fill(cluster.nodes[0], 'ticks', 1, 11)

@@ -26,7 +26,8 @@ fn python() -> Command {
     let mut command =
         Command::new(std::env::var_os("TERCET_TEST_PYTHON").unwrap_or_else(|| "python3".into()));
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka"));
-    command.env("PYTHONDONTWRITEBYTECODE", "1");
+    // The clients are compiled once, and outside of the source.
+    command.env("PYTHONPYCACHEPREFIX", Path::new(env!("CARGO_TARGET_TMPDIR")).join("pycache"));
     command
 }
 
