@@ -19,8 +19,8 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
     beside_lints(|| {
         wasm::check()?;
         page::check()?;
-        // Together these seeds meet every fault and every rare state.
-        step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..150"]))?;
+        // So many seeds meet every fault and every rare state.
+        step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))?;
         let with_streams = ["sim", "--streams", "--seeds", "1..500"];
         step("simulator, with streams", Command::new(program()?).args(with_streams))?;
         // The first of these steps also has the slow tests of the crates.
