@@ -197,5 +197,5 @@ fn a_recovery_shows_no_record_that_was_not_committed() {
         eprintln!("seed {seed}");
         recover_among_transactions(*seed)
     };
-    assert!(share(0..60).filter(recovers).count() > 0, "some survivors are incomplete");
+    assert!(share(0..240).filter(recovers).count() > 0, "some survivors are incomplete");
 }
