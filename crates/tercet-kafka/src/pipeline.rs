@@ -38,7 +38,7 @@ pub struct Placed {
 /// The answer to a batch that is not acknowledged.
 #[derive(Debug)]
 pub struct NotProduced {
-    /// What the producer hears.
+    /// The error in the response to the producer.
     pub refusal: Refusal,
     /// Whether a person must act on it.
     pub is_lasting: bool,

@@ -1,4 +1,4 @@
-//! What a [`Host`](super::Host) needs of its surroundings. The server and the simulator each implement it.
+//! The traits by which a [`Host`](super::Host) reaches its node. The server and the simulator each implement them.
 
 use std::fmt::Display;
 use std::time::Duration;

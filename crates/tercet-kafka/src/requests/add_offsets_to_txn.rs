@@ -6,18 +6,7 @@ use crate::code::Code;
 use crate::transactions::Transactor;
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `TransactionManager`.
-pub(super) const CODES: &[Code] = &[
-    Code::NotCoordinator,
-    Code::CoordinatorNotAvailable,
-    Code::TransactionalIdAuthorizationFailed,
-    Code::GroupAuthorizationFailed,
-    Code::InvalidProducerIdMapping,
-    Code::InvalidTxnState,
-    Code::ProducerFenced,
-    Code::InvalidProducerEpoch,
-    Code::PolicyViolation,
-];
+pub(super) use super::end_txn::CODES;
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     Some(Request::AddOffsetsToTxn(Transactor::decode(r)?, r.string()?))

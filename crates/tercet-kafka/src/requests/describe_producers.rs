@@ -1,6 +1,6 @@
 //! Asks for the idempotent and transactional producers of partitions. Flink finds by it what to abort.
 
-use tercet_streams::ProducerInfo;
+pub use tercet_streams::ProducerInfo;
 
 use super::Request;
 use crate::code::{Code, Refusal};
@@ -14,27 +14,21 @@ pub(super) const CODES: &[Code] = &[
     Code::TopicAuthorizationFailed,
 ];
 
-/// The response.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Described {
-    /// The producers of each partition.
-    pub topics: Topics<Result<Vec<ProducerInfo>, Refusal>>,
-    /// When they were described, in milliseconds since 1970.
-    pub time_ms: u64,
-}
+/// The producers of each partition.
+pub type Described = Topics<Result<Vec<ProducerInfo>, Refusal>>;
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     Some(Request::DescribeProducers(r.selection()?.unwrap_or_default()))
 }
 
 pub(super) fn encode<'w>(w: &'w mut Writer, described: &Described) -> &'w mut Writer {
-    w.throttle(0).topics(&described.topics, |w, result| {
+    w.throttle(0).topics(described, |w, result| {
         let producers = result.as_deref().unwrap_or_default();
         w.code_of(result).message_of(result).structs(producers, |w, producer| {
             w.number(Some(producer.id))
                 .i32(producer.epoch.into())
                 .i32(producer.last_sequence.map_or(-1, u32::cast_signed))
-                .number(Some(described.time_ms.saturating_sub(producer.idle_ms)))
+                .number(producer.time_ms)
                 // The coordinator has no epoch, because a commit writes no marker.
                 .i32(-1)
                 .number(producer.open_seq.map(|seq| seq - 1))

@@ -28,7 +28,7 @@ pub enum Seek {
     Since(u64),
     /// The first of the records with the greatest time.
     GreatestTime,
-    /// The last record in remote storage. There is none.
+    /// The last record in remote storage, which Tercet does not have.
     LastTiered,
     /// A place that the version of the request does not have.
     Unknown,

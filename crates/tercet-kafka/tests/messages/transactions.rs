@@ -1,6 +1,5 @@
 //! The cases for the requests of transactional producers, and for those that list them.
 
-use tercet_kafka::requests::describe_producers::Described;
 use tercet_kafka::transactions::{self as ours, Init, Transactor};
 use tercet_streams::{ProducerEpoch, ProducerInfo};
 
@@ -221,10 +220,11 @@ impl Case {
             id: 77,
             epoch: 6,
             last_sequence: Some(9),
-            idle_ms: 20,
+            record_seq: Some(72),
+            time_ms: Some(480),
             open_seq: Some(71),
         };
-        let ours = Described { topics: topic([Ok(vec![ours]), Err(refusal())]), time_ms: 500 };
+        let ours = topic([Ok(vec![ours]), Err(refusal())]);
         self.writes(Response::DescribeProducers(ours), make!(DescribeProducersResponse { topics }));
     }
 

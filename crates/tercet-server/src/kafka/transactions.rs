@@ -1,29 +1,32 @@
 //! The requests to the coordinator of transactions. It has no state here: each request is one entry, on which the
 //! leader's catalog decides. The offsets of a transaction go through their group's coordinator (`offsets.rs`).
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use tercet_client::{ApiError, random_u64};
-use tercet_kafka::requests::describe_producers::Described;
+use tercet_kafka::requests::describe_producers::{Described, ProducerInfo};
 use tercet_kafka::transactions::{Description, Filter, Init, Listed, STATES, Transactor};
 use tercet_kafka::{Code, OLD_CONNECTION, Refusal, Response, Topics};
 use tercet_replica::{
-    Catalog, Name, ProducerEpoch, Submitted, Table, TransactionInfo, TransactionPhase,
-    TransactionRequest, TransactionStep,
+    Catalog, Isolation, Name, ProducerEpoch, Start, Submitted, Table, TransactionInfo,
+    TransactionPhase, TransactionRequest, TransactionStep,
 };
 
 use super::{
     BARRIER_TIMEOUT, Client, Port, Reply, distinct, map_partitions, no_such_partition, partitions,
     remove_repeated_partitions,
 };
-use crate::command::steps::millis;
+use crate::command::Source;
 use crate::security::{Right, Scope};
-use crate::service::rights;
+use crate::service::{Cursor, Mode, rights};
 
 /// How often a node looks whether it has become the leader.
 const TICK: Duration = Duration::from_millis(20);
+/// The most records that one `DescribeProducers` reads from the log.
+const TIME_READS_MAX: usize = 256;
 
 /// Makes a new leader end the connections on which it would refuse the requests of a transaction. Clients keep
 /// idle connections to all nodes. Each opens a closed one again, but kafkajs repeats no commit that fails.
@@ -94,7 +97,7 @@ fn description_of(info: &TransactionInfo) -> Description {
 
 /// Returns the most memory for describing producers. The catalog has 32 bytes or more for each in a partition.
 pub(super) fn producers_memory(catalog: &Catalog) -> usize {
-    5 * catalog.room(Table::Producers).used + 16 * catalog.room(Table::Transactions).used
+    8 * catalog.room(Table::Producers).used + 24 * catalog.room(Table::Transactions).used
 }
 
 impl Client {
@@ -219,17 +222,42 @@ impl Client {
         remove_repeated_partitions(&mut topics);
         let streams = self.streams(Right::Read, topics);
         let names = Vec::from_iter(partitions(&streams).flatten().map(|(name, ())| name.clone()));
-        let look = move |catalog: &Catalog, log_ms| catalog.producers_of(&names, log_ms);
-        let mut found =
-            self.node().inspect_with_time(true, Instant::now() + BARRIER_TIMEOUT, look).await;
-        let topics = map_partitions(streams, |_, _, stream| {
+        let look = move |catalog: &Catalog| catalog.producers_of(&names);
+        let mut found = self.node().inspect(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        if let Ok(found) = &mut found {
+            self.read_times(found).await;
+        }
+        map_partitions(streams, |_, _, stream| {
             let (name, ()) = stream?;
             let found = found
                 .as_mut()
                 .map_err(|_| Code::NotLeaderOrFollower.because("no leader confirms this node"))?;
             found.remove(&name).ok_or_else(no_such_partition)
-        });
-        Described { topics, time_ms: millis(UNIX_EPOCH.elapsed().unwrap_or_default()) }
+        })
+    }
+
+    /// Gives producers the time of their last record: first those with an open transaction, then the most recent.
+    async fn read_times(&self, found: &mut BTreeMap<Name, Vec<ProducerInfo>>) {
+        let mut wanted = Vec::new();
+        for (name, producers) in found {
+            producers.sort_unstable_by_key(|producer| Reverse(producer.record_seq));
+            wanted.extend(
+                producers.iter_mut().enumerate().map(|(rank, producer)| (rank, name, producer)),
+            );
+        }
+        wanted.sort_unstable_by_key(|(rank, _, producer)| (producer.open_seq.is_none(), *rank));
+        let mode = Mode { deadline: Instant::now() + BARRIER_TIMEOUT, ..Mode::local() };
+        for (_, name, producer) in wanted.into_iter().take(TIME_READS_MAX) {
+            let Some(seq) = producer.record_seq else { continue };
+            let source = Source { name: name.clone(), id: None };
+            let cursor = Cursor::new(self.node().clone(), source, Start::Seq(seq));
+            let page =
+                cursor.with_isolation(Isolation::Uncommitted).with_pages(1, 1).read(mode).await;
+            // A trim or a compaction may have removed the record.
+            let record =
+                page.iter().flat_map(|page| &page.records).find(|record| record.seq == seq);
+            producer.time_ms = record.map(|record| record.time_ms).or(producer.time_ms);
+        }
     }
 
     pub(super) async fn describe_transactions(

@@ -199,7 +199,7 @@ impl Player {
                 )
             }),
             ["producers", stream] => self.inspect(|catalog| {
-                list(catalog.producers_of(&[name(stream)], 0)[stream].iter().map(|producer| {
+                list(catalog.producers_of(&[name(stream)])[stream].iter().map(|producer| {
                     let open = producer.open_seq.map(|seq| format!(" open from {seq}"));
                     format!(
                         "sequence {}{}",

@@ -84,8 +84,11 @@ pub struct ProducerInfo {
     pub epoch: u16,
     /// Its own number for its last record there; `None` if only its open transaction is remembered.
     pub last_sequence: Option<u32>,
-    /// The log time since its last batch for any stream, or else since that transaction began.
-    pub idle_ms: u64,
+    /// The stream's sequence number for that record.
+    pub record_seq: Option<u64>,
+    /// When it was last known to be active there, in milliseconds since 1970. The catalog only knows when its open
+    /// transaction began.
+    pub time_ms: Option<u64>,
     /// The first record of its open transaction there.
     pub open_seq: Option<u64>,
 }
@@ -255,8 +258,8 @@ impl Catalog {
         rows.map(|(name, row)| ConsumerInfo { name, row, catalog: self })
     }
 
-    /// Describes the producers of those of these streams that exist, at a log time.
-    pub fn producers_of(&self, streams: &[Name], log_ms: u64) -> BTreeMap<Name, Vec<ProducerInfo>> {
+    /// Describes the producers of those of these streams that exist.
+    pub fn producers_of(&self, streams: &[Name]) -> BTreeMap<Name, Vec<ProducerInfo>> {
         let ids = streams.iter().filter_map(|stream| self.id_of(stream.as_str()));
         let mut found = BTreeMap::from_iter(ids.map(|id| (id, Vec::new())));
         let mut open = BTreeMap::new();
@@ -268,25 +271,27 @@ impl Catalog {
         for ((client, id), producer) in &self.producers.by_key {
             for window in &producer.windows {
                 let Some(list) = found.get_mut(&window.stream) else { continue };
-                let [Written { first, count, .. }, ..] = window.batches;
+                let [Written { first, count, first_seq }, ..] = window.batches;
+                let (open_seq, state) = open.remove(&(window.stream, *id, client)).unzip();
                 list.push(ProducerInfo {
                     id: *id,
                     epoch: window.epoch,
                     last_sequence: Some(first.wrapping_add(count).wrapping_sub(1) % (1 << 31)),
-                    idle_ms: log_ms.saturating_sub(producer.used_ms),
-                    open_seq: open.remove(&(window.stream, *id, client)).map(|(seq, _)| seq),
+                    record_seq: Some((first_seq + u64::from(count)).saturating_sub(1)),
+                    time_ms: state.map(|state| state.since_ms.1),
+                    open_seq,
                 });
             }
         }
         // A full table may have forgotten the producer of an open transaction.
         for ((stream, id, _), (seq, state)) in open {
             let Some(list) = found.get_mut(&stream) else { continue };
-            let (epoch, idle_ms) = (state.holder.epoch(), log_ms.saturating_sub(state.since_ms.0));
             list.push(ProducerInfo {
                 id,
-                epoch,
+                epoch: state.holder.epoch(),
                 last_sequence: None,
-                idle_ms,
+                record_seq: None,
+                time_ms: Some(state.since_ms.1),
                 open_seq: Some(seq),
             });
         }

@@ -1,4 +1,4 @@
-//! What a table of the catalog must be able to do, and the list of all tables. CONTRIBUTING.md says how to add one.
+//! The trait that each table of the catalog implements, and the list of all tables. CONTRIBUTING.md says how to add one.
 //!
 //! ```text
 //!  Write ── decisions.rs ──► Change, in an entry ── edit_for… ──► Edit ── CatalogTable::edit ──► its inverse

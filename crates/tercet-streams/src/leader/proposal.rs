@@ -12,7 +12,7 @@ use crate::{
     TransactionRequest, TrimTo,
 };
 
-/// Who has sent a [`Write`], for its [receipt](crate::format::Receipt).
+/// The sender of a [`Write`], for its [receipt](crate::format::Receipt).
 #[derive(Clone, Copy, Debug)]
 pub struct Origin<'a> {
     /// The client that asks.

@@ -14,7 +14,7 @@ use crate::catalog::{Feature, TABLES};
 /// The time between two sweeps.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a sweep knows besides the catalog.
+/// The inputs of a sweep, besides the catalog.
 pub(crate) struct Sweep<'a> {
     pub(crate) node: &'a NodeView,
     /// The records of which no intact copy was found, by the ids of their streams.

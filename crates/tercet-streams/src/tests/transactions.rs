@@ -146,13 +146,13 @@ fn an_open_transaction_is_described_although_its_batches_are_not_remembered() {
     let (mut pair, stream) = (Pair::extended(), "s".parse::<Name>().unwrap());
     let by = pair.init("a").unwrap();
     pair.open("a", by).unwrap();
-    let found =
-        pair.follower.producers_of(&[stream.clone(), "missing".parse().unwrap()], pair.log_ms + 7);
+    let found = pair.follower.producers_of(&[stream.clone(), "missing".parse().unwrap()]);
     let expected = ProducerInfo {
         id: by.producer(),
         epoch: 0,
         last_sequence: None,
-        idle_ms: 7,
+        record_seq: None,
+        time_ms: pair.follower.transactions().next().map(|info| info.since_ms.1),
         open_seq: Some(1),
     };
     assert_eq!(found, [(stream, vec![expected])].into());

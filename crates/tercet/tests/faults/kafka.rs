@@ -28,6 +28,7 @@ fn python() -> Command {
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka"));
     // The clients are compiled once, and outside of the source.
     command.env("PYTHONPYCACHEPREFIX", Path::new(env!("CARGO_TARGET_TMPDIR")).join("pycache"));
+    command.env_remove("PYTHONDONTWRITEBYTECODE");
     command
 }
 

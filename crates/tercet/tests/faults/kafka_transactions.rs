@@ -153,6 +153,31 @@ fn an_operator_sees_and_aborts_a_transaction() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn a_producer_is_described_with_the_time_of_its_last_record() {
+    with_session("a_producer_is_described_with_the_time_of_its_last_record", |cluster, s| {
+        let describe = |cluster: &Cluster| {
+            ask(cluster, cluster.await_leader()?, (61, 0), b"\x02\x02a\x02\0\0\0\0\0\0")
+        };
+        // The bytes of this timestamp spell "time".
+        s.run("begin(p, 'one', 'a'); p.produce('a', 'two', timestamp=0x74696d65); commit(p)")?;
+        s.run("begin(p, 'elsewhere', 'b'); commit(p)")?;
+        let before = describe(cluster)?;
+        ensure!(before.contains("\0\0\0\0time"), "{before:?}");
+        (1..=3).try_for_each(|id| cluster.kill(id))?;
+        cluster.start_all()?;
+        cluster.await_healed()?;
+        ensure!(describe(cluster)? == before, "a restart changes the description");
+        cluster.run(cluster.client().stream("a").append(["native"]))?;
+        says(&format!("trim --stream=a --keep=1 {}", at(cluster, &[1, 2, 3])), 0, "a begins with")?;
+        // The time is now -1, whose bytes are no text.
+        let unknown = before.replace("\0\0\0\0time", &"\u{fffd}".repeat(8));
+        ensure!(describe(cluster)? == unknown, "a trimmed record has a time");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn a_full_table_refuses_new_ids_and_serves_the_old_ones() {
     with_session("a_full_table_refuses_new_ids_and_serves_the_old_ones", |cluster, s| {
         s.run("begin(p, 'one', 'a')")?;
