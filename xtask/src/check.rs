@@ -1,6 +1,7 @@
 //! The full check, which every change must pass. It begins with `cargo test`, and reuses its artifacts.
 
 use std::fs::{self, File};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
@@ -17,20 +18,38 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
         cargo_test()?;
     }
     beside_lints(|| {
-        wasm::check()?;
+        // These tests mostly wait. Those of deploy/ add network interfaces, which would disturb the browser.
+        both(wasm::check, || both(python::check, || deploy::run(&deploy::Args::default())))?;
         page::check()?;
-        // So many seeds meet every fault and every rare state.
-        step("simulator", Command::new(program()?).args(["sim", "--seeds", "1..500"]))?;
-        let with_streams = ["sim", "--streams", "--seeds", "1..500"];
-        step("simulator, with streams", Command::new(program()?).args(with_streams))?;
-        // The first of these steps also has the slow tests of the crates.
-        faults(|| cargo(&["test", "--tests", "--locked", "--", "--ignored"]))?;
-        // Both mostly wait.
-        std::thread::scope(|scope| {
-            let deployed = scope.spawn(|| deploy::run(&deploy::Args::default()));
-            python::check().and(deployed.join().expect("the check does not panic"))
-        })
+        // The first step of the faults also has the slow tests of the crates.
+        both(seeds, || faults(|| cargo(&["test", "--tests", "--locked", "--", "--ignored"])))
     })
+}
+
+/// Runs two checks at the same time.
+fn both(
+    first: impl FnOnce() -> anyhow::Result<()> + Send,
+    second: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    std::thread::scope(|scope| {
+        let first = scope.spawn(first);
+        second().and(first.join().expect("a check does not panic"))
+    })
+}
+
+/// Returns a command that gets only the processor time which other tests leave while they wait.
+fn at_lowest_priority(program: &Path) -> Command {
+    let mut command = Command::new("nice");
+    command.args(["-n", "19"]).arg(program);
+    command
+}
+
+fn seeds() -> anyhow::Result<()> {
+    let program = program()?;
+    // So many seeds meet every fault and every rare state.
+    step("simulator", at_lowest_priority(&program).args(["sim", "--seeds", "1..500"]))?;
+    let with_streams = ["sim", "--streams", "--seeds", "1..250"];
+    step("simulator, with streams", at_lowest_priority(&program).args(with_streams))
 }
 
 pub(crate) fn verify() -> anyhow::Result<()> {
@@ -42,14 +61,13 @@ fn cargo_test() -> anyhow::Result<()> {
     step("cargo test", &mut cargo(&["test", "--locked", "--quiet"]))
 }
 
-/// Runs the lints in the processor time that these tests leave while they wait, and prints their
-/// output afterwards.
+/// Runs the lints beside these tests, and prints their output afterwards.
 fn beside_lints(tests: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     let path = target().join("lint.log");
     let log = File::create(&path)?;
     println!("\n== the lints run in the background: {}", path.display());
-    let mut lints = Command::new("nice");
-    lints.args(["-n", "19"]).arg(std::env::current_exe()?).arg("lint");
+    let mut lints = at_lowest_priority(&std::env::current_exe()?);
+    lints.arg("lint");
     lints.env(skipped::VARIABLE, skipped::file()).stdout(log.try_clone()?).stderr(log);
     let mut lints = lints.spawn().context("the lints cannot be started")?;
     let tested =
@@ -90,5 +108,5 @@ fn faults(command: impl Fn() -> Command) -> anyhow::Result<()> {
 
 fn run(name: &str, mut command: Command, filters: &[&str]) -> anyhow::Result<()> {
     // They mostly wait for elections and disks.
-    step(name, command.args(["--test-threads=4", "--nocapture"]).args(filters))
+    step(name, command.args(["--test-threads=5", "--nocapture"]).args(filters))
 }

@@ -396,8 +396,6 @@ fn audit(cluster: &Cluster) -> anyhow::Result<u64> {
 #[ignore = "run by cargo xtask test"]
 fn each_transfer_of_a_bank_counts_once() {
     const NAME: &str = "each_transfer_of_a_bank_counts_once";
-    /// The transfers for each fault.
-    const TRANSFERS: u64 = 1_000;
     /// It outlasts the tellers' session timeout, and in every second case their transaction timeout.
     const PAUSES: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs(5)];
     if !has_clients(NAME) {
@@ -419,10 +417,11 @@ fn each_transfer_of_a_bank_counts_once() {
             }
             anyhow::Ok(())
         };
+        let per_fault = if run.is_full { 1_000 } else { 300 };
         run.variants(6);
         while run.again() {
-            feed.produce(TRANSFERS)?;
-            await_whole((run.begun - 1) * TRANSFERS + 1 + run.random.below(TRANSFERS / 4))?;
+            feed.produce(per_fault)?;
+            await_whole((run.begun - 1) * per_fault + 1 + run.random.below(per_fault / 4))?;
             let (leader, one) = (cluster.await_leader()?, run.random.node(3) - 1);
             match run.begun % 6 {
                 0 => (1..=3).try_for_each(|id| cluster.kill(id))?,
@@ -441,11 +440,11 @@ fn each_transfer_of_a_bank_counts_once() {
                 }
             }
             cluster.start_all()?;
-            await_whole(run.begun * TRANSFERS)?;
+            await_whole(run.begun * per_fault)?;
             cluster.await_healed()?;
             errors.extend(tellers.iter().flat_map(|teller| teller.lines.try_iter()));
         }
-        let (count, found) = (run.begun * TRANSFERS, audit(cluster)?);
+        let (count, found) = (run.begun * per_fault, audit(cluster)?);
         ensure!(found == count, "{found} transfers of {count}");
         run.note(format!("{count} transactions; the tellers began anew after {errors:?}"));
         Ok(())

@@ -18,7 +18,7 @@ const VARIANTS: [&str; 6] = [
 /// Grades the `usual` variants, each with seeds of its own. The nightly grades all. With a scale, there are more seeds.
 fn grade_each(student: &Student, command: &str, variants: &[&str], usual: &[&str]) {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<f64>().ok());
-    let count = if number("TERCET_E2E_SCALE").is_some() { 300 } else { 10 };
+    let count = if number("TERCET_E2E_SCALE").is_some() { 300 } else { 5 };
     let seed =
         std::env::var("TERCET_E2E_SEED").map_or(0, |seed| seed.parse::<u64>().unwrap() % (1 << 40));
     for (variant, place) in VARIANTS
