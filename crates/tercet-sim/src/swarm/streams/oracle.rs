@@ -511,6 +511,12 @@ impl Oracle {
         Ok(())
     }
 
+    /// Returns the greatest number that a stream is known to have begun with, up to an entry.
+    pub(super) fn first_seen(&self, stream: &Stream, index: u64) -> u64 {
+        let seen = self.firsts.range((stream.list, 0)..=(stream.list, index)).next_back();
+        seen.map_or(0, |(_, first)| *first).max(stream.first.0)
+    }
+
     pub(super) fn has_catalog_at(&self, index: u64) -> bool {
         self.since.is_some_and(|(since, _)| since <= index)
     }

@@ -107,8 +107,10 @@ impl Oracle {
                 let has_switched = before.pass_count() != stream.pass_count();
                 // A trim among aborts, or of a whole base, makes the read count again from the end of that moment.
                 let has_lost_base = (oldest + 1..=first_seq).contains(&before.horizon());
-                let has_recounted =
-                    has_lost_base || before.first != stream.first && page.aborted_seq > oldest;
+                // The model has only bounds for a trim by retention, and they need not move with it.
+                let was_trimmed = before.first != stream.first
+                    || !is_still && self.first_seen(&before, begun.catalog) < first_seq;
+                let has_recounted = has_lost_base || was_trimmed && page.aborted_seq > oldest;
                 let late = if has_switched || has_recounted { next_seq } else { late };
                 start >= early.max(oldest) && held(late.max(first_seq), start).next().is_none()
             }
@@ -136,7 +138,7 @@ impl Oracle {
         let seqs = Vec::from_iter(records.iter().map(|record| record.seq));
         let RecordPage { records_left, compacted_seq, purged_seq, .. } = page;
         wrong(format!(
-            "{which}: {seqs:?} and then {resume_seq}, of {first_seq}..{next_seq} with {:?} in {stream:?}",
+            "{which}: {seqs:?} and then {resume_seq}, of {first_seq}..{next_seq} with {:?} in {stream:?}, which was {before:?}",
             (records_left, compacted_seq, purged_seq)
         ))
     }
