@@ -18,7 +18,8 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
         cargo_test()?;
     }
     beside_lints(|| {
-        // These tests mostly wait. Those of deploy/ add network interfaces, which would disturb the browser.
+        // The tests of Python and deploy/ mostly wait. They end before the browser starts, because deploy/ adds
+        // network interfaces, and Chromium then drops its requests.
         both(wasm::check, || both(python::check, || deploy::run(&deploy::Args::default())))?;
         page::check()?;
         // The first step of the faults also has the slow tests of the crates.
@@ -46,7 +47,7 @@ fn at_lowest_priority(program: &Path) -> Command {
 
 fn seeds() -> anyhow::Result<()> {
     let program = program()?;
-    // So many seeds meet every fault and every rare state.
+    // 500 seeds are enough to meet every fault and every rare state.
     step("simulator", at_lowest_priority(&program).args(["sim", "--seeds", "1..500"]))?;
     let with_streams = ["sim", "--streams", "--seeds", "1..250"];
     step("simulator, with streams", at_lowest_priority(&program).args(with_streams))
@@ -61,7 +62,7 @@ fn cargo_test() -> anyhow::Result<()> {
     step("cargo test", &mut cargo(&["test", "--locked", "--quiet"]))
 }
 
-/// Runs the lints beside these tests, and prints their output afterwards.
+/// Runs the lints in the background during the tests, and prints their output afterwards.
 fn beside_lints(tests: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     let path = target().join("lint.log");
     let log = File::create(&path)?;
