@@ -81,21 +81,23 @@ impl<N: Node> Host<N> {
         host
     }
 
-    /// Carries out a request about a transaction. Its coordinator has no state outside of the log.
+    /// Carries out a request about a transactional id of `owner`, which is the client unless an operator fences
+    /// another. The coordinator has no state outside of the log.
     ///
     /// # Errors
     /// Returns a failure, whose [`Failure::coordinator_code`] the client gets.
     pub async fn transact(
         &self,
         client: &dyn Client,
+        owner: ClientName,
         request: TransactionRequest,
     ) -> Result<Submitted, Failure> {
         if !self.settles_as_leader().await {
             let message = "this node does not lead".to_owned();
             return Err(Failure::Refused { why: SubmitError::NotLeader, message });
         }
-        let (id, name) = (Arc::clone(&request.id), client_name(&client.rights().name));
-        let request = Request { client: name, ..Request::new(Command::Transaction(request)) };
+        let id = Arc::clone(&request.id);
+        let request = Request { client: owner, ..Request::new(Command::Transaction(request)) };
         let outcome = self.node.submit(request, self.deadline()).await;
         outcome.inspect_err(|failure| log_transaction(client, &id, failure))
     }

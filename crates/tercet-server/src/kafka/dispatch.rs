@@ -29,7 +29,9 @@ impl Client {
             Request::InitProducerId(request) if request.id.is_empty() => {
                 return self.register_producer().await;
             }
-            Request::InitProducerId(request) => self.init_transactions(request).await,
+            Request::InitProducerId(request) => {
+                self.init_transactions(&header.client_id, request).await
+            }
             Request::AddPartitionsToTxn(by, topics) => {
                 return self.add_to_transaction(&by, topics).await;
             }

@@ -27,6 +27,7 @@ mod seek;
 mod serve;
 mod settings;
 mod topic_id;
+mod transaction_names;
 mod transactions;
 mod turns;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tercet_client::{ApiError, random_u64};
+use tercet_client::random_u64;
 use tercet_kafka::requests::describe_producers::{Described, ProducerInfo};
 use tercet_kafka::transactions::{Description, Filter, Init, Listed, STATES, Transactor};
 use tercet_kafka::{Code, OLD_CONNECTION, Refusal, Response, Topics};
@@ -15,11 +15,12 @@ use tercet_replica::{
     TransactionPhase, TransactionRequest, TransactionStep,
 };
 
+use super::transaction_names::{Names, split_qualified};
 use super::{
     BARRIER_TIMEOUT, Client, Port, Reply, distinct, map_partitions, no_such_partition, partitions,
     remove_repeated_partitions,
 };
-use crate::command::Source;
+use crate::command::{Source, quoted};
 use crate::security::{Right, Scope};
 use crate::service::{Cursor, Mode, rights};
 
@@ -27,6 +28,8 @@ use crate::service::{Cursor, Mode, rights};
 const TICK: Duration = Duration::from_millis(20);
 /// The most records that one `DescribeProducers` reads from the log.
 const TIME_READS_MAX: usize = 256;
+/// The start of the default `client.id` of Java's admin client, and so of Kafka's tools.
+const ADMIN_CLIENT_PREFIX: &str = "adminclient-";
 
 /// Makes a new leader end the connections on which it would refuse the requests of a transaction. Clients keep
 /// idle connections to all nodes. Each opens a closed one again, but kafkajs repeats no commit that fails.
@@ -123,21 +126,80 @@ impl Client {
 
     async fn transact(&self, id: &str, step: TransactionStep) -> Result<Submitted, Refused> {
         let request = TransactionRequest { id: id.into(), step };
-        self.port.host.transact(self, request).await.map_err(|failure| {
-            let code = failure.coordinator_code();
-            let missing = failure.stream().filter(|_| code == Code::UnknownTopicOrPartition);
-            Refused { code, missing: missing.cloned() }
-        })
+        self.port.host.transact(self, self.node().client.clone(), request).await.map_err(
+            |failure| {
+                let code = failure.coordinator_code();
+                let missing = failure.stream().filter(|_| code == Code::UnknownTopicOrPartition);
+                Refused { code, missing: missing.cloned() }
+            },
+        )
     }
 
-    pub(super) async fn init_transactions(&self, request: Init) -> Response {
+    pub(super) async fn init_transactions(&self, client_id: &str, request: Init) -> Response {
         let Init { id, timeout, holds } = request;
         let done = async {
             self.allow_transactions().map_err(|refusal| refusal.code)?;
+            let (mut owner, mut id) = (self.node().client.clone(), Arc::<str>::from(id));
+            if holds.is_none()
+                && let Some(target) = self.fencing_target(client_id, &id).await?
+            {
+                let (name, client) = (quoted(&target.id), &target.client);
+                self.node().audit(
+                    &owner,
+                    format!(
+                        "\"{owner}\" asks to fence the transactional id {name} of \"{client}\""
+                    ),
+                );
+                (owner, id) = (target.client, target.id);
+            }
             let step = TransactionStep::Init { timeout, new_producer: random_u64() >> 2, holds };
-            Ok(self.transact(&id, step).await.map_err(|refused| refused.code)?.instance())
+            let done = self.port.host.transact(self, owner, TransactionRequest { id, step }).await;
+            Ok(done.map_err(|failure| failure.coordinator_code())?.instance())
         };
         Response::InitProducerId(done.await)
+    }
+
+    /// Returns the id that an operator wants to fence, unless the name is simply one of its own.
+    ///
+    /// Kafka's tools fence with the same request with which a producer starts. A producer must not fence another
+    /// client, so the request needs a qualified name, or the `client.id` of a tool.
+    async fn fencing_target(
+        &self,
+        client_id: &str,
+        name: &str,
+    ) -> Result<Option<TransactionInfo>, Code> {
+        let is_tool = client_id.starts_with(ADMIN_CLIENT_PREFIX);
+        let qualified = split_qualified(name).map(|(id, _)| id);
+        let (own, may_fence) = (&self.node().client, is_tool || qualified.is_some());
+        // Without tokens there is one namespace, and a producer need not wait for the search.
+        if !self.is_operator() || !may_fence && own.is_anonymous() {
+            return Ok(None);
+        }
+        let ids = [name, qualified.unwrap_or(name)].map(Arc::from);
+        let look = move |catalog: &Catalog| catalog.transactions_named(&ids).collect();
+        let found = self.node().inspect(may_fence, Instant::now() + BARRIER_TIMEOUT, look).await;
+        let names = Names::new(own.clone(), found.map_err(|_| Code::CoordinatorNotAvailable)?);
+        let candidates = names.resolve(name);
+        let Some(target) =
+            candidates.last().filter(|info| info.client != *own || *info.id != *name)
+        else {
+            return Ok(None);
+        };
+        if *target.id != *name || is_tool && candidates.len() == 1 {
+            return Ok(Some(target.clone()));
+        }
+        let (name, client, producer) = (quoted(name), &target.client, target.holder.producer());
+        let advice = format!("to fence that of \"{client}\", append #{producer} to the id");
+        if is_tool {
+            self.log(&format_args!("several clients have the transactional id {name}: {advice}"));
+            return Err(Code::PolicyViolation);
+        }
+        tracing::warn!("\"{own}\" gets a transactional id {name} of its own: {advice}");
+        Ok(None)
+    }
+
+    fn is_operator(&self) -> bool {
+        self.principal.check(Right::Operate, Scope::Cluster).is_ok()
     }
 
     async fn add(&self, by: &Transactor, streams: Vec<Name>) -> Result<(), Refused> {
@@ -180,41 +242,38 @@ impl Client {
         reply_to(done.await, Response::EndTxn)
     }
 
-    /// Returns the transactional ids that the client may see, each with its age. Its own come last.
-    async fn visible_transactions(&self) -> Result<Vec<(TransactionInfo, Duration)>, ApiError> {
-        let sees_all = self.principal.check(Right::Operate, Scope::Cluster).is_ok();
-        let own = self.node().client.clone();
+    /// Returns the transactional ids that the client may see, and the log time.
+    async fn visible_transactions(&self) -> Result<(Names, u64), Code> {
+        let (sees_all, own) = (self.is_operator(), self.node().client.clone());
         let look = move |catalog: &Catalog, log_ms: u64| {
-            let visible = catalog.transactions().filter(|it| sees_all || it.client == own);
-            let with_age = |it: TransactionInfo| {
-                let age = Duration::from_millis(log_ms.saturating_sub(it.since_ms.0));
-                (it, age)
-            };
-            let mut all = Vec::from_iter(visible.map(with_age));
-            all.sort_by_key(|(it, _)| it.client == own);
-            all
+            (catalog.transactions().filter(|info| sees_all || info.client == own).collect(), log_ms)
         };
-        self.node().inspect_with_time(true, Instant::now() + BARRIER_TIMEOUT, look).await
+        let found =
+            self.node().inspect_with_time(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        let (all, log_ms) = found.map_err(|_| Code::CoordinatorNotAvailable)?;
+        Ok((Names::new(self.node().client.clone(), all), log_ms))
     }
 
     /// Clients ask every node and join the lists, so only the leader's has something.
     pub(super) async fn list_transactions(&self, filter: Filter) -> Result<Listed, Code> {
-        let all = self.visible_transactions().await.map_err(|_| Code::CoordinatorNotAvailable)?;
+        let (names, log_ms) = self.visible_transactions().await?;
         let (leads, Filter { states, mut producers, older_than }) = (self.leads(), filter);
         let (states, unknown_states): (Vec<_>, _) =
             distinct(states).into_iter().partition(|state| STATES.contains(&state.as_str()));
         producers.sort_unstable();
-        let is_wanted = |(it, age): &&(TransactionInfo, Duration)| {
-            let has_state = states.iter().any(|state| state == state_of(it.phase));
-            let has_producer = producers.binary_search(&it.holder.producer().cast_signed()).is_ok();
+        let is_wanted = |info: &&TransactionInfo| {
+            let age = Duration::from_millis(log_ms.saturating_sub(info.since_ms.0));
+            let has_state = states.iter().any(|state| state == state_of(info.phase));
+            let has_producer =
+                producers.binary_search(&info.holder.producer().cast_signed()).is_ok();
             (has_state || states.is_empty() && unknown_states.is_empty())
                 && (has_producer || producers.is_empty())
-                && older_than.is_none_or(|least| *age > least)
+                && older_than.is_none_or(|least| age > least)
         };
-        let entry = |(it, _): &(TransactionInfo, _)| {
-            (it.id.to_string(), it.holder.producer(), state_of(it.phase))
+        let entry = |info: &TransactionInfo| {
+            (names.name_of(info), info.holder.producer(), state_of(info.phase))
         };
-        let ids = all.iter().filter(|_| leads).filter(is_wanted).map(entry).collect();
+        let ids = names.all().iter().filter(|_| leads).filter(is_wanted).map(entry).collect();
         Ok(Listed { unknown_states, ids })
     }
 
@@ -264,12 +323,12 @@ impl Client {
         &self,
         ids: Vec<String>,
     ) -> Vec<(String, Result<Description, Code>)> {
-        let all = self.visible_transactions().await.map_err(|_| Code::CoordinatorNotAvailable);
-        let by_id = |(it, _): (TransactionInfo, _)| (Arc::clone(&it.id), it);
-        let all = all.map(|all| all.into_iter().map(by_id).collect::<BTreeMap<_, _>>());
+        let visible = self.visible_transactions().await;
         let describe = |id: String| {
-            let found = all.as_ref().map_err(|code| *code);
-            let found = found.and_then(|all| all.get(&*id).ok_or(Code::TransactionalIdNotFound));
+            let found = visible.as_ref().map_err(|code| *code);
+            let found = found.and_then(|(names, _)| {
+                names.resolve(&id).last().ok_or(Code::TransactionalIdNotFound)
+            });
             (id, found.map(description_of))
         };
         distinct(ids).into_iter().map(describe).collect()

@@ -332,7 +332,9 @@ impl Player {
             _ => panic!("{words:?} is no request of this client: see tests/scripts/README.md"),
         };
         let request = TransactionRequest { id: Arc::clone(&id), step };
-        match self.call(async |host| host.transact(&Anonymous, request).await) {
+        match self.call(async |host| {
+            host.transact(&Anonymous, tercet_replica::ClientName::ANONYMOUS, request).await
+        }) {
             Ok(done) if words[0] == "init" => {
                 (client.holds, client.sequences) = (Some((id, done.instance())), BTreeMap::new());
                 format!("epoch {}", done.instance().epoch())

@@ -34,10 +34,13 @@ fn python() -> Command {
 
 /// Returns whether the two clients of every change are installed, and reports it if not.
 pub(crate) fn has_clients(name: &str) -> bool {
-    let imported = python().args(["-c", "import confluent_kafka"]).output();
+    let imported = python().args(["-c", "import confluent_kafka, kafka"]).output();
     let has_both = has("kcat") && imported.is_ok_and(|output| output.status.success());
     if !has_both {
-        not_run(name, "it needs the command kcat, and Python with confluent-kafka");
+        not_run(
+            name,
+            "it needs the command kcat, and Python with confluent-kafka and kafka-python",
+        );
     }
     has_both
 }

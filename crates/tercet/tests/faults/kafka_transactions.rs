@@ -74,6 +74,24 @@ fn ask(
     Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
+/// Starts a session with a token, for which it takes the arguments of `tercet token`.
+type Login<'a> = &'a dyn Fn(&str) -> anyhow::Result<Session>;
+
+/// Runs a test on a secured cluster. The body also gets the flag that names the cluster's file.
+fn with_tokens(name: &str, body: impl FnOnce(&mut Cluster, &str, Login) -> anyhow::Result<()>) {
+    if !has_clients(name) {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    init(dir.path(), "demo").expect("a file is written");
+    let config = format!("--config={}", dir.path().join("demo.toml").display());
+    on_three_with(name, 1, &[&config], |cluster, _| {
+        let plain = Target::start(cluster)?;
+        let session = |arguments: &str| Session::new(&plain.with_token(dir.path(), arguments)?);
+        body(cluster, &config, &session)
+    });
+}
+
 fn with_session(name: &str, body: impl FnOnce(&mut Cluster, &mut Session) -> anyhow::Result<()>) {
     if has_clients(name) {
         on_three(name, 1, |cluster, _| {
@@ -249,16 +267,7 @@ fn a_restore_aborts_what_was_open() {
 #[test]
 #[ignore = "run by cargo xtask test"]
 fn a_transaction_keeps_to_the_prefix_of_its_client() {
-    let name = "a_transaction_keeps_to_the_prefix_of_its_client";
-    if !has_clients(name) {
-        return;
-    }
-    let dir = tempfile::tempdir().expect("a directory");
-    init(dir.path(), "demo").expect("a file is written");
-    let config = format!("--config={}", dir.path().join("demo.toml").display());
-    on_three_with(name, 1, &[&config], |cluster, _| {
-        let plain = Target::start(cluster)?;
-        let session = |arguments| Session::new(&plain.with_token(dir.path(), arguments)?);
+    with_tokens("a_transaction_keeps_to_the_prefix_of_its_client", |cluster, config, session| {
         let mut shop = session("--name=shop --may=append,read --prefix=shop.")?;
         let mut bank = session("--name=bank --may=append,read --prefix=bank.")?;
         session("--name=reader --may=read")?.gets("producer('p')", "TRANSACTIONAL_ID_AUTH")?;
@@ -275,6 +284,39 @@ fn a_transaction_keeps_to_the_prefix_of_its_client() {
         shop.gets("send_offset(p, 'g', 'bank.a', 1)", "TOPIC_AUTHORIZATION_FAILED")?;
         shop.run("p.abort_transaction(); same(read('shop.a'), 'one')")
     });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn an_operators_tool_names_and_fences_the_ids_of_other_clients() {
+    with_tokens(
+        "an_operators_tool_names_and_fences_the_ids_of_other_clients",
+        |cluster, _, session| {
+            let mut shop = session("--name=shop --may=append,read")?;
+            let mut bank = session("--name=bank --may=append,read")?;
+            let mut operator = session("--name=ops --may=operate")?;
+            operator.run("from with_kafka_python import open_transactions")?;
+            shop.run(
+                "p, q, idle = map(producer, 'pqi'); begin(p, 'one', 'a'); begin(q, 'one', 'c')",
+            )?;
+            operator.run("fence('q'); fence('i'); same(open_transactions(), {'a': 'p'})")?;
+            shop.gets("commit(q)", "_FENCED")?;
+            shop.gets("begin(idle, 'one', 'c'); commit(idle)", "fenced")?;
+            await_logged_anywhere(cluster, "asks to fence the transactional id")?;
+
+            // These fence nobody: a tool without `operate`, an ambiguous id, and an operator's producer.
+            bank.run("fence('p'); p = producer('p'); begin(p, 'one', 'b')")?;
+            operator.gets("fence('p', 2)", "KafkaException")?;
+            await_logged_anywhere(cluster, "several clients have the transactional id")?;
+            operator
+                .run("producer('p'); names = open_transactions(); same(set(names), set('ab'))")?;
+
+            // A qualified name needs no particular `client.id`.
+            operator.run("producer(names['b'])")?;
+            bank.gets("commit(p)", "_FENCED")?;
+            shop.run("commit(p); same([read(topic) for topic in 'abc'], ['one', '', ''])")
+        },
+    );
 }
 
 #[test]

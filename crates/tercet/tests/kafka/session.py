@@ -17,6 +17,12 @@ def producer(name, timeout_ms=600_000, wait=TIMEOUT):
     return new
 
 
+def fence(name, wait=TIMEOUT):
+    """Sends the request of `kafka-transactions.sh forceTerminateTransaction`."""
+    settings = {"transactional.id": name, "client.id": "adminclient-1", "log_level": 0}
+    kafka.Producer(librdkafka() | settings).init_transactions(wait)
+
+
 def begin(of, value, *topics):
     """Begins a transaction, and writes the value to each topic."""
     of.begin_transaction()

@@ -97,3 +97,13 @@ def groups():
 
 def delete_group(group):
     ask("delete_groups", [group])
+
+
+def open_transactions():
+    """Returns the listed name of the open transaction of each topic."""
+    with client(kafka.KafkaAdminClient) as admin:
+        names = [
+            row.transactional_id for rows in admin.list_transactions().values() for row in rows
+        ]
+        described = admin.describe_transactions(names)
+    return {topic: name for name in names for topic, _ in described[name].topic_partitions}

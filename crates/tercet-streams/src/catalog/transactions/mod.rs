@@ -266,6 +266,12 @@ impl Catalog {
         self.transactions.by_key.iter().map(|it| self.transaction_info(it))
     }
 
+    /// Describes these transactional ids of all clients.
+    pub fn transactions_named(&self, ids: &[Arc<str>]) -> impl Iterator<Item = TransactionInfo> {
+        let named = self.transactions.by_key.iter().filter(|((_, id), _)| ids.contains(id));
+        named.map(|row| self.transaction_info(row))
+    }
+
     /// Returns the index of the last request of any transactional producer, or 0. A connection that was opened
     /// before it may be refused as an old one.
     pub fn last_transaction_use(&self) -> u64 {
