@@ -12,6 +12,7 @@ mod cluster;
 mod configs;
 mod dispatch;
 mod errors;
+mod fencing;
 mod fetch;
 mod fill;
 mod frames;

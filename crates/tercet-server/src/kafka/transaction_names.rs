@@ -1,9 +1,13 @@
 //! The names by which Kafka's tools refer to transactional ids. Kafka has one namespace for them. Here each client
 //! has its own, and an operator sees them all. Where an id is ambiguous, its name is `ID#PRODUCER`.
 
+use std::collections::BTreeMap;
 use std::slice;
 
 use tercet_replica::{ClientName, TransactionInfo, TransactionPhase};
+
+/// A qualified name has only this much of its id, so that it fits into a string of the protocol.
+const ID_BYTES_MAX: usize = 1024;
 
 /// Splits `ID#PRODUCER`. A producer id is random, so no program has such a name by chance.
 pub(super) fn split_qualified(name: &str) -> Option<(&str, u64)> {
@@ -16,6 +20,7 @@ pub(super) struct Names {
     viewer: ClientName,
     /// Sorted by id. The last of equal ids is the viewer's, or else an open one, or else the most recent.
     all: Vec<TransactionInfo>,
+    index_by_producer: BTreeMap<u64, usize>,
 }
 
 impl Names {
@@ -24,14 +29,15 @@ impl Names {
             (info.client == viewer, info.phase == TransactionPhase::Open, info.since_ms)
         };
         all.sort_unstable_by(|a, b| a.id.cmp(&b.id).then_with(|| rank(a).cmp(&rank(b))));
-        Self { viewer, all }
+        let index_by_producer = all.iter().map(|info| info.holder.producer()).zip(0..).collect();
+        Self { viewer, all, index_by_producer }
     }
 
     pub(super) fn all(&self) -> &[TransactionInfo] {
         &self.all
     }
 
-    fn with_id(&self, id: &str) -> &[TransactionInfo] {
+    pub(super) fn with_id(&self, id: &str) -> &[TransactionInfo] {
         let rest = &self.all[self.all.partition_point(|info| *info.id < *id)..];
         &rest[..rest.partition_point(|info| *info.id == *id)]
     }
@@ -42,7 +48,9 @@ impl Names {
         let own = plain.last().filter(|info| info.client == self.viewer);
         let qualified = || {
             let (id, producer) = split_qualified(name)?;
-            self.with_id(id).iter().find(|info| info.holder.producer() == producer)
+            self.all
+                .get(*self.index_by_producer.get(&producer)?)
+                .filter(|info| info.id.starts_with(id))
         };
         own.or_else(qualified).map_or(plain, slice::from_ref)
     }
@@ -51,7 +59,10 @@ impl Names {
     pub(super) fn name_of(&self, info: &TransactionInfo) -> String {
         match self.resolve(&info.id) {
             [only] if only.holder == info.holder => info.id.to_string(),
-            _ => format!("{}#{}", info.id, info.holder.producer()),
+            _ => {
+                let id = &info.id[..info.id.floor_char_boundary(ID_BYTES_MAX)];
+                format!("{id}#{}", info.holder.producer())
+            }
         }
     }
 }
@@ -66,6 +77,8 @@ mod tests {
 
     #[test]
     fn each_listed_name_means_one_id() {
+        let long = "é".repeat(16_383);
+        let shortened = format!("{}#8", &long[..ID_BYTES_MAX]);
         let rows = [
             ("shop", "alone", "alone"),
             ("shop", "shared", "shared#1"),
@@ -74,6 +87,8 @@ mod tests {
             ("shop", "own", "own#4"),
             ("bank", "shared#1", "shared#1#5"),
             ("bank", "shared#9", "shared#9"),
+            ("operator", &long, &long),
+            ("shop", &long, &shortened),
         ];
         let all = Vec::from_iter(rows.iter().zip(0..).map(|((client, id, _), producer)| {
             TransactionInfo {

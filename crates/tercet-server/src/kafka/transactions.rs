@@ -15,12 +15,12 @@ use tercet_replica::{
     TransactionPhase, TransactionRequest, TransactionStep,
 };
 
-use super::transaction_names::{Names, split_qualified};
+use super::transaction_names::Names;
 use super::{
     BARRIER_TIMEOUT, Client, Port, Reply, distinct, map_partitions, no_such_partition, partitions,
     remove_repeated_partitions,
 };
-use crate::command::{Source, quoted};
+use crate::command::Source;
 use crate::security::{Right, Scope};
 use crate::service::{Cursor, Mode, rights};
 
@@ -28,8 +28,6 @@ use crate::service::{Cursor, Mode, rights};
 const TICK: Duration = Duration::from_millis(20);
 /// The most records that one `DescribeProducers` reads from the log.
 const TIME_READS_MAX: usize = 256;
-/// The start of the default `client.id` of Java's admin client, and so of Kafka's tools.
-const ADMIN_CLIENT_PREFIX: &str = "adminclient-";
 
 /// Makes a new leader end the connections on which it would refuse the requests of a transaction. Clients keep
 /// idle connections to all nodes. Each opens a closed one again, but kafkajs repeats no commit that fails.
@@ -139,66 +137,18 @@ impl Client {
         let Init { id, timeout, holds } = request;
         let done = async {
             self.allow_transactions().map_err(|refusal| refusal.code)?;
-            let (mut owner, mut id) = (self.node().client.clone(), Arc::<str>::from(id));
+            let step = TransactionStep::Init { timeout, new_producer: random_u64() >> 2, holds };
             if holds.is_none()
                 && let Some(target) = self.fencing_target(client_id, &id).await?
             {
-                let (name, client) = (quoted(&target.id), &target.client);
-                self.node().audit(
-                    &owner,
-                    format!(
-                        "\"{owner}\" asks to fence the transactional id {name} of \"{client}\""
-                    ),
-                );
-                (owner, id) = (target.client, target.id);
+                return self.fence(target, step).await;
             }
-            let step = TransactionStep::Init { timeout, new_producer: random_u64() >> 2, holds };
-            let done = self.port.host.transact(self, owner, TransactionRequest { id, step }).await;
-            Ok(done.map_err(|failure| failure.coordinator_code())?.instance())
+            Ok(self.transact(&id, step).await.map_err(|refused| refused.code)?.instance())
         };
         Response::InitProducerId(done.await)
     }
 
-    /// Returns the id that an operator wants to fence, unless the name is simply one of its own.
-    ///
-    /// Kafka's tools fence with the same request with which a producer starts. A producer must not fence another
-    /// client, so the request needs a qualified name, or the `client.id` of a tool.
-    async fn fencing_target(
-        &self,
-        client_id: &str,
-        name: &str,
-    ) -> Result<Option<TransactionInfo>, Code> {
-        let is_tool = client_id.starts_with(ADMIN_CLIENT_PREFIX);
-        let qualified = split_qualified(name).map(|(id, _)| id);
-        let (own, may_fence) = (&self.node().client, is_tool || qualified.is_some());
-        // Without tokens there is one namespace, and a producer need not wait for the search.
-        if !self.is_operator() || !may_fence && own.is_anonymous() {
-            return Ok(None);
-        }
-        let ids = [name, qualified.unwrap_or(name)].map(Arc::from);
-        let look = move |catalog: &Catalog| catalog.transactions_named(&ids).collect();
-        let found = self.node().inspect(may_fence, Instant::now() + BARRIER_TIMEOUT, look).await;
-        let names = Names::new(own.clone(), found.map_err(|_| Code::CoordinatorNotAvailable)?);
-        let candidates = names.resolve(name);
-        let Some(target) =
-            candidates.last().filter(|info| info.client != *own || *info.id != *name)
-        else {
-            return Ok(None);
-        };
-        if *target.id != *name || is_tool && candidates.len() == 1 {
-            return Ok(Some(target.clone()));
-        }
-        let (name, client, producer) = (quoted(name), &target.client, target.holder.producer());
-        let advice = format!("to fence that of \"{client}\", append #{producer} to the id");
-        if is_tool {
-            self.log(&format_args!("several clients have the transactional id {name}: {advice}"));
-            return Err(Code::PolicyViolation);
-        }
-        tracing::warn!("\"{own}\" gets a transactional id {name} of its own: {advice}");
-        Ok(None)
-    }
-
-    fn is_operator(&self) -> bool {
+    pub(super) fn is_operator(&self) -> bool {
         self.principal.check(Right::Operate, Scope::Cluster).is_ok()
     }
 

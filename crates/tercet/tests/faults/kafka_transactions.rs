@@ -291,7 +291,7 @@ fn a_transaction_keeps_to_the_prefix_of_its_client() {
 fn an_operators_tool_names_and_fences_the_ids_of_other_clients() {
     with_tokens(
         "an_operators_tool_names_and_fences_the_ids_of_other_clients",
-        |cluster, _, session| {
+        |cluster, config, session| {
             let mut shop = session("--name=shop --may=append,read")?;
             let mut bank = session("--name=bank --may=append,read")?;
             let mut operator = session("--name=ops --may=operate")?;
@@ -302,6 +302,7 @@ fn an_operators_tool_names_and_fences_the_ids_of_other_clients() {
             operator.run("fence('q'); fence('i'); same(open_transactions(), {'a': 'p'})")?;
             shop.gets("commit(q)", "_FENCED")?;
             shop.gets("begin(idle, 'one', 'c'); commit(idle)", "fenced")?;
+            await_logged_anywhere(cluster, "an operator has aborted its transaction")?;
             await_logged_anywhere(cluster, "asks to fence the transactional id")?;
 
             // These fence nobody: a tool without `operate`, an ambiguous id, and an operator's producer.
@@ -310,11 +311,17 @@ fn an_operators_tool_names_and_fences_the_ids_of_other_clients() {
             await_logged_anywhere(cluster, "several clients have the transactional id")?;
             operator
                 .run("producer('p'); names = open_transactions(); same(set(names), set('ab'))")?;
+            operator.gets("fence('p', 2)", "KafkaException")?;
 
             // A qualified name needs no particular `client.id`.
             operator.run("producer(names['b'])")?;
             bank.gets("commit(p)", "_FENCED")?;
-            shop.run("commit(p); same([read(topic) for topic in 'abc'], ['one', '', ''])")
+            shop.run("commit(p); same([read(topic) for topic in 'abc'], ['one', '', ''])")?;
+
+            // The second request finds the id of the revoked client idle.
+            bank.run("r = producer('r'); begin(r, 'one', 'b')")?;
+            says(&format!("token revoke bank {config} {}", at(cluster, &[1, 2, 3])), 0, "revoked")?;
+            operator.run("fence('r'); same(open_transactions(), {}); fence('r')")
         },
     );
 }

@@ -266,10 +266,16 @@ impl Catalog {
         self.transactions.by_key.iter().map(|it| self.transaction_info(it))
     }
 
-    /// Describes these transactional ids of all clients.
-    pub fn transactions_named(&self, ids: &[Arc<str>]) -> impl Iterator<Item = TransactionInfo> {
-        let named = self.transactions.by_key.iter().filter(|((_, id), _)| ids.contains(id));
-        named.map(|row| self.transaction_info(row))
+    /// Describes those of all clients that have this id or this producer.
+    pub fn transactions_with(
+        &self,
+        id: &str,
+        producer: Option<u64>,
+    ) -> impl Iterator<Item = TransactionInfo> {
+        let found = self.transactions.by_key.iter().filter(move |((_, name), row)| {
+            **name == *id || producer == Some(row.state.holder.producer())
+        });
+        found.map(|row| self.transaction_info(row))
     }
 
     /// Returns the index of the last request of any transactional producer, or 0. A connection that was opened
