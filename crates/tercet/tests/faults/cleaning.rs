@@ -366,7 +366,9 @@ fn a_node_that_cannot_catch_up_says_what_it_lacks() {
         cluster.await_statuses("n3 is full", |statuses| {
             let says =
                 |text| statuses[2].iter().flat_map(|it| &it.problems).any(|it| it.contains(text));
-            says("the disk is full") && says("is receiving its streams")
+            // It says "indexing" if all entries reached its memory before the first write failed.
+            let lacks = says("is receiving its streams") || says("is indexing its streams");
+            says("the disk is full") && lacks
         })?;
         let read = format!("curl -s http://{}/v1/streams/kept/records", cluster.address(3));
         expect(cluster.dir(), &[], &[(&read, r#"{[..]"reason":"REPAIRING"[..]}"#)])?;
